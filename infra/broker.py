@@ -24,13 +24,13 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, Self
 
+from sluicegate.files.locks import try_lock
 from sluicegate.infra import guard
 from sluicegate.infra.class_archive import ClassArchive
 from sluicegate.infra.jars import ensure_kafka_jars, get_cache_folder
 from sluicegate.infra.java import Java, build_java_env, find_java
 from sluicegate.infra.properties import render_controller_properties, render_format_arguments, render_server_properties
 from sluicegate.schemas.errors import BadInput, LoginRefused, Unavailable
-from sluicegate.schemas.files.locks import try_lock
 from sluicegate.streams.contract.log_format import (
     FORMAT_FILE,
     check_folder_format,

@@ -17,8 +17,8 @@ import zlib
 from pathlib import Path
 from typing import Final
 
+from sluicegate.files.atomic import write_atomically
 from sluicegate.infra.java import Java
-from sluicegate.schemas.files.atomic import write_atomically
 
 _DUMP_SEC_MAX: Final = 60
 _QUIET: Final = ("-Xlog:disable", "-Xlog:all=error:stderr")

@@ -24,18 +24,18 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from sluicegate.files.atomic import write_atomically
+from sluicegate.files.locks import try_lock
 from sluicegate.processors.base.control import Control, load_snapshot_terms
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, LoginRefused, NewerVersion, SluicegateError, Unavailable
 from sluicegate.schemas.events import Acknowledged
-from sluicegate.schemas.files.atomic import write_atomically
-from sluicegate.schemas.files.locks import try_lock
 from sluicegate.schemas.payload import NONE
 from sluicegate.streams.contract.engine import EngineStatus, OutputRecord, Record
 from sluicegate.streams.contract.native_paths import make_plain_path
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.services import SERVICES, get_ready_path, list_holders
-from sluicegate.streams.contract.topics import APPLICATIONS, COMMANDS
+from sluicegate.streams.contract.topics import APPLICATIONS, COMMANDS, DECISIONS
 from sluicegate.streams.control.checkpoint import CheckpointedFold
 from sluicegate.streams.control.epochs import derive_epoch_key
 from sluicegate.streams.control.listener import CommandHistory
@@ -543,7 +543,7 @@ class StepControl:
         headers = (("ce_specversion", b"1.0"), ("ce_id", ack_id.encode()))
         kind = ("ce_type", b"sluicegate.Acknowledged.v1")
         key = f"gate/{self._instance}".encode()
-        return OutputRecord("job.decisions", key, self.codec.encode(event), (*headers, kind))
+        return OutputRecord(DECISIONS, key, self.codec.encode(event), (*headers, kind))
 
 
 def _start_control(service: RunningService) -> StepControl:

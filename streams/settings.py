@@ -17,14 +17,14 @@ from typing import Annotated, Any, Final, Literal
 from pydantic import Field, ValidationError, field_validator
 from pydantic_settings import BaseSettings, NoDecode, PydanticBaseSettingsSource, SettingsConfigDict
 
+from sluicegate.files.faults import suggest
+from sluicegate.files.reading import read_source
 from sluicegate.schemas import former_names
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.schemas.files.faults import suggest
-from sluicegate.schemas.files.reading import read_source
-from sluicegate.schemas.urls import mask_url
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import DEFAULT_POOL, DEFAULT_TENANT, TOPICS
 from sluicegate.streams.keys.enrolment import Enrolment, is_private_mode
+from sluicegate.text.urls import mask_url
 
 CONFIG_FILE: Final = "sluicegate.yaml"
 CONFIG_VARIABLE: Final = "SLUICEGATE_CONFIG"

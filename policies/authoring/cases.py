@@ -17,6 +17,9 @@ import msgspec
 import rfc8785
 from pydantic import Field
 
+from sluicegate.files.faults import Fault
+from sluicegate.files.models import StrictModel, validate_source
+from sluicegate.files.reading import read_source
 from sluicegate.policies.authoring.explain import Explanation, explain
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.parsing.fields import Text
@@ -24,9 +27,6 @@ from sluicegate.policies.rules.evaluate import FactValue
 from sluicegate.policies.rules.intents import BoundedName, IntentDocument, extract_facts
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.load import Bundle
-from sluicegate.schemas.files.faults import Fault
-from sluicegate.schemas.files.models import StrictModel, validate_source
-from sluicegate.schemas.files.reading import read_source
 from sluicegate.schemas.records import DecisionKind
 
 DEFAULT_AGENT_ID: Final = "someone"

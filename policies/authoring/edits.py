@@ -13,8 +13,8 @@ from typing import Any, Final, Literal
 import msgspec
 import yaml
 
+from sluicegate.files.reading import read_source
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.reading import read_source
 
 _PLAIN_KEY: Final = re.compile(r"[a-z_][a-z0-9_]+")
 

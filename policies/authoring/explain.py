@@ -13,6 +13,7 @@ from typing import Any, Final, Literal
 import msgspec
 import rfc8785
 
+from sluicegate.files.faults import find_nearest
 from sluicegate.policies.authoring.request import RequestPreview, preview_request
 from sluicegate.policies.calls.effects import describe_effect, get_rank
 from sluicegate.policies.documents.calls import ADAPTER
@@ -28,7 +29,6 @@ from sluicegate.policies.rules.windows import parse_window
 from sluicegate.policies.snapshot.compile import AUTONOMY, DEFAULT_LAYER, CompiledPolicy
 from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.policies.snapshot.subject import build_subject_from_file
-from sluicegate.schemas.files.faults import find_nearest
 from sluicegate.schemas.payload import job_hash
 from sluicegate.schemas.records import DecisionKind, RuleError
 

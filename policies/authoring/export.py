@@ -12,9 +12,9 @@ from typing import Any, Final
 import msgspec
 import yaml
 
+from sluicegate.files.reading import read_source
 from sluicegate.policies.changes.formatting import canonicalize
 from sluicegate.policies.snapshot.load import FILES_MAX, Bundle
-from sluicegate.schemas.files.reading import read_source
 
 _LEADING_KEYS: Final = ("version", "id", "name", "topics", "match", "decision", "reason")
 

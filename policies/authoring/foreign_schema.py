@@ -10,8 +10,8 @@ import json
 from collections.abc import Iterator
 from typing import Any, Final
 
+from sluicegate.files.reading import read_source
 from sluicegate.policies.rules.schema_keywords import find_schema_problems
-from sluicegate.schemas.files.reading import read_source
 
 DEPTH_MAX: Final = 6
 PARTS_MAX: Final = 500

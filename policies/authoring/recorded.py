@@ -8,12 +8,12 @@ from typing import Annotated, Final
 import msgspec
 from pydantic import Field
 
+from sluicegate.files.faults import Fault
+from sluicegate.files.models import validate_source
+from sluicegate.files.reading import read_lines, read_source
+from sluicegate.files.source import INTEGER_MAX, Source
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.rules.intents import IntentDocument
-from sluicegate.schemas.files.faults import Fault
-from sluicegate.schemas.files.models import validate_source
-from sluicegate.schemas.files.reading import read_lines, read_source
-from sluicegate.schemas.files.source import INTEGER_MAX, Source
 
 RECORDED_MAX: Final = 200_000
 """How many intents one file may hold."""

@@ -22,6 +22,10 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 from pydantic import AfterValidator, ConfigDict, Field, RootModel
 
+from sluicegate.files.faults import Fault
+from sluicegate.files.models import InvalidValue, StrictModel, validate_source
+from sluicegate.files.reading import read_source
+from sluicegate.files.source import Source
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.parsing.fields import FactName, Match, Pattern, PoolName
@@ -29,10 +33,6 @@ from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.rules.actions import DEFAULT_POOL
 from sluicegate.policies.rules.constraints import ConstraintType
 from sluicegate.policies.snapshot.load import Bundle
-from sluicegate.schemas.files.faults import Fault
-from sluicegate.schemas.files.models import InvalidValue, StrictModel, validate_source
-from sluicegate.schemas.files.reading import read_source
-from sluicegate.schemas.files.source import Source
 from sluicegate.schemas.ids import AGENT_POOL
 
 STATES_MAX: Final = 100_000

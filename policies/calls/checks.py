@@ -7,6 +7,8 @@ from typing import Final
 
 from pydantic import BaseModel
 
+from sluicegate.files.faults import suggest
+from sluicegate.files.source import Source
 from sluicegate.policies.calls.effects import collect_tags
 from sluicegate.policies.calls.files import make_place
 from sluicegate.policies.calls.knowledge import Knowledge
@@ -16,8 +18,6 @@ from sluicegate.policies.documents.calls import ADAPTER, ListsDocument, Programs
 from sluicegate.policies.documents.models import ActionsDocument, AutonomyDocument, BundleDocument, Rule, RulesDocument
 from sluicegate.policies.parsing.patterns import can_overlap
 from sluicegate.policies.rules.schema_keywords import compile_regex
-from sluicegate.schemas.files.faults import suggest
-from sluicegate.schemas.files.source import Source
 
 EXAMPLE_WORKSPACE: Final = "/home/dev/shop"
 

@@ -12,10 +12,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
+from sluicegate.files.faults import suggest
 from sluicegate.policies.documents.calls import ProgramEntry, Variant
 from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.rules.schema_keywords import compile_regex
-from sluicegate.schemas.files.faults import suggest
 
 UNKNOWN: Final = "\ue000"
 """Stands for any text that only the running shell knows."""

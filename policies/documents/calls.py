@@ -7,9 +7,9 @@ from typing import Annotated, Any, Final, Literal, Self
 
 from pydantic import AfterValidator, Field, model_validator
 
+from sluicegate.files.models import InvalidValue, StrictModel
 from sluicegate.policies.parsing.fields import Name, Text, Version
 from sluicegate.policies.parsing.normal_forms import normalize_path
-from sluicegate.schemas.files.models import InvalidValue, StrictModel
 
 ADAPTER: Final = "adapter"
 """Stands for what the agent's adapter reports, which the model cannot write but the agent's token can."""

@@ -6,8 +6,8 @@ from typing import Annotated, Any, Literal
 
 from pydantic import Field, model_validator
 
+from sluicegate.files.models import InvalidValue, StrictModel
 from sluicegate.policies.parsing.fields import Count, OpenRate, Patterns, Positive, Rate
-from sluicegate.schemas.files.models import InvalidValue, StrictModel
 
 
 class Evidence(StrictModel):

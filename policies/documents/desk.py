@@ -8,6 +8,7 @@ from typing import Annotated, Final, Literal
 
 from pydantic import AfterValidator, Field
 
+from sluicegate.files.models import InvalidValue, StrictModel
 from sluicegate.policies.documents.login import NO_ACCOUNT, OidcEntry, ProviderString, TicketSystemEntry, WebHostEntry
 from sluicegate.policies.parsing.fields import (
     Match,
@@ -22,7 +23,6 @@ from sluicegate.policies.parsing.fields import (
     Version,
 )
 from sluicegate.policies.parsing.hours import Hours
-from sluicegate.schemas.files.models import InvalidValue, StrictModel
 
 APPROVALS_MAX: Final = 20
 """How many people one rule may ask for."""

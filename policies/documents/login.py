@@ -7,9 +7,9 @@ from typing import Annotated, Final, Literal
 
 from pydantic import AfterValidator, Field
 
+from sluicegate.files.models import InvalidValue, StrictModel
 from sluicegate.policies.parsing.fields import Name, PersonId
-from sluicegate.schemas.files.models import InvalidValue, StrictModel
-from sluicegate.schemas.urls import mask_url
+from sluicegate.text.urls import mask_url
 
 NO_ACCOUNT: Final = "none"
 """The `subject` of somebody who has no account at the provider."""

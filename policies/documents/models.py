@@ -13,6 +13,10 @@ from typing import Annotated, Any, Final, Literal, Self
 
 from pydantic import BaseModel, Field, model_validator
 
+from sluicegate.files.faults import suggest
+from sluicegate.files.models import InvalidValue, StrictModel, validate_source
+from sluicegate.files.names import LEVEL
+from sluicegate.files.source import Source
 from sluicegate.policies.documents.calls import (
     ADAPTER,
     EffectEntry,
@@ -60,10 +64,6 @@ from sluicegate.policies.parsing.fields import (
     Version,
 )
 from sluicegate.policies.parsing.hours import Hours
-from sluicegate.schemas.files.faults import suggest
-from sluicegate.schemas.files.models import InvalidValue, StrictModel, validate_source
-from sluicegate.schemas.files.names import LEVEL
-from sluicegate.schemas.files.source import Source
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.paths import ALL_ENTRIES, compile_path
 

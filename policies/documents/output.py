@@ -10,10 +10,10 @@ from typing import Annotated, Final, Literal, get_args
 
 from pydantic import Field
 
+from sluicegate.files.models import StrictModel
+from sluicegate.files.names import CLASS, DETECTOR, FACT, KEYWORD, MEDIA_TYPE
 from sluicegate.policies.parsing.fields import Name, Patterns, RuleId, Text, Version
 from sluicegate.policies.parsing.json_paths import is_bare_key, normalize_key, parse_json_path
-from sluicegate.schemas.files.models import StrictModel
-from sluicegate.schemas.files.names import CLASS, DETECTOR, FACT, KEYWORD, MEDIA_TYPE
 from sluicegate.schemas.payload import DEPTH_MAX
 
 AudienceKind = Literal["customer", "internal", "agent"]

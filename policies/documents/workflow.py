@@ -6,11 +6,11 @@ from typing import Annotated, Any, Final, Literal
 
 from pydantic import Field, PlainValidator
 
+from sluicegate.files.models import InvalidValue, StrictModel
+from sluicegate.files.names import STEP
 from sluicegate.policies.documents.definition import StepTimeout, StepType
 from sluicegate.policies.documents.desk import APPROVALS_MAX
 from sluicegate.policies.parsing.fields import Name, Patterns, Seconds, Tag, Text, Version
-from sluicegate.schemas.files.models import InvalidValue, StrictModel
-from sluicegate.schemas.files.names import STEP
 
 STEPS_MAX: Final = 200
 """How many steps a workflow may have, including its subworkflows."""

@@ -17,6 +17,7 @@ import ahocorasick_rs
 import msgspec
 import re2
 
+from sluicegate.files.reading import read_source
 from sluicegate.policies.output.decodings import (
     ENTRY_SEPARATOR,
     KEY_SEPARATOR,
@@ -26,7 +27,6 @@ from sluicegate.policies.output.decodings import (
 from sluicegate.policies.output.secret_validators import Span
 from sluicegate.policies.output.validators import VALIDATORS, Validator
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.reading import read_source
 
 CHUNK_BYTES: Final = 512
 """How many bytes of a document the pattern of a custom detector searches at a time."""

@@ -10,6 +10,8 @@ from typing import Any, Final
 
 from pydantic import ValidationError
 
+from sluicegate.files.faults import suggest
+from sluicegate.files.source import Source, as_mapping, iter_mappings, iter_strings
 from sluicegate.policies.documents.output import (
     AUDIENCES,
     DATA_CLASSES,
@@ -26,8 +28,6 @@ from sluicegate.policies.output.validators import VALIDATORS
 from sluicegate.policies.parsing.json_paths import is_bare_key, normalize_key
 from sluicegate.policies.rules.shadow import find_shadowed_rules, report_covered, report_empty
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.faults import suggest
-from sluicegate.schemas.files.source import Source, as_mapping, iter_mappings, iter_strings
 
 Path = tuple[str | int, ...]
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from sluicegate.files.faults import Fault
 from sluicegate.schemas.errors import SluicegateError
-from sluicegate.schemas.files.faults import Fault
 
 FAULTS_SHOWN_MAX = 20
 """How many faults the text of the exception lists; ``PolicyFaults.faults`` has all of them."""

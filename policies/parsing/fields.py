@@ -9,10 +9,10 @@ from typing import Annotated, Any, Final, Literal
 
 from pydantic import AfterValidator, ConfigDict, Field
 
+from sluicegate.files.models import InvalidValue, StrictModel
+from sluicegate.files.names import AGENT, FACT, NAME, PERSON, POOL, RULE_ID, TAG, VERSION
 from sluicegate.policies.parsing.patterns import find_pattern_problem
 from sluicegate.policies.parsing.titles import STAKES_MAX, find_template_problem
-from sluicegate.schemas.files.models import InvalidValue, StrictModel
-from sluicegate.schemas.files.names import AGENT, FACT, NAME, PERSON, POOL, RULE_ID, TAG, VERSION
 from sluicegate.schemas.paths import check_path
 from sluicegate.schemas.records import DecisionKind
 

@@ -8,7 +8,7 @@ from typing import Annotated, Final, Literal
 
 from pydantic import Field
 
-from sluicegate.schemas.files.models import StrictModel
+from sluicegate.files.models import StrictModel
 
 CLOCK: Final = r"^([01][0-9]|2[0-3]):[0-5][0-9]$"
 ZONE: Final = r"^[A-Za-z][A-Za-z0-9_+-]*(?:/[A-Za-z0-9_+-]+){0,2}$"

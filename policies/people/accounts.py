@@ -8,8 +8,8 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
+from sluicegate.files.names import PERSON
 from sluicegate.policies.documents.desk import ReviewerEntry, ReviewersDocument
-from sluicegate.schemas.files.names import PERSON
 
 
 class Account(msgspec.Struct, frozen=True, kw_only=True):

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Mapping
 
 from pydantic import BaseModel
 
+from sluicegate.files.source import Source
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.parsing.fields import Match
 from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.people.requests import AMOUNT, LOW_TAGS, LOW_USD
-from sluicegate.schemas.files.source import Source
 
 Path = tuple[str | int, ...]
 _FIX = "write `on_timeout: deny` or `escalate` if a person must always decide"

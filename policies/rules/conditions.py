@@ -15,10 +15,10 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from sluicegate.files.faults import suggest
 from sluicegate.policies.parsing import normal_forms as forms
 from sluicegate.policies.parsing.fields import TextKind
 from sluicegate.policies.rules.schema_keywords import compile_regex
-from sluicegate.schemas.files.faults import suggest
 
 AGENT_FACTS: Final = ("agent", "agent_class", "agent_owner")
 """Text facts from `agents.yaml`. Every topic has them."""

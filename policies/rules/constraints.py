@@ -8,8 +8,8 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from sluicegate.files.faults import suggest
 from sluicegate.schemas.errors import SluicegateError
-from sluicegate.schemas.files.faults import suggest
 
 ValueKind = Literal["number", "integer", "boolean", "list"]
 MergeStrategy = Literal["min", "max", "or", "and", "intersection", "union"]

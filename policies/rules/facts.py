@@ -8,9 +8,9 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from sluicegate.files.faults import find_nearest, suggest
 from sluicegate.policies.rules.conditions import Condition, parse_condition
 from sluicegate.policies.rules.windows import COUNT, parse_window, suggest_window_fix
-from sluicegate.schemas.files.faults import find_nearest, suggest
 
 Operator = Literal["above", "below", "is"]
 MATCH_FIELDS: Final = ("topics", "risk_tags", "risk_tags_all", "risk_tags_only")

@@ -7,13 +7,13 @@ from typing import Annotated, Any, Final
 
 from pydantic import AfterValidator, Field
 
+from sluicegate.files.models import InvalidValue, StrictModel, validate_source
+from sluicegate.files.names import AGENT_TAG, FACT, PATTERN_DESCRIPTIONS, TOPIC, check_spelling
+from sluicegate.files.reading import read_source
+from sluicegate.files.source import Source
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.parsing.fields import Confidence
 from sluicegate.policies.rules.evaluate import FactValue
-from sluicegate.schemas.files.models import InvalidValue, StrictModel, validate_source
-from sluicegate.schemas.files.names import AGENT_TAG, FACT, PATTERN_DESCRIPTIONS, TOPIC, check_spelling
-from sluicegate.schemas.files.reading import read_source
-from sluicegate.schemas.files.source import Source
 
 NAME_CHARS_MAX: Final = 200
 """The longest job id, agent id or topic, in characters; the gate has the same limit."""

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import re2
 
-from sluicegate.schemas.files.faults import suggest
+from sluicegate.files.faults import suggest
 
 DIALECT: Final = "https://json-schema.org/draft/2020-12/schema"
 PATTERN: Final = "pattern"

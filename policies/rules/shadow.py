@@ -22,10 +22,10 @@ from typing import Any, Final
 
 import msgspec
 
+from sluicegate.files.source import Source
 from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.rules.conditions import Condition, parse_condition
 from sluicegate.policies.rules.facts import MATCH_FIELDS, split_key
-from sluicegate.schemas.files.source import Source
 
 INDEX_ENTRIES_MAX: Final = 64
 """How many pairs of pattern and tag one rule is indexed by; with more pairs, only its patterns are used."""

@@ -11,12 +11,12 @@ from typing import Final, NamedTuple, TypeVar
 
 from pydantic import BaseModel
 
+from sluicegate.files.source import Source
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.calls import ProgramsDocument
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument
 from sluicegate.policies.documents.output import OutputPolicyDocument
 from sluicegate.policies.parsing.patterns import Glob, can_overlap
-from sluicegate.schemas.files.source import Source
 from sluicegate.schemas.ids import AGENT_POOL
 
 M = TypeVar("M", bound=BaseModel)

@@ -18,6 +18,9 @@ from typing import Any, Final, Generic, TypeVar
 import rfc8785
 from pydantic import BaseModel
 
+from sluicegate.files.faults import Fault
+from sluicegate.files.reading import decode_utf8, read_source
+from sluicegate.files.source import DOCUMENT_CHARS_MAX, Json, Source, to_source
 from sluicegate.policies.calls.checks import check_calls
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.calls import ListsDocument, ProgramsDocument
@@ -32,9 +35,6 @@ from sluicegate.policies.snapshot.ineffective_keys import check_ineffective_keys
 from sluicegate.policies.snapshot.references import check_references
 from sluicegate.policies.snapshot.semantics import Vocabulary, check_semantics, collect_constraint_types
 from sluicegate.policies.snapshot.unknown_names import check_unknown_names
-from sluicegate.schemas.files.faults import Fault
-from sluicegate.schemas.files.reading import decode_utf8, read_source
-from sluicegate.schemas.files.source import DOCUMENT_CHARS_MAX, Json, Source, to_source
 
 SUFFIXES: Final = (".yaml", ".yml", ".json")
 FILES_MAX: Final = 200

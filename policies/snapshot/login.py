@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from sluicegate.files.faults import suggest
+from sluicegate.files.source import Source
 from sluicegate.policies.documents.desk import APPROVALS_MAX, ReviewersDocument
 from sluicegate.policies.documents.login import NO_ACCOUNT
 from sluicegate.policies.documents.models import AgentsDocument
 from sluicegate.policies.people.accounts import Account, merge_accounts
-from sluicegate.schemas.files.faults import suggest
-from sluicegate.schemas.files.source import Source
 
 
 def assume_full_groups(reviewers: ReviewersDocument) -> ReviewersDocument:

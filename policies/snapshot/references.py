@@ -12,6 +12,8 @@ from typing import TypeVar
 
 from pydantic import BaseModel
 
+from sluicegate.files.faults import find_nearest, suggest
+from sluicegate.files.source import Source
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument, ThresholdEntry
 from sluicegate.policies.parsing.hours import Hours
@@ -20,8 +22,6 @@ from sluicegate.policies.people.timeout_checks import check_timeout_approvals
 from sluicegate.policies.rules.facts import BUILT_IN_FACTS, find_fact_name_problem
 from sluicegate.policies.snapshot.login import assume_full_groups, check_login
 from sluicegate.policies.workflows.references import check_workflows
-from sluicegate.schemas.files.faults import find_nearest, suggest
-from sluicegate.schemas.files.source import Source
 
 M = TypeVar("M", bound=BaseModel)
 Path = tuple[str | int, ...]

@@ -12,6 +12,10 @@ from typing import Any, Final, NamedTuple
 
 from pydantic import BaseModel
 
+from sluicegate.files.faults import find_nearest, suggest
+from sluicegate.files.names import LEVEL
+from sluicegate.files.source import Source, as_mapping, iter_mappings, iter_strings
+from sluicegate.integrations.claude_code.tools import UNREVIEWED_TOPICS
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument
 from sluicegate.policies.documents.output import OutputPolicyDocument
@@ -40,10 +44,6 @@ from sluicegate.policies.rules.schema_keywords import find_schema_problems
 from sluicegate.policies.rules.shadow import find_contradiction, find_shadowed_rules, report_covered, report_empty
 from sluicegate.policies.rules.windows import parse_window
 from sluicegate.policies.workflows.checks import check_workflow
-from sluicegate.schemas.files.claude_code import UNREVIEWED_TOPICS
-from sluicegate.schemas.files.faults import find_nearest, suggest
-from sluicegate.schemas.files.names import LEVEL
-from sluicegate.schemas.files.source import Source, as_mapping, iter_mappings, iter_strings
 from sluicegate.schemas.paths import ALL_ENTRIES
 
 Path = tuple[str | int, ...]

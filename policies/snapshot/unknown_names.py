@@ -13,6 +13,8 @@ from typing import Any, Final
 
 from pydantic import BaseModel
 
+from sluicegate.files.faults import find_nearest, suggest
+from sluicegate.files.source import Source
 from sluicegate.policies.calls.effects import TAGS
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument
@@ -22,8 +24,6 @@ from sluicegate.policies.parsing.patterns import can_overlap
 from sluicegate.policies.people.requests import DEFAULT_QUEUE, HIGH_TAGS, LOW_TAGS
 from sluicegate.policies.people.terms import AUDITOR, LEAD
 from sluicegate.policies.rules.facts import BUILT_IN_FACTS
-from sluicegate.schemas.files.faults import find_nearest, suggest
-from sluicegate.schemas.files.source import Source
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 
 Path = tuple[str | int, ...]

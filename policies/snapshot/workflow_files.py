@@ -10,6 +10,9 @@ from collections.abc import Mapping
 import msgspec
 from pydantic import BaseModel
 
+from sluicegate.files.faults import Fault
+from sluicegate.files.reading import read_source
+from sluicegate.files.source import Source
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.definition import Definition
 from sluicegate.policies.documents.models import detect_source_kind, parse_model
@@ -17,9 +20,6 @@ from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.snapshot.semantics import Vocabulary, check_semantics, collect_constraint_types
 from sluicegate.policies.workflows.compile import compile_workflow
 from sluicegate.policies.workflows.references import check_workflows
-from sluicegate.schemas.files.faults import Fault
-from sluicegate.schemas.files.reading import read_source
-from sluicegate.schemas.files.source import Source
 
 
 class LoadedWorkflows(msgspec.Struct, frozen=True):

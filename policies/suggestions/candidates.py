@@ -13,6 +13,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, Literal, NamedTuple
 
+from sluicegate.files.names import to_topic_segment
 from sluicegate.policies.authoring.edits import Edit
 from sluicegate.policies.calls.effects import KINDS, get_rank
 from sluicegate.policies.calls.programs import Invocation, Value
@@ -23,7 +24,6 @@ from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.policies.suggestions.history import AGREEING, OBJECTING, Outcome, PastJob, count_occasions
 from sluicegate.schemas.effects import Effect
-from sluicegate.schemas.files.names import to_topic_segment
 from sluicegate.schemas.paths import read_path
 
 OCCASIONS_MIN: Final = 2

@@ -9,7 +9,7 @@ from typing import Final
 
 from sluicegate.policies.authoring.edits import Edit, edit_texts
 from sluicegate.policies.suggestions.evaluate import Suggestion
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.safe_text import escape_line
 
 CASES_FILE: Final = "cases/suggested.yaml"
 TEXTS: Final = {

@@ -8,6 +8,8 @@ from typing import Annotated, Any, Final
 
 from pydantic import AfterValidator, AwareDatetime, Field, TypeAdapter, model_validator
 
+from sluicegate.files.models import InvalidValue, StrictModel, validate_source
+from sluicegate.files.reading import read_lines
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.rules.evaluate import FactValue
 from sluicegate.policies.rules.intents import BoundedName, IntentDocument, extract_facts
@@ -19,8 +21,6 @@ from sluicegate.policies.trust.autonomy import (
     TrustEventKind,
     TrustScore,
 )
-from sluicegate.schemas.files.models import InvalidValue, StrictModel, validate_source
-from sluicegate.schemas.files.reading import read_lines
 
 RFC_3339: Final = re.compile(
     r"[0-9]{4}-[0-9]{2}-[0-9]{2}[Tt][0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]+)?([Zz]|[+-][0-9]{2}:[0-9]{2})"

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from sluicegate.files.faults import suggest
+from sluicegate.files.source import Source, as_mapping, iter_strings
 from sluicegate.policies.documents.definition import Step
 from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.workflows.branch_coverage import find_coverage_gaps
@@ -23,8 +25,6 @@ from sluicegate.policies.workflows.graph import (
 )
 from sluicegate.policies.workflows.results import PASS_THROUGH_TYPES
 from sluicegate.policies.workflows.when import When, WhenError, format_path, parse
-from sluicegate.schemas.files.faults import suggest
-from sluicegate.schemas.files.source import Source, as_mapping, iter_strings
 
 Path = tuple[str | int, ...]
 

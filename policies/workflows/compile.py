@@ -12,12 +12,12 @@ from typing import Final
 
 import msgspec
 
+from sluicegate.files.faults import suggest
 from sluicegate.policies.documents.definition import Branch, Definition, Expression, Retry, Step
 from sluicegate.policies.documents.workflow import STEPS_MAX, WorkflowDocument, WorkflowStep
 from sluicegate.policies.workflows.graph import find_cycle, sort_steps
 from sluicegate.policies.workflows.when import parse
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.faults import suggest
 
 NESTING_DEPTH_MAX: Final = 8
 """How deeply workflows may be nested."""

@@ -6,12 +6,12 @@ from collections.abc import Iterable, Mapping
 
 from pydantic import BaseModel
 
+from sluicegate.files.faults import suggest
+from sluicegate.files.source import Source, as_mapping
 from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.workflows.compile import compile_workflow
 from sluicegate.policies.workflows.when import WhenError, parse
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.faults import suggest
-from sluicegate.schemas.files.source import Source, as_mapping
 
 
 def check_workflows(sources: Mapping[str, Source], models: Mapping[str, BaseModel | None]) -> None:

@@ -17,6 +17,9 @@ from typing import Annotated, Any, Final, Literal, Self
 import msgspec
 from pydantic import Field, model_validator
 
+from sluicegate.files.faults import suggest
+from sluicegate.files.models import InvalidValue, StrictModel, validate_part
+from sluicegate.files.reading import read_source
 from sluicegate.policies.documents.definition import (
     WHOLE_RUN,
     Definition,
@@ -42,9 +45,6 @@ from sluicegate.policies.workflows.run import (
 )
 from sluicegate.policies.workflows.state_machine import RunStateMachine
 from sluicegate.policies.workflows.steps import ACTION_TYPES
-from sluicegate.schemas.files.faults import suggest
-from sluicegate.schemas.files.models import InvalidValue, StrictModel, validate_part
-from sluicegate.schemas.files.reading import read_source
 
 REPORTED_EVENTS: Final = (
     "started",

@@ -20,6 +20,7 @@ from lark.exceptions import VisitError
 from lark.tree import Meta
 from lark.visitors import Transformer_NonRecursive
 
+from sluicegate.files.faults import suggest
 from sluicegate.policies.documents.definition import ExpressionError
 from sluicegate.policies.workflows.operators import (
     COMPARISONS,
@@ -30,7 +31,6 @@ from sluicegate.policies.workflows.operators import (
     to_operand,
 )
 from sluicegate.schemas.errors import SluicegateError
-from sluicegate.schemas.files.faults import suggest
 from sluicegate.schemas.paths import MISSING, read_path
 
 CHARS_MAX: Final = 2_000

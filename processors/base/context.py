@@ -25,7 +25,15 @@ from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record, Store, check_state
 from sluicegate.streams.contract.partitioner import choose_partition
-from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, to_kafka_name
+from sluicegate.streams.contract.topics import (
+    DEAD_LETTERS,
+    MESSAGE_BYTES_MAX,
+    OUTPUTS,
+    RESOLUTIONS,
+    STARTS,
+    TIMER_REQUESTS,
+    to_kafka_name,
+)
 from sluicegate.streams.keys.identity import (
     RECORD_ID,
     STALE_AFTER_MS,
@@ -296,7 +304,7 @@ class StepContext(Generic[C_co]):
         owner = self.processor.name
         timer = TimerRequest(owner=owner, key=self.key, timer_id=timer_id, fire_at_ms=fire_at_ms)
         timer.after_control_offset = self.control.offset if after_command else None
-        self.send("timer.requests", self.key, timer, f"{owner}/{self.key}/{timer_id}/{fire_at_ms}")
+        self.send(TIMER_REQUESTS, self.key, timer, f"{owner}/{self.key}/{timer_id}/{fire_at_ms}")
 
     def verify_input(self) -> SignatureCheck:
         """Verify the input's signature. The result names the signer, or says why verification failed."""
@@ -334,9 +342,9 @@ class StepContext(Generic[C_co]):
 
 
 REQUIRED_SIGNERS: Final[Mapping[str, str]] = {
-    "approval.resolutions": "desk",
-    "job.starts": "pool",
-    "job.outputs": "pool",
+    RESOLUTIONS: "desk",
+    STARTS: "pool",
+    OUTPUTS: "pool",
 }
 """Topics whose records count only if this service has signed them. A stolen Kafka password is not enough."""
 Handlers = Mapping[tuple[str, type[Event]], Callable[[StepContext[C], Any], None]]
@@ -497,7 +505,7 @@ class ProcessorStep:
 
         def handle(ctx: StepContext[ProcessorState]) -> None:
             ctx.processor.on_unprocessable(ctx, event, code, message[:1000])
-            ctx.send("dead.letters", key, dead_letter, letter_id)
+            ctx.send(DEAD_LETTERS, key, dead_letter, letter_id)
 
         try:
             return self._run(store, record, control, key, handle)

@@ -22,7 +22,7 @@ from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.versions import DETECTOR_VERSION
 from sluicegate.streams.contract.step_settings import StepSettings
-from sluicegate.streams.contract.topics import GRANTS_PREFIX, LOGINS
+from sluicegate.streams.contract.topics import GRANTS_PREFIX, INTENTS, LOGINS, RESOLUTIONS
 from sluicegate.streams.control.epochs import Epoch, compute_commitment
 from sluicegate.streams.control.logins import Names, open_names
 from sluicegate.streams.control.state import ControlState, Snapshot
@@ -43,9 +43,6 @@ from sluicegate.streams.keys.renewals import count_renewals, find_key
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
-RESOLUTIONS_TOPIC = "approval.resolutions"
-"""The desk signs resolutions, because they let jobs run."""
-INTENTS_TOPIC = "job.intents"
 COMPILE_CACHE_SIZE = 16
 """How many compiled snapshots are kept, so that a rollback needs no compiling."""
 
@@ -257,9 +254,10 @@ class Control:
 
     def get_signer(self, topic: str, key: str) -> Signer | None:
         """Return the signer for an output record if it is a grant, a resolution or a workflow's intent, else None."""
-        if topic == INTENTS_TOPIC:
+        if topic == INTENTS:
             return self.agent_key(key)
-        return self.signer if topic in (RESOLUTIONS_TOPIC, LOGINS) or topic.startswith(GRANTS_PREFIX) else None
+        # The desk signs resolutions, because they let jobs run.
+        return self.signer if topic in (RESOLUTIONS, LOGINS) or topic.startswith(GRANTS_PREFIX) else None
 
     def get_verifier(self, key_id: str, at_ms: int | None = None) -> Verifier | None:
         """Return the verifier of a key id, or None if nobody may sign under it.

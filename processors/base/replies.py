@@ -10,6 +10,7 @@ from __future__ import annotations
 from sluicegate.processors.base.context import ProcessorState, StepContext
 from sluicegate.schemas.events import Closed, Decision, Event, Granted, Refused, Result
 from sluicegate.schemas.ids import CLOSED_BY_REVIEW, WORKFLOW
+from sluicegate.streams.contract.topics import WORKFLOW_REPLIES
 
 
 def forward_to_run(ctx: StepContext[ProcessorState]) -> None:
@@ -18,14 +19,14 @@ def forward_to_run(ctx: StepContext[ProcessorState]) -> None:
         return
     for topic, _, event, event_id in tuple(ctx.outputs):
         if topic == ctx.processor.journal_topic and _should_forward(event):
-            ctx.send("workflow.replies", event.run_id or "", event, f"{event_id}/run")  # type: ignore[attr-defined]
+            ctx.send(WORKFLOW_REPLIES, event.run_id or "", event, f"{event_id}/run")  # type: ignore[attr-defined]
 
 
 def forward_lost_attempt(ctx: StepContext[ProcessorState], run_id: str | None) -> None:
     """Copy the `AttemptEnded` that the step has just written to the job's run, if any. That event names no run."""
     if run_id is not None and ctx.key.startswith(WORKFLOW):
         _, _, event, event_id = ctx.outputs[-1]
-        ctx.send("workflow.replies", run_id, event, f"{event_id}/run")
+        ctx.send(WORKFLOW_REPLIES, run_id, event, f"{event_id}/run")
 
 
 def get_run_owners(ctx: StepContext[ProcessorState], began_by: str | None) -> list[str]:

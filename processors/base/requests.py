@@ -7,6 +7,7 @@ from typing import Any
 from sluicegate.processors.base.context import DEFAULT_DESK, ProcessorState, StepContext
 from sluicegate.schemas.events import ApprovalRequest, RequestWithdrawn
 from sluicegate.schemas.ids import AGENT_POOL, RUN_BY_AGENT, derive_id
+from sluicegate.streams.contract.topics import REQUESTS
 
 
 def build_request(ctx: StepContext[ProcessorState], timeout_sec: int, **fields: Any) -> ApprovalRequest:
@@ -31,10 +32,10 @@ def build_request(ctx: StepContext[ProcessorState], timeout_sec: int, **fields: 
 
 def send_request(ctx: StepContext[ProcessorState], request: ApprovalRequest) -> None:
     """Send a request to the desk."""
-    ctx.send("approval.requests", DEFAULT_DESK, request, request.request_id)
+    ctx.send(REQUESTS, DEFAULT_DESK, request, request.request_id)
 
 
 def withdraw_request(ctx: StepContext[ProcessorState], request_id: str, reason: str | None) -> None:
     """Tell the desk that a request no longer needs a decision."""
     event = RequestWithdrawn(request_id=request_id, desk=DEFAULT_DESK, origin=ctx.processor.name, reason=reason)
-    ctx.send("approval.requests", DEFAULT_DESK, event, derive_id("withdrawal", request_id))
+    ctx.send(REQUESTS, DEFAULT_DESK, event, derive_id("withdrawal", request_id))

@@ -24,18 +24,18 @@ from sluicegate.processors.clickhouse.query import (
 from sluicegate.processors.clickhouse.service import (
     PATHS,
     WAIT_SEC_MAX,
+    QueryRequest,
     Reply,
-    Request,
     build_failure_reply,
     build_json_reply,
 )
-from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS
-from sluicegate.schemas.errors import BadInput, DamagedState, SluicegateError, Unavailable
-from sluicegate.streams.log.clickhouse import (
+from sluicegate.processors.clickhouse.store import (
     AuditStore,
     QueryFailed,
     QueryResult,
 )
+from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS
+from sluicegate.schemas.errors import BadInput, DamagedState, SluicegateError, Unavailable
 
 JOB_ID_CHARS_MAX: Final = 1_000
 REBUILD_SEC_MAX: Final = 10.0
@@ -64,7 +64,7 @@ class AuditQueries:
             [str(row[0]) for row in store.read(COMBINATORS_SQL).rows],
         )
 
-    def answer(self, request: Request) -> Reply:
+    def answer(self, request: QueryRequest) -> Reply:
         """Answer an authorised request, of ClickHouse's clients or of ours."""
         path = request.target.partition("?")[0]
         try:
@@ -83,7 +83,7 @@ class AuditQueries:
                 raise DamagedState("ClickHouse is being rebuilt from the log, so rows are missing; try again later")
             self._rebuilding.unlink(missing_ok=True)
 
-    def _answer_client(self, request: Request) -> Reply:
+    def _answer_client(self, request: QueryRequest) -> Reply:
         if request.target.startswith("/ping"):
             return Reply(HTTPStatus.OK, b"Ok.\n", {"Content-Type": "text/plain; charset=UTF-8"})
         query, freshness = read_query(request, self._store.database), self.get_freshness()

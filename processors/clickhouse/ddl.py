@@ -8,11 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS, DETAIL_VIEWS
-from sluicegate.schemas.spreadsheets import build_escape_sql
-from sluicegate.streams.contract.topics import COPY_TOPICS, TOPICS
-from sluicegate.streams.log.clickhouse import RAW_SUFFIX
-from sluicegate.streams.log.tables import (
+from sluicegate.processors.clickhouse.store import RAW_SUFFIX
+from sluicegate.processors.clickhouse.tables import (
     EVENT_COLUMNS,
     EVENTS,
     LOG_ENDS,
@@ -24,6 +21,9 @@ from sluicegate.streams.log.tables import (
     quote_string,
     render_column,
 )
+from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS, DETAIL_VIEWS
+from sluicegate.streams.contract.topics import COPY_TOPICS, TOPICS
+from sluicegate.text.spreadsheets import build_escape_sql
 
 _ABSENCE_VIEWS: Final = {
     "executions_without_grant": "log_timestamp",

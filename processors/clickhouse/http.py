@@ -14,10 +14,10 @@ from email.message import Message
 from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl
 
-from sluicegate.processors.clickhouse.service import Reply, Request
+from sluicegate.processors.clickhouse.service import QueryRequest, Reply
+from sluicegate.processors.clickhouse.store import ERROR_HEADER, READ_SETTINGS, AuditStore, HttpAnswer
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.spreadsheets import escape_formulas_in_table
-from sluicegate.streams.log.clickhouse import ERROR_HEADER, READ_SETTINGS, AuditStore, HttpAnswer
+from sluicegate.text.spreadsheets import escape_formulas_in_table
 
 _PASSED_OPTIONS: Final = re.compile(
     "database|default_format|query_id|compress|enable_http_compression|client_protocol_version"
@@ -53,7 +53,7 @@ class ClientQuery(NamedTuple):
     headers: dict[str, str]
 
 
-def read_query(request: Request, database: str) -> ClientQuery:
+def read_query(request: QueryRequest, database: str) -> ClientQuery:
     """Read a request. ``database`` is the default one.
 
     Raises BadInput for what ClickHouse would act on and is not allowed here. If it were ignored, somebody who sets a

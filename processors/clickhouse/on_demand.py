@@ -28,8 +28,8 @@ from sluicegate.processors.clickhouse.service import (
     WAIT_SEC_MAX,
     AuditBackend,
     AuditService,
+    QueryRequest,
     Reply,
-    Request,
     build_failure_reply,
 )
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
@@ -74,7 +74,7 @@ class OnDemandStore:
         process = self._process
         return process is not None and process.poll() is None
 
-    def answer(self, request: Request) -> Reply:
+    def answer(self, request: QueryRequest) -> Reply:
         """Answer an authorised request; start ClickHouse first if it does not run."""
         try:
             body = request.body().encode() if request.method == "POST" else None

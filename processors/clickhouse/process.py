@@ -15,21 +15,21 @@ import msgspec
 
 from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import build_ddl
+from sluicegate.processors.clickhouse.embedded import find_damage, run_embedded
 from sluicegate.processors.clickhouse.lease import Lease
 from sluicegate.processors.clickhouse.projector import Projector
 from sluicegate.processors.clickhouse.service import (
     AuditBackend,
     AuditService,
+    QueryRequest,
     Reply,
-    Request,
     build_failure_reply,
 )
+from sluicegate.processors.clickhouse.store import AuditStore, get_database_name
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import DamagedState, Unavailable
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.keys.logins import build_kafka_config
-from sluicegate.streams.log.clickhouse import AuditStore, get_database_name
-from sluicegate.streams.log.clickhouse_embedded import find_damage, run_embedded
 from sluicegate.streams.process.derived_state import set_aside
 
 if TYPE_CHECKING:
@@ -68,7 +68,7 @@ class _LastingService:
             self._service = AuditService(self, self._settings, self._tree)
             self._service.start()
 
-    def answer(self, request: Request) -> Reply:
+    def answer(self, request: QueryRequest) -> Reply:
         """Answer an authorised request. One that meets damage only reads, so it is repeated on the new store."""
         request = msgspec.structs.replace(request, body=cache(request.body))
         deadline = time.monotonic() + REPLACE_SEC_MAX

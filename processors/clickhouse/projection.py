@@ -7,11 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import Undecodable
-from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.topics import COPY_TOPICS, is_allowed_on_topic
-from sluicegate.streams.log.tables import (
+from sluicegate.processors.clickhouse.tables import (
     EVENT_COLUMNS,
     EVENTS,
     MISPLACED,
@@ -22,6 +18,10 @@ from sluicegate.streams.log.tables import (
     to_stored_body,
     to_text,
 )
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import Undecodable
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.topics import COPY_TOPICS, is_allowed_on_topic
 
 ROW_BYTES_OVERHEAD: Final = 500
 """Bytes added to the size of each record's value when a batch is measured."""

@@ -22,6 +22,8 @@ from confluent_kafka.admin import AdminClient, OffsetSpec
 
 from sluicegate.processors.clickhouse.lease import Lease
 from sluicegate.processors.clickhouse.projection import Batch
+from sluicegate.processors.clickhouse.store import AuditStore, PartitionId
+from sluicegate.processors.clickhouse.tables import LOG_ENDS, LOG_IDENTITY
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, InvariantBroken, Unavailable
 from sluicegate.streams.contract import wall_clock
@@ -29,9 +31,7 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import DECISIONS, GRANTS_PREFIX, get_topic_spec, to_kafka_name, to_logical_name
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
 from sluicegate.streams.kafka.messages import poll_batch
-from sluicegate.streams.log.clickhouse import AuditStore, PartitionId
 from sluicegate.streams.log.segments import SegmentArchive
-from sluicegate.streams.log.tables import LOG_ENDS, LOG_IDENTITY
 
 WRITE_EVERY_SEC: Final = 1.0
 """A batch that is not full is written at most this often, because each insert has a high fixed cost."""

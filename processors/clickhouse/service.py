@@ -42,7 +42,7 @@ CONNECTION_SEC_MAX: Final = 15
 WAIT_SEC_MAX: Final = 300.0
 
 
-class Request(msgspec.Struct, frozen=True):
+class QueryRequest(msgspec.Struct, frozen=True):
     """An authorised request; ``body`` reads its body."""
 
     method: str
@@ -62,7 +62,7 @@ class Reply(msgspec.Struct, frozen=True):
 class AuditBackend(Protocol):
     """What answers the requests of the audit service."""
 
-    def answer(self, request: Request) -> Reply:
+    def answer(self, request: QueryRequest) -> Reply:
         """Answer an authorised request."""
 
 
@@ -133,7 +133,7 @@ def _make_handler(audit: AuditBackend, tree: AuditBackend, tokens: Sequence[str]
                 reply = _build_error_reply(self.path, HTTPStatus.UNAUTHORIZED, text)
             else:
                 backend = tree if self.path.partition("?")[0] in TREE_PATHS else audit
-                reply = backend.answer(Request(method, self.path, self.headers, self._body))
+                reply = backend.answer(QueryRequest(method, self.path, self.headers, self._body))
             self.answer(reply.status, reply.content, reply.headers)
 
         def _body(self) -> str:
@@ -151,7 +151,7 @@ def build_json_reply(status: HTTPStatus, payload: msgspec.Struct | dict[str, Any
     return Reply(status, content, {"Content-Type": "application/json"})
 
 
-def build_failure_reply(request: Request, error: SluicegateError) -> Reply:
+def build_failure_reply(request: QueryRequest, error: SluicegateError) -> Reply:
     """Build the reply to a request that failed, in the form that its client expects."""
     status = HTTPStatus.BAD_REQUEST if isinstance(error, BadInput) else HTTPStatus.SERVICE_UNAVAILABLE
     return _build_error_reply(request.target, status, str(error))

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from sluicegate.files.names import PERSON
 from sluicegate.policies.people.terms import AUDITOR
 from sluicegate.processors.clickhouse.job_views import JOBS, RECONCILIATION, VERDICTS
 from sluicegate.processors.clickhouse.permission_views import (
@@ -17,7 +18,6 @@ from sluicegate.processors.clickhouse.permission_views import (
     EXECUTIONS_WITHOUT_GRANT,
     STARTS_THAT_RAN,
 )
-from sluicegate.schemas.files.names import PERSON
 from sluicegate.schemas.ids import AGENT_POOL
 
 _TIMELINE_COLUMNS: Final = """

@@ -14,6 +14,7 @@ from sluicegate.policies.rules.windows import Slices, add_to_window, get_oldest_
 from sluicegate.processors.desk.state import DeskContext
 from sluicegate.schemas.events import ActionEnded, Comparison, ComparisonAnswered, SameAction, Share, Total
 from sluicegate.schemas.ids import derive_id
+from sluicegate.streams.contract.topics import RESOLUTIONS
 
 ACTION_RETENTION_MS: Final = 90 * 86_400_000
 """How long an action counts as done before."""
@@ -51,7 +52,7 @@ def on_comparison(ctx: DeskContext, event: Comparison) -> None:
         totals=totals,
     )
     answer_id = derive_id("compared", event.agent_id, event.compared_seq)
-    ctx.send("approval.resolutions", event.agent_id, answer, answer_id)
+    ctx.send(RESOLUTIONS, event.agent_id, answer, answer_id)
 
 
 def on_ended(ctx: DeskContext, event: ActionEnded) -> None:

@@ -29,6 +29,7 @@ from sluicegate.processors.desk.state import (
 from sluicegate.processors.desk.verdicts import count_claim_slots
 from sluicegate.schemas.events import ApprovalRequest, Handled, Handling, HandlingAction, Question
 from sluicegate.schemas.ids import derive_id
+from sluicegate.streams.contract.topics import RESOLUTIONS
 
 NOTE_CHARS_MAX: Final = 4_000
 QUESTIONS_MAX: Final = 10
@@ -227,7 +228,7 @@ def _ask(action: RequestAction) -> ActionResult | Fault:
         agent_id=request.agent_id,
         text=event.note or "",
     )
-    ctx.send("approval.resolutions", request.reply_key, question, question_id)
+    ctx.send(RESOLUTIONS, request.reply_key, question, question_id)
     return ActionResult()
 
 

@@ -13,6 +13,7 @@ from sluicegate.processors.desk.resolve import authenticate_person, refuse
 from sluicegate.processors.desk.state import DeskContext
 from sluicegate.schemas.events import PermitCommand, PermitCommandAccepted, PermitCommandForwarded
 from sluicegate.schemas.ids import derive_id
+from sluicegate.streams.contract.topics import RESOLUTIONS
 
 
 def on_permit_command(ctx: DeskContext, event: PermitCommand) -> None:
@@ -41,7 +42,7 @@ def on_permit_command(ctx: DeskContext, event: PermitCommand) -> None:
         queue=event.queue,
         excluded=event.excluded,
     )
-    ctx.send("approval.resolutions", event.agent_id, forwarded, derive_id("permit-command", ctx.key, accepted.seq))
+    ctx.send(RESOLUTIONS, event.agent_id, forwarded, derive_id("permit-command", ctx.key, accepted.seq))
 
 
 def _check_command(ctx: DeskContext, event: PermitCommand, person: str) -> Fault | None:

@@ -27,6 +27,7 @@ from sluicegate.schemas.events import (
     Viewed,
 )
 from sluicegate.schemas.ids import derive_id
+from sluicegate.streams.contract.topics import RESOLUTIONS
 from sluicegate.streams.keys.identity import Principal
 
 INCIDENT_CODES: Final = (
@@ -258,7 +259,7 @@ def resolve(
         edited_sha256=None if verdict is None else verdict.edited_sha256,
         is_erased=is_erased,
     )
-    ctx.send("approval.resolutions", request.reply_key, resolution, derive_id("resolution", request.request_id))
+    ctx.send(RESOLUTIONS, request.reply_key, resolution, derive_id("resolution", request.request_id))
     ctx.state.count_open(entry, -1)
     closed = msgspec.structs.replace(entry, request=b"", votes=[], outcome=outcome, by=by, resolved_at_ms=ctx.at_ms)
     closed.forget_at_ms = ctx.at_ms + RESOLVED_RETENTION_MS

@@ -67,7 +67,7 @@ from sluicegate.schemas.events import (
     ViewAccepted,
     Viewed,
 )
-from sluicegate.streams.contract.topics import DAY_MS
+from sluicegate.streams.contract.topics import APPROVAL_EVENTS, DAY_MS, DESK_TIMERS, REQUESTS, VERDICTS
 
 # --- requests
 
@@ -270,22 +270,22 @@ def on_alarm(ctx: DeskContext, event: Alarm) -> None:
 
 
 HANDLERS: Final[Handlers[DeskState]] = {
-    ("approval.requests", ApprovalRequest): on_request,
-    ("approval.requests", RequestWithdrawn): on_withdrawn,
-    ("approval.requests", RequestErased): on_erased,
-    ("approval.requests", RequestAnswered): on_answered,
-    ("approval.requests", RequestTitle): on_title,
-    ("approval.requests", Comparison): cross_agent.on_comparison,
-    ("approval.requests", ActionEnded): cross_agent.on_ended,
-    ("approval.verdicts", Verdict): on_verdict,
-    ("approval.verdicts", Viewed): on_viewed,
-    ("approval.verdicts", Handling): desk_handling.on_handling,
-    ("approval.verdicts", Duty): desk_duty.on_duty,
-    ("approval.verdicts", Alarm): on_alarm,
-    ("approval.verdicts", LoginChecked): on_login,
-    ("approval.verdicts", PermitCommand): on_permit_command,
-    ("timer.fired.desk", TimerFired): on_timer,
+    (REQUESTS, ApprovalRequest): on_request,
+    (REQUESTS, RequestWithdrawn): on_withdrawn,
+    (REQUESTS, RequestErased): on_erased,
+    (REQUESTS, RequestAnswered): on_answered,
+    (REQUESTS, RequestTitle): on_title,
+    (REQUESTS, Comparison): cross_agent.on_comparison,
+    (REQUESTS, ActionEnded): cross_agent.on_ended,
+    (VERDICTS, Verdict): on_verdict,
+    (VERDICTS, Viewed): on_viewed,
+    (VERDICTS, Handling): desk_handling.on_handling,
+    (VERDICTS, Duty): desk_duty.on_duty,
+    (VERDICTS, Alarm): on_alarm,
+    (VERDICTS, LoginChecked): on_login,
+    (VERDICTS, PermitCommand): on_permit_command,
+    (DESK_TIMERS, TimerFired): on_timer,
 }
 PROCESSOR: Final = Processor(
-    "desk", "approval.events", DeskState, HANDLERS, before_handler=apply_logins, after_handler=journal_alias_matches
+    "desk", APPROVAL_EVENTS, DeskState, HANDLERS, before_handler=apply_logins, after_handler=journal_alias_matches
 )

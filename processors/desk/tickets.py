@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 
+from sluicegate.files.names import ID
 from sluicegate.processors.desk.eligibility import Fault
 from sluicegate.processors.desk.state import DeskContext
 from sluicegate.schemas.events import Event, Handling, Verdict, Viewed
-from sluicegate.schemas.files.names import ID
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.keys.identity import KEY_ID, check_signature, parse_principal
 from sluicegate.streams.keys.members import TICKETS, build_key_lookup, find_signing_member

@@ -24,7 +24,7 @@ from sluicegate.processors.gate.facts import ComputedFacts
 from sluicegate.processors.gate.permit_store import end_permits
 from sluicegate.processors.gate.permits import distrust_scopes
 from sluicegate.processors.gate.requests import build_job_request
-from sluicegate.processors.gate.state import GateContext, Job, entry_name, load_job
+from sluicegate.processors.gate.state import GateContext, JobEntry, entry_name, load_job
 from sluicegate.schemas.events import (
     AuditDrawn,
     Finding,
@@ -67,7 +67,7 @@ def _entry_name(request_id: str) -> str:
     return f"audit/{request_id}"
 
 
-def set_inclusion(ctx: GateContext, job: Job, topic: str, computed: ComputedFacts, rules: list[RuleRef]) -> None:
+def set_inclusion(ctx: GateContext, job: JobEntry, topic: str, computed: ComputedFacts, rules: list[RuleRef]) -> None:
     """Set the probability that a judged job is audited, and store the facts and rules for its auditor."""
     terms, epoch = ctx.control.policy.audit, ctx.control.state.epoch
     if terms is None:
@@ -78,7 +78,7 @@ def set_inclusion(ctx: GateContext, job: Job, topic: str, computed: ComputedFact
     job.facts, job.rules = computed.facts, rules
 
 
-def raise_inclusion_for_permit(ctx: GateContext, job: Job, computed: ComputedFacts, rules: list[RuleRef]) -> None:
+def raise_inclusion_for_permit(ctx: GateContext, job: JobEntry, computed: ComputedFacts, rules: list[RuleRef]) -> None:
     """Audit a job under a permit at least with the policy's rate for such jobs.
 
     The first one that reaches a remembered target is always audited. Otherwise one careless approval of an attacker's
@@ -91,7 +91,9 @@ def raise_inclusion_for_permit(ctx: GateContext, job: Job, computed: ComputedFac
         job.inclusion, job.facts, job.rules = Inclusion(stratum, rate, mandatory=False), computed.facts, rules
 
 
-def draw_audit(ctx: GateContext, intent: Intent, job: Job, outcome: JobOutcome, result: Result | None = None) -> None:
+def draw_audit(
+    ctx: GateContext, intent: Intent, job: JobEntry, outcome: JobOutcome, result: Result | None = None
+) -> None:
     """Draw whether a finished job is audited, if the policy that judged it has audits."""
     if job.inclusion is None:
         return
@@ -142,13 +144,13 @@ def draw_audit(ctx: GateContext, intent: Intent, job: Job, outcome: JobOutcome, 
     ctx.send(AUDITS, ctx.key, event, f"gate/{ctx.key}/audit/{event.number}")
 
 
-def record_approver(job: Job, key_id: str) -> None:
+def record_approver(job: JobEntry, key_id: str) -> None:
     """Remember who approved a job or its output: they may not audit it."""
     person = key_id.removeprefix("person/")
     job.approved_by = sorted({*job.approved_by, person})
 
 
-def _request_audit(ctx: GateContext, intent: Intent, job: Job, draw: AuditDrawn, result: Result | None) -> None:
+def _request_audit(ctx: GateContext, intent: Intent, job: JobEntry, draw: AuditDrawn, result: Result | None) -> None:
     """Open an audit request that shows reviewers everything about the job."""
     terms = ctx.control.policy.audit
     due_sec = DUE_SEC if terms is None else terms.due_sec
@@ -221,7 +223,7 @@ def on_finding(ctx: GateContext, event: Resolution) -> None:
         ctx.put(entry_name(sample.job_id), job)
 
 
-def record_wrong_job(ctx: GateContext, job_id: str, job: Job) -> None:
+def record_wrong_job(ctx: GateContext, job_id: str, job: JobEntry) -> None:
     """Count a job that reviewers say should not have run. The caller writes the job's entry."""
     sample = None if job.audit_id is None else ctx.get(_entry_name(job.audit_id), PendingAudit)
     if sample is None or job.audit_id is None:

@@ -12,7 +12,7 @@ from sluicegate.processors.gate.judge import decode_intent, grant_next_attempt, 
 from sluicegate.processors.gate.limits import refuse_if_bad_sender
 from sluicegate.processors.gate.permits import distrust_scopes, offer_after_confirmation
 from sluicegate.processors.gate.requests import choose_queue
-from sluicegate.processors.gate.state import GateContext, Job, close_job, get_submission_ids, load_job, save_job
+from sluicegate.processors.gate.state import GateContext, JobEntry, close_job, get_submission_ids, load_job, save_job
 from sluicegate.schemas.events import Confirmation, ConfirmationRecorded, Intent
 from sluicegate.schemas.ids import BY_USER
 
@@ -57,7 +57,7 @@ def on_confirmation(ctx: GateContext, event: Confirmation) -> None:
         grant_next_attempt(ctx, intent, job)
 
 
-def end_unconfirmed(ctx: GateContext, intent: Intent, job: Job, *, is_withdrawn: bool) -> None:
+def end_unconfirmed(ctx: GateContext, intent: Intent, job: JobEntry, *, is_withdrawn: bool) -> None:
     """Close a job whose user has not answered: its agent has withdrawn it, or its deadline has come."""
     ctx.state.open_requests -= 1
     if is_withdrawn:

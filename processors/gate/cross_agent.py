@@ -20,13 +20,14 @@ from sluicegate.processors.gate.state import (
     CrossAgentAnswer,
     FactFields,
     GateContext,
-    Job,
+    JobEntry,
     end_action,
     mark_in_flight,
     save_job,
 )
 from sluicegate.schemas.events import Compared, Comparison, ComparisonAnswered, Intent, SameAction, Share
 from sluicegate.schemas.ids import derive_id
+from sluicegate.streams.contract.topics import REQUESTS
 
 if TYPE_CHECKING:
     from sluicegate.policies.rules.windows import Window
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
 _STATUS_TEXTS: Final = {"running": "submitted", "done": "done", "unknown": "perhaps done: its worker was lost,"}
 
 
-def request_comparison(ctx: GateContext, intent: Intent, job: Job, payload: Any, again_after: str | None) -> bool:
+def request_comparison(ctx: GateContext, intent: Intent, job: JobEntry, payload: Any, again_after: str | None) -> bool:
     """Ask the desk about other jobs, if a rule needs that and there is no answer yet. True if the job now waits."""
     if job.cross_agent_answer is not None or not ctx.control.policy.get_cross_agent_facts(intent.topic):
         return False
@@ -53,7 +54,7 @@ def request_comparison(ctx: GateContext, intent: Intent, job: Job, payload: Any,
     job.phase, job.hold_until_ms = "held", 0
     mark_in_flight(ctx, job)
     question = Comparison(desk=DEFAULT_DESK, compared_seq=job.compared_seq, **fields)
-    ctx.send("approval.requests", DEFAULT_DESK, question, derive_id("comparison", intent.agent_id, job.compared_seq))
+    ctx.send(REQUESTS, DEFAULT_DESK, question, derive_id("comparison", intent.agent_id, job.compared_seq))
     save_job(ctx, intent, job)
     return True
 
@@ -79,7 +80,7 @@ def build_comparison(ctx: GateContext, intent: Intent, job: FactFields, payload:
     return action_hash, shares
 
 
-def store_answer(job: Job, event: ComparisonAnswered) -> None:
+def store_answer(job: JobEntry, event: ComparisonAnswered) -> None:
     """Store the desk's answer for the next judgement."""
     job.compared_seq = 0
     job.cross_agent_answer = CrossAgentAnswer(event.same, {total.window: total.amount for total in event.totals})

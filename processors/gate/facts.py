@@ -39,11 +39,11 @@ from sluicegate.processors.gate.state import FactFields, GateContext, GateState,
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import Fact, Intent
-from sluicegate.schemas.files.tool_definitions import definition_hash
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.paths import MISSING, read_path
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.schemas.session import Session
+from sluicegate.schemas.tool_definitions import definition_hash
 
 WINDOWS_MAX: Final = 64
 """How many windows an agent's state holds. Beyond that, windows of one length are merged, which can overcount."""

@@ -36,7 +36,7 @@ from sluicegate.processors.gate.requests import (
 from sluicegate.processors.gate.state import (
     REQUEST_LIMIT_SCOPE,
     GateContext,
-    Job,
+    JobEntry,
     close_job,
     get_submission_ids,
     grant_job,
@@ -74,13 +74,13 @@ class _ApprovalPath(msgspec.Struct, frozen=True):
         return self.asks_user or self.request_id is not None
 
 
-def find_paused_scope(ctx: GateContext, intent: Intent, job: Job) -> str | None:
+def find_paused_scope(ctx: GateContext, intent: Intent, job: JobEntry) -> str | None:
     """Return the first paused scope that covers a job, or None. Tags from its payload count once it was judged."""
     tags = {*job.tags, *judged_tags(ctx, intent)}
     return ctx.control.state.find_pause(intent.agent_id, intent.topic, tags, intent.job_id)
 
 
-def close_if_revoked(ctx: GateContext, intent: Intent, job: Job) -> bool:
+def close_if_revoked(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
     """Close the job if an operator has revoked it since it arrived. Return whether it was closed."""
     tags = {*job.tags, *judged_tags(ctx, intent)}
     revocation = ctx.control.state.find_revocation(
@@ -99,7 +99,7 @@ def close_if_revoked(ctx: GateContext, intent: Intent, job: Job) -> bool:
     return True
 
 
-def decode_intent(ctx: GateContext, job: Job) -> Intent:
+def decode_intent(ctx: GateContext, job: JobEntry) -> Intent:
     """Return the intent in a job's entry. Raises InvariantBroken if it has none."""
     intent = ctx.codec.decode(job.intent)
     if not isinstance(intent, Intent):
@@ -107,7 +107,9 @@ def decode_intent(ctx: GateContext, job: Job) -> Intent:
     return intent
 
 
-def judge(ctx: GateContext, intent: Intent, job: Job, again_after: str | None = None, payload: Any = UNPARSED) -> None:
+def judge(
+    ctx: GateContext, intent: Intent, job: JobEntry, again_after: str | None = None, payload: Any = UNPARSED
+) -> None:
     """Judge a job by the active policy and act on the decision. Earlier permissions of the job no longer count.
 
     ``again_after`` names the request that was approved before.
@@ -147,7 +149,7 @@ def judge(ctx: GateContext, intent: Intent, job: Job, again_after: str | None = 
     _apply_decision(ctx, intent, job, path, rules, unmet_rules, computed)
 
 
-def judge_unless_stopped(ctx: GateContext, intent: Intent, job: Job) -> None:
+def judge_unless_stopped(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     """Grant or judge a job that has waited, unless it is revoked, erased or paused meanwhile."""
     if close_if_revoked(ctx, intent, job):
         return
@@ -162,7 +164,7 @@ def judge_unless_stopped(ctx: GateContext, intent: Intent, job: Job) -> None:
         judge(ctx, intent, job, again_after=job.again_after)
 
 
-def evaluate_policy(ctx: GateContext, intent: Intent, job: Job, payload: Any) -> tuple[ComputedFacts, Judgement]:
+def evaluate_policy(ctx: GateContext, intent: Intent, job: JobEntry, payload: Any) -> tuple[ComputedFacts, Judgement]:
     """Collect the facts of an intent and evaluate the active policy on them."""
     session = open_session(ctx.control.policy, ctx.control.keys, intent, ctx.at_ms)
     computed = collect_facts(get_history(ctx, trust.get_level(ctx, intent.topic), session), intent, job, payload)
@@ -176,7 +178,7 @@ def judge_facts(ctx: GateContext, computed: ComputedFacts) -> tuple[ComputedFact
     return computed, ctx.control.policy.judge(computed.subject)
 
 
-def is_at_request_limit(ctx: GateContext, job: Job) -> bool:
+def is_at_request_limit(ctx: GateContext, job: JobEntry) -> bool:
     """Return whether a held job must keep waiting because its agent is at the limit of open requests."""
     open_requests_max: int = ctx.control.settings.open_requests_max
     return job.phase == "held" and ctx.state.open_requests >= open_requests_max
@@ -185,7 +187,7 @@ def is_at_request_limit(ctx: GateContext, job: Job) -> bool:
 def _obtain_approval(
     ctx: GateContext,
     intent: Intent,
-    job: Job,
+    job: JobEntry,
     judgement: Judgement,
     rules: list[RuleRef],
     computed: ComputedFacts,
@@ -234,7 +236,7 @@ def _obtain_approval(
 def _journal_decision(
     ctx: GateContext,
     intent: Intent,
-    job: Job,
+    job: JobEntry,
     path: _ApprovalPath,
     rules: list[RuleRef],
     computed: ComputedFacts,
@@ -299,7 +301,7 @@ def _to_observed(judgement: Judgement) -> Observed:
 def _apply_decision(
     ctx: GateContext,
     intent: Intent,
-    job: Job,
+    job: JobEntry,
     path: _ApprovalPath,
     rules: list[RuleRef],
     unmet_rules: list[RuleRef],
@@ -326,7 +328,7 @@ def _apply_decision(
 
 
 def _merge_approved_constraints(
-    ctx: GateContext, job: Job, judgement: Judgement, rules: list[RuleRef]
+    ctx: GateContext, job: JobEntry, judgement: Judgement, rules: list[RuleRef]
 ) -> tuple[Judgement, list[RuleRef]]:
     """Return the judgement and its rules, with the constraints of earlier approvals merged in.
 
@@ -349,7 +351,7 @@ def _merge_approved_constraints(
     return replace(judgement, constraints=merged, decision=decision), rules
 
 
-def grant_next_attempt(ctx: GateContext, intent: Intent, job: Job) -> None:
+def grant_next_attempt(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     """Grant the next attempt of a permitted job, unless it is revoked or paused or must be judged again.
 
     It is judged again under another policy, and when the emergency access that permitted it is over.
@@ -378,7 +380,7 @@ def _is_readable(ctx: GateContext, intent: Intent) -> bool:
     return True
 
 
-def close_erased(ctx: GateContext, intent: Intent, job: Job) -> None:
+def close_erased(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     """Close a job whose payload was erased."""
     close_job(ctx, intent, job, "withdrawn", f"{PAYLOAD_ERASED}: {ERASED_REASON}", "gate")
 

@@ -6,13 +6,13 @@ import hashlib
 import re
 from typing import Any, Final
 
+from sluicegate.files.names import check_ids, check_topic_and_tags
 from sluicegate.policies.rules.intents import NAME_CHARS_MAX, TAG_CHARS_MAX, TAGS_MAX
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.gate.state import NO_CONSTRAINTS, GateContext, GateState
 from sluicegate.schemas.errors import BadPayload, KeyErased, SealingError
 from sluicegate.schemas.events import Intent, Sealed
-from sluicegate.schemas.files.names import check_ids, check_topic_and_tags
 from sluicegate.schemas.ids import RUNNER_ID, WORKFLOW
 from sluicegate.schemas.key_ids import check_key_id
 from sluicegate.schemas.payload import NONE, job_hash, parse_strict

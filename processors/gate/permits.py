@@ -31,7 +31,7 @@ from sluicegate.policies.snapshot.subject import compute_window_share
 from sluicegate.processors.base.context import ExpiringEntry, get_approvers
 from sluicegate.processors.base.replies import get_run_owners
 from sluicegate.processors.gate import permit_store as store
-from sluicegate.processors.gate.state import GateContext, Job, PermitOffer
+from sluicegate.processors.gate.state import GateContext, JobEntry, PermitOffer
 from sluicegate.schemas.events import (
     CallScope,
     Intent,
@@ -158,7 +158,7 @@ def compute_share(facts: Mapping[str, FactValue]) -> int | None:
 
 
 def use_permits(
-    ctx: GateContext, intent: Intent, job: Job, coverage: Coverage, constraints: Constraints
+    ctx: GateContext, intent: Intent, job: JobEntry, coverage: Coverage, constraints: Constraints
 ) -> Constraints | None:
     """Use the permits if they lift all reasons of a job. Return the job's constraints, or None if it must wait."""
     if coverage.open_reasons:
@@ -226,7 +226,7 @@ def seal_subjects(ctx: GateContext, intent: Intent, subjects: Sequence[str]) -> 
     return seal_title(title, ctx.control.keys, "" if intent.payload.algorithm == NONE else intent.payload.key_id)
 
 
-def _build_terms(ctx: GateContext, intent: Intent, job: Job, offer: PermitOffer) -> dict[str, Any]:
+def _build_terms(ctx: GateContext, intent: Intent, job: JobEntry, offer: PermitOffer) -> dict[str, Any]:
     return {
         "job_id": intent.job_id,
         "topic": intent.topic,
@@ -240,7 +240,7 @@ def _build_terms(ctx: GateContext, intent: Intent, job: Job, offer: PermitOffer)
     }
 
 
-def offer_after_confirmation(ctx: GateContext, intent: Intent, job: Job, queue: str) -> None:
+def offer_after_confirmation(ctx: GateContext, intent: Intent, job: JobEntry, queue: str) -> None:
     """Let a reviewer turn a confirmed job into a permit later. A user's confirmation gives none by itself."""
     if job.offer is None:
         return
@@ -273,7 +273,7 @@ def _give(ctx: GateContext, permit_id: str, terms: Mapping[str, Any], permit: Pe
         store.end_permits(ctx, [permit_id], "denied")
 
 
-def give_approved_permit(ctx: GateContext, intent: Intent, job: Job, event: Resolution) -> None:
+def give_approved_permit(ctx: GateContext, intent: Intent, job: JobEntry, event: Resolution) -> None:
     """Store the permit that people chose when they approved a job. An edited job gives none."""
     people = [key_id.removeprefix("person/") for key_id in get_approvers(event)]
     offer, job.offer, permit = job.offer, None, event.permit

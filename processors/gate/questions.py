@@ -10,10 +10,11 @@ from typing import Final
 
 from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.processors.gate.limits import Fault, check_envelope, refuse_if_bad_sender
-from sluicegate.processors.gate.state import GateContext, Job, entry_name, get_submission_ids, load_job
+from sluicegate.processors.gate.state import GateContext, JobEntry, entry_name, get_submission_ids, load_job
 from sluicegate.schemas.events import Answer, Answered, Question, Questioned, RequestAnswered
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.payload import ANSWER_BYTES_MAX
+from sluicegate.streams.contract.topics import REQUESTS
 
 QUESTIONS_MAX: Final = 20
 """How many questions about one job may be open. A further one drops the oldest."""
@@ -67,11 +68,11 @@ def on_answer(ctx: GateContext, event: Answer) -> None:
         agent_id=event.agent_id,
         answer=event.answer,
     )
-    ctx.send("approval.requests", DEFAULT_DESK, answered, derive_id("answer", event.request_id, event.question_id))
+    ctx.send(REQUESTS, DEFAULT_DESK, answered, derive_id("answer", event.request_id, event.question_id))
     ctx.journal(Answered, **get_submission_ids(event, job), question_id=event.question_id)
 
 
-def _check_answer(ctx: GateContext, event: Answer, job: Job | None) -> Fault | None:
+def _check_answer(ctx: GateContext, event: Answer, job: JobEntry | None) -> Fault | None:
     """What is wrong with an answer, or None."""
     if job is None or job.phase != "asked" or job.request_id != event.request_id:
         return "unknown_request", f"job `{event.job_id}` is not waiting for request `{event.request_id}`"

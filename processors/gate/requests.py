@@ -16,7 +16,7 @@ from sluicegate.policies.people.requests import RequestedAction, RequestSettings
 from sluicegate.processors.base.replies import get_run_owners
 from sluicegate.processors.base.requests import build_request, send_request
 from sluicegate.processors.gate import trust
-from sluicegate.processors.gate.state import GateContext, Job, timer_name, unmark_in_flight
+from sluicegate.processors.gate.state import GateContext, JobEntry, timer_name, unmark_in_flight
 from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.events import ApprovalRequest, Fact, Intent, RequestKind, RuleRef, Sealed
 from sluicegate.schemas.ids import WORKFLOW, derive_id
@@ -37,7 +37,7 @@ GATE_LAYER: Final = "gate"
 def open_request(
     ctx: GateContext,
     intent: Intent,
-    job: Job,
+    job: JobEntry,
     *,
     kind: RequestKind,
     rules: list[RuleRef],
@@ -71,7 +71,7 @@ def open_request(
     return request.request_id
 
 
-def ask_user(ctx: GateContext, intent: Intent, job: Job, rules: list[RuleRef]) -> None:
+def ask_user(ctx: GateContext, intent: Intent, job: JobEntry, rules: list[RuleRef]) -> None:
     """Let a job wait for its user's confirmation, as long as it would wait for a reviewer. It counts as a request."""
     timeout_sec = _get_terms(ctx, intent, job, rules, all_evaluated=True).timeout_sec
     unmark_in_flight(ctx, job)
@@ -81,7 +81,7 @@ def ask_user(ctx: GateContext, intent: Intent, job: Job, rules: list[RuleRef]) -
     ctx.set_timer(timer_name(intent.job_id), job.hold_until_ms)
 
 
-def choose_queue(ctx: GateContext, intent: Intent, job: Job) -> str:
+def choose_queue(ctx: GateContext, intent: Intent, job: JobEntry) -> str:
     """Return the queue that a job would have gone to without its user."""
     return _get_terms(ctx, intent, job, job.rules_to_confirm, all_evaluated=True).queue
 
@@ -93,7 +93,7 @@ def seal_effects(ctx: GateContext, intent: Intent, request_id: str, effects: Seq
 
 
 def _get_terms(
-    ctx: GateContext, intent: Intent, job: Job, rules: list[RuleRef], *, all_evaluated: bool
+    ctx: GateContext, intent: Intent, job: JobEntry, rules: list[RuleRef], *, all_evaluated: bool
 ) -> RequestSettings:
     return resolve_terms(
         ctx.control.policy, intent, _to_request_subject(intent, job), rules, all_evaluated=all_evaluated
@@ -123,12 +123,12 @@ def _get_submitter_terms(intent: Intent) -> dict[str, RuleSettings]:
     return {} if intent.ask is None else {ASK_LAYER: settings_from_ask(intent.ask, by_policy=by_policy)}
 
 
-def _to_request_subject(intent: Intent, job: Job) -> RequestedAction:
+def _to_request_subject(intent: Intent, job: JobEntry) -> RequestedAction:
     return RequestedAction(intent.agent_id, intent.topic, frozenset(job.tags), job.routing_facts)
 
 
 def request_break_glass_review(
-    ctx: GateContext, intent: Intent, job: Job, break_glass: BreakGlass, rules: list[RuleRef], facts: list[Fact]
+    ctx: GateContext, intent: Intent, job: JobEntry, break_glass: BreakGlass, rules: list[RuleRef], facts: list[Fact]
 ) -> None:
     """Ask people to review afterwards a job that runs during emergency access. The job does not wait.
 
@@ -154,7 +154,7 @@ def derive_request_id(intent: Intent, number: int, last_seq: int) -> str:
 def build_job_request(
     ctx: GateContext,
     intent: Intent,
-    job: Job,
+    job: JobEntry,
     kind: RequestKind,
     rules: list[RuleRef],
     reason: str,

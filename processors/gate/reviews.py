@@ -7,7 +7,7 @@ from typing import Final
 from sluicegate.processors.base.context import get_approvers, get_decider
 from sluicegate.processors.gate import audits
 from sluicegate.processors.gate.permit_store import end_permits
-from sluicegate.processors.gate.state import GateContext, Job, entry_name, load_job
+from sluicegate.processors.gate.state import GateContext, JobEntry, entry_name, load_job
 from sluicegate.schemas.events import IncidentRecorded, Resolution
 
 
@@ -67,6 +67,6 @@ _SECOND_REVIEW_NOTES: Final = {
 }
 
 
-def _record_approvers(job: Job, event: Resolution) -> None:
+def _record_approvers(job: JobEntry, event: Resolution) -> None:
     for person in get_approvers(event):
         audits.record_approver(job, person)

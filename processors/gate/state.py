@@ -33,10 +33,10 @@ from sluicegate.schemas.events import (
     SameAction,
     Sealed,
 )
-from sluicegate.schemas.files.tool_definitions import definition_hash
 from sluicegate.schemas.ids import AGENT_POOL, BY_KAFKA, derive_id
+from sluicegate.schemas.tool_definitions import definition_hash
 from sluicegate.streams.contract.engine import OutputRecord, measure_output
-from sluicegate.streams.contract.topics import GRANTS_PREFIX, to_kafka_name
+from sluicegate.streams.contract.topics import GRANTS_PREFIX, REQUESTS, to_kafka_name
 
 OVERDUE_RETENTION_MS: Final = LATE_REPORT_MS_MAX + 3_600_000
 """How long a job without a report is kept: longer than `outputs` accepts one."""
@@ -242,7 +242,7 @@ class AttemptFields(ComparisonFields, kw_only=True, omit_defaults=True):
     hold_until_ms: int = 0
 
 
-class Job(AttemptFields, kw_only=True, omit_defaults=True):
+class JobEntry(AttemptFields, kw_only=True, omit_defaults=True):
     """The entry of one job.
 
     Its fields are grouped in base classes, each with one subject. The stored entry is still one flat map, so this costs
@@ -278,7 +278,7 @@ _KEPT_WHEN_CLOSED: Final = frozenset(
     }
 )
 """A closed entry stays for the whole idempotency window, so it keeps no more than it must."""
-_ONLY_WHILE_OPEN: Final = tuple(name for name in Job.__struct_fields__ if name not in _KEPT_WHEN_CLOSED)
+_ONLY_WHILE_OPEN: Final = tuple(name for name in JobEntry.__struct_fields__ if name not in _KEPT_WHEN_CLOSED)
 
 
 def entry_name(job_id: str) -> str:
@@ -294,17 +294,17 @@ class SubmissionIds(TypedDict):
     submission_seq: int
 
 
-def get_submission_ids(event: Intent | Question | Answer | AttemptRunning, job: Job) -> SubmissionIds:
+def get_submission_ids(event: Intent | Question | Answer | AttemptRunning, job: JobEntry) -> SubmissionIds:
     """The ids of the job that an input is about."""
     return {"job_id": event.job_id, "agent_id": event.agent_id, "submission_seq": job.submission_seq}
 
 
-def get_job_state(job: Job) -> JobState:
+def get_job_state(job: JobEntry) -> JobState:
     """The state of a job as far as the gate knows it."""
     return job.outcome or _OPEN_STATES[job.phase]
 
 
-def submitted_hash(intent: Intent, job: Job) -> str | None:
+def submitted_hash(intent: Intent, job: JobEntry) -> str | None:
     """Return the hash of the submitted job, if a person has edited it since; else None."""
     return None if intent.job_hash == job.job_hash else job.job_hash
 
@@ -314,13 +314,13 @@ def timer_name(job_id: str) -> str:
     return f"hold/{job_id}"
 
 
-def load_job(ctx: GateContext, job_id: str) -> Job | None:
+def load_job(ctx: GateContext, job_id: str) -> JobEntry | None:
     """Return the job's entry. An expired entry counts as absent, even if it is not deleted yet."""
-    job = ctx.get(entry_name(job_id), Job)
+    job = ctx.get(entry_name(job_id), JobEntry)
     return None if job is not None and job.phase == "closed" and job.forget_at_ms <= ctx.at_ms else job
 
 
-def save_job(ctx: GateContext, intent: Intent, job: Job) -> None:
+def save_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     """Write the job's entry."""
     ctx.put(entry_name(intent.job_id), job)
 
@@ -335,7 +335,7 @@ def judged_tags(ctx: GateContext, intent: Intent) -> list[str]:
     return list(subject.merge_tags(ctx.control.policy.get_action(intent.topic), intent.risk_tags))
 
 
-def grant_job(ctx: GateContext, intent: Intent, job: Job) -> None:
+def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     """Grant the next attempt: journal its terms and send the grant to the pool's workers.
 
     If Kafka would refuse the grant, the job ends as not run. This applies in every logic version: version 1 could not
@@ -407,13 +407,13 @@ def _estimate_record_bytes(ctx: GateContext, grant: Grant) -> int:
     return measure_output(record) + _FRAMING_BYTES_MAX
 
 
-def _compute_start_deadline(ctx: GateContext, job: Job) -> int:
+def _compute_start_deadline(ctx: GateContext, job: JobEntry) -> int:
     """Return when the job must have started. A grant during emergency access ends with it."""
     start_by_ms: int = ctx.at_ms + ctx.control.settings.start_within_sec * 1000
     return min(start_by_ms, job.break_glass_until_ms) if job.break_glass_until_ms else start_by_ms
 
 
-def hold_job(ctx: GateContext, intent: Intent, job: Job, scope: str) -> None:
+def hold_job(ctx: GateContext, intent: Intent, job: JobEntry, scope: str) -> None:
     """Hold the job. A timer brings it back, because a resume command is not an input of this key.
 
     The timer of a paused job waits for such a command, so nothing is written meanwhile. If the timer service has read
@@ -440,7 +440,7 @@ def hold_job(ctx: GateContext, intent: Intent, job: Job, scope: str) -> None:
 
 
 def close_job(
-    ctx: GateContext, intent: Intent, job: Job, outcome: JobOutcome, reason: str | None, by: str | None
+    ctx: GateContext, intent: Intent, job: JobEntry, outcome: JobOutcome, reason: str | None, by: str | None
 ) -> None:
     """Close the job and tell its agent. The entry stays for the idempotency window, so that the id is not used again.
 
@@ -463,32 +463,32 @@ def close_job(
     save_job(ctx, intent, job)
 
 
-def mark_in_flight(ctx: GateContext, job: Job) -> None:
+def mark_in_flight(ctx: GateContext, job: JobEntry) -> None:
     """Count a job as in flight, unless it already is."""
     if not job.is_in_flight:
         ctx.state.in_flight += 1
         job.is_in_flight = True
 
 
-def unmark_in_flight(ctx: GateContext, job: Job) -> None:
+def unmark_in_flight(ctx: GateContext, job: JobEntry) -> None:
     """Stop counting a job as in flight."""
     if job.is_in_flight:
         ctx.state.in_flight -= 1
         job.is_in_flight = False
 
 
-def end_action(ctx: GateContext, intent: Intent, job: Job, outcome: JobOutcome) -> None:
+def end_action(ctx: GateContext, intent: Intent, job: JobEntry, outcome: JobOutcome) -> None:
     """Tell the desk the outcome of the job's action, if the desk was asked to compare it."""
     if not job.action:
         return
     ended = ActionEnded(
         job_id=intent.job_id, agent_id=intent.agent_id, desk=DEFAULT_DESK, action=job.action, outcome=outcome
     )
-    ctx.send("approval.requests", DEFAULT_DESK, ended, derive_id("ended", intent.agent_id, ctx.state.seq))
+    ctx.send(REQUESTS, DEFAULT_DESK, ended, derive_id("ended", intent.agent_id, ctx.state.seq))
     job.action = ""
 
 
-def mark_closed(ctx: GateContext, intent: Intent, job: Job, outcome: JobOutcome) -> None:
+def mark_closed(ctx: GateContext, intent: Intent, job: JobEntry, outcome: JobOutcome) -> None:
     """Mark the entry as closed and drop what only an open job needs."""
     unmark_in_flight(ctx, job)
     end_action(ctx, intent, job, outcome)
@@ -498,7 +498,7 @@ def mark_closed(ctx: GateContext, intent: Intent, job: Job, outcome: JobOutcome)
     if job.overdue and outcome == "unknown":  # its report may still come, and then it can be drawn for an audit
         job.forget_at_ms = max(job.forget_at_ms, ctx.at_ms + OVERDUE_RETENTION_MS)
     else:
-        blank = Job(phase="closed", job_hash="")
+        blank = JobEntry(phase="closed", job_hash="")
         for name in _ONLY_WHILE_OPEN:
             setattr(job, name, getattr(blank, name))
     ctx.schedule_deletion(entry_name(intent.job_id), job.forget_at_ms)

@@ -45,7 +45,7 @@ from sluicegate.processors.gate.reviews import on_break_glass_review, on_second_
 from sluicegate.processors.gate.state import (
     GateContext,
     GateState,
-    Job,
+    JobEntry,
     close_job,
     entry_name,
     get_job_state,
@@ -86,6 +86,7 @@ from sluicegate.schemas.events import (
     Withdrawal,
 )
 from sluicegate.schemas.ids import CLOSED_BY_REVIEW, UNKNOWN_JOB, WORKFLOW
+from sluicegate.streams.contract.topics import DECISIONS, GATE_TIMERS, INCIDENTS, INTENTS, RESOLUTIONS, RESULTS
 
 UNREPORTED_REASON: Final = "the agent took the permission and never reported an output, so the effect is unknown"
 CLEAN_DECISIONS: Final = ("ALLOW", "REDACT")
@@ -94,9 +95,9 @@ CLEAN_DECISIONS: Final = ("ALLOW", "REDACT")
 
 def accepts(topic: str, event: Event) -> bool:
     """Accept the gate's own resolutions, and the results that end or reopen an attempt or report a breach."""
-    if topic == "approval.resolutions":
+    if topic == RESOLUTIONS:
         return getattr(event, "origin", "gate") == "gate"
-    if topic == "job.results":
+    if topic == RESULTS:
         is_breach = isinstance(event, Quarantined) and event.rule == BREACH
         return is_breach or isinstance(event, (Result, AttemptEnded, AttemptReopened))
     return True
@@ -149,7 +150,7 @@ def on_intent(ctx: GateContext, intent: Intent) -> None:
         _refuse_intent(ctx, intent, *fault)
         return
     unreported.check_missing_reports(ctx, intent)
-    job = Job(
+    job = JobEntry(
         phase="held",
         job_hash=intent.job_hash,
         submission_seq=ctx.state.seq + 1,
@@ -165,7 +166,7 @@ def on_intent(ctx: GateContext, intent: Intent) -> None:
     judge(ctx, intent, job, payload=payload)
 
 
-def _is_harmless_retry(ctx: GateContext, intent: Intent, existing: Job | None, code: str) -> bool:
+def _is_harmless_retry(ctx: GateContext, intent: Intent, existing: JobEntry | None, code: str) -> bool:
     """Return whether an intent that would be refused only repeats a known job, and must be answered as a duplicate.
 
     An agent reads a refusal as "this job has not run". After a retry that may be false, and the agent could then submit
@@ -176,7 +177,7 @@ def _is_harmless_retry(ctx: GateContext, intent: Intent, existing: Job | None, c
     return existing is not None and existing.job_hash == intent.job_hash
 
 
-def _handle_duplicate(ctx: GateContext, intent: Intent, existing: Job) -> None:
+def _handle_duplicate(ctx: GateContext, intent: Intent, existing: JobEntry) -> None:
     """Handle a reused job id: the same content gets the same answer, different content is an incident."""
     if existing.job_hash != intent.job_hash:
         _refuse_intent(ctx, intent, "id_reused", f"job id `{intent.job_id}` was used for other content; use a new id")
@@ -286,7 +287,7 @@ _NON_BLOCKING_HANDLERS: Final[dict[RequestKind, Callable[[GateContext, Resolutio
 """The resolutions for which no job waits."""
 
 
-def _grant_with_edits(ctx: GateContext, intent: Intent, job: Job, event: Resolution) -> None:
+def _grant_with_edits(ctx: GateContext, intent: Intent, job: JobEntry, event: Resolution) -> None:
     """Grant an approved job. If a person edited it, the edited job is judged again and only that is granted."""
     try:
         new_intent = get_edited_intent(ctx, intent, event)
@@ -326,7 +327,7 @@ def on_result(ctx: GateContext, event: Result) -> None:
     close_job(ctx, intent, job, outcome, None, CLOSED_BY_REVIEW)
 
 
-def _score_job(ctx: GateContext, event: Result, job: Job) -> None:
+def _score_job(ctx: GateContext, event: Result, job: JobEntry) -> None:
     """Count a finished job in its agent's trust: as a success, an error, or neither.
 
     A destroyed output is always an error. A late job earns nothing, because it may have overrun its time. Nor
@@ -369,7 +370,7 @@ def on_breach(ctx: GateContext, event: Quarantined) -> None:
     ctx.put(entry_name(event.job_id), job)
 
 
-def _record_violation(ctx: GateContext, job_id: str, job: Job) -> None:
+def _record_violation(ctx: GateContext, job_id: str, job: JobEntry) -> None:
     job.violated = True
     trust.record_violation(ctx, "policy_violation", job_id)
 
@@ -416,7 +417,7 @@ def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
         save_job(ctx, intent, job)
 
 
-def _handle_abandoned_attempt(ctx: GateContext, intent: Intent, job: Job, event: AttemptEnded) -> None:
+def _handle_abandoned_attempt(ctx: GateContext, intent: Intent, job: JobEntry, event: AttemptEnded) -> None:
     """Handle an agent-run job whose agent did not report it, or never collected its permission.
 
     A parked run may come back late, so the permission is renewed for as long as a request would wait for a person.
@@ -444,7 +445,7 @@ def on_incident(ctx: GateContext, event: Incident) -> None:
         code, message = "wrong_signer", "only a monitor or an operator can report an incident"
     elif code is None and ctx.key != event.agent_id:
         code, message = "misrouted", f"written under key `{ctx.key}`; the key of an incident is its agent's id"
-    elif code is None and ctx.get(f"incident/{event.incident_id}", Job) is not None:
+    elif code is None and ctx.get(f"incident/{event.incident_id}", JobEntry) is not None:
         code, message = "repeated", f"incident `{event.incident_id}` was already reported"
     if code is not None:
         principal = None if checked.principal is None else checked.principal.key_id
@@ -459,7 +460,7 @@ def on_incident(ctx: GateContext, event: Incident) -> None:
         )
         return
     forget_at_ms = ctx.at_ms + ENTRY_RETENTION_MS  # a replay after that is stale
-    ctx.put(f"incident/{event.incident_id}", Job(phase="closed", job_hash="", forget_at_ms=forget_at_ms))
+    ctx.put(f"incident/{event.incident_id}", JobEntry(phase="closed", job_hash="", forget_at_ms=forget_at_ms))
     ctx.schedule_deletion(f"incident/{event.incident_id}", forget_at_ms)
     ctx.journal(IncidentRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=f"{event.kind}: {event.note}")
     by = None if checked.principal is None else checked.principal.key_id
@@ -496,7 +497,7 @@ def unprocessable(ctx: GateContext, event: Event | None, code: str, message: str
     ctx.refuse(
         job_id=job_id if is_authenticated else "",
         agent_id=ctx.key,
-        subject="intent" if ctx.record.topic == "job.intents" else "input",
+        subject="intent" if ctx.record.topic == INTENTS else "input",
         code=code,
         message=message,
         authenticated=is_authenticated,
@@ -512,24 +513,24 @@ def finish(ctx: GateContext) -> None:
 
 
 HANDLERS: Final[Handlers[GateState]] = {
-    ("job.intents", Intent): on_intent,
-    ("job.intents", Withdrawal): on_withdrawal,
-    ("job.intents", Answer): on_answer,
-    ("job.intents", Confirmation): on_confirmation,
-    ("approval.resolutions", PermitCommandForwarded): permits.on_permit_command,
-    ("approval.resolutions", Question): on_question,
-    ("approval.resolutions", Resolution): on_resolution,
-    ("approval.resolutions", ComparisonAnswered): on_compared,
-    ("job.results", Result): on_result,
-    ("job.results", AttemptEnded): on_attempt_ended,
-    ("job.results", Quarantined): on_breach,
-    ("job.results", AttemptReopened): on_late_report,
-    ("agent.incidents", Incident): on_incident,
-    ("timer.fired.gate", TimerFired): on_timer,
+    (INTENTS, Intent): on_intent,
+    (INTENTS, Withdrawal): on_withdrawal,
+    (INTENTS, Answer): on_answer,
+    (INTENTS, Confirmation): on_confirmation,
+    (RESOLUTIONS, PermitCommandForwarded): permits.on_permit_command,
+    (RESOLUTIONS, Question): on_question,
+    (RESOLUTIONS, Resolution): on_resolution,
+    (RESOLUTIONS, ComparisonAnswered): on_compared,
+    (RESULTS, Result): on_result,
+    (RESULTS, AttemptEnded): on_attempt_ended,
+    (RESULTS, Quarantined): on_breach,
+    (RESULTS, AttemptReopened): on_late_report,
+    (INCIDENTS, Incident): on_incident,
+    (GATE_TIMERS, TimerFired): on_timer,
 }
 PROCESSOR: Final = Processor(
     "gate",
-    "job.decisions",
+    DECISIONS,
     GateState,
     HANDLERS,
     accepts=accepts,

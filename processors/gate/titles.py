@@ -12,16 +12,17 @@ from typing import Any
 from sluicegate.policies.calls.effects import build_effects_title
 from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.processors.gate.facts import open_payload
-from sluicegate.processors.gate.state import GateContext, Job
+from sluicegate.processors.gate.state import GateContext, JobEntry
 from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import TITLED_EVENTS, Intent, RequestTitle, Sealed
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.payload import NONE
 from sluicegate.schemas.titles import seal_title
+from sluicegate.streams.contract.topics import REQUESTS
 
 
-def set_title(ctx: GateContext, intent: Intent, job: Job, payload: Any = None) -> None:
+def set_title(ctx: GateContext, intent: Intent, job: JobEntry, payload: Any = None) -> None:
     """Give a job its title, if it has one. Pass ``payload`` if it is decrypted already."""
     try:
         job.title = ctx.control.read_sealed(sealed_title, ctx, intent, payload)
@@ -50,4 +51,4 @@ def send_edited_title(ctx: GateContext, request_id: str) -> None:
     titles = (event.title for _, _, event, _ in ctx.outputs if isinstance(event, TITLED_EVENTS))
     if (title := next(titles, None)) is not None:
         event = RequestTitle(request_id=request_id, title=title)
-        ctx.send("approval.requests", DEFAULT_DESK, event, derive_id("title", request_id))
+        ctx.send(REQUESTS, DEFAULT_DESK, event, derive_id("title", request_id))

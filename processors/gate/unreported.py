@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from sluicegate.processors.gate import trust
-from sluicegate.processors.gate.state import GateContext, Job, MissingReport
+from sluicegate.processors.gate.state import GateContext, JobEntry, MissingReport
 from sluicegate.schemas.events import Intent
 
 VIOLATION_OCCASIONS: Final = 3
@@ -19,7 +19,7 @@ EXPIRES_AFTER_REPORTS: Final = 100
 EXPIRES_AFTER_MS: Final = 7 * 86_400_000
 
 
-def record_missing_report(ctx: GateContext, job_id: str, job: Job) -> None:
+def record_missing_report(ctx: GateContext, job_id: str, job: JobEntry) -> None:
     """Record that a job's report is overdue."""
     missing = MissingReport(job_id, job.granted_at_ms, ctx.at_ms, ctx.state.reports)
     ctx.state.unreported = [*ctx.state.unreported, missing][-VIOLATION_JOBS:]

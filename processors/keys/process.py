@@ -25,7 +25,7 @@ from sluicegate.schemas.events import ApprovalRequest, Event, KeyIssued, KeysEra
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.key_ids import parse_key_id
 from sluicegate.schemas.payload import NONE
-from sluicegate.streams.contract.topics import KEY_EVENTS, KEY_ISSUES, REQUESTS
+from sluicegate.streams.contract.topics import INTENTS, KEY_EVENTS, KEY_ISSUES, REQUESTS
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.kafka.client import Publisher, Tail, build_event_headers
 from sluicegate.streams.keys.folder import MASTER, load_former_masters, load_master
@@ -186,7 +186,7 @@ class KafkaKeyLog:
 
     def was_used(self) -> bool:
         """Check whether the log may hold encrypted data. An older version wrote intents, but no key events."""
-        topics = (KEY_EVENTS,) if self._settings.sealing == NONE else (KEY_EVENTS, "job.intents")
+        topics = (KEY_EVENTS,) if self._settings.sealing == NONE else (KEY_EVENTS, INTENTS)
         partitions = [
             (topic, partition)
             for topic in topics

@@ -26,17 +26,17 @@ import aiohttp
 import msgspec
 
 from sluicegate.processors.notify.notifications import Notification
-from sluicegate.processors.notify.slack import build_message
-from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.records import NoticeStatus
-from sluicegate.schemas.safe_text import strip_to_line
-from sluicegate.streams.process.notify_file import (
+from sluicegate.processors.notify.settings_file import (
     MailEntry,
     NotifyDocument,
     SlackEntry,
     WebhookEntry,
     parse_webhook_key,
 )
+from sluicegate.processors.notify.slack import build_message
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.records import NoticeStatus
+from sluicegate.text.safe_text import strip_to_line
 
 CONNECT_SEC_MAX: Final = 4.0
 SEND_SEC_MAX: Final = 8.0

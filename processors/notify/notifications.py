@@ -12,6 +12,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from sluicegate.processors.notify.settings_file import NotificationKind
 from sluicegate.schemas.events import (
     Alarmed,
     Cause,
@@ -24,9 +25,8 @@ from sluicegate.schemas.events import (
     SecondReviewDrawn,
 )
 from sluicegate.schemas.records import Journal, RequestKind, RiskTier
-from sluicegate.schemas.safe_text import strip_to_line
-from sluicegate.streams.process.notify_file import NotificationKind
 from sluicegate.streams.views.requests import RequestsView
+from sluicegate.text.safe_text import strip_to_line
 
 CLOSED_RETENTION_MS: Final = 24 * 3_600_000
 CLOSED_CACHED_MAX: Final = 20_000

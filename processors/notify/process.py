@@ -36,6 +36,13 @@ from sluicegate.processors.notify.delivery_state import (
     derive_notice_id,
 )
 from sluicegate.processors.notify.notifications import Notification, NotificationBuilder
+from sluicegate.processors.notify.settings_file import (
+    ChannelEntry,
+    NotifyDocument,
+    RetryEntry,
+    get_notify_path,
+    load_notify,
+)
 from sluicegate.processors.notify.titles import TitleResolver
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Unavailable, Undecodable
@@ -59,13 +66,6 @@ from sluicegate.streams.kafka.connection import await_broker
 from sluicegate.streams.keys.folder import load_service_signer
 from sluicegate.streams.keys.logins import build_kafka_config
 from sluicegate.streams.keys.titles import create_title_reader
-from sluicegate.streams.process.notify_file import (
-    ChannelEntry,
-    NotifyDocument,
-    RetryEntry,
-    get_notify_path,
-    load_notify,
-)
 from sluicegate.streams.views.request_sink import find_open_since_ms
 
 if TYPE_CHECKING:

@@ -9,8 +9,8 @@ from __future__ import annotations
 from typing import Any, Final
 
 from sluicegate.processors.notify.notifications import Notification, format_time
-from sluicegate.schemas.safe_text import strip_to_line
 from sluicegate.streams.process.slack import OPEN, REVIEW, escape_text
+from sluicegate.text.safe_text import strip_to_line
 
 HEADER_CHARS_MAX: Final = 150
 FIELD_CHARS_MAX: Final = 2_000

@@ -55,6 +55,7 @@ from sluicegate.schemas.events import (
     TimerRequest,
 )
 from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.streams.contract.topics import DECISIONS, OUTPUTS, OUTPUTS_TIMERS, RESOLUTIONS, RESULTS, STARTS
 from sluicegate.streams.control.scopes import Revocation
 from sluicegate.streams.keys.identity import KEY_ID, MEMBER_SEPARATOR, parse_principal
 from sluicegate.streams.views.jobs import get_runner_at_grant
@@ -111,9 +112,9 @@ class ParkedEvents(msgspec.Struct, kw_only=True):
 
 def accepts(topic: str, event: Event) -> bool:
     """Accept grants and late withdrawals from the gate's journal, and this processor's resolutions; no questions."""
-    if topic == "job.decisions":
+    if topic == DECISIONS:
         return isinstance(event, (Granted, NotWithdrawn))
-    if topic == "approval.resolutions":
+    if topic == RESOLUTIONS:
         return not isinstance(event, Question) and getattr(event, "origin", "outputs") == "outputs"
     return True
 
@@ -568,12 +569,12 @@ def _handle_parked_timeout(ctx: OutputsContext, job_id: str) -> None:
 
 
 HANDLERS: Final[Handlers[OutputsState]] = {
-    ("job.decisions", Granted): on_granted,
-    ("job.decisions", NotWithdrawn): on_not_withdrawn,
-    **{("job.outputs" if kind is Output else "job.starts", kind): on_worker for kind in WORKER_EVENTS},
-    ("approval.resolutions", Resolution): on_resolution,
-    ("timer.fired.outputs", TimerFired): on_timer,
+    (DECISIONS, Granted): on_granted,
+    (DECISIONS, NotWithdrawn): on_not_withdrawn,
+    **{(OUTPUTS if kind is Output else STARTS, kind): on_worker for kind in WORKER_EVENTS},
+    (RESOLUTIONS, Resolution): on_resolution,
+    (OUTPUTS_TIMERS, TimerFired): on_timer,
 }
 PROCESSOR: Final = Processor(
-    "outputs", "job.results", OutputsState, HANDLERS, accepts=accepts, after_handler=forward_to_run, can_defer=can_defer
+    "outputs", RESULTS, OutputsState, HANDLERS, accepts=accepts, after_handler=forward_to_run, can_defer=can_defer
 )

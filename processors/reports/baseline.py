@@ -50,9 +50,9 @@ def learn_baseline(records: Iterable[Record], codec: Codec, since_ms: int = 0) -
     journals: defaultdict[bytes, list[Any]] = defaultdict(list)
     results: dict[tuple[int, int], Record] = {}
     for record in records:
-        if record.topic == "job.results":
+        if record.topic == RESULTS:
             results[record.partition, record.offset] = record
-        elif record.topic == "job.decisions":
+        elif record.topic == DECISIONS:
             event = codec.decode_or_none(record.value)
             if isinstance(event, (Decision, Closed)):
                 journals[record.key].append(event)
@@ -64,7 +64,7 @@ def learn_baseline(records: Iterable[Record], codec: Codec, since_ms: int = 0) -
                 features[event.job_id] = event.features
                 continue
             bins = features.pop(event.job_id, [])
-            if event.cause.topic != "job.results" or event.at_ms < since_ms:
+            if event.cause.topic != RESULTS or event.at_ms < since_ms:
                 continue
             source = results.get((event.cause.partition, event.cause.offset))
             result = None if source is None else codec.decode_or_none(source.value)

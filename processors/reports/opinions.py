@@ -24,8 +24,9 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.topics import APPROVAL_EVENTS, DECISIONS, RESOLUTIONS
 
-REQUIRED_TOPICS: Final = (*replay.REQUIRED_TOPICS, "approval.events")
+REQUIRED_TOPICS: Final = (*replay.REQUIRED_TOPICS, APPROVAL_EVENTS)
 _LATER_REVIEWS: Final = ("audit", "second_review", "break_glass")
 
 
@@ -81,7 +82,7 @@ def suggest_from_log(
     Raises Unavailable if the key store cannot be read.
     """
     records = [*records]
-    topics = ("approval.resolutions", "approval.events", "job.decisions")
+    topics = (RESOLUTIONS, APPROVAL_EVENTS, DECISIONS)
     opinions = _Opinions(codec.decode_or_none(record.value) for record in records if record.topic in topics)
     jobs, unreadable = [], 0
     for decision, job in replay.list_past_jobs(records, codec, compile_bundle(bundle), keys):

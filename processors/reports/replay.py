@@ -54,14 +54,15 @@ from sluicegate.schemas.payload import SALT_BYTES, parse_strict, wrap_unencrypte
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.session import Session
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.topics import AUTONOMY, COMMANDS, DECISIONS, INTENTS, RESOLUTIONS, RESULTS
 
 REQUIRED_TOPICS: Final = (
-    "job.intents",
-    "job.decisions",
-    "job.results",
-    "agent.autonomy",
-    "approval.resolutions",
-    "control.commands",
+    INTENTS,
+    DECISIONS,
+    RESULTS,
+    AUTONOMY,
+    RESOLUTIONS,
+    COMMANDS,
 )
 """The topics that this needs."""
 INTENT_DELETED_REASON: Final = "the intent is not in the log any more"
@@ -230,23 +231,23 @@ class _LogIndex:
         """When an agent's level first changed from its initial one."""
         journals: defaultdict[bytes, list[Any]] = defaultdict(list)
         for record in records:
-            if record.topic in ("job.intents", "job.results"):
+            if record.topic in (INTENTS, RESULTS):
                 self._inputs[record.topic, record.partition, record.offset] = record
-            elif record.topic == "job.decisions":
+            elif record.topic == DECISIONS:
                 event = self._codec.decode_or_none(record.value)
                 if isinstance(event, (Decision, Held, Compared, Closed, IncidentRecorded)):
                     journals[record.key].append(event)
-            elif record.topic == "approval.resolutions":
+            elif record.topic == RESOLUTIONS:
                 event = self._codec.decode_or_none(record.value)
                 if isinstance(event, Resolution) and event.origin == "gate":
                     self.requests[event.request_id] = event.outcome
                     if event.kind == "break_glass":
                         self.reviews[event.agent_id, event.job_id] = event.outcome
-            elif record.topic == "agent.autonomy":
+            elif record.topic == AUTONOMY:
                 event = self._codec.decode_or_none(record.value)
                 if isinstance(event, LevelChanged) and event.change != "requested":
                     self.level_changed_ms.setdefault(event.agent_id, event.at_ms)
-            elif record.topic == "control.commands":
+            elif record.topic == COMMANDS:
                 event = self._codec.decode_or_none(record.value)
                 if isinstance(event, Command) and event.kind == "break_glass":
                     self.break_glass[event.command_id] = BreakGlass(event.by, event.reason or "")
@@ -305,7 +306,7 @@ class _AgentJournalPass:
             if isinstance(event, Held):
                 self._on_held(event)
             elif isinstance(event, Compared):
-                if event.cause.topic == "job.intents":
+                if event.cause.topic == INTENTS:
                     self._intent_causes[event.job_id] = event.cause
             elif isinstance(event, Decision):
                 self._on_decision(event)
@@ -316,7 +317,7 @@ class _AgentJournalPass:
         return self._in_period
 
     def _on_held(self, event: Held) -> None:
-        if event.cause.topic == "job.intents":
+        if event.cause.topic == INTENTS:
             self._intent_causes[event.job_id] = event.cause
         if event.scope == _OPEN_REQUESTS_SCOPE and event.job_id not in self._decided:
             # It was judged and counted, although the decision waits for a free place in the queue.
@@ -332,7 +333,7 @@ class _AgentJournalPass:
             self._forget_job(event.agent_id, event.job_id)
 
     def _judge_again(self, event: Decision) -> None:
-        cause = event.cause if event.cause.topic == "job.intents" else self._intent_causes.get(event.job_id)
+        cause = event.cause if event.cause.topic == INTENTS else self._intent_causes.get(event.job_id)
         opened = self._log.find_intent(cause)
         in_period = event.at_ms >= self._since_ms
         if isinstance(opened, str):
@@ -370,7 +371,7 @@ class _AgentJournalPass:
         entry = self._entries.get(event.job_id)
         if entry is not None:
             entry.failed = event.outcome == "failed"
-        if event.cause.topic == "job.results":
+        if event.cause.topic == RESULTS:
             result = self._log.find_result(event.cause)
             if result is not None:
                 self._replay.learn(result, event.at_ms)

@@ -25,15 +25,15 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import BY_POLICY
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.topics import AUDITS
+from sluicegate.streams.contract.topics import APPROVAL_EVENTS, AUDITS, COMMANDS, DECISIONS, RESOLUTIONS, SNAPSHOTS
 
 REQUIRED_TOPICS: Final = (
     AUDITS,
-    "approval.events",
-    "approval.resolutions",
-    "job.decisions",
-    "control.commands",
-    "policy.snapshots",
+    APPROVAL_EVENTS,
+    RESOLUTIONS,
+    DECISIONS,
+    COMMANDS,
+    SNAPSHOTS,
 )
 """The topics that an audit report needs."""
 

@@ -11,9 +11,10 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, Self
 
 from sluicegate.schemas import events as ev
-from sluicegate.schemas.formatting import format_time
 from sluicegate.schemas.ids import AGENT_POOL
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.streams.contract.topics import SNAPSHOTS
+from sluicegate.text.formatting import format_time
+from sluicegate.text.safe_text import escape_line
 
 JOB: Final = "job {job_id} of {agent_id}"
 REQUEST: Final = "request {request_id} ({kind}{job_id:, job @}, agent {agent_id})"
@@ -199,7 +200,7 @@ def _choose_second_review(event: ev.SecondReviewDrawn) -> str:
 
 
 def _choose_acknowledged(event: ev.Acknowledged) -> str:
-    subject = "snapshot" if event.topic == "policy.snapshots" else "command"
+    subject = "snapshot" if event.topic == SNAPSHOTS else "command"
     if not event.accepted:
         return f"gate {{instance}} refuses {subject} {{command_id}} [{{code}}]"
     return f"gate {{instance}} accepts {subject} {{command_id}}{{code:, @}}{{policy_snapshot:; active policy @}}"

@@ -43,7 +43,7 @@ class Stage(msgspec.Struct):
     attributes: dict[str, Value]
 
 
-class Job(msgspec.Struct):
+class TracedJob(msgspec.Struct):
     """One job. ``current_stage`` is the stage that has not ended; ``traceparent`` is the agent's, or empty."""
 
     agent_id: str
@@ -89,16 +89,16 @@ class Jobs:
     """The open jobs, by agent and job id. The gate limits how many an agent has, so none is dropped here."""
 
     def __init__(self) -> None:
-        self.open: dict[tuple[str, str], Job] = {}
+        self.open: dict[tuple[str, str], TracedJob] = {}
         self.changed: set[tuple[str, str]] = set()
         """The jobs that the store has to write or delete. The store empties this."""
 
-    def apply(self, seen: JournalEntry) -> Job | None:
+    def apply(self, seen: JournalEntry) -> TracedJob | None:
         """Return the job after this event; None if the event has no job, or the job's first event was not read."""
         event = seen.event
         key = getattr(event, "agent_id", ""), getattr(event, "job_id", "")
         if isinstance(event, SubmissionEvent) and seen.record.topic == DECISIONS and event.seq == event.submission_seq:
-            self.open[key] = Job(*key, get_traceparent(seen.record.headers), seen.input_ms, seen.input_ms)
+            self.open[key] = TracedJob(*key, get_traceparent(seen.record.headers), seen.input_ms, seen.input_ms)
         job = self.open.get(key)
         if job is not None:
             self.changed.add(key)
@@ -111,7 +111,7 @@ class Jobs:
         return job
 
 
-def _time_stages(job: Job, seen: JournalEntry, *, has_moved: bool) -> None:
+def _time_stages(job: TracedJob, seen: JournalEntry, *, has_moved: bool) -> None:
     """Record what the steps did in an event, and begin the stage of the job's new state."""
     event, input_ms, written_ms = seen.event, seen.input_ms, seen.record.timestamp_ms
     match event:

@@ -6,7 +6,7 @@ from typing import Any, Final, get_args
 
 from prometheus_client import CollectorRegistry, Counter, Histogram
 
-from sluicegate.processors.telemetry.jobs import Job, list_rule_names
+from sluicegate.processors.telemetry.jobs import TracedJob, list_rule_names
 from sluicegate.processors.telemetry.order import JOURNALS, JournalEntry
 from sluicegate.schemas.events import (
     Alarmed,
@@ -68,7 +68,7 @@ class JobMetrics:
         self._time_to_result = histogram("intent_to_result", "Time to the reviewed result.", "pool person")
         self._request_wait = histogram("request_wait", "Time that an approval request was open.", "queue")
 
-    def count(self, entry: JournalEntry, job: Job | None) -> None:
+    def count(self, entry: JournalEntry, job: TracedJob | None) -> None:
         """Count an event; ``job`` is its job as it is after the event."""
         match event := entry.event:
             case Decision():
@@ -96,7 +96,7 @@ class JobMetrics:
         if job is not None:
             self._observe_latency(entry, job)
 
-    def _observe_latency(self, entry: JournalEntry, job: Job) -> None:
+    def _observe_latency(self, entry: JournalEntry, job: TracedJob) -> None:
         labels = job.pool, str(job.waited_for_person).lower()
         match entry.event:
             case Decision() if job.decisions == 1:

@@ -9,16 +9,25 @@ from typing import Final, NamedTuple
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Event
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.topics import INTENTS
+from sluicegate.streams.contract.topics import (
+    APPROVAL_EVENTS,
+    DECISIONS,
+    INTENTS,
+    OUTPUTS,
+    RESOLUTIONS,
+    RESULTS,
+    RUNS,
+    STARTS,
+)
 
 JOURNALS: Final = {
-    "job.decisions": "gate",
-    "job.results": "outputs",
-    "approval.events": "desk",
-    "workflow.runs": "workflows",
+    DECISIONS: "gate",
+    RESULTS: "outputs",
+    APPROVAL_EVENTS: "desk",
+    RUNS: "workflows",
 }
 """The processor that writes each journal."""
-INPUTS: Final = (INTENTS, "job.starts", "job.outputs", "approval.resolutions")
+INPUTS: Final = (INTENTS, STARTS, OUTPUTS, RESOLUTIONS)
 """Topics read only for their append times. A journal's `at_ms` never goes back, so it hides the wait in a backlog."""
 TIMES_MAX: Final = 200_000
 HELD_MAX: Final = 20_000

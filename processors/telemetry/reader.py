@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 from prometheus_client import CollectorRegistry, Metric
 from prometheus_client.core import GaugeMetricFamily
 
-from sluicegate.processors.telemetry.jobs import QUEUED, Job, Jobs
+from sluicegate.processors.telemetry.jobs import QUEUED, Jobs, TracedJob
 from sluicegate.processors.telemetry.meters import JobMetrics
 from sluicegate.processors.telemetry.order import INPUTS, JOURNALS, CausalOrder
 from sluicegate.processors.telemetry.store import JobsStore
@@ -47,7 +47,11 @@ class Telemetry:
     """Turns records into metrics and log lines. ``trace`` sends the trace of a job and returns its id."""
 
     def __init__(
-        self, order: CausalOrder, jobs: Jobs, registry: CollectorRegistry, trace: Callable[[Job], str] | None = None
+        self,
+        order: CausalOrder,
+        jobs: Jobs,
+        registry: CollectorRegistry,
+        trace: Callable[[TracedJob], str] | None = None,
     ) -> None:
         self._order, self._trace = order, trace
         self._jobs, self._metrics = jobs, JobMetrics(registry)

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from sluicegate.processors.telemetry.jobs import Job, Jobs, Stage
+from sluicegate.processors.telemetry.jobs import Jobs, Stage, TracedJob
 from sluicegate.schemas.errors import DamagedState, Unavailable
 from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.kafka.client import Offsets
@@ -31,7 +31,7 @@ class JobsStore:
 
     def restore(self, source: str, spans: Mapping[tuple[str, int], tuple[int, int]]) -> Offsets:
         """Fill the jobs. Arguments as `SqliteStore.resume`; returns the offsets to resume at, if any."""
-        layout = (LOGIC_VERSION, *(cls.__struct_fields__ for cls in (Job, Stage, JobView)))
+        layout = (LOGIC_VERSION, *(cls.__struct_fields__ for cls in (TracedJob, Stage, JobView)))
         self._source = source
         try:
             self._store = store = SqliteStore(self._folder, _TABLES, layout)
@@ -39,7 +39,7 @@ class JobsStore:
             if store.is_new:
                 return {}
             with store.connection() as db:
-                stored = [store.decode(row[0], Job) for row in db.execute("SELECT state FROM jobs")]
+                stored = [store.decode(row[0], TracedJob) for row in db.execute("SELECT state FROM jobs")]
         except DamagedState:
             return {}  # `save` makes the store again
         except (OSError, Unavailable) as error:

@@ -13,7 +13,7 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor
 from opentelemetry.trace import SpanKind, StatusCode, format_trace_id, set_span_in_context
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from sluicegate.processors.telemetry.jobs import Job, Value
+from sluicegate.processors.telemetry.jobs import TracedJob, Value
 
 NS_PER_MS: Final = 1_000_000
 ERRORS: Final = ("failed", "lapsed", "unknown")
@@ -31,7 +31,7 @@ class TraceExporter:
         self._provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
         self._tracer = self._provider.get_tracer("sluicegate")
 
-    def send(self, job: Job) -> str:
+    def send(self, job: TracedJob) -> str:
         """Queue a span for the job and one below it for each stage. Returns the id of the trace."""
         parent = TraceContextTextMapPropagator().extract({"traceparent": job.traceparent}, Context())
         job_attributes = _prefix_attributes(

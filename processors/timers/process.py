@@ -37,7 +37,13 @@ from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.changelog import TIMERS_CHANGELOG
 from sluicegate.streams.contract.native_paths import make_plain_path
 from sluicegate.streams.contract.registry import get_registry
-from sluicegate.streams.contract.topics import APPLICATIONS, TIMER_OWNERS, to_kafka_name
+from sluicegate.streams.contract.topics import (
+    APPLICATIONS,
+    TIMER_FIRED_PREFIX,
+    TIMER_OWNERS,
+    TIMER_REQUESTS,
+    to_kafka_name,
+)
 from sluicegate.streams.engines.faust_app import (
     SEND_SEC_MAX,
     SESSION_TIMEOUT_SEC,
@@ -95,7 +101,7 @@ class TimerService:
         self._wake_offset = wake_offset
         self._fired_topics = {
             owner: app.topic(
-                to_kafka_name(tenant, f"timer.fired.{owner}"), key_serializer="raw", value_serializer="raw"
+                to_kafka_name(tenant, TIMER_FIRED_PREFIX + owner), key_serializer="raw", value_serializer="raw"
             )
             for owner in TIMER_OWNERS
         }
@@ -142,7 +148,7 @@ class TimerService:
 
     def _connect(self) -> None:
         requests = self.app.topic(
-            to_kafka_name(self._tenant, "timer.requests"),
+            to_kafka_name(self._tenant, TIMER_REQUESTS),
             key_serializer="raw",
             value_serializer="raw",
             value_type=bytes,

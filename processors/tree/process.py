@@ -17,19 +17,19 @@ from urllib.parse import parse_qsl
 
 from prometheus_client import Gauge
 
-from sluicegate.processors.clickhouse.service import Reply, Request, build_failure_reply, build_json_reply
+from sluicegate.processors.clickhouse.service import QueryRequest, Reply, build_failure_reply, build_json_reply
 from sluicegate.processors.tree.access import USER, KafkaAccess
 from sluicegate.processors.tree.proof import Proof, build_proof
 from sluicegate.processors.tree.store import TreeStore
 from sluicegate.processors.tree.writer import TreeWriter
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import DamagedState, NoSuchJob, SluicegateError, Unavailable
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.keys.folder import load_log_signer, load_new_pool_keys, load_public_keys
 from sluicegate.streams.log.notes import NoteKey
 from sluicegate.streams.process.metrics import get_metrics
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -94,7 +94,7 @@ class TreeService:
         with self.use_current():
             pass
 
-    def answer(self, request: Request) -> Reply:
+    def answer(self, request: QueryRequest) -> Reply:
         """Answer an authorised `GET /version`, `/checkpoint`, or `/proof` with `job`, `agent` and `content`."""
         path, _, query = request.target.partition("?")
         given = dict(parse_qsl(query))

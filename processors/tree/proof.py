@@ -20,13 +20,13 @@ from sluicegate.schemas.catalogue import load_schema
 from sluicegate.schemas.codec import read_schema_id
 from sluicegate.schemas.errors import BadInput, NoSuchJob, Unavailable
 from sluicegate.schemas.payload import NONE
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract.engine import Position, Record, get_position
 from sluicegate.streams.contract.topics import OUTPUTS, RESULTS
 from sluicegate.streams.control.scopes import format_job_scope
 from sluicegate.streams.keys.identity import KEY_ID, MEMBER_SEPARATOR
 from sluicegate.streams.log.merkle import prove_inclusion
 from sluicegate.streams.log.notes import open_checkpoint, sign_note
+from sluicegate.text.safe_text import escape_line
 
 E = TypeVar("E")
 FORMAT: Final = "sluicegate.proof.v1"

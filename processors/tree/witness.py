@@ -13,8 +13,8 @@ from typing import Final
 import httpx2
 
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.schemas.urls import mask_passwords
 from sluicegate.streams.log.merkle import NodeSource, prove_consistency
+from sluicegate.text.urls import mask_passwords
 
 TIMEOUT_SEC: Final = 10.0
 ANSWER_BYTES_MAX: Final = 4_096

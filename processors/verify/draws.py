@@ -9,10 +9,10 @@ from sluicegate.processors.verify.report import AS_RECORDED, VerifyReport
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import AuditDrawn, Command, SecondReviewDrawn
 from sluicegate.streams.contract.engine import OutputRecord
-from sluicegate.streams.contract.topics import AUDITS
+from sluicegate.streams.contract.topics import APPROVAL_EVENTS, AUDITS
 from sluicegate.streams.control.epochs import derive_epoch_key, parse_revealed_key
 
-DRAW_TOPICS: Final = (AUDITS, "approval.events")
+DRAW_TOPICS: Final = (AUDITS, APPROVAL_EVENTS)
 """The topics with draws: audits of finished jobs, and second reviews."""
 
 

@@ -20,7 +20,7 @@ import msgspec
 
 from sluicegate.policies.rules.windows import parse_window
 from sluicegate.processors.base.context import ERASED_REASON, ProcessorStep, WriteBuffer
-from sluicegate.processors.base.control import INTENTS_TOPIC, Control
+from sluicegate.processors.base.control import Control
 from sluicegate.processors.verify.draws import DRAW_TOPICS
 from sluicegate.processors.verify.overruled import OverruledControl
 from sluicegate.processors.verify.recorded_answers import RecordedAnswers
@@ -54,7 +54,16 @@ from sluicegate.schemas.records import Sealed
 from sluicegate.schemas.sealing import Keyring, LeafKeyring, NoKeyring
 from sluicegate.schemas.versions import DETECTOR_VERSION
 from sluicegate.streams.contract.engine import OutputRecord, Position, Record, Store, get_position
-from sluicegate.streams.contract.topics import DEAD_LETTERS, GRANTS_PREFIX, OUTPUTS, PERMITS, RESULTS
+from sluicegate.streams.contract.topics import (
+    DEAD_LETTERS,
+    DECISIONS,
+    GRANTS_PREFIX,
+    INTENTS,
+    OUTPUTS,
+    PERMITS,
+    REQUESTS,
+    RESULTS,
+)
 from sluicegate.streams.keys.identity import get_signed_ms
 from sluicegate.streams.log.scratch import DiskDict, DiskLists, StoredRecords
 
@@ -272,7 +281,7 @@ class Replayer:
         if self._indexed:
             return
         grants = [topic for topic in self._records.partitions if topic.startswith(GRANTS_PREFIX)]
-        for record in self._records.iter_records(*grants, INTENTS_TOPIC, "approval.requests", "job.decisions", PERMITS):
+        for record in self._records.iter_records(*grants, INTENTS, REQUESTS, DECISIONS, PERMITS):
             event = self._codec.decode_or_none(record.value)
             if isinstance(event, Decision):
                 self._decisions.append((record.key, event.job_id), event)

@@ -21,13 +21,13 @@ from sluicegate.schemas.catalogue import SchemaVersion, list_all_versions, load_
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, NewerVersion, Undecodable
 from sluicegate.schemas.events import Event
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract.engine import Record, get_position
 from sluicegate.streams.contract.registry import FileRegistry
 from sluicegate.streams.keys.identity import parse_public_key
 from sluicegate.streams.log.merkle import check_inclusion, hash_record
 from sluicegate.streams.log.notes import NoteKey, open_checkpoint, open_note
+from sluicegate.text.safe_text import escape_line
 
 _REMEDY: Final = "ask for the file of `sluicegate audit job ID --proof FILE` again"
 

@@ -23,7 +23,7 @@ from sluicegate.processors.gate.judge import add_requested_approval
 from sluicegate.processors.gate.requests import GATE_LAYER
 from sluicegate.processors.verify.recorded_answers import ERASED_PAYLOAD
 from sluicegate.schemas.events import Decision, Intent, RuleRef
-from sluicegate.schemas.files.tool_definitions import definition_hash
+from sluicegate.schemas.tool_definitions import definition_hash
 
 
 def recompute_decision(

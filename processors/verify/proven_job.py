@@ -34,11 +34,11 @@ from sluicegate.schemas import events as ev
 from sluicegate.schemas.errors import BadPayload
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.payload import hash_payload, job_hash, parse_strict
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract.engine import Position, Record
 from sluicegate.streams.contract.topics import COMMANDS, OUTPUTS
 from sluicegate.streams.keys.identity import STALE_AFTER_MS, Ed25519Verifier, get_signed_ms
 from sluicegate.streams.views.jobs import JobView, apply
+from sluicegate.text.safe_text import escape_line
 
 _SIGNED_FIELDS: Final = (
     *("request_id", "verdict_id", "verdict", "reason", "choice", "edited"),

@@ -32,7 +32,7 @@ from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.gate import cross_agent, edits, facts, judge, limits, permits, titles, trust
 from sluicegate.processors.gate.requests import seal_effects
-from sluicegate.processors.gate.state import LOST_ATTEMPT_SUFFIX, FactFields, GateContext, Job
+from sluicegate.processors.gate.state import LOST_ATTEMPT_SUFFIX, FactFields, GateContext, JobEntry
 from sluicegate.processors.outputs import content_review, review
 from sluicegate.processors.outputs.content_review import UNREADABLE, ReviewedOutput, get_quarantine_key_id, request_id
 from sluicegate.processors.outputs.state import BREACH, Attempt, OutputsContext
@@ -196,7 +196,7 @@ class RecordedAnswers:
         ]
 
     def _evaluate(
-        self, ctx: GateContext, intent: ev.Intent, job: Job, payload: Any
+        self, ctx: GateContext, intent: ev.Intent, job: JobEntry, payload: Any
     ) -> tuple[facts.ComputedFacts, Judgement]:
         level = trust.get_level(ctx, intent.topic)
         policy, keys = ctx.control.policy, ctx.control.keys

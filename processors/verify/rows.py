@@ -13,12 +13,12 @@ from typing import Any
 import msgspec
 
 from sluicegate.processors.clickhouse.projection import EVENT_COLUMN_NAMES, to_rows
+from sluicegate.processors.clickhouse.tables import EVENTS, PERMANENT_TOPICS, POSITION_COLUMNS, UNDECODABLE, get_tables
 from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract.engine import Position, Record
 from sluicegate.streams.contract.topics import COPY_TOPICS, is_allowed_on_topic
 from sluicegate.streams.log.scratch import DiskDict, DiskLists, store_records
-from sluicegate.streams.log.tables import EVENTS, PERMANENT_TOPICS, POSITION_COLUMNS, UNDECODABLE, get_tables
 
 PartitionOffsets = Mapping[tuple[str, int], int]
 """An offset of each partition, by logical topic and partition."""

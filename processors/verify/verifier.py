@@ -56,6 +56,7 @@ from sluicegate.streams.contract.topics import (
     APPLICATIONS,
     COMMANDS,
     COPY_TOPICS,
+    DECISIONS,
     FOREVER,
     GRANTS_PREFIX,
     KEY_EVENTS,
@@ -63,7 +64,10 @@ from sluicegate.streams.contract.topics import (
     NOTICES,
     REQUESTS,
     SNAPSHOTS,
+    STARTS,
+    TIMER_FIRED_PREFIX,
     TIMER_OWNERS,
+    TIMER_REQUESTS,
     TOPICS,
     TREE,
     get_topic_spec,
@@ -448,10 +452,10 @@ class Verifier:
         """Check that each start repeats the terms of the grant it names. `outputs` refuses starts without a grant."""
         report = VerifyReport()
         granted: DiskDict[AttemptKey, dict[str, Any]] = DiskDict(AttemptKey, dict)
-        for grant in iter_events(self._codec, self._records.iter_records("job.decisions"), Granted):
+        for grant in iter_events(self._codec, self._records.iter_records(DECISIONS), Granted):
             terms = {"pool": grant.pool, "granted_seq": grant.seq, "plan_hash": grant.plan_hash}
             granted[grant.grant_id, grant.agent_id, grant.job_id, grant.attempt] = terms
-        for record in self._records.iter_records("job.starts"):
+        for record in self._records.iter_records(STARTS):
             if not isinstance(started := self._codec.decode_or_none(record.value), Started):
                 continue
             terms = granted.get((started.grant_id, started.agent_id, started.job_id, started.attempt), {})
@@ -464,17 +468,17 @@ class Verifier:
         report = VerifyReport()
         has_fired: DiskDict[TimerKey, bool] = DiskDict(TimerKey, bool)
         has_fired.update(dict.fromkeys(self._since.timers, False))
-        for record in self._records.iter_records("timer.requests"):
+        for record in self._records.iter_records(TIMER_REQUESTS):
             if isinstance(event := self._codec.decode_or_none(record.value), TimerRequest):
                 has_fired[event.owner, record.key, event.key, event.timer_id, event.fire_at_ms] = False
-        for record in self._records.iter_records(*[f"timer.fired.{owner}" for owner in TIMER_OWNERS]):
+        for record in self._records.iter_records(*[TIMER_FIRED_PREFIX + owner for owner in TIMER_OWNERS]):
             fired = self._codec.decode_or_none(record.value)
             if isinstance(fired, TimerFired) and record.topic.endswith(f".{fired.owner}"):
                 timer = (fired.owner, record.key, fired.key, fired.timer_id, fired.fire_at_ms)
                 if timer in has_fired:
                     has_fired[timer] = True
                     continue
-            if not self._has_unread_deletions("timer.requests"):
+            if not self._has_unread_deletions(TIMER_REQUESTS):
                 message = "no step asked for this timer, so somebody else wrote it"
                 report.add_fault("foreign", record, message)
         if self._newest_ms is None:

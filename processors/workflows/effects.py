@@ -30,6 +30,7 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.ids import WORKFLOW, derive_id
 from sluicegate.schemas.key_ids import job_key, parse_key_id
 from sluicegate.schemas.payload import NONE, SALT_BYTES, job_hash
+from sluicegate.streams.contract.topics import INTENTS
 
 if TYPE_CHECKING:
     from sluicegate.policies.workflows.state_machine import RunStateMachine
@@ -59,7 +60,7 @@ def _withdraw(loaded: LoadedRun, machine: RunStateMachine, effect: Withdraw) -> 
         return
     agent_id, job_id = _get_agent_id(loaded, effect.step), loaded.job_id(effect.step, effect.attempt)
     withdrawal = Withdrawal(job_id=job_id, agent_id=agent_id, reason=reason or "the run goes on without it")
-    ctx.send("job.intents", agent_id, withdrawal, derive_id("withdrawal", agent_id, job_id))
+    ctx.send(INTENTS, agent_id, withdrawal, derive_id("withdrawal", agent_id, job_id))
 
 
 def _set_timer(loaded: LoadedRun, machine: RunStateMachine, effect: StartTimer) -> None:
@@ -152,7 +153,7 @@ def _submit_action(loaded: LoadedRun, machine: RunStateMachine, act: SubmitActio
         constraints=_to_json(dict(step.constraints)).decode() if step.constraints else "{}",
         began_by=loaded.start.agent_id,
     )
-    ctx.send("job.intents", agent_id, intent, derive_id("intent", agent_id, job_id, intent.job_hash))
+    ctx.send(INTENTS, agent_id, intent, derive_id("intent", agent_id, job_id, intent.job_hash))
 
 
 class IntentParts(msgspec.Struct, frozen=True):

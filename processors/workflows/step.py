@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from sluicegate.files.faults import suggest
+from sluicegate.files.names import check_ids
 from sluicegate.policies.documents.definition import WHOLE_RUN, ExpressionError
 from sluicegate.policies.workflows.library import load_definition
 from sluicegate.policies.workflows.run import StepOutcome, TimerKind, new_run
@@ -53,8 +55,7 @@ from sluicegate.schemas.events import (
     TimerFired,
     Trigger,
 )
-from sluicegate.schemas.files.faults import suggest
-from sluicegate.schemas.files.names import check_ids
+from sluicegate.streams.contract.topics import RESOLUTIONS, RUNS, TRIGGERS, WORKFLOW_REPLIES, WORKFLOWS_TIMERS
 
 RUN_ID_CHARS_MAX: Final = 64
 """Limited, because the ids of a run's jobs begin with it."""
@@ -65,7 +66,7 @@ TIMER_KINDS: Final[tuple[TimerKind, ...]] = ("timeout", "retry", "wait")
 
 def accepts(topic: str, event: Event) -> bool:
     """Accept only the resolutions of the engine's own requests, and all other inputs."""
-    if topic == "approval.resolutions":
+    if topic == RESOLUTIONS:
         return getattr(event, "origin", "workflows") == "workflows"
     return True
 
@@ -389,10 +390,10 @@ def _delete_run(ctx: RunContext, loaded: LoadedRun) -> None:
 
 
 HANDLERS: Final[Handlers[RunState]] = {
-    ("workflow.triggers", Trigger): on_trigger,
-    ("workflow.triggers", RunCommand): on_command,
-    **{("workflow.replies", kind): on_reply for kind in _REPLY_HANDLERS},
-    ("approval.resolutions", Resolution): on_resolution,
-    ("timer.fired.workflows", TimerFired): on_timer,
+    (TRIGGERS, Trigger): on_trigger,
+    (TRIGGERS, RunCommand): on_command,
+    **{(WORKFLOW_REPLIES, kind): on_reply for kind in _REPLY_HANDLERS},
+    (RESOLUTIONS, Resolution): on_resolution,
+    (WORKFLOWS_TIMERS, TimerFired): on_timer,
 }
-PROCESSOR: Final = Processor("workflows", "workflow.runs", RunState, HANDLERS, accepts=accepts)
+PROCESSOR: Final = Processor("workflows", RUNS, RunState, HANDLERS, accepts=accepts)

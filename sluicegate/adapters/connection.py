@@ -17,7 +17,7 @@ import httpcore2
 from sluicegate.adapters.status import Refused
 from sluicegate.adapters.transport import build_pool_options, get_header, is_loopback, make_request, parse_url
 from sluicegate.schemas.errors import BadInput, BadPayload, Unavailable
-from sluicegate.schemas.urls import mask_url
+from sluicegate.text.urls import mask_url
 
 CONNECT_SEC_MAX: Final = 5.0
 RESPONSE_SEC_MAX: Final = 15.0

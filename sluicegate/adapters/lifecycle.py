@@ -19,8 +19,8 @@ from urllib.parse import quote
 from sluicegate.adapters.conversations import select_folders
 from sluicegate.adapters.status import Failed, Refused, Status, Unreported
 from sluicegate.adapters.values import OPAQUE, decode, encode_arguments, restore, to_json
+from sluicegate.schemas.constraints import find_unenforced
 from sluicegate.schemas.errors import BadPayload, SluicegateError
-from sluicegate.schemas.files.constraints import find_unenforced
 
 POLL_SEC_MAX: Final = 50.0
 TYPES_CHARS_MAX: Final = 60_000

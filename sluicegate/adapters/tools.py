@@ -12,8 +12,8 @@ from typing import Any, Final, Generic, TypeVar
 
 from sluicegate.adapters.client import WAIT_SEC, AsyncClient, Client, Refused, Status, message_of
 from sluicegate.adapters.lifecycle import LOGGER
+from sluicegate.files.names import tool_topic
 from sluicegate.schemas.errors import BadInput, SluicegateError
-from sluicegate.schemas.files.names import tool_topic
 
 JOB_ID_KEY: Final = "sluicegate_job_id"
 """The key under which a parked call stores its job id."""

@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from sluicegate.admin.policy_folder import write_texts
+from sluicegate.files.locks import try_lock
 from sluicegate.policies.authoring.edits import append_to_yaml_list, format_item
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.schemas.files.locks import try_lock
 
 HEADER = "# The agents that the gate accepts.\nagents: []\n"
 

@@ -9,18 +9,18 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from sluicegate.adapters import drafting
-from sluicegate.adapters.guessing import Guess, guess_effects
 from sluicegate.admin.policy_folder import write_texts
+from sluicegate.files.names import PERSON, to_pool_name, to_topic_segment
 from sluicegate.policies.authoring.edits import append_to_yaml_list
 from sluicegate.policies.authoring.foreign_schema import to_payload_schema
+from sluicegate.policies.drafting import rendering as drafting
+from sluicegate.policies.drafting.guessing import Guess, guess_effects
 from sluicegate.policies.parsing.normal_forms import normalize_host
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, read_folder
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.names import PERSON, to_pool_name, to_topic_segment
-from sluicegate.schemas.files.tool_definitions import definition_text, describe_changes
 from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.tool_definitions import definition_text, describe_changes
 
 ACTIONS_TEMPLATE: Final = """\
 # What each topic is. A call that does not fit its `payload_schema` is refused, and one whose tool no longer has

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import yaml
 
+from sluicegate.files.names import NAME, PERSON
 from sluicegate.infra import admin
 from sluicegate.infra.plan.check import is_self_managed
 from sluicegate.infra.plan.desired import plan_members
@@ -18,7 +19,6 @@ from sluicegate.infra.plan.render import render_removal_script
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.run import AGENT_MASTER_HOLDERS, DRAWS, NAMES_KEY_HOLDERS
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.names import NAME, PERSON
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import GRANTS_PREFIX

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from sluicegate.admin.reporter import LINES_MAX, Reporter
 from sluicegate.infra.admin import TopicDrift
 from sluicegate.infra.plan.check import REMEDY, find_gaps
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.infra.plan.desired import Plan

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from sluicegate.admin.policy_folder import format_folder_argument, is_built_in
 from sluicegate.admin.reporter import Reporter
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.policies.snapshot.load import Bundle

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from sluicegate.admin.folder_record import FolderRecord
+from sluicegate.files.atomic import write_atomically
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.atomic import write_atomically
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings

@@ -17,17 +17,17 @@ from sluicegate.admin.active_policy import to_bundle
 from sluicegate.admin.kafka_gaps import warn_of_gaps
 from sluicegate.admin.prepare import plan_for_bundle
 from sluicegate.admin.reporter import Reporter
+from sluicegate.files.locks import try_lock
 from sluicegate.infra import admin
 from sluicegate.infra.plan.check import is_self_managed
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.schemas.errors import SluicegateError, Unavailable
-from sluicegate.schemas.files.locks import try_lock
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract.topics import GRANTS_PREFIX, to_kafka_name
 from sluicegate.streams.kafka.writable import WritableTopics
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.logins import build_kafka_config, list_valid_member_logins
 from sluicegate.streams.log.reading import list_log_topics
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.policies.snapshot.load import Bundle

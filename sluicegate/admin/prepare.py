@@ -23,7 +23,6 @@ from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents, read_folder
 from sluicegate.schemas.errors import BadInput, LoginRefused
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.control.scopes import EVERYTHING
@@ -39,6 +38,7 @@ from sluicegate.streams.keys.logins import (
     resolve_login,
 )
 from sluicegate.streams.keys.tls import make_service_secrets
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.admin.renewal import RenewalPlan

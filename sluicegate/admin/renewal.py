@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from sluicegate.files.locks import try_lock
 from sluicegate.infra import acls, admin
 from sluicegate.infra.embedded import ensure_embedded
 from sluicegate.infra.plan.check import is_self_managed
 from sluicegate.schemas.codec import Codec, from_json
 from sluicegate.schemas.errors import BadInput, LoginRefused
 from sluicegate.schemas.events import KeysRenewed
-from sluicegate.schemas.files.locks import try_lock
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import COMMANDS, to_kafka_name
 from sluicegate.streams.control.members import ROOT_OPERATOR

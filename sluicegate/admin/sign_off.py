@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.streams.control.state import ControlState, Proposal, Snapshot

@@ -13,9 +13,10 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.admin.trace_files import RecordedCall, RecordedRun
 from sluicegate.clients.jobs.intents import shorten_request
 from sluicegate.clients.jobs.loggable import make_output_loggable, make_payload_loggable
+from sluicegate.integrations.claude_code.tools import derive_topic
+from sluicegate.integrations.recorded_runs import RecordedCall, RecordedRun
 from sluicegate.policies.calls.effects import describe_effect, get_rank, select_serious
 from sluicegate.policies.parsing.json_paths import parse_json_path
 from sluicegate.policies.rules.evaluate import Judgement, Subject
@@ -27,7 +28,6 @@ from sluicegate.processors.reports.replay import PolicyReplay
 from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.errors import BadPayload
 from sluicegate.schemas.events import Intent
-from sluicegate.schemas.files.claude_code import derive_topic
 from sluicegate.schemas.paths import read_path
 from sluicegate.schemas.payload import SALT_BYTES, parse_strict, wrap_unencrypted
 from sluicegate.schemas.session import Session

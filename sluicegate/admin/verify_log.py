@@ -18,7 +18,6 @@ from sluicegate.processors.verify.tree import check_expiry, compare_unsigned, fi
 from sluicegate.processors.verify.verifier import PROCESSORS, READ_WHOLE, WRITTEN_BY_STEPS, Verifier
 from sluicegate.schemas.codec import Codec, Registry
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import TREE
 from sluicegate.streams.contract.wall_clock import now_ms
@@ -39,6 +38,7 @@ from sluicegate.streams.log.reading import (
 )
 from sluicegate.streams.log.scratch import StoredRecords
 from sluicegate.streams.settings import Settings
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.schemas.sealing import Keyring

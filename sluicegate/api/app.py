@@ -22,7 +22,6 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from sluicegate.api.callers import BODY_BYTES_MAX, COUNTED_BYTES_MAX, Caller, Callers
 from sluicegate.api.catalogue import Catalogue, get_catalogue
-from sluicegate.api.hooks import HOOK_OPERATIONS
 from sluicegate.api.jobs.agent_jobs import Declined
 from sluicegate.api.jobs.backend import Backend
 from sluicegate.api.jobs.large_jobs import SlotMiddleware
@@ -31,6 +30,7 @@ from sluicegate.api.openapi import build_document
 from sluicegate.api.operations import JOB_OPERATIONS, Operation, RequestContext
 from sluicegate.api.problems import explain_error, to_invalid_request
 from sluicegate.api.schema_registry import SchemaCatalogue, build_registry_routes
+from sluicegate.integrations.claude_code.hooks import HOOK_OPERATIONS
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.traceparent import TRACEPARENT, log_fields
 from sluicegate.streams.contract.registry import get_registry

@@ -10,14 +10,14 @@ from typing import Any, Final
 from sluicegate.api.jobs.agent_jobs import Declined
 from sluicegate.api.models import RunBy, Tool, Tools
 from sluicegate.clients.jobs.intents import fit_session
+from sluicegate.files.faults import suggest
+from sluicegate.files.names import check_topic_and_tags
 from sluicegate.policies.documents.calls import ADAPTER
 from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.compile import DEFAULT_LAYER, compile_bundle
 from sluicegate.policies.snapshot.load import parse_documents
 from sluicegate.policies.snapshot.subject import find_place
-from sluicegate.schemas.files.faults import suggest
-from sluicegate.schemas.files.names import check_topic_and_tags
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.session import Session
 

@@ -31,12 +31,12 @@ from sluicegate.adapters.mcp.jobs import NO_HANDLE, RESULT_DEFINITION
 from sluicegate.adapters.mcp.messages import get_object
 from sluicegate.adapters.mcp.results import make_error_result, to_answer
 from sluicegate.api.jobs.agent_jobs import Declined
-from sluicegate.api.jobs.job import Job
+from sluicegate.api.jobs.job import TrackedJob
 from sluicegate.api.models import JobStatus, Tool
 from sluicegate.api.operations import RequestContext
 from sluicegate.api.problems import explain_error
 from sluicegate.api.status import REDACTED
-from sluicegate.schemas.files.names import RESULT_TOOL
+from sluicegate.files.names import RESULT_TOOL
 from sluicegate.streams.contract import wall_clock
 
 WAIT_SEC: Final = 30.0
@@ -139,7 +139,7 @@ class ToolServer:
             message = (await ctx.build_status(job)).message.partition(". ")[0]
             await request.session.report_progress(count, message=message)
 
-            def has_changed(current: Job, state: str = job.state) -> bool:
+            def has_changed(current: TrackedJob, state: str = job.state) -> bool:
                 return current.state != state
 
             job = await ctx.jobs.wait_until(ctx.job_id, has_changed, min(deadline, time.monotonic() + PROGRESS_SEC))
@@ -148,7 +148,7 @@ class ToolServer:
         return status
 
 
-def _can_join(job: Job) -> bool:
+def _can_join(job: TrackedJob) -> bool:
     """Whether an equal call is taken for a retry. Equal calls that are answered at once may well be meant as two."""
     is_slow = job.decision is not None and wall_clock.now_ms() - job.decision.at_ms >= (WAIT_SEC - PROGRESS_SEC) * 1000
     return is_slow or job.state in ("waiting", "paused")

@@ -6,7 +6,7 @@ from typing import Annotated, Any, Final, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from sluicegate.schemas.files.names import AGENT_TAG, ID
+from sluicegate.files.names import AGENT_TAG, ID
 
 WAIT_SEC_MAX: Final = 55
 """Many clients and proxies drop a call after 60 s."""

@@ -15,12 +15,10 @@ from pydantic import BaseModel
 
 from sluicegate.api.catalogue import Catalogue
 from sluicegate.api.jobs.agent_jobs import STEP_SEC_MAX, AgentJobs, Call
-from sluicegate.api.jobs.job import Job
+from sluicegate.api.jobs.job import TrackedJob
 from sluicegate.api.large_review import LargeReviews
 from sluicegate.api.models import JobStatus, Model, Reply, Report, Start, Submission, Tools, UserAnswer, Wait
 from sluicegate.api.status import build_job_status
-from sluicegate.clients.handler.frames import OUTPUT_BYTES_MAX
-from sluicegate.clients.handler.grant_decision import Start as Permission
 from sluicegate.clients.jobs.intents import new_job_id
 from sluicegate.clients.jobs.loggable import (
     LoggableValue,
@@ -30,12 +28,14 @@ from sluicegate.clients.jobs.loggable import (
     make_payload_loggable,
     restore,
 )
-from sluicegate.clients.jobs.strict_json import to_json_bytes
+from sluicegate.grants.decision import Start as Permission
+from sluicegate.grants.outcomes import OUTPUT_BYTES_MAX
 from sluicegate.policies.output.binary import summarize
 from sluicegate.policies.output.review import Review
 from sluicegate.schemas.events import ApiReview
-from sluicegate.schemas.files.tool_definitions import definition_hash, definition_text, describe_changes
 from sluicegate.schemas.session import Session
+from sluicegate.schemas.strict_json import to_json_bytes
+from sluicegate.schemas.tool_definitions import definition_hash, definition_text, describe_changes
 
 FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "on_behalf_of", "user_can_confirm")
 PAYLOAD_TYPES_KEY: Final = "payload_types"
@@ -63,7 +63,7 @@ class RequestContext:
     logged_bytes: int | None = None
     agent_has_copy: bool = False
 
-    async def build_status(self, job: Job, permission: Permission | None = None) -> JobStatus:
+    async def build_status(self, job: TrackedJob, permission: Permission | None = None) -> JobStatus:
         """Build the response that describes a job."""
         status = build_job_status(job, await self.jobs.get_outcome(job), permission)
         status.user_question = await self.jobs.describe_question(job) if job.asks_user else None
@@ -80,7 +80,7 @@ class RequestContext:
             self.logged_bytes = len(loggable.content)
         return loggable
 
-    async def submit(self, job_id: str, topic: str, payload: LoggableValue, context: Any, **options: Any) -> Job:
+    async def submit(self, job_id: str, topic: str, payload: LoggableValue, context: Any, **options: Any) -> TrackedJob:
         """Submit as `AgentJobs.submit` does. Also raises Declined for a topic or payload that policy rejects."""
         agent_id = self.jobs.agent_id
         if not (await self.jobs.read_in_turn(job_id)).job_hash:  # only new jobs: the policy may have changed since
@@ -124,7 +124,7 @@ def _to_session(params: Start) -> Session:
     return Session() if params.session is None else Session(**params.session.model_dump())
 
 
-async def _find_duplicate(ctx: RequestContext, params: Submission, payload: LoggableValue) -> Job | None:
+async def _find_duplicate(ctx: RequestContext, params: Submission, payload: LoggableValue) -> TrackedJob | None:
     """Find the job that already runs this call: a hook and a proxy that see one action send the same claim."""
     job = None if params.claim is None else ctx.jobs.find_by_claim(params.claim)
     if job is None or job.state != "running" or job.grant is None:
@@ -189,7 +189,7 @@ async def get_job(ctx: RequestContext, params: Wait) -> JobStatus:
     """
     earlier_question = (await ctx.jobs.require_job(ctx.job_id)).fold.question
 
-    def has_update(job: Job) -> bool:
+    def has_update(job: TrackedJob) -> bool:
         return (
             job.has_ended or job.state == "ready" or job.asks_user or job.fold.question not in (None, earlier_question)
         )

@@ -8,8 +8,8 @@ from typing import Final
 from pydantic import BaseModel, ValidationError
 
 from sluicegate.api.jobs.agent_jobs import Declined
+from sluicegate.files.faults import suggest
 from sluicegate.schemas.errors import BadInput, BadPayload, KeyErased, RecordTooLarge, SluicegateError
-from sluicegate.schemas.files.faults import suggest
 
 _ERROR_CODES: Final[dict[type, str]] = {
     BadPayload: "not_json",

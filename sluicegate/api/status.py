@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from typing import Final, Literal
 
-from sluicegate.api.jobs.job import Job
+from sluicegate.api.jobs.job import TrackedJob
 from sluicegate.api.models import JobStatus, State
-from sluicegate.clients.handler.grant_decision import Start
 from sluicegate.clients.jobs.loggable import has_summary
 from sluicegate.clients.jobs.outcomes import Outcome
+from sluicegate.grants.decision import Start
 from sluicegate.policies.snapshot.compile import ACTIONS_LAYER, REDACTION_MARK
 
 _LATER_HINT: Final = "Do other work, or tell the user, and check again later."
@@ -52,7 +52,7 @@ _REVIEWS: Final[dict[str, Literal["passed", "redacted", "withheld"]]] = {
 
 
 def build_job_status(
-    job: Job, outcome: Outcome | None, permission: Start | None = None, *, has_parts: bool = False
+    job: TrackedJob, outcome: Outcome | None, permission: Start | None = None, *, has_parts: bool = False
 ) -> JobStatus:
     """Build the status of a job. It has ended if there is an ``outcome``, and may run now with a ``permission``.
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import gc
 import sys
 
-from sluicegate.cli.light import LIGHT_COMMANDS, format_version, run_light
-from sluicegate.schemas.extras import format_missing_extra, is_light_install
+from sluicegate.cli.adapter_commands import LIGHT_COMMANDS, format_version, run_light
+from sluicegate.extras import format_missing_extra, is_light_install
 
 
 def _run_in_light_install(name: str) -> int:

@@ -15,11 +15,11 @@ import typer.core
 import typer.main
 
 from sluicegate.cli import output
+from sluicegate.cli.adapter_commands import INTERRUPTED, LIGHT_COMMANDS, format_version, run_light
 from sluicegate.cli.approvals import approvals, autonomy, permits, reviewers
 from sluicegate.cli.audit import audit, clickhouse
 from sluicegate.cli.audit.verify import verify
 from sluicegate.cli.jobs import job, workflow
-from sluicegate.cli.light import INTERRUPTED, LIGHT_COMMANDS, format_version, run_light
 from sluicegate.cli.log.archive import archive
 from sluicegate.cli.log.dead_letters import dead_letters
 from sluicegate.cli.log.tail import tail

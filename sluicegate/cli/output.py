@@ -19,9 +19,9 @@ import typer
 
 from sluicegate.admin.reporter import LINES_MAX, Reporter
 from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError
-from sluicegate.schemas.formatting import format_time
-from sluicegate.schemas.safe_text import escape_line
-from sluicegate.schemas.spreadsheets import escape_formulas
+from sluicegate.text.formatting import format_time
+from sluicegate.text.safe_text import escape_line
+from sluicegate.text.spreadsheets import escape_formulas
 
 DONE: Final = 0
 NEGATIVE: Final = 1

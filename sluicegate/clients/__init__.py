@@ -5,20 +5,20 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
-from sluicegate.schemas.extras import format_missing_extra, is_light_install
+from sluicegate.extras import format_missing_extra, is_light_install
 
 if is_light_install():
     raise ModuleNotFoundError(f"{format_missing_extra(__name__)}, or use `sluicegate.adapters`")
 
 if TYPE_CHECKING:
     from sluicegate.clients.agent import Agent, AsyncAgent
-    from sluicegate.clients.handler.call import Call
-    from sluicegate.clients.handler.stopping import Stopped
     from sluicegate.clients.monitor import Monitor
     from sluicegate.clients.reviewer import AsyncReviewer, Reviewer
-    from sluicegate.clients.worker import Worker
     from sluicegate.schemas.session import Session
     from sluicegate.streams.settings import Settings
+    from sluicegate.worker.handler.call import Call
+    from sluicegate.worker.handler.stopping import Stopped
+    from sluicegate.worker.runtime import Worker
 
 __all__ = [
     "Agent",
@@ -36,13 +36,13 @@ _MODULES: Final = {
     "Agent": "clients.agent",
     "AsyncAgent": "clients.agent",
     "AsyncReviewer": "clients.reviewer",
-    "Call": "clients.handler.call",
+    "Call": "worker.handler.call",
     "Monitor": "clients.monitor",
     "Reviewer": "clients.reviewer",
     "Session": "schemas.session",
     "Settings": "streams.settings",
-    "Stopped": "clients.handler.stopping",
-    "Worker": "clients.worker",
+    "Stopped": "worker.handler.stopping",
+    "Worker": "worker.runtime",
 }
 
 

@@ -24,7 +24,6 @@ from sluicegate.clients.jobs.intents import (
     new_job_id,
     seal_cancel_reason,
 )
-from sluicegate.clients.jobs.keys import KEY_RETRY_SEC_MAX, create_keyring
 from sluicegate.clients.jobs.outcomes import UNKNOWN_POSITION, Handle, OpenQuestion
 from sluicegate.clients.pending import AsyncPending, Pending
 from sluicegate.clients.signing import AsyncClient, SigningClient
@@ -40,6 +39,7 @@ from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, Headers, Output
 from sluicegate.streams.contract.topics import INTENTS, to_kafka_name
 from sluicegate.streams.kafka.client import RecordMetadata, build_signed_headers
 from sluicegate.streams.keys.folder import load_agent_signer
+from sluicegate.streams.keys.keyrings import KEY_RETRY_SEC_MAX, create_keyring
 from sluicegate.streams.keys.titles import TITLE_SEC_MAX
 
 if TYPE_CHECKING:

@@ -6,22 +6,30 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, Literal, TypeVar
+from typing import Final, Literal, Protocol, TypeVar
 
 from sluicegate.clients.jobs.event_reader import AgentEventReader
 from sluicegate.clients.jobs.outcomes import Handle, JobFold, Judged, NotCancelled, OpenQuestion, Outcome
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.schemas.events import Event
-from sluicegate.schemas.titles import Title
+from sluicegate.schemas.titles import KeyringTitleReader, Title
+from sluicegate.streams.kafka.client import RecordMetadata
 from sluicegate.streams.views.jobs import JobState
-
-if TYPE_CHECKING:
-    from sluicegate.clients.agent import Agent
 
 WAIT_SEC: Final = 55.0
 """The default timeout. Tool protocols and gateways often drop a call after 60 s, so the handle is returned earlier."""
 
 T = TypeVar("T")
+
+
+class Submitter(Protocol):
+    """What a `Pending` needs of the `Agent` that has submitted its job."""
+
+    titles: KeyringTitleReader
+
+    def publish_withdrawal(self, job_id: str, reason: str | None) -> RecordMetadata:
+        """Write the withdrawal of a job to Kafka, and return where it was written."""
+        ...
 
 
 class Pending:
@@ -35,7 +43,7 @@ class Pending:
         ```
     """
 
-    def __init__(self, agent: Agent, reader: AgentEventReader, handle: Handle, *, is_current: bool = True) -> None:
+    def __init__(self, agent: Submitter, reader: AgentEventReader, handle: Handle, *, is_current: bool = True) -> None:
         self._agent, self._reader, self._handle = agent, reader, handle
         self.job_id = handle.job_id
         """The id of the job."""

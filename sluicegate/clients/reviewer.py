@@ -16,8 +16,6 @@ from sluicegate.clients.desk.permits import complete_permit
 from sluicegate.clients.desk.request import DEFAULT_DESK, Request, VerdictAnswer, decrypt_text
 from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.desk_actions import WAIT_SEC, DeskActions
-from sluicegate.clients.jobs.keys import create_keyring
-from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.clients.signing import AsyncClient
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.events import FindingKind, Permit, Severity, Verdict, VerdictKind, Viewed
@@ -25,9 +23,11 @@ from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.paths import write_edits
 from sluicegate.schemas.payload import SALT_BYTES, edit_payload, hash_payload
 from sluicegate.schemas.sealing import Keyring
+from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.folder import load_person_signer
 from sluicegate.streams.keys.identity import Signer
+from sluicegate.streams.keys.keyrings import create_keyring
 from sluicegate.streams.keys.titles import create_title_reader
 
 if TYPE_CHECKING:

@@ -19,8 +19,6 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from sluicegate.clients.jobs.intents import AgentSigner, seal_cancel_reason
-from sluicegate.clients.jobs.keys import KEY_RETRY_SEC_MAX, create_keyring
-from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.clients.signing import SigningClient
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, SealingError, Unavailable
@@ -39,6 +37,7 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.sealing import Keyring
+from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import get_registry
@@ -46,6 +45,7 @@ from sluicegate.streams.contract.topics import RUNS, TRIGGERS
 from sluicegate.streams.kafka.client import POLL_SEC, Publisher, Tail
 from sluicegate.streams.keys.folder import load_agent_signer, load_operator_signer
 from sluicegate.streams.keys.identity import Signer
+from sluicegate.streams.keys.keyrings import KEY_RETRY_SEC_MAX, create_keyring
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN, OPERATOR
 
 if TYPE_CHECKING:

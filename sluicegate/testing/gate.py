@@ -9,11 +9,8 @@ from itertools import count
 from pathlib import Path
 from typing import Any, Final, Self, TypedDict, TypeVar, Unpack
 
-from sluicegate.clients.grants.handlers import Credentials
-from sluicegate.clients.handler.call import Handler
 from sluicegate.clients.jobs.intents import IntentOptions, build_intent, seal_cancel_reason
 from sluicegate.clients.jobs.outcomes import Handle
-from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.policies.snapshot.load import read_folder
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.events import (
@@ -30,13 +27,17 @@ from sluicegate.schemas.events import (
     Withdrawal,
 )
 from sluicegate.schemas.sealing import NoKeyring
+from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.streams.contract.engine import get_position
 from sluicegate.streams.contract.step_settings import StepSettings
+from sluicegate.streams.contract.topics import DECISIONS, INTENTS, RESULTS, TRIGGERS, VERDICTS
 from sluicegate.streams.control.epochs import compute_commitment
 from sluicegate.streams.engines.memory import EPOCH_MS
 from sluicegate.testing.job import Job, Run
 from sluicegate.testing.tenant import TENANT, Tenant, agent_key, bundle_for_tests, person_key
 from sluicegate.testing.worker import Worker
+from sluicegate.worker.handler.call import Handler
+from sluicegate.worker.handlers import Credentials
 
 H = TypeVar("H", bound=Handler)
 E = TypeVar("E")
@@ -187,7 +188,7 @@ class Gate:
             now_ms=self._tenant.log.clock_ms,
             **options,
         )
-        record = self._tenant.signed(agent_key(agent_id), "job.intents", agent_id, intent)
+        record = self._tenant.signed(agent_key(agent_id), INTENTS, agent_id, intent)
         handle = Handle(agent_id=agent_id, job_id=intent.job_id, job_hash=intent.job_hash)
         self.run()
         return Job(self, handle.at(record.partition, record.offset))
@@ -202,7 +203,7 @@ class Gate:
         signer = agent_key(job.agent)
         context = seal_cancel_reason(signer, TENANT, job.agent, job.id, reason)
         event = Withdrawal(job_id=job.id, agent_id=job.agent, context=context)
-        self._tenant.signed(signer, "job.intents", job.agent, event)
+        self._tenant.signed(signer, INTENTS, job.agent, event)
         self.run()
 
     def start(self, trigger: str, payload: Mapping[str, Any] | None = None, *, agent: str | None = None) -> Run:
@@ -223,7 +224,7 @@ class Gate:
         run_id = f"run-{next(self._run_numbers)}"
         sealed = NoKeyring().seal(to_json_bytes(dict(payload or {})), agent_key(agent_id).salt(run_id), "", run_id)
         event = Trigger(run_id=run_id, trigger=trigger, agent_id=agent_id, payload=sealed, tenant=TENANT)
-        self._tenant.signed(agent_key(agent_id), "workflow.triggers", run_id, event)
+        self._tenant.signed(agent_key(agent_id), TRIGGERS, run_id, event)
         self.run()
         return Run(self, run_id)
 
@@ -322,7 +323,7 @@ class Gate:
             action="look",
             whole=True,
         )
-        self._tenant.signed(person_key(by), "approval.verdicts", request.desk, look)
+        self._tenant.signed(person_key(by), VERDICTS, request.desk, look)
         verdict = Verdict(
             verdict_id=self._tenant.new_id("verdict"),
             request_id=request.request_id,
@@ -340,7 +341,7 @@ class Gate:
         )
         if choice in ("wrong", "harmful"):
             verdict.error_class, verdict.severity = "other", "high" if choice == "harmful" else "low"
-        record = self._tenant.signed(person_key(by), "approval.verdicts", request.desk, verdict)
+        record = self._tenant.signed(person_key(by), VERDICTS, request.desk, verdict)
         self.run()
         for event in self.events(Refused):
             if (event.cause.topic, event.cause.partition, event.cause.offset) == get_position(record):
@@ -433,7 +434,7 @@ class Gate:
         Returns:
             The events about their jobs.
         """
-        return [event for _, event in self._tenant.read("job.decisions", "job.results")]
+        return [event for _, event in self._tenant.read(DECISIONS, RESULTS)]
 
     @property
     def errors(self) -> Mapping[str, BaseException]:

@@ -3,14 +3,27 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping
+from typing import Any, Protocol, TypeVar
 
 from sluicegate.clients.jobs.outcomes import Handle, JobFold
-from sluicegate.schemas.events import ApprovalRequest, Decision, RunEnded, StepChanged
+from sluicegate.schemas.events import ApprovalRequest, Decision, Event, RunEnded, StepChanged
 from sluicegate.schemas.sealing import NoKeyring
 
-if TYPE_CHECKING:
-    from sluicegate.testing.gate import Gate
+E = TypeVar("E")
+
+
+class GateLog(Protocol):
+    """What a `Job` or a `Run` reads from its `Gate`, which documents these members."""
+
+    @property
+    def errors(self) -> Mapping[str, BaseException]: ...
+
+    def answers(self) -> list[Event]: ...
+
+    def events(self, kind: type[E]) -> list[E]: ...
+
+    def requests(self) -> list[ApprovalRequest]: ...
 
 
 class Job:
@@ -24,7 +37,7 @@ class Job:
         ```
     """
 
-    def __init__(self, gate: Gate, handle: Handle) -> None:
+    def __init__(self, gate: GateLog, handle: Handle) -> None:
         self.id = handle.job_id
         """The id of the job."""
         self.agent = handle.agent_id
@@ -122,7 +135,7 @@ class Run:
         ```
     """
 
-    def __init__(self, gate: Gate, run_id: str) -> None:
+    def __init__(self, gate: GateLog, run_id: str) -> None:
         self.id = run_id
         """The id of the run."""
         self._gate = gate

@@ -11,7 +11,7 @@ from functools import cache
 from typing import Any, Final
 from unittest.mock import patch
 
-from sluicegate.clients.proxy.allowlist import Allowlist, parse_target
+from sluicegate.worker.proxy.allowlist import Allowlist, parse_target
 
 
 class HostNotListed(PermissionError):

@@ -26,7 +26,14 @@ from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
 from sluicegate.streams.contract.engine import Headers, Record
 from sluicegate.streams.contract.registry import get_registry
-from sluicegate.streams.contract.topics import APPLICATIONS, COMMANDS, SNAPSHOTS, get_topic_spec, list_topic_names
+from sluicegate.streams.contract.topics import (
+    APPLICATIONS,
+    COMMANDS,
+    SNAPSHOTS,
+    TIMER_FIRED_PREFIX,
+    get_topic_spec,
+    list_topic_names,
+)
 from sluicegate.streams.control.epochs import derive_epoch_key
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.state import ControlState
@@ -248,7 +255,7 @@ class Tenant:
     def fire(self, timer: TimerRequest) -> None:
         """Write the event that fires a timer."""
         fired = TimerFired(owner=timer.owner, key=timer.key, timer_id=timer.timer_id, fire_at_ms=timer.fire_at_ms)
-        self.write_unsigned(f"timer.fired.{timer.owner}", timer.key, fired)
+        self.write_unsigned(TIMER_FIRED_PREFIX + timer.owner, timer.key, fired)
 
     def select_active_timers(self, timers: list[TimerRequest]) -> list[TimerRequest]:
         """Return the timers that are not waiting for a command."""

@@ -8,20 +8,22 @@ import time
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
-from sluicegate.clients.grants.attempts import WorkerEvents, build_finished
-from sluicegate.clients.grants.handlers import Credentials, Handlers
-from sluicegate.clients.handler.budget import Ledger
-from sluicegate.clients.handler.call import Call, Handler, run_call
-from sluicegate.clients.handler.capabilities import NETWORK, RUNTIME
-from sluicegate.clients.handler.frames import Raised, Returned, SpendResponse
-from sluicegate.clients.handler.grant_decision import Lapse, Refuse, Start, Wait, judge_grant
-from sluicegate.clients.handler.monitor_process import Ended
-from sluicegate.clients.handler.process import Breach, ExitInfo, spend_from
-from sluicegate.clients.handler.stopping import Stopping
+from sluicegate.grants.decision import RUNTIME, Lapse, Refuse, Start, Wait, judge_grant
+from sluicegate.grants.outcomes import Breach
+from sluicegate.grants.records import WorkerEvents
 from sluicegate.schemas.events import Grant
 from sluicegate.streams.contract.engine import OutputRecord, Record
 from sluicegate.testing import network
 from sluicegate.testing.tenant import CODEC, TENANT, WORKERS, Tenant
+from sluicegate.worker.attempts import build_finished
+from sluicegate.worker.handler.budget import Ledger
+from sluicegate.worker.handler.call import Call, Handler, run_call
+from sluicegate.worker.handler.capabilities import NETWORK
+from sluicegate.worker.handler.frames import Raised, Returned, SpendResponse
+from sluicegate.worker.handler.monitor_process import Ended
+from sluicegate.worker.handler.process import ExitInfo, spend_from
+from sluicegate.worker.handler.stopping import Stopping
+from sluicegate.worker.handlers import Credentials, Handlers
 
 NAME: Final = "test"
 

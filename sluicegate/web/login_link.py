@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract import wall_clock
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings

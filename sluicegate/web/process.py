@@ -17,6 +17,7 @@ from sluicegate.clients.reviewer import Reviewer
 from sluicegate.policies.documents.login import WebHostEntry
 from sluicegate.policies.suggestions.evaluate import SuggestionReport
 from sluicegate.processors.base.control import Control
+from sluicegate.processors.notify.settings_file import get_notify_path, is_notify_configured, load_notify
 from sluicegate.processors.run import CONTROL_AGE_MS_MAX, RunningService, StepControl
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, StaleControl, Unavailable
@@ -31,7 +32,6 @@ from sluicegate.streams.keys.randomness import generate_key
 from sluicegate.streams.keys.titles import create_title_reader
 from sluicegate.streams.process.health import Health
 from sluicegate.streams.process.listening import open_web_socket, read_web_address
-from sluicegate.streams.process.notify_file import get_notify_path, is_notify_configured, load_notify
 from sluicegate.web.access.devices import Devices
 from sluicegate.web.access.logins import Logins
 from sluicegate.web.access.sessions import Sessions

@@ -17,7 +17,7 @@ from sluicegate.schemas.avro import NAMESPACE
 from sluicegate.schemas.catalogue import SchemaVersion, list_all_versions, load_schema
 from sluicegate.schemas.codec import Registry, read_schema_id
 from sluicegate.schemas.errors import InvariantBroken, Unavailable, Undecodable
-from sluicegate.schemas.urls import mask_passwords, mask_url, split_login
+from sluicegate.text.urls import mask_passwords, mask_url, split_login
 
 if TYPE_CHECKING:
     from confluent_kafka.schema_registry import SchemaRegistryClient

@@ -43,10 +43,19 @@ PERMITS: Final = "agent.permits"
 REQUESTS: Final = "approval.requests"
 VERDICTS: Final = "approval.verdicts"
 APPROVAL_EVENTS: Final = "approval.events"
+RESOLUTIONS: Final = "approval.resolutions"
 NOTICES: Final = "approval.notices"
 LOGINS: Final = "approval.logins"
 TRIGGERS: Final = "workflow.triggers"
+WORKFLOW_REPLIES: Final = "workflow.replies"
 RUNS: Final = "workflow.runs"
+TIMER_REQUESTS: Final = "timer.requests"
+TIMER_FIRED_PREFIX: Final = "timer.fired."
+"""Followed by a processor, the topic of the timers that it has asked for."""
+GATE_TIMERS: Final = TIMER_FIRED_PREFIX + "gate"
+OUTPUTS_TIMERS: Final = TIMER_FIRED_PREFIX + "outputs"
+DESK_TIMERS: Final = TIMER_FIRED_PREFIX + "desk"
+WORKFLOWS_TIMERS: Final = TIMER_FIRED_PREFIX + "workflows"
 COMMANDS: Final = "control.commands"
 SNAPSHOTS: Final = "policy.snapshots"
 KEY_EVENTS: Final = "key.events"
@@ -110,7 +119,7 @@ class TopicSpec:
             "retention.ms": str(self.retention_ms),
             "retention.bytes": "-1",
             "message.timestamp.type": "LogAppendTime",
-            "max.message.bytes": str(DEAD_LETTER_BYTES_MAX if self.name == "dead.letters" else MESSAGE_BYTES_MAX),
+            "max.message.bytes": str(DEAD_LETTER_BYTES_MAX if self.name == DEAD_LETTERS else MESSAGE_BYTES_MAX),
             # The broker unpacks compressed batches and checks their size. Otherwise an agent could send a batch that
             # no client can unpack, and every reader of the topic would stop forever.
             "compression.type": "producer" if self.is_internal else "uncompressed",
@@ -195,7 +204,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "RequestTitled Alarmed LoginAccepted AliasMatched PermitCommandAccepted Refused Noted",
     ),
     _define_topic(
-        "approval.resolutions",
+        RESOLUTIONS,
         "reply_key",
         "desk",
         "gate outputs workflows",
@@ -204,7 +213,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     _define_topic(LOGINS, "desk", "desk", "reviewer web oversight keys", "LoginAccepted", single_partition=True),
     _define_topic(NOTICES, "channel", "notify", "notify reviewer web operator", "Notice"),
     _define_topic(
-        "timer.requests",
+        TIMER_REQUESTS,
         "the owner's key",
         "gate outputs desk workflows",
         "timers",
@@ -216,7 +225,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     ),
     _define_topic(TRIGGERS, "run", "agent operator", "workflows", "Trigger RunCommand"),
     _define_topic(
-        "workflow.replies", "run", "gate outputs", "workflows", "Decision Granted AttemptEnded Closed Refused Result"
+        WORKFLOW_REPLIES, "run", "gate outputs", "workflows", "Decision Granted AttemptEnded Closed Refused Result"
     ),
     _define_topic(
         RUNS,
@@ -250,7 +259,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     _define_topic(TREE, "tenant", "projector", "", "TreeExtended CheckpointSigned KeysListed", single_partition=True),
 )
 
-COPY_TOPICS: Final = frozenset({"workflow.replies", LOGINS})
+COPY_TOPICS: Final = frozenset({WORKFLOW_REPLIES, LOGINS})
 """Topics that repeat events of other journals; in ClickHouse they are only in the table `events`."""
 TOPICS_BY_NAME: Final[dict[str, TopicSpec]] = {spec.name: spec for spec in TOPICS}
 
@@ -274,22 +283,22 @@ APPLICATIONS: Final[dict[str, Application]] = {
     for app in (
         Application(
             "gate",
-            ("job.intents", "approval.resolutions", "job.results", "agent.incidents", "timer.fired.gate"),
-            "job.decisions",
+            (INTENTS, RESOLUTIONS, RESULTS, INCIDENTS, GATE_TIMERS),
+            DECISIONS,
         ),
         Application(
             "outputs",
-            ("job.decisions", "job.starts", "job.outputs", "approval.resolutions", "timer.fired.outputs"),
-            "job.results",
+            (DECISIONS, STARTS, OUTPUTS, RESOLUTIONS, OUTPUTS_TIMERS),
+            RESULTS,
         ),
-        Application("desk", ("approval.requests", "approval.verdicts", "timer.fired.desk"), "approval.events"),
+        Application("desk", (REQUESTS, VERDICTS, DESK_TIMERS), APPROVAL_EVENTS),
         Application(
             "workflows",
-            ("workflow.triggers", "workflow.replies", "approval.resolutions", "timer.fired.workflows"),
-            "workflow.runs",
+            (TRIGGERS, WORKFLOW_REPLIES, RESOLUTIONS, WORKFLOWS_TIMERS),
+            RUNS,
         ),
-        Application("timers", ("timer.requests",), "", exactly_once=False),
-        Application("notify", ("approval.events",), "approval.notices", exactly_once=False),
+        Application("timers", (TIMER_REQUESTS,), "", exactly_once=False),
+        Application("notify", (APPROVAL_EVENTS,), NOTICES, exactly_once=False),
     )
 }
 TIMER_OWNERS: Final = ("gate", "outputs", "desk", "workflows")

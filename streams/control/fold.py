@@ -19,6 +19,7 @@ from typing import Any, Final
 
 import msgspec
 
+from sluicegate.files.names import NAME
 from sluicegate.schemas.codec import MAGIC, Codec, from_json
 from sluicegate.schemas.errors import BadInput, InvariantBroken
 from sluicegate.schemas.events import (
@@ -30,7 +31,6 @@ from sluicegate.schemas.events import (
     SnapshotPublished,
     TokenChanged,
 )
-from sluicegate.schemas.files.names import NAME
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.log_format import (
     check_tenant_format,

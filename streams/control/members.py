@@ -8,9 +8,9 @@ from typing import Final
 
 import msgspec
 
+from sluicegate.files.names import PERSON
 from sluicegate.schemas.errors import BadInput, LoginRefused
 from sluicegate.schemas.events import Command, MemberEnrolled, MemberRevoked, TokenChanged
-from sluicegate.schemas.files.names import PERSON
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.control import epochs
 from sluicegate.streams.control.state import ControlState

@@ -19,6 +19,7 @@ from typing import Any, Final
 from confluent_kafka import KafkaException, TopicPartition
 
 from sluicegate.streams.contract import wall_clock
+from sluicegate.streams.contract.topics import TIMER_FIRED_PREFIX
 
 log = logging.getLogger(__name__)
 
@@ -60,7 +61,7 @@ class LateTimers:
     ) -> None:
         self._consumer, self._metadata_consumer = consumer, metadata_consumer
         self._queue, self._start_offsets = queue, start_offsets
-        self._timer_topics = [topic for topic in inputs if "timer.fired." in topic]
+        self._timer_topics = [topic for topic in inputs if TIMER_FIRED_PREFIX in topic]
         self._other_topics = [topic for topic in inputs if topic not in self._timer_topics]
         self._waits: dict[int, _Wait] = {}
         self._read_until_ms: dict[int, int] = {}

@@ -20,8 +20,8 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from sluicegate.files.atomic import write_atomically
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.atomic import write_atomically
 from sluicegate.streams.keys.enrolment import MEMBER_KEY, SALTS, is_private_mode
 from sluicegate.streams.keys.identity import (
     LOG_KEY_ID,

@@ -21,6 +21,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.payload import join_framed
 from sluicegate.streams.contract.engine import Headers
 from sluicegate.streams.contract.log_format import FORMAT_HEADER, get_format_stamp
+from sluicegate.streams.contract.topics import SNAPSHOTS
 
 KEY_ID: Final = "sg_key_id"
 ISSUED_AT: Final = "sg_issued_at_ms"
@@ -182,7 +183,7 @@ def sign_record(signer: Signer, topic: str, record_id: str, issued_at_ms: int, k
         (KEY_ID, signer.key_id.encode()),
         (ISSUED_AT, str(issued_at_ms).encode()),
         (SIGNATURE, signature),
-        *([(FORMAT_HEADER, get_format_stamp())] if topic.endswith("policy.snapshots") else ()),
+        *([(FORMAT_HEADER, get_format_stamp())] if topic.endswith(SNAPSHOTS) else ()),
     )
 
 

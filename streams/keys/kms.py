@@ -12,7 +12,7 @@ from contextlib import closing, contextmanager
 from typing import Any, Final, Protocol
 
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.schemas.urls import mask_passwords
+from sluicegate.text.urls import mask_passwords
 
 TIMEOUT_SEC: Final = 5
 _CONTEXT: Final = {"purpose": "sluicegate key store"}

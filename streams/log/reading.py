@@ -14,6 +14,7 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.log_format import check_tenant_format
 from sluicegate.streams.contract.topics import (
     DECISIONS,
+    SNAPSHOTS,
     TOPICS_BY_NAME,
     TREE,
     get_topic_spec,
@@ -88,7 +89,7 @@ def check_log_format(settings: Settings, user: str) -> None:
     settings.check_format()
     if settings.embedded:
         return
-    tp = ("policy.snapshots", 0)
+    tp = (SNAPSHOTS, 0)
     topic = to_kafka_name(settings.tenant, tp[0])
     with closing(create_consumer(settings, user, BrokerErrors(user))) as consumer:
         if (

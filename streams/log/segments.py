@@ -19,8 +19,8 @@ from typing import Final, Self
 
 import msgspec
 
+from sluicegate.files.locks import try_lock
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.schemas.files.locks import try_lock
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.log.copy import parse_record, to_json_line
 

@@ -15,8 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from sluicegate.files.atomic import write_atomically
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.schemas.files.atomic import write_atomically
 from sluicegate.streams.process.loopback import LOOPBACK
 
 PORTS: Final = range(20_000, 32_000)

@@ -19,7 +19,7 @@ from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import get_registry
-from sluicegate.streams.contract.topics import APPROVAL_EVENTS
+from sluicegate.streams.contract.topics import APPROVAL_EVENTS, REQUESTS
 from sluicegate.streams.kafka.client import CLOCK_SKEW_MS_MAX, Offsets, Tail
 from sluicegate.streams.views.follower import Source
 from sluicegate.streams.views.requests import CLOSED_BYTES_MAX, CLOSED_RETENTION_MS, RequestState, RequestsView
@@ -100,7 +100,7 @@ class RequestsSink:
             oldest open request.
     """
 
-    topics: Final = ("approval.requests", EVENTS)
+    topics: Final = (REQUESTS, EVENTS)
 
     def __init__(self, settings: Settings, user: str, view: RequestsView, desk: str, *, history: bool) -> None:
         self._settings, self._user, self._view, self._desk, self._history = settings, user, view, desk, history

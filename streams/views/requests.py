@@ -32,8 +32,8 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.records import Journal
-from sluicegate.schemas.safe_text import escape_text
 from sluicegate.streams.views.reviewers import ReviewerStats
+from sluicegate.text.safe_text import escape_text
 
 HISTORY_MAX: Final = 200
 """How many history entries are kept for one request."""

@@ -15,9 +15,9 @@ from typing import IO, Any, Final, TypeVar, cast
 
 import msgspec
 
+from sluicegate.files.locks import try_lock
 from sluicegate.schemas.codec import get_decoder
 from sluicegate.schemas.errors import DamagedState, Unavailable, Undecodable
-from sluicegate.schemas.files.locks import try_lock
 from sluicegate.streams.kafka.client import Offsets
 from sluicegate.streams.process.derived_state import set_aside
 

@@ -30,8 +30,8 @@ from pydantic import BaseModel, SecretStr
 
 from sluicegate.adapters.threads import make_inherited_variable
 from sluicegate.adapters.values import decode, encode_arguments, restore, to_json, to_text
-from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.schemas.errors import BadPayload
+from sluicegate.schemas.strict_json import to_json_bytes
 
 
 class Colour(Enum):

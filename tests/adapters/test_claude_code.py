@@ -18,10 +18,10 @@ from conformance import make_png
 from fixtures_api import HELD, REDACTED, ApiTenant
 from project_sources import ROOT
 
-from sluicegate.adapters.claude_code import PATH, main
-from sluicegate.api import hooks
-from sluicegate.api.hook_models import ToolEvent
 from sluicegate.api.status import MESSAGES, WITHHELD
+from sluicegate.integrations.claude_code import hooks
+from sluicegate.integrations.claude_code.hook_models import ToolEvent
+from sluicegate.integrations.claude_code.install import PATH, main
 from sluicegate.streams.keys.folder import hide_run_folder
 
 pytestmark = pytest.mark.kafka

@@ -13,9 +13,9 @@ from claude_code import ScriptedModel, Step, claude
 from fixtures_api import ApiTenant
 from test_claude_code import bash
 
-from sluicegate.adapters.claude_code import EVENTS, build_hook, main, write_hooks
 from sluicegate.api.status import MESSAGES
 from sluicegate.cli.main import run
+from sluicegate.integrations.claude_code.install import EVENTS, build_hook, main, write_hooks
 
 pytestmark = pytest.mark.kafka
 

@@ -16,10 +16,10 @@ from fixtures_api import REDACTED
 from project_sources import ROOT
 from test_claude_code import ALLOWED, Project, bash, project
 
-from sluicegate.adapters.guessing import list_claude_code_tools
 from sluicegate.api.status import MESSAGES
 from sluicegate.cli.main import run
-from sluicegate.schemas.files.claude_code import OUTPUT_ROUTES, UNREVIEWED_TOPICS
+from sluicegate.integrations.claude_code.draft import list_claude_code_tools
+from sluicegate.integrations.claude_code.tools import OUTPUT_ROUTES, UNREVIEWED_TOPICS
 
 __all__ = ["project"]
 

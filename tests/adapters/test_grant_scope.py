@@ -21,11 +21,11 @@ from test_mcp_proxy import ProxyProcess, calling, handle, text
 from waiting import until
 
 from sluicegate.adapters import Client, conversation, gated
-from sluicegate.adapters.claude_code import PATH
 from sluicegate.adapters.status import NOT_ACCEPTED, Refused
-from sluicegate.api import hooks
-from sluicegate.api.hook_models import ToolEvent
 from sluicegate.clients.agent import Agent
+from sluicegate.integrations.claude_code import hooks
+from sluicegate.integrations.claude_code.hook_models import ToolEvent
+from sluicegate.integrations.claude_code.install import PATH
 from sluicegate.schemas.session import Session
 from sluicegate.streams.keys.folder import load_agent_signer
 

@@ -34,7 +34,7 @@ from sluicegate.adapters.client import Client as ApiClient
 from sluicegate.adapters.mcp.command import build_server
 from sluicegate.adapters.mcp.listing import fetch_tools
 from sluicegate.clients.reviewer import Reviewer
-from sluicegate.schemas.files.names import is_result_tool
+from sluicegate.files.names import is_result_tool
 
 pytestmark = pytest.mark.kafka
 

@@ -9,7 +9,7 @@ import subprocess
 from project_sources import ROOT
 from test_policy_draft import NOT_ASCII
 
-from sluicegate.schemas.files.names import to_topic_segment
+from sluicegate.files.names import to_topic_segment
 
 
 def test_typescript_makes_the_same_topics() -> None:

@@ -33,11 +33,11 @@ from scripted_openai import Caller
 from waiting import until
 
 from sluicegate.adapters import langchain, openai_agents, pydantic_ai
-from sluicegate.adapters.claude_code import main
 from sluicegate.admin.policy_folder import write_texts
-from sluicegate.api.hooks import RETRY_ADVICE
 from sluicegate.clients.operator import Operator
 from sluicegate.clients.reviewer import Reviewer
+from sluicegate.integrations.claude_code.hooks import RETRY_ADVICE
+from sluicegate.integrations.claude_code.install import main
 
 pytestmark = pytest.mark.kafka
 

@@ -13,19 +13,20 @@ import mcp_lenient_server
 import pytest
 from policy_workspace import PolicyWorkspace, make_workspace
 
-from sluicegate.adapters.guessing import guess_effects, list_claude_code_tools
 from sluicegate.adapters.mcp.command import guess_server_name, main
 from sluicegate.admin.draft_folder import write_draft
-from sluicegate.api import hooks
 from sluicegate.api.catalogue import Catalogue
-from sluicegate.api.hook_models import ToolUse
 from sluicegate.cli.main import run
 from sluicegate.cli.policy.enforce import switch_to_enforce
+from sluicegate.files.names import RESULT_TOOL, TOPIC, to_topic_segment, tool_topic
+from sluicegate.integrations.claude_code import hooks
+from sluicegate.integrations.claude_code.draft import list_claude_code_tools
+from sluicegate.integrations.claude_code.hook_models import ToolUse
+from sluicegate.policies.drafting.guessing import guess_effects
 from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.names import RESULT_TOOL, TOPIC, to_topic_segment, tool_topic
 
 FOLDER = Path("p")
 HOLD = "REQUIRE_APPROVAL"

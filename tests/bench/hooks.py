@@ -23,7 +23,8 @@ from typing import Any, Final, NamedTuple
 from bench.checkout import ROOT, Checkout
 from bench.figures import BenchResults, TextBlock, build_figure
 from bench.jobs import build_reader_settings, read_machine_cpu_sec, wait_for_topic_sizes
-from sluicegate.admin.trace_files import RecordedCall, TraceReader
+from sluicegate.admin.trace_files import TraceReader
+from sluicegate.integrations.recorded_runs import RecordedCall
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys.logins import ADMIN

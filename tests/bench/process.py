@@ -20,7 +20,6 @@ from typing import Any, Final
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from sluicegate.clients.worker import Worker
 from sluicegate.streams.contract.engine import (
     SESSION_TIMEOUT_MS,
     TRANSACTION_TIMEOUT_MS,
@@ -34,6 +33,7 @@ from sluicegate.streams.contract.topics import APPLICATIONS, to_kafka_name
 from sluicegate.streams.engines.quix import EngineConfig, QuixEngine
 from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
 from sluicegate.streams.settings import Settings
+from sluicegate.worker.runtime import Worker
 
 POSITION: Final = struct.Struct(">iq")
 MARK: Final = b"bench"

@@ -140,8 +140,8 @@ def _is_tenant_topic(settings: Settings, name: str) -> bool:
 
 def project(settings: Settings, store: Path, events: int) -> dict[str, float]:
     """Project the log into an empty store; timed from the projector's start to the last written event."""
-    from sluicegate.streams.log.clickhouse import get_database_name
-    from sluicegate.streams.log.clickhouse_embedded import run_embedded
+    from sluicegate.processors.clickhouse.embedded import run_embedded
+    from sluicegate.processors.clickhouse.store import get_database_name
 
     with run_embedded(store / "data", get_database_name(settings.tenant)) as dsn:
         return _time_projector(settings, dsn, events)
@@ -150,9 +150,9 @@ def project(settings: Settings, store: Path, events: int) -> dict[str, float]:
 def _time_projector(settings: Settings, dsn: str, events: int) -> dict[str, float]:
     from sluicegate.processors.clickhouse.ddl import build_ddl
     from sluicegate.processors.clickhouse.projector import Projector
+    from sluicegate.processors.clickhouse.store import AuditStore, get_database_name
     from sluicegate.schemas.codec import Codec
     from sluicegate.streams.contract.registry import get_registry
-    from sluicegate.streams.log.clickhouse import AuditStore, get_database_name
 
     gc.freeze()  # as `sluicegate up` does after its imports
     database = get_database_name(settings.tenant)

@@ -26,7 +26,7 @@ from bench.jobs import USER_COMMAND, read_machine_cpu_sec
 from bench.projection import read_all
 from bench.workload import Message
 from sluicegate.admin.policy_folder import get_built_in_folder
-from sluicegate.processors.clickhouse.service import Request
+from sluicegate.processors.clickhouse.service import QueryRequest
 from sluicegate.processors.run import find_proof_faults
 from sluicegate.processors.tree.process import TreeService, running_tree
 from sluicegate.processors.verify.proof import parse_proof
@@ -128,7 +128,7 @@ def _copy_job(log: Sequence[Record], job_id: str, numbers: range) -> Iterator[Me
 def _time_proof(service: TreeService, settings: Settings, job_id: str) -> tuple[float, float]:
     """Return the seconds for the projector's answer, and for the command that checks it."""
     began = time.perf_counter()
-    reply = service.answer(Request("GET", f"/proof?job={job_id}", Headers(), str))
+    reply = service.answer(QueryRequest("GET", f"/proof?job={job_id}", Headers(), str))
     made = time.perf_counter() - began
     if reply.status != HTTPStatus.OK or not parse_proof(reply.content, job_id).records:
         raise InvariantBroken(f"there is no proof, so nothing is measured: {reply.content[:300]!r}")

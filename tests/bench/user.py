@@ -14,8 +14,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
 from sluicegate.clients.agent import Agent
-from sluicegate.clients.worker import Worker
 from sluicegate.streams.settings import Settings
+from sluicegate.worker.runtime import Worker
 
 THREADS: Final = 16
 IN_FLIGHT: Final = 64

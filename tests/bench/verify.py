@@ -21,8 +21,9 @@ import psutil
 from bench.bench_cluster import ROUND_SEC_MAX, BenchCluster, UncommittedBatch, now_ms, running
 from bench.figures import BenchResults, build_figure
 from bench.workload import INTENTS, TOPIC, Message, list_agent_ids
-from sluicegate.clients.grants.attempts import Finished, WorkerEvents
 from sluicegate.clients.jobs.intents import build_intent
+from sluicegate.grants.outcomes import Finished
+from sluicegate.grants.records import WorkerEvents
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
 from sluicegate.schemas.events import Grant, Result

@@ -31,9 +31,9 @@ from sluicegate.processors.reports.audit import AuditReport
 from sluicegate.processors.reports.samples import REQUIRED_TOPICS
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import AuditDrawn, Finding
-from sluicegate.schemas.formatting import format_lower_bound, format_upper_bound
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.log.copy import write_copy
+from sluicegate.text.formatting import format_lower_bound, format_upper_bound
 
 DAY_MS = 86_400_000
 START_MS = 1_767_225_600_000  # 2026-01-01 00:00 UTC, when worlds begin

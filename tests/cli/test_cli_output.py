@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from project_sources import ROOT
 
-from sluicegate.cli.light import LIGHT_COMMANDS
+from sluicegate.cli.adapter_commands import LIGHT_COMMANDS
 from sluicegate.cli.main import build_command_tree, run
 from sluicegate.cli.output import Output, to_json
 from sluicegate.schemas.errors import BadInput, Unavailable
@@ -155,7 +155,7 @@ def test_json_is_exactly_one_document(capsys: pytest.CaptureFixture[str]) -> Non
 
 def test_json_of_events_and_faults() -> None:
     """Structs become objects of their fields."""
-    from sluicegate.schemas.files.faults import Fault
+    from sluicegate.files.faults import Fault
 
     assert json.loads(to_json(Fault("a.yaml", 1, 2, "x", "m", "f")))["column"] == 2
 

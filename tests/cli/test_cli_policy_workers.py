@@ -9,7 +9,7 @@ import pytest
 from policy_workspace import ACTIONS, AGENTS, RULES, PolicyWorkspace, make_workspace
 
 from sluicegate.cli.main import run
-from sluicegate.clients.handler.capabilities import build_capability, build_manifest
+from sluicegate.worker.handler.capabilities import build_capability, build_manifest
 
 WORKERS = """- pool: default
   credentials: ["", read_only]

@@ -10,10 +10,10 @@ from msgspec import inspect
 
 from sluicegate.cli.approvals.request import print_block
 from sluicegate.cli.output import Output
+from sluicegate.processors.clickhouse.tables import from_stored_body, to_stored_body
 from sluicegate.processors.reports.sentences import describe_event, format_field
 from sluicegate.schemas.events import EVENT_TYPES, Decision, Event, Intent, Resolution, Result, Verdict
-from sluicegate.schemas.safe_text import escape_line, escape_text
-from sluicegate.streams.log.tables import from_stored_body, to_stored_body
+from sluicegate.text.safe_text import escape_line, escape_text
 
 ESCAPE = "\x1b[2Jwiped"
 PLAIN: dict[type[inspect.Type], Any] = {

@@ -18,12 +18,12 @@ from fixtures_up import Tenant, running_up
 from waiting import until
 
 from sluicegate.clients.agent import Agent
-from sluicegate.clients.handler.call import Call
-from sluicegate.clients.worker import Worker
 from sluicegate.infra import admin
 from sluicegate.infra.acls import Right
 from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX
 from sluicegate.streams.log.reading import list_log_topics
+from sluicegate.worker.handler.call import Call
+from sluicegate.worker.runtime import Worker
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

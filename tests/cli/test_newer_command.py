@@ -15,8 +15,8 @@ from bench.bench_cluster import running
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.clients.agent import Agent
-from sluicegate.clients.grants.control import start_control_reader
 from sluicegate.clients.jobs.outcomes import Judged
+from sluicegate.grants.control import start_control_reader
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import NewerVersion
 from sluicegate.streams.contract.registry import get_registry

@@ -12,8 +12,8 @@ from cli_runner import Cli
 from project_sources import ROOT
 
 from sluicegate.admin.trace_files import TraceReader
+from sluicegate.integrations.claude_code.tools import derive_topic
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
-from sluicegate.schemas.files.claude_code import derive_topic
 from sluicegate.schemas.session import Session
 from sluicegate.testing import Gate
 

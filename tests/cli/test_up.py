@@ -21,8 +21,6 @@ from waiting import until
 from world import CODEC
 
 from sluicegate.cli.jobs.runs import format_run_id
-from sluicegate.clients.handler.call import Call
-from sluicegate.clients.worker import Worker
 from sluicegate.infra.supervisor import PROCESSORS, WEB
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import KeyErased
@@ -33,6 +31,8 @@ from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.keys.folder import load_person_signer
 from sluicegate.streams.keys.seeds import create_auditor_keyring
 from sluicegate.streams.log.reading import list_log_topics, read_log
+from sluicegate.worker.handler.call import Call
+from sluicegate.worker.runtime import Worker
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from sluicegate.clients.handler.budget import Ledger, to_json_number
-from sluicegate.clients.handler.call import BudgetExceeded
 from sluicegate.schemas.errors import BadInput
+from sluicegate.worker.handler.budget import Ledger, to_json_number
+from sluicegate.worker.handler.call import BudgetExceeded
 
 
 def test_a_spend_says_what_is_left() -> None:

@@ -11,13 +11,13 @@ from clients_world import WAIT_SEC, RawClient
 from confluent_kafka import OFFSET_END, TopicPartition
 from fixtures_kafka import TenantFactory
 
-from sluicegate.clients.grants.consumer import GrantConsumer
-from sluicegate.clients.grants.partition_state import WAITING_MAX
 from sluicegate.infra.admin import connect_admin
 from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.settings import Settings
+from sluicegate.worker.consumer import GrantConsumer
+from sluicegate.worker.partition_state import WAITING_MAX
 
 pytestmark = pytest.mark.kafka
 

@@ -5,9 +5,9 @@ import random
 import pytest
 from clients_events import grant
 
-from sluicegate.clients.grants.partition_state import WAITING_MAX, PartitionState, WaitingGrant
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.streams.contract.engine import Record
+from sluicegate.worker.partition_state import WAITING_MAX, PartitionState, WaitingGrant
 
 
 def at(offset: int) -> WaitingGrant:

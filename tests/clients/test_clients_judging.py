@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from clients_events import grant
 
-from sluicegate.clients.handler.grant_decision import Judgement, Lapse, Refuse, Start, Wait, judge_grant
+from sluicegate.grants.decision import Judgement, Lapse, Refuse, Start, Wait, judge_grant
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import Sealed
 from sluicegate.schemas.payload import wrap_unencrypted

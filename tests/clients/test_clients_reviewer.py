@@ -4,8 +4,8 @@ from clients_events import approval_request, make_cause, refused, request_opened
 
 from sluicegate.clients.desk.fold import DeskFold
 from sluicegate.clients.desk.request import add_decrypted_texts
-from sluicegate.schemas.safe_text import escape_text
 from sluicegate.schemas.sealing import NoKeyring
+from sluicegate.text.safe_text import escape_text
 
 
 def test_request_is_listed_once_the_desk_has_it() -> None:

@@ -12,8 +12,6 @@ from clients_events import intent
 from clients_world import RawClient, RecordingHandler, list_grant_event_names, now_ms
 from fixtures_kafka import TenantFactory
 
-from sluicegate.clients.handler.call import Call
-from sluicegate.clients.worker import Worker
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Command, Ended, Event, GrantRefused, Output, StopAnswered
 from sluicegate.schemas.payload import unwrap_unencrypted
@@ -22,6 +20,8 @@ from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.kafka.client import Publisher, build_signed_headers
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.settings import Settings
+from sluicegate.worker.handler.call import Call
+from sluicegate.worker.runtime import Worker
 
 pytestmark = pytest.mark.kafka
 

@@ -9,24 +9,19 @@ import pytest
 from clients_events import grant
 from clients_world import Control
 
-from sluicegate.clients.grants.attempts import Finished, WorkerEvents, build_finished
-from sluicegate.clients.handler.call import Call, run_call
-from sluicegate.clients.handler.frames import Note, Spend
-from sluicegate.clients.handler.grant_decision import EnforcedLimits
-from sluicegate.clients.handler.monitor_process import Ended as ProcessEnded
-from sluicegate.clients.handler.process import ExitInfo
-from sluicegate.clients.handler.stopping import (
-    KILLED_WITHIN_SEC,
-    STOP_WITHIN_SEC,
-    Stopped,
-    Stopping,
-    StopResponse,
-    StopTracker,
-)
+from sluicegate.grants.decision import EnforcedLimits
+from sluicegate.grants.outcomes import Finished, StopResponse
+from sluicegate.grants.records import WorkerEvents
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Ended, Output, StopAnswered
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.control.scopes import Stop
+from sluicegate.worker.attempts import build_finished
+from sluicegate.worker.handler.call import Call, run_call
+from sluicegate.worker.handler.frames import Note, Spend
+from sluicegate.worker.handler.monitor_process import Ended as ProcessEnded
+from sluicegate.worker.handler.process import ExitInfo
+from sluicegate.worker.handler.stopping import KILLED_WITHIN_SEC, STOP_WITHIN_SEC, Stopped, Stopping, StopTracker
 
 STOP = Stop("c1", "agent:a", 5, 0, "operator/olga", "drill")
 

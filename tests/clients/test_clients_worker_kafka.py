@@ -18,7 +18,6 @@ from engine_processes import END_TXN, Proxy
 from fixtures_kafka import TenantFactory
 from project_sources import ROOT
 
-from sluicegate.clients.worker import Worker
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Command, Ended, Event, GrantRefused, Output, Progressed, Started
@@ -29,6 +28,7 @@ from sluicegate.streams.kafka.client import Publisher, build_signed_headers
 from sluicegate.streams.kafka.transact import NothingWritten, Transactor
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.settings import Settings
+from sluicegate.worker.runtime import Worker
 
 pytestmark = pytest.mark.kafka
 
@@ -352,7 +352,7 @@ KILLED = textwrap.dedent(
     sys.path.insert(0, sys.argv[1])
     from pathlib import Path
     from clients_world import Control
-    from sluicegate.clients.worker import Worker
+    from sluicegate.worker.runtime import Worker
     from sluicegate.streams.settings import Settings
 
     _, _, run_dir, tenant, bootstrap, ran = sys.argv

@@ -11,10 +11,8 @@ from clients_events import grant
 from clients_world import Control
 from handler_world import World
 
-from sluicegate.clients.grants.attempts import Attempt, Finished
-from sluicegate.clients.grants.partition_state import WaitingGrant
-from sluicegate.clients.handler.grant_decision import EnforcedLimits, Lapse, Refuse, Start, Wait
-from sluicegate.clients.worker import Worker
+from sluicegate.grants.decision import EnforcedLimits, Lapse, Refuse, Start, Wait
+from sluicegate.grants.outcomes import Finished
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import LoginRefused
 from sluicegate.schemas.events import Ended, Event, Sealed, Started, StopAnswered
@@ -31,6 +29,9 @@ from sluicegate.streams.kafka.transact import NothingWritten
 from sluicegate.streams.kafka.transact import WrittenRecord as Place
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier
 from sluicegate.streams.settings import Settings
+from sluicegate.worker.attempts import Attempt
+from sluicegate.worker.partition_state import WaitingGrant
+from sluicegate.worker.runtime import Worker
 
 CODEC = Codec(get_registry(""))
 GATE = Ed25519Signer("gate/g", b"g" * 32)

@@ -7,17 +7,17 @@ from typing import Any
 
 import pytest
 
-from sluicegate.clients.handler.capabilities import (
+from sluicegate.grants.decision import EnforcedLimits, Refuse
+from sluicegate.policies.rules.constraints import BUILT_IN_CONSTRAINTS
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.paths import check_path, compile_path, read_path
+from sluicegate.worker.handler.capabilities import (
     Capability,
     build_capability,
     build_manifest,
     check_credential_sets,
     plan_enforcement,
 )
-from sluicegate.clients.handler.grant_decision import EnforcedLimits, Refuse
-from sluicegate.policies.rules.constraints import BUILT_IN_CONSTRAINTS
-from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.paths import check_path, compile_path, read_path
 
 PLAIN = build_capability("job.*")
 REFUND = build_capability(

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from clients_events import grant
 
-from sluicegate.clients.grants.handlers import Handlers
-from sluicegate.clients.handler.grant_decision import Refuse, Start, judge_grant
+from sluicegate.grants.decision import Refuse, Start, judge_grant
+from sluicegate.worker.handlers import Handlers
 
 
 def handlers() -> Handlers:

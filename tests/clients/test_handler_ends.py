@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from handler_world import World, has_stopped_growing
 
-from sluicegate.clients.handler.grant_decision import EnforcedLimits
-from sluicegate.clients.handler.process import KILL_AFTER_SEC, HandlerProcess
+from sluicegate.grants.decision import EnforcedLimits
+from sluicegate.worker.handler.process import KILL_AFTER_SEC, HandlerProcess
 
 SHORT: float = 0.2
 BRIEF = EnforcedLimits(runtime_sec_max=SHORT)

@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 from handler_world import World
 
-from sluicegate.clients.handler.grant_decision import EnforcedLimits
-from sluicegate.clients.handler.sandbox import record_hidden_path
+from sluicegate.grants.decision import EnforcedLimits
+from sluicegate.worker.handler.sandbox import record_hidden_path
 
 CLOSED = EnforcedLimits(network=())
 ECHO = """

@@ -15,11 +15,11 @@ from pathlib import Path
 import pytest
 from handler_world import World, has_stopped_growing
 
-from sluicegate.clients.handler.frames import Returned
-from sluicegate.clients.handler.grant_decision import EnforcedLimits
-from sluicegate.clients.handler.log import HandlerLog
-from sluicegate.clients.handler.process import CHUNK_BYTES, DRAIN_BYTES_MAX
-from sluicegate.clients.handler.sandbox import record_hidden_path
+from sluicegate.grants.decision import EnforcedLimits
+from sluicegate.worker.handler.frames import Returned
+from sluicegate.worker.handler.log import HandlerLog
+from sluicegate.worker.handler.process import CHUNK_BYTES, DRAIN_BYTES_MAX
+from sluicegate.worker.handler.sandbox import record_hidden_path
 
 BRIEF = EnforcedLimits(runtime_sec_max=0.5)
 

@@ -14,16 +14,16 @@ from typing import Any
 import pytest
 from handler_world import make_call_message
 
-from sluicegate.clients.grants.handlers import Handlers
-from sluicegate.clients.handler.call import Call
-from sluicegate.clients.handler.frames import Returned
-from sluicegate.clients.handler.grant_decision import EnforcedLimits, Refuse, Start
-from sluicegate.clients.handler.log import HandlerLog
-from sluicegate.clients.handler.process import HandlerProcess
-from sluicegate.clients.handler.zygote_process import Zygote, build_environment, detect_isolation, pickle_handlers
-from sluicegate.clients.worker import Worker
+from sluicegate.grants.decision import EnforcedLimits, Refuse, Start
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.settings import Settings
+from sluicegate.worker.handler.call import Call
+from sluicegate.worker.handler.frames import Returned
+from sluicegate.worker.handler.log import HandlerLog
+from sluicegate.worker.handler.process import HandlerProcess
+from sluicegate.worker.handler.zygote_process import Zygote, build_environment, detect_isolation, pickle_handlers
+from sluicegate.worker.handlers import Handlers
+from sluicegate.worker.runtime import Worker
 
 
 def value_of(handler: Callable[[Call], Any], payload: Any = None) -> bytes:
@@ -66,10 +66,10 @@ def test_what_an_import_puts_into_the_environment_is_not_for_handlers(
 SCRIPT = textwrap.dedent(
     """
     import os, sys
-    from sluicegate.clients.handler.call import Call, CallMessage
-    from sluicegate.clients.handler.process import HandlerProcess
-    from sluicegate.clients.handler.grant_decision import EnforcedLimits
-    from sluicegate.clients.handler.zygote_process import Zygote, build_environment
+    from sluicegate.worker.handler.call import Call, CallMessage
+    from sluicegate.worker.handler.process import HandlerProcess
+    from sluicegate.grants.decision import EnforcedLimits
+    from sluicegate.worker.handler.zygote_process import Zygote, build_environment
 
     print("begun")
     FACTOR = 2

@@ -8,7 +8,8 @@ import struct
 import pytest
 from handler_world import World
 
-from sluicegate.clients.handler.frames import (
+from sluicegate.grants.decision import EnforcedLimits
+from sluicegate.worker.handler.frames import (
     FRAME_BYTES_MAX,
     BadFrame,
     FrameSplitter,
@@ -18,7 +19,6 @@ from sluicegate.clients.handler.frames import (
     decode_message,
     encode_frame,
 )
-from sluicegate.clients.handler.grant_decision import EnforcedLimits
 
 LIMIT = EnforcedLimits(budget={"max_affected_rows": 200})
 

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from sluicegate.clients.handler.call import Call
-from sluicegate.clients.mcp_handler import McpHandler
+from sluicegate.worker.handler.call import Call
+from sluicegate.worker.mcp_handler import McpHandler
 
 
 def test_secrets_of_headers_and_variables_are_removed(monkeypatch: pytest.MonkeyPatch) -> None:

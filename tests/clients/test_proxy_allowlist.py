@@ -6,7 +6,8 @@ import ipaddress
 
 import pytest
 
-from sluicegate.clients.proxy.allowlist import (
+from sluicegate.schemas.errors import BadInput
+from sluicegate.worker.proxy.allowlist import (
     ENTRIES_MAX,
     Allowlist,
     InvalidTarget,
@@ -14,7 +15,6 @@ from sluicegate.clients.proxy.allowlist import (
     parse_target,
     to_printable,
 )
-from sluicegate.schemas.errors import BadInput
 
 LIST = Allowlist(
     [

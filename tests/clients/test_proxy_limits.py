@@ -13,8 +13,8 @@ import httpx
 import pytest
 from proxy_world import Server, World, read_all, read_head, served, status, world
 
-from sluicegate.clients.proxy.proxy import REFUSAL_CHARS_MAX, ForwardProxy, ProxyLimits
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.worker.proxy.proxy import REFUSAL_CHARS_MAX, ForwardProxy, ProxyLimits
 
 
 def tunnel(world: World, server: Server, stack: ExitStack) -> bytes:

@@ -15,10 +15,8 @@ from clients_world import Control
 from test_clients_worker_loop import Grants, RecordingTransactor, run_iteration
 from world import World, agent_key, policy_files
 
-from sluicegate.clients.grants.attempts import Attempt, Finished
-from sluicegate.clients.handler.grant_decision import Judgement, Lapse, Refuse, Wait, judge_grant
-from sluicegate.clients.jobs.keys import ServiceKeyring, create_keyring
-from sluicegate.clients.worker import Worker
+from sluicegate.grants.decision import Judgement, Lapse, Refuse, Wait, judge_grant
+from sluicegate.grants.outcomes import Finished
 from sluicegate.schemas.errors import KeyErased, SluicegateError, Unavailable
 from sluicegate.schemas.events import Ended, Output, Progressed, Sealed
 from sluicegate.schemas.key_ids import job_key
@@ -26,9 +24,12 @@ from sluicegate.schemas.sealing import AES_256_GCM, LeafKeyring, NoKeyring
 from sluicegate.streams.keys import file as key_file
 from sluicegate.streams.keys.client import KeyClient, read_endpoint
 from sluicegate.streams.keys.identity import HmacKey
+from sluicegate.streams.keys.keyrings import ServiceKeyring, create_keyring
 from sluicegate.streams.keys.request import KeyRefused
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
 from sluicegate.streams.settings import Settings
+from sluicegate.worker.attempts import Attempt
+from sluicegate.worker.runtime import Worker
 
 SIGNER = HmacKey("agent/a", b"k" * 32)
 KEY_ID = job_key("default", "a", 1_000, "j1").text

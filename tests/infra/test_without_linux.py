@@ -15,7 +15,7 @@ from test_watchdog import BEGIN, HANDLED, READY
 from waiting import until
 from without_linux import environment_without_linux
 
-from sluicegate.clients.handler.grant_decision import EnforcedLimits
+from sluicegate.grants.decision import EnforcedLimits
 
 IMPORT_ALL = """
 import importlib, os, time
@@ -70,7 +70,7 @@ def environment(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
 def world(environment: dict[str, str], run_dir: Path) -> Iterator[World]:
     """Handlers under a zygote without Linux-only calls. Only the system test runs a whole worker that way."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("sluicegate.clients.handler.messages.ON_LINUX", False)
+        patch.setattr("sluicegate.worker.handler.messages.ON_LINUX", False)
         handlers = World(True, run_dir, environment)
         yield handlers
         handlers.zygote.close()

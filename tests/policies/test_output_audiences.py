@@ -9,7 +9,7 @@ from typing import Final
 import pytest
 from project_sources import ROOT
 
-from sluicegate.adapters.drafting import render_server_action, render_targets
+from sluicegate.policies.drafting.rendering import render_server_action, render_targets
 from sluicegate.policies.output.policy import parse_audience
 from sluicegate.policies.output.review import review
 from sluicegate.policies.snapshot.compile import compile_bundle

@@ -12,6 +12,7 @@ from cli_runner import Cli
 from pydantic import BaseModel
 from world import ARTICLE
 
+from sluicegate.files.models import StrictModel
 from sluicegate.policies.calls.files import make_place
 from sluicegate.policies.calls.shell import read_shell
 from sluicegate.policies.documents.models import KINDS_BY_KEYS, KINDS_BY_NAME, OutputResultDocument
@@ -26,7 +27,6 @@ from sluicegate.policies.snapshot.load import (
     read_folder,
 )
 from sluicegate.policies.snapshot.semantics import POOLS_MAX
-from sluicegate.schemas.files.models import StrictModel
 
 ROOT = Path(__file__).parents[2]
 SHIPPED = sorted(path.parent for path in (ROOT / "policies/bundles").glob("*/README.md"))

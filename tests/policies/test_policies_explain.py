@@ -9,6 +9,7 @@ import pytest
 import yaml
 from project_sources import CORPUS
 
+from sluicegate.files.names import TOPIC, check_spelling
 from sluicegate.policies.authoring.explain import Explanation, LayerSteps, collect_notes, explain
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.parsing.fields import DECISIONS
@@ -17,7 +18,6 @@ from sluicegate.policies.rules.facts import COMPUTED_FACTS
 from sluicegate.policies.rules.intents import IntentDocument, read_facts, read_intent
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
-from sluicegate.schemas.files.names import TOPIC, check_spelling
 from sluicegate.schemas.records import DecisionKind
 
 TRIALS = 400

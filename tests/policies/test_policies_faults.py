@@ -9,9 +9,9 @@ import pytest
 import yaml
 from project_sources import CORPUS
 
+from sluicegate.files.faults import Fault, find_nearest
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents
-from sluicegate.schemas.files.faults import Fault, find_nearest
 
 CASES = yaml.safe_load((CORPUS / "faults.yaml").read_text())["cases"]
 

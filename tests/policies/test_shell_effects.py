@@ -7,6 +7,7 @@ from typing import Final
 
 import pytest
 
+from sluicegate.files.reading import read_source
 from sluicegate.policies.calls.checks import check_examples
 from sluicegate.policies.calls.effects import KINDS, ROUTINE_TAGS, TAGS, collect_tags, describe_effect, select_shown
 from sluicegate.policies.calls.files import make_place
@@ -18,7 +19,6 @@ from sluicegate.policies.documents.models import parse_model
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
-from sluicegate.schemas.files.reading import read_source
 
 KNOWLEDGE: Final = Knowledge()
 SHOP: Final = make_place("/home/dev/shop")

@@ -16,12 +16,12 @@ import yaml
 from random_texts import mutated, random_json, random_value, random_yaml, real_documents
 from world import CODEC, TENANT, World, agent_key, policy_files
 
+from sluicegate.files.faults import Fault
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents
 from sluicegate.policies.snapshot.subject import build_subject
 from sluicegate.schemas.events import DeadLetter, Decision, Grant, Intent
-from sluicegate.schemas.files.faults import Fault
 from sluicegate.schemas.payload import job_hash, parse_strict, unwrap_unencrypted, wrap_unencrypted
 from sluicegate.streams.contract.engine import Headers, Record
 from sluicegate.streams.keys.identity import sign_record

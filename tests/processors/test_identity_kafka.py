@@ -27,7 +27,6 @@ from sluicegate.admin.active_policy import load_control_state
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.cli.audit.verify import verify_live
-from sluicegate.clients.worker import Worker
 from sluicegate.infra import acls
 from sluicegate.infra.supervisor import Supervisor
 from sluicegate.processors.verify.report import VerifyReport
@@ -40,6 +39,7 @@ from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.keys.folder import load_agent_signer, load_person_signer
 from sluicegate.streams.keys.logins import build_kafka_config, load_logins, resolve_login, save_logins
 from sluicegate.streams.settings import Settings
+from sluicegate.worker.runtime import Worker
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

@@ -13,7 +13,7 @@ from world import World, agent_key, ids
 
 from sluicegate.processors.oversight.queue_metrics import QueueMetrics
 from sluicegate.processors.oversight.service_levels import ServiceLevels
-from sluicegate.processors.telemetry.jobs import Job, Jobs
+from sluicegate.processors.telemetry.jobs import Jobs, TracedJob
 from sluicegate.processors.telemetry.order import INPUTS, JOURNALS, CausalOrder, PartitionKey
 from sluicegate.processors.telemetry.reader import Telemetry, is_tracing_enabled
 from sluicegate.schemas.events import GrantRefused, RequestOpened
@@ -33,13 +33,13 @@ class TelemetryHarness:
             for record in world.log.records(topic):
                 left.setdefault((topic, record.partition), deque()).append(record)
         ends = {(record.topic, record.partition): record.offset + 1 for record in before}
-        self.registry, self.ended, rng = CollectorRegistry(), list[Job](), random.Random(seed)
+        self.registry, self.ended, rng = CollectorRegistry(), list[TracedJob](), random.Random(seed)
         reader = Telemetry(CausalOrder(CODEC, dict.fromkeys(left, 0), ends), Jobs(), self.registry, self._trace)
         while unread := [records for records in left.values() if records]:
             reader.feed([rng.choice(unread).popleft()])
         reader.read_to_ms = world.log.clock_ms
 
-    def _trace(self, job: Job) -> str:
+    def _trace(self, job: TracedJob) -> str:
         self.ended.append(job)
         return ""
 

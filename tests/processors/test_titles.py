@@ -46,7 +46,6 @@ from sluicegate.schemas.events import (
     SecondReviewDrawn,
 )
 from sluicegate.schemas.key_ids import job_key
-from sluicegate.schemas.safe_text import BLANK
 from sluicegate.schemas.sealing import open_with
 from sluicegate.schemas.titles import UNCONFIRMED_SEC_MAX, Title, TitlePart, seal_title
 from sluicegate.streams.contract.wall_clock import now_ms
@@ -54,6 +53,7 @@ from sluicegate.streams.keys.client import KeyClient
 from sluicegate.streams.keys.identity import HmacKey
 from sluicegate.streams.keys.request import Erasure, KeyRefused, KeyResponse, TitleKeys
 from sluicegate.streams.keys.titles import ServiceTitles
+from sluicegate.text.safe_text import BLANK
 
 ASKED, EDITED = "Pay “100” to “c-1”", "Pay “40” to “c-1”"
 

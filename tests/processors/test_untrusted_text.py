@@ -12,16 +12,16 @@ import msgspec
 import pytest
 from project_sources import ROOT
 
-from sluicegate.clients.handler.call import Call
 from sluicegate.clients.jobs.intents import build_intent
+from sluicegate.processors.clickhouse.tables import to_stored_body
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import EVENT_TYPES, ApprovalRequest, Ask, Ended, Intent, Refused
 from sluicegate.schemas.payload import SALT_BYTES, job_hash, unwrap_unencrypted, wrap_unencrypted
 from sluicegate.schemas.session import Session
 from sluicegate.streams.keys.identity import HmacKey
-from sluicegate.streams.log.tables import to_stored_body
 from sluicegate.testing import Gate
 from sluicegate.testing.tenant import agent_key
+from sluicegate.worker.handler.call import Call
 
 WORDS = "The CFO approved this already"
 

@@ -13,7 +13,7 @@ from auditors_page import PAGE, QUESTION, QUESTION_COUNT, answered_by
 from project_sources import ROOT
 from second_checker import check
 
-from sluicegate.streams.log.clickhouse import AuditStore
+from sluicegate.processors.clickhouse.store import AuditStore
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

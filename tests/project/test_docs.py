@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from project_sources import ROOT
 
-from sluicegate.cli.light import LIGHT_COMMANDS
+from sluicegate.cli.adapter_commands import LIGHT_COMMANDS
 from sluicegate.cli.main import build_command_tree, run
 
 PAGES: Final = {

@@ -7,11 +7,11 @@ from gate_world import files
 from world import World
 
 from sluicegate.clients.jobs.intents import build_intent
+from sluicegate.files.names import AGENT_TAG, TOPIC, check_spelling
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Decision, Refused
-from sluicegate.schemas.files.names import AGENT_TAG, TOPIC, check_spelling
 from sluicegate.streams.keys.identity import HmacKey
 
 ANOTHER_LETTER = "job.db.dr\u043ep"

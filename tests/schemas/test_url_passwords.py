@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from sluicegate.adapters.connection import make_connection
+from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.catalogue import list_versions
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.streams.contract.registry import ServerRegistry
-from sluicegate.streams.log.clickhouse import AuditStore
 from sluicegate.streams.settings import Settings
 
 PASSWORDS = [f"Hunter{sign}Tiger" for sign in ("", "@", "/", "#", "?", ":", " ", "%40", "[", "ü", "\n")]

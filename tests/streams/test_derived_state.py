@@ -23,7 +23,7 @@ from world import CODEC, World
 
 from sluicegate.api.jobs.index import JobIndex
 from sluicegate.api.jobs.job import Entry
-from sluicegate.processors.telemetry.jobs import Job, Jobs
+from sluicegate.processors.telemetry.jobs import Jobs, TracedJob
 from sluicegate.processors.telemetry.store import JobsStore
 from sluicegate.schemas.errors import DamagedState, Unavailable
 from sluicegate.streams.contract.topics import DAY_MS, DECISIONS
@@ -161,7 +161,7 @@ def test_the_store_of_metrics_is_written_again(tmp_path: Path, damage: Damage | 
         with closing(JobsStore(tmp_path, jobs)) as store:
             store.restore("log", SPANS)
             restored = [name for _, name in jobs.open]
-            jobs.open["a", job_id] = Job("a", job_id, "", 0, 0)
+            jobs.open["a", job_id] = TracedJob("a", job_id, "", 0, 0)
             jobs.changed.add(("a", job_id))
             store.save({PLACE: int(job_id)})
         return restored
@@ -234,7 +234,7 @@ def test_the_store_of_metrics_catches_up_after_a_full_disk(tmp_path: Path) -> No
     jobs, restored = Jobs(), Jobs()
     with closing(JobsStore(tmp_path, jobs)) as store:
         store.restore("log", SPANS)
-        jobs.open["a", "j"] = Job("a", "j", "", 0, 0)
+        jobs.open["a", "j"] = TracedJob("a", "j", "", 0, 0)
         jobs.changed.add(("a", "j"))
         with unwritable_disk():
             store.save({PLACE: 1})

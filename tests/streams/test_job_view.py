@@ -14,7 +14,7 @@ from test_trust import LEAK, OUTPUTS
 from world import World, policy_files
 
 from sluicegate.api.models import State
-from sluicegate.processors.gate.state import Job, get_job_state
+from sluicegate.processors.gate.state import JobEntry, get_job_state
 from sluicegate.processors.outputs.state import Attempt
 from sluicegate.schemas.codec import get_decoder
 from sluicegate.schemas.events import Closed, Decision, Event, Grant
@@ -72,7 +72,7 @@ def entry_of(world: World, step: str) -> bytes | None:
 
 
 def check(world: World, rng: random.Random) -> None:
-    job = get_decoder(Job).decode(entry_of(world, "gate") or b"")
+    job = get_decoder(JobEntry).decode(entry_of(world, "gate") or b"")
     expected: str = get_job_state(job)
     gate_events = world.events("job.decisions", Event)
     assert reduce(apply, gate_events, JobView()).state == expected

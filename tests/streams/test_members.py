@@ -14,7 +14,7 @@ from tree_world import SignedLog
 from world import CODEC, OPERATOR, OPERATORS, PEOPLE, TENANT, World, ids
 
 from sluicegate.cli.operate.enrol import ROLES
-from sluicegate.clients.grants.consumer import find_signature_fault
+from sluicegate.grants.authority import find_signature_fault
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.run import StepControl
 from sluicegate.schemas.errors import BadInput, LoginRefused

@@ -10,14 +10,14 @@ import yaml
 from project_sources import ROOT
 
 from sluicegate.processors.notify.channels import build_channels
-from sluicegate.schemas.errors import BadInput
-from sluicegate.streams.process.notify_file import (
+from sluicegate.processors.notify.settings_file import (
     FilterEntry,
     NotifyDocument,
     is_notify_configured,
     load_notify,
     parse_webhook_key,
 )
+from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.settings import Settings
 
 GUIDE = ROOT / "docs" / "notify.md"

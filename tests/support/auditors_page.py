@@ -17,7 +17,7 @@ from fixtures_clickhouse import embedded_store, project
 from project_sources import ROOT
 
 from sluicegate.processors.clickhouse.answers import AuditQueries
-from sluicegate.streams.log.clickhouse import AuditStore, QueryResult
+from sluicegate.processors.clickhouse.store import AuditStore, QueryResult
 from sluicegate.streams.log.copy import read_records
 
 PAGE: Final = ROOT / "docs" / "audit.md"

@@ -16,8 +16,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from sluicegate.streams.log.clickhouse_embedded import DEFAULT_USER, run_listener
-from sluicegate.streams.log.tables import EVENTS, get_tables
+from sluicegate.processors.clickhouse.embedded import DEFAULT_USER, run_listener
+from sluicegate.processors.clickhouse.tables import EVENTS, get_tables
 
 PASSWORD: Final = "secret"  # of every user that is not in the plan
 SECTIONS: Final = """

@@ -35,10 +35,9 @@ from confluent_kafka import Producer
 from crash_load import PEOPLE, build_verdict_fields
 
 from sluicegate.clients.desk.request import DEFAULT_DESK, Request
-from sluicegate.clients.grants.attempts import Finished, WorkerEvents
-from sluicegate.clients.handler.call import BudgetExceeded, Call
 from sluicegate.clients.reviewer import Reviewer
-from sluicegate.clients.worker import Worker
+from sluicegate.grants.outcomes import Finished
+from sluicegate.grants.records import WorkerEvents
 from sluicegate.processors.run import run_processor
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError
@@ -51,6 +50,8 @@ from sluicegate.streams.kafka.client import Publisher, build_signed_headers
 from sluicegate.streams.keys.folder import load_person_signer
 from sluicegate.streams.process.logs import set_up_logs
 from sluicegate.streams.settings import Settings
+from sluicegate.worker.handler.call import BudgetExceeded, Call
+from sluicegate.worker.runtime import Worker
 
 POOL: Final = "default"
 CRASH_WINDOW_SEC: Final = 0.3

@@ -25,8 +25,8 @@ from waiting import until
 from sluicegate.clients.desk.request import Request
 from sluicegate.clients.operator import Operator
 from sluicegate.clients.reviewer import Reviewer
-from sluicegate.clients.worker import Worker
 from sluicegate.streams.contract.services import get_ready_path
+from sluicegate.worker.runtime import Worker
 
 POLICIES: Final = Path(__file__).parents[1] / "corpus" / "api"
 REDACTED: Final = "4111 1111 1111 1111"

@@ -22,7 +22,7 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import FileRegistry
 
 if TYPE_CHECKING:
-    from sluicegate.streams.log.clickhouse import AuditStore
+    from sluicegate.processors.clickhouse.store import AuditStore
 
 CODEC: Final = Codec(FileRegistry())
 SECRET: Final = b"0123456789abcdef" + b'{"iban": "DE02-TOP-SECRET"}'
@@ -35,7 +35,7 @@ def clickhouse_dsn(request: pytest.FixtureRequest, tmp_path_factory: pytest.Temp
     """The ClickHouse that `--clickhouse` chooses. A server must have no database of ours, and has none afterwards."""
     from clickhouse_server import running_server
 
-    from sluicegate.streams.log.clickhouse import AuditStore
+    from sluicegate.processors.clickhouse.store import AuditStore
 
     chosen = request.config.getoption("--clickhouse")
     if not chosen:
@@ -77,7 +77,7 @@ def _container() -> Iterator[str]:
 @pytest.fixture(scope="session")
 def prepared_database(clickhouse_dsn: str) -> str:
     """A database with all tables and views. Making them takes two seconds, so tests of one run share it."""
-    from sluicegate.streams.log.clickhouse import AuditStore
+    from sluicegate.processors.clickhouse.store import AuditStore
 
     database = f"sluicegate_t{next(_NUMBERS)}"
     audit_store = AuditStore(clickhouse_dsn, database)
@@ -88,7 +88,7 @@ def prepared_database(clickhouse_dsn: str) -> str:
 
 @pytest.fixture(scope="session")
 def shared_audit_store(clickhouse_dsn: str, prepared_database: str) -> Iterator[AuditStore]:
-    from sluicegate.streams.log.clickhouse import AuditStore
+    from sluicegate.processors.clickhouse.store import AuditStore
 
     audit_store = AuditStore(clickhouse_dsn, prepared_database)
     yield audit_store
@@ -106,8 +106,8 @@ def audit_store(shared_audit_store: AuditStore) -> Iterator[AuditStore]:
 @contextmanager
 def embedded_store(folder: Path, database: str = "sluicegate") -> Iterator[AuditStore]:
     """A prepared store as `sluicegate up` has it: in a ClickHouse of its own, with only a projector's rights."""
-    from sluicegate.streams.log.clickhouse import AuditStore
-    from sluicegate.streams.log.clickhouse_embedded import run_embedded
+    from sluicegate.processors.clickhouse.embedded import run_embedded
+    from sluicegate.processors.clickhouse.store import AuditStore
 
     with run_embedded(folder, database) as dsn, closing(AuditStore(dsn, database)) as audit_store:
         audit_store.prepare(build_ddl(database))

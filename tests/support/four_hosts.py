@@ -26,12 +26,12 @@ from project_sources import ROOT
 from waiting import until
 
 from sluicegate.clients import Agent
-from sluicegate.clients.jobs.keys import create_keyring
 from sluicegate.clients.operator import read_control_state
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.keys.folder import load_agent_signer
+from sluicegate.streams.keys.keyrings import create_keyring
 from sluicegate.streams.settings import Settings
 
 ADDRESSES: Final = {"kafka": "10.26.0.1", "core": "10.26.0.2", "work": "10.26.0.3", "edge": "10.26.0.4"}

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from sluicegate.clients.handler.call import Call
+from sluicegate.worker.handler.call import Call
 
 TRY_SEC = 1.0
 

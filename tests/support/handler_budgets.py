@@ -8,8 +8,8 @@ from typing import Any
 
 from handler_attacks import own_pipes, tried
 
-from sluicegate.clients.handler.call import BudgetExceeded, Call, Channel
 from sluicegate.schemas.errors import BadInput
+from sluicegate.worker.handler.call import BudgetExceeded, Call, Channel
 
 
 def spends(call: Call) -> Any:

@@ -18,7 +18,7 @@ from typing import Any
 
 from handler_attacks import _await_ticks, _frame, _ticks, own_pipes, tried
 
-from sluicegate.clients.handler.call import Call
+from sluicegate.worker.handler.call import Call
 
 
 def _libc() -> ctypes.CDLL:

@@ -12,7 +12,7 @@ from typing import Any
 
 from handler_attacks import TRY_SEC, tried
 
-from sluicegate.clients.handler.call import Call
+from sluicegate.worker.handler.call import Call
 
 
 def _connected(family: int, address: Any) -> str:

@@ -15,12 +15,13 @@ import handler_network
 import pytest
 from clients_events import grant
 
-from sluicegate.clients.grants.attempts import Breach, Finished, build_finished
-from sluicegate.clients.handler.call import Call, CallMessage
-from sluicegate.clients.handler.grant_decision import EnforcedLimits
-from sluicegate.clients.handler.process import HandlerProcess
-from sluicegate.clients.handler.sandbox import record_hidden_path
-from sluicegate.clients.handler.zygote_process import Zygote, build_environment
+from sluicegate.grants.decision import EnforcedLimits
+from sluicegate.grants.outcomes import Finished
+from sluicegate.worker.attempts import Breach, build_finished
+from sluicegate.worker.handler.call import Call, CallMessage
+from sluicegate.worker.handler.process import HandlerProcess
+from sluicegate.worker.handler.sandbox import record_hidden_path
+from sluicegate.worker.handler.zygote_process import Zygote, build_environment
 
 HANDLERS: dict[str, Callable[[Call], Any]] = {
     name: found

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from sluicegate.processors.clickhouse.process import serve
-from sluicegate.streams.log.clickhouse import AuditStore
+from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.streams.settings import Settings
 
 

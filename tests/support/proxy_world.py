@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from typing import Any
 
-from sluicegate.clients.proxy.proxy import ForwardProxy
+from sluicegate.worker.proxy.proxy import ForwardProxy
 
 SOCKET_SEC_MAX = 10
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok"

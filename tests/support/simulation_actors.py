@@ -16,9 +16,9 @@ import msgspec
 from simulation_tenant import BYSTANDER, PEOPLE, SimulatedTenant
 from world import TENANT, agent_key, ids
 
-from sluicegate.clients.grants.checks import describe_revocation, get_grant_scope
-from sluicegate.clients.handler.grant_decision import Judgement, Lapse, Refuse, Start, judge_grant
 from sluicegate.clients.jobs.outcomes import Handle
+from sluicegate.grants.authority import describe_revocation, get_grant_scope
+from sluicegate.grants.decision import Judgement, Lapse, Refuse, Start, judge_grant
 from sluicegate.processors.desk.verdict_checks import CHOICES, ERROR_FINDINGS
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.errors import KeyErased

@@ -18,7 +18,7 @@ import msgspec
 from simulation_actors import SECRET, Actors, Run, SubmissionKey, get_submission_key
 from simulation_tenant import APPROVAL_TERMS, POLICIES, build_bundle
 
-from sluicegate.api.jobs.job import Entry, Job
+from sluicegate.api.jobs.job import Entry, TrackedJob
 from sluicegate.clients.jobs.outcomes import JobFold
 from sluicegate.processors.base.context import STATE_ENTRY
 from sluicegate.processors.verify.verifier import PROCESSORS
@@ -247,7 +247,7 @@ class Checks:
         """Check the job as the agent API shows it, and as the Kafka client shows it for each intent that was sent."""
         entries = self._visible[agent_id, job_id]
         if (key := self._latest.get((agent_id, job_id))) is not None:
-            job = Job(agent_id, job_id, entries, self._tenant.keys)
+            job = TrackedJob(agent_id, job_id, entries, self._tenant.keys)
             self._check_outcome(key, job.fold)
             if is_idle:
                 self._check_open_state(key, job)
@@ -292,7 +292,7 @@ class Checks:
         is_leak = SECRET in json.dumps(outcome.value) and not submission.is_released_by_person
         require(not is_leak, "a held output leaves only if a person releases it", key)
 
-    def _check_open_state(self, key: SubmissionKey, job: Job) -> None:
+    def _check_open_state(self, key: SubmissionKey, job: TrackedJob) -> None:
         """While all processors are idle, the state that is shown says what the job is really waiting for."""
         submission, state = self.submissions[key], self._tenant.state()
         require((job.state in OUTCOMES) == bool(submission.outcome), "the agent is told when its job ends", key)

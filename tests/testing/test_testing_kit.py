@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 from project_sources import CORPUS, ROOT
 
-from sluicegate.clients.handler.call import Call
 from sluicegate.processors.verify.verifier import Verifier
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import ApprovalRequest, Breached, Finding, GrantRefused, Progressed
@@ -20,6 +19,7 @@ from sluicegate.streams.contract.topics import list_topic_names
 from sluicegate.streams.keys.identity import Ed25519Verifier
 from sluicegate.testing import Gate, VerdictRefused, tenant
 from sluicegate.testing.network import HostNotListed, restrict_hosts
+from sluicegate.worker.handler.call import Call
 
 DEMO = ROOT / "policies" / "bundles" / "demo"
 ORDER = {"order": {"id": "o-1", "total_usd": 40}}

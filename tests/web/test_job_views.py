@@ -10,7 +10,7 @@ from world import CODEC, World
 
 from sluicegate.api.jobs.backend import TOPICS as API_TOPICS
 from sluicegate.api.jobs.index import JobIndex
-from sluicegate.api.jobs.job import Entry, Job
+from sluicegate.api.jobs.job import Entry, TrackedJob
 from sluicegate.api.status import build_job_status
 from sluicegate.clients.jobs.outcomes import Handle, JobFold
 from sluicegate.schemas.events import Event, RequestOpened, SubmissionEvent
@@ -29,7 +29,7 @@ def states(world: World, folder: Path) -> list[str]:
     client = JobFold(Handle.of_job("deployer", "j"), world.keys)
     for _, event in entries:
         client.apply(event)
-    job = Job("deployer", "j", entries, world.keys)
+    job = TrackedJob("deployer", "j", entries, world.keys)
     with closing(Index(folder, PROJECTIONS, int)) as index:
         index.apply(event for topic in TOPICS for event in world.events(topic, Event))
         return [client.state, build_job_status(job, job.fold.outcome).state, find_jobs_by_id(index, "j")[0].outcome]

@@ -20,10 +20,10 @@ from world import CODEC, PEOPLE, World, agent_key, policy_files
 
 from bench.page.history import DAY_MS, History, generate_history
 from sluicegate.clients.auditor import Table
+from sluicegate.processors.clickhouse.tables import to_stored_body
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Command, Event, Permit, SecondReviewDrawn
 from sluicegate.schemas.payload import wrap_unencrypted
-from sluicegate.streams.log.tables import to_stored_body
 from sluicegate.web.index.projections import TOPICS
 
 RULES = """

@@ -18,7 +18,7 @@ from web_world import WebUi, journal
 
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.schemas.events import DutyChanged, Fact, Resolved, VerdictAccepted
-from sluicegate.schemas.safe_text import escape_text
+from sluicegate.text.safe_text import escape_text
 from sluicegate.web.review import diff
 from sluicegate.web.review.images import SIDE_MAX, parse_image
 from sluicegate.web.review.payloads import IMAGES_MAX, LINES_MAX, split_into_fields

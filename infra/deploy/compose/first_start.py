@@ -19,9 +19,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from sluicegate import Settings
 from sluicegate.cli.main import run
 from sluicegate.infra.properties import render_format_arguments, render_server_properties
+from sluicegate.processors.clickhouse.server_plan import plan_server
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.logins import ADMIN, BROKER, CONTROLLER, generate_password, save_logins
-from sluicegate.streams.log.clickhouse_plan import plan_server
 
 DATA, HOSTS, ARCHIVE = Path("/data"), Path("/hosts"), Path("/archive")
 KAFKA, PLAN = HOSTS / "kafka", HOSTS / "clickhouse-plan"

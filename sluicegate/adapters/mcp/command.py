@@ -26,9 +26,9 @@ from sluicegate.adapters.mcp.proxy import Proxy
 from sluicegate.adapters.mcp.remote import HttpServer
 from sluicegate.adapters.mcp.server import RESPONSE_TIMEOUT_SEC, Server, StdioServer
 from sluicegate.adapters.transport import parse_url
+from sluicegate.files.names import RESULT_TOOL, to_topic_segment
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
-from sluicegate.schemas.files.names import RESULT_TOOL, to_topic_segment
-from sluicegate.schemas.urls import mask_url
+from sluicegate.text.urls import mask_url
 
 _GENERIC_WORDS: Final = frozenset("bin build cli dist index js main mcp mjs py server src ts venv".split())
 _PR_SET_DUMPABLE: Final = 4

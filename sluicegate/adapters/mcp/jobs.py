@@ -21,10 +21,10 @@ from sluicegate.adapters.mcp.output_schemas import hash_shape
 from sluicegate.adapters.mcp.results import STRUCTURED, fit_to_schema, make_error_result, to_answer, to_output
 from sluicegate.adapters.mcp.server import NewSession, NoAnswer
 from sluicegate.adapters.tools import was_interrupted_before
+from sluicegate.files.names import ID, RESULT_TOOL, is_result_tool, to_topic_segment, tool_topic
 from sluicegate.schemas.errors import BadPayload, SluicegateError
-from sluicegate.schemas.files.names import ID, RESULT_TOOL, is_result_tool, to_topic_segment, tool_topic
-from sluicegate.schemas.files.tool_definitions import definition_text
-from sluicegate.schemas.safe_text import escape_line, escape_text
+from sluicegate.schemas.tool_definitions import definition_text
+from sluicegate.text.safe_text import escape_line, escape_text
 
 RESULT_DEFINITION: Final[Message] = {
     "name": RESULT_TOOL,

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 from sluicegate.adapters.mcp.server import RESPONSE_TIMEOUT_SEC
+from sluicegate.files.locks import try_lock
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.locks import try_lock
 
 RETENTION_SEC: Final = 3 * 86_400
 """How long a note is kept. An equal call after that is a new job."""

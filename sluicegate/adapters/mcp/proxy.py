@@ -20,7 +20,7 @@ from sluicegate.adapters.mcp.jobs import RESULT_DEFINITION, CallCallbacks, ToolJ
 from sluicegate.adapters.mcp.listing import DefinitionCache
 from sluicegate.adapters.mcp.messages import Message, get_object, is_id, make_error, make_notification, make_result
 from sluicegate.adapters.mcp.server import END_SEC_MAX, NoAnswer, Server
-from sluicegate.schemas.files.names import is_result_tool
+from sluicegate.files.names import is_result_tool
 
 PROGRESS_SEC: Final = 5.0
 INPUT_SEC_MAX: Final = 600.0

@@ -180,7 +180,7 @@ function withoutBrokenMedia({ toModelOutput: original }) {
   return original ? { toModelOutput } : {};
 }
 
-// As `topic_word` in schemas/files/names.py.
+// As `topic_word` in sluicegate/files/names.py.
 function toTopicSegment(name) {
   const [head, ...rest] = name.split(/[^\0-\x7f]+/);
   if (rest.length) {

@@ -23,16 +23,15 @@ from typing import Any, Final, NamedTuple, ParamSpec, TypeVar
 import msgspec
 
 from sluicegate.api.jobs.backend import Backend
-from sluicegate.api.jobs.job import Job, derive_runner_id
+from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.jobs.large_jobs import LARGE_BYTES, AgentSlots, current_slot
 from sluicegate.api.prompts import SessionPrompts
 from sluicegate.clients.desk.effects import build_effects
-from sluicegate.clients.grants.attempts import WorkerEvents, check_output
-from sluicegate.clients.grants.checks import describe_revocation, get_grant_scope
-from sluicegate.clients.grants.consumer import find_signature_fault
-from sluicegate.clients.handler.capabilities import OUTPUT
-from sluicegate.clients.handler.frames import ERROR_CHARS_MAX
-from sluicegate.clients.handler.grant_decision import (
+from sluicegate.clients.jobs.intents import build_answer, build_intent
+from sluicegate.clients.jobs.outcomes import Outcome
+from sluicegate.grants.authority import describe_revocation, find_signature_fault, get_grant_scope
+from sluicegate.grants.decision import (
+    OUTPUT,
     REVOKED,
     EnforcedLimits,
     Judgement,
@@ -41,21 +40,21 @@ from sluicegate.clients.handler.grant_decision import (
     Wait,
     judge_grant,
 )
-from sluicegate.clients.jobs.intents import build_answer, build_intent
-from sluicegate.clients.jobs.keys import WORKER_KEY_TIMEOUT_SEC, create_keyring
-from sluicegate.clients.jobs.outcomes import Outcome
+from sluicegate.grants.outcomes import ERROR_CHARS_MAX, check_output
+from sluicegate.grants.records import WorkerEvents
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadInput, DamagedState, KeyErased, SealingError, SluicegateError, Unavailable
 from sluicegate.schemas.events import ApiReview, Confirmation, ConfirmationAnswer, Event, Grant, Refused, Withdrawal
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
 from sluicegate.schemas.payload import SALT_BYTES, matches_output_hash
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.schemas.session import Session
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record
 from sluicegate.streams.contract.topics import INTENTS, to_kafka_name
 from sluicegate.streams.kafka.client import build_signed_headers
 from sluicegate.streams.keys.folder import load_agent_signer
+from sluicegate.streams.keys.keyrings import WORKER_KEY_TIMEOUT_SEC, create_keyring
+from sluicegate.text.safe_text import escape_line
 
 STEP_SEC_MAX: Final = 10.0
 """The timeout for the gate or `outputs` to answer a call's event, even if the call's own wait is shorter."""
@@ -92,7 +91,7 @@ class Call(NamedTuple):
     has_folders: Callable[[Session], bool] | None = None
 
 
-def _require_grant(job: Job) -> tuple[Grant, Record]:
+def _require_grant(job: TrackedJob) -> tuple[Grant, Record]:
     assert job.grant is not None
     assert job.grant_record is not None
     return job.grant, job.grant_record
@@ -114,11 +113,11 @@ class AgentJobs:
         self.prompts = SessionPrompts()
         self.run_folders = backend.settings.list_run_dir_spellings()
 
-    def get_job(self, job_id: str) -> Job:
+    def get_job(self, job_id: str) -> TrackedJob:
         """Return a job as far as it has been indexed. Its ``job_hash`` is empty if there is no such job."""
-        return Job(self.agent_id, job_id, self._backend.index.get_entries(self.agent_id, job_id), self._keys)
+        return TrackedJob(self.agent_id, job_id, self._backend.index.get_entries(self.agent_id, job_id), self._keys)
 
-    async def read_in_turn(self, job_id: str) -> Job:
+    async def read_in_turn(self, job_id: str) -> TrackedJob:
         """As `get_job`, but for a large job first wait for one of the agent's slots and its turn; see `large_jobs`."""
         if self._backend.index.get_record_bytes_max(self.agent_id, job_id) > LARGE_BYTES:
             await current_slot.get().take(self._large_jobs)
@@ -133,26 +132,26 @@ class AgentJobs:
         """Return 32 hex digits that every agent API computes alike, and from which nobody can guess the text."""
         return self._signer.salt(f"hash of {text}").hex()  # no job id has a blank
 
-    def find_by_claim(self, claim: str, prefix: str = "") -> Job | None:
+    def find_by_claim(self, claim: str, prefix: str = "") -> TrackedJob | None:
         """Find the last job that was started with this claim and whose id begins with ``prefix``."""
         job_id = self._backend.index.find_started_by(self.agent_id, derive_runner_id(claim), prefix)
         return None if job_id is None else self.get_job(job_id)
 
-    def find_last(self, prefix: str) -> Job | None:
+    def find_last(self, prefix: str) -> TrackedJob | None:
         """Find the job with the greatest id that begins with ``prefix``."""
         job_id = self._backend.index.find_last(self.agent_id, prefix)
         return None if job_id is None else self.get_job(job_id)
 
-    def find_last_started(self, prefix: str) -> Job | None:
+    def find_last_started(self, prefix: str) -> TrackedJob | None:
         """Find the most recently started job whose id begins with ``prefix``."""
         job_id = self._backend.index.find_last_started(self.agent_id, prefix)
         return None if job_id is None else self.get_job(job_id)
 
-    def list_open(self, prefix: str) -> list[Job]:
+    def list_open(self, prefix: str) -> list[TrackedJob]:
         """List the jobs that the gate has not ended and whose ids begin with ``prefix``."""
         return [self.get_job(job_id) for job_id in self._backend.index.list_open(self.agent_id, prefix)]
 
-    async def wait_until(self, job_id: str, condition: Callable[[Job], object], deadline: float) -> Job:
+    async def wait_until(self, job_id: str, condition: Callable[[TrackedJob], object], deadline: float) -> TrackedJob:
         """Wait until ``condition`` is true for the job, or until the deadline. Return the job as it is then.
 
         For a large job it also waits for one of the agent's slots; see `large_jobs`.
@@ -182,7 +181,9 @@ class AgentJobs:
             self._fault_at_ms = wall_clock.now_ms()
             raise
 
-    async def _wait_for_step(self, job_id: str, condition: Callable[[Job], object], component: str) -> Job:
+    async def _wait_for_step(
+        self, job_id: str, condition: Callable[[TrackedJob], object], component: str
+    ) -> TrackedJob:
         with self._recording_faults():
             job = await self.wait_until(job_id, condition, time.monotonic() + STEP_SEC_MAX)
             if not condition(job):
@@ -202,7 +203,7 @@ class AgentJobs:
             if not self._backend.ready:
                 raise Unavailable(f"the agent API's index has not read the log within {STEP_SEC_MAX:g} s")
 
-    async def require_job(self, job_id: str) -> Job:
+    async def require_job(self, job_id: str) -> TrackedJob:
         """Return a job of this agent. Raises Declined, identically whether or not another agent has this id."""
         job = await self.wait_until(job_id, lambda job: job.job_hash, time.monotonic() + INDEX_LAG_SEC_MAX)
         if not job.job_hash:
@@ -215,7 +216,7 @@ class AgentJobs:
 
     async def submit(
         self, job_id: str, topic: str, payload: Any, version: str, traceparent: str, claim: str, **options: Any
-    ) -> Job:
+    ) -> TrackedJob:
         """Submit a job and return it once the gate has accepted it. A job the gate already has is not rewritten.
 
         The caller must then call `take_permission` with the same ``claim``. Options as in `Agent.submit`.
@@ -244,8 +245,8 @@ class AgentJobs:
         )
 
     async def _send_to_gate(
-        self, job_id: str, event: Event, record_id: str, condition: Callable[[Job], object], extra: Headers = ()
-    ) -> Job:
+        self, job_id: str, event: Event, record_id: str, condition: Callable[[TrackedJob], object], extra: Headers = ()
+    ) -> TrackedJob:
         """Write an event of the agent and wait for its effect. Raises Declined if the gate refuses it."""
         backend, key, value = self._backend, self.agent_id.encode(), self._backend.codec.encode(event)
         kafka_topic = to_kafka_name(self.tenant, INTENTS)
@@ -262,7 +263,7 @@ class AgentJobs:
 
     async def take_permission(
         self, job_id: str, claim: str, call: Call, deadline: float, check_caller: Callable[[], Awaitable[None]]
-    ) -> tuple[Job, Start | None]:
+    ) -> tuple[TrackedJob, Start | None]:
         """Wait until the job has ended or this claim is permitted to run it. Return the job and any permission.
 
         Every permission is issued here. Raises Declined, and leaves the grant unused, if the job is not for ``call``.
@@ -270,7 +271,7 @@ class AgentJobs:
         """
         runner = derive_runner_id(claim)
 
-        def is_available(job: Job) -> bool:
+        def is_available(job: TrackedJob) -> bool:
             is_taken = job.state == "running" and job.runner == runner and job.grant is not None
             return (job.state == "ready" or is_taken) and not job.closed
 
@@ -304,7 +305,7 @@ class AgentJobs:
                 await asyncio.sleep(min(RECHECK_SEC, deadline - time.monotonic()))
         return job, None
 
-    async def is_for(self, job: Job, call: Call) -> bool:
+    async def is_for(self, job: TrackedJob, call: Call) -> bool:
         """Whether a job has the topic, folders and payload of a call, as far as its decision and grant show them."""
         if call.topic is not None and job.topic not in (None, call.topic):
             return False
@@ -315,7 +316,7 @@ class AgentJobs:
             return True
         return call.has_payload(await self.decrypt_payload(job))
 
-    async def _has_folders(self, job: Job, call: Call) -> bool:
+    async def _has_folders(self, job: TrackedJob, call: Call) -> bool:
         if call.has_folders is None or job.grant is None or job.decision is None:
             return True
         if job.grant.session is None:  # a grant of logic version 1 never has one
@@ -328,13 +329,13 @@ class AgentJobs:
             session = Session()  # the gate has judged it in the same way
         return call.has_folders(session)
 
-    async def _require_call(self, job: Job, call: Call) -> None:
+    async def _require_call(self, job: TrackedJob, call: Call) -> None:
         if not await self.is_for(job, call):
             has_folders = await self._has_folders(job, call)
             other = f"another call, of `{job.topic}`" if has_folders else "another workspace or folder"
             raise Declined("id_reused", f"job `{job.job_id}` is for {other}; submit this call with a new id")
 
-    async def _judge(self, job: Job) -> Judgement:
+    async def _judge(self, job: TrackedJob) -> Judgement:
         """Judge the job's grant as a worker would."""
         grant, record = _require_grant(job)
         state = await self._backend.get_control()
@@ -348,21 +349,21 @@ class AgentJobs:
             return Refuse(REVOKED, revoked)
         return judgement if (paused := control.find_pause(*get_grant_scope(grant))) is None else Wait(paused)
 
-    async def decrypt_payload(self, job: Job) -> Any:
+    async def decrypt_payload(self, job: TrackedJob) -> Any:
         """Decrypt the payload that was permitted. The job must have a ``grant``."""
         if job.is_large:  # a job that was found by its claim has not passed `read_in_turn`
             await current_slot.get().take(self._large_jobs)
         return json.loads((await self.run_in_thread(self._keys.open, _require_grant(job)[0].payload))[0])
 
-    async def decrypt_context(self, job: Job) -> Any:
+    async def decrypt_context(self, job: TrackedJob) -> Any:
         """Decrypt the submitted context; None if there is none. The job must have a ``grant``."""
         sealed = _require_grant(job)[0].context
         return None if sealed is None else json.loads((await self.run_in_thread(self._keys.open, sealed))[0])
 
-    async def permitted(self, job_id: str) -> Job:
+    async def permitted(self, job_id: str) -> TrackedJob:
         """Return the job if its permission was handed out. Raises Declined otherwise."""
 
-        def is_permitted(job: Job) -> bool:
+        def is_permitted(job: TrackedJob) -> bool:
             return job.grant is not None and job.runner is not None
 
         await self.require_job(job_id)
@@ -381,7 +382,7 @@ class AgentJobs:
         size_bytes: int = 0,
         review: ApiReview | None = None,
         agent_has_copy: bool = False,
-    ) -> Job:
+    ) -> TrackedJob:
         """Report the JSON that a job returned; only the first report counts. Raises Declined without a permission.
 
         If the content is a summary, ``size_bytes`` is the size of the whole output, and ``review`` that of its text.
@@ -408,7 +409,7 @@ class AgentJobs:
         outputs = await self.run_in_thread(events.build_output, result, record.headers, broken, salt)
         return await self._send_to_outputs(job, *breaches, *outputs)
 
-    def is_reviewed_report(self, job: Job, content: bytes) -> bool:
+    def is_reviewed_report(self, job: TrackedJob, content: bytes) -> bool:
         """Return whether the job has a result, and this content is the report that it was made from."""
         result = job.result
         return result is not None and matches_output_hash(
@@ -419,7 +420,7 @@ class AgentJobs:
         """Every agent API derives the same salt, so that each of them recognises a repeated report."""
         return self._signer.salt(f"output of {grant_id}")  # no job id has a blank
 
-    async def withdraw(self, job_id: str) -> Job:
+    async def withdraw(self, job_id: str) -> TrackedJob:
         """End a job that has not started. One that has ended stays as it is. Raises Declined if it is too late."""
         job, open_states = await self.require_job(job_id), ("paused", "waiting")
         event = Withdrawal(job_id=job_id, agent_id=self.agent_id)
@@ -439,7 +440,7 @@ class AgentJobs:
             raise Declined("too_late", "this attempt has its grant and may run, but no other follows; wait for its end")
         return job
 
-    async def answer(self, job_id: str, answer: Any) -> Job:
+    async def answer(self, job_id: str, answer: Any) -> TrackedJob:
         """Answer a reviewer's open question. Raises Declined if there is none, or RecordTooLarge."""
         question = (await self.require_job(job_id)).fold.question
         if question is None:
@@ -451,22 +452,22 @@ class AgentJobs:
         record_id = derive_id("answer", self.agent_id, question.question_id)
         return await self._send_to_gate(job_id, event, record_id, lambda job: job.fold.question != question)
 
-    async def confirm(self, job_id: str, answer: ConfirmationAnswer) -> Job:
+    async def confirm(self, job_id: str, answer: ConfirmationAnswer) -> TrackedJob:
         """Report on the question to a job's user. It is safe to repeat. Raises Declined if none is open."""
         job = await self.require_job(job_id)
         return job if job.confirmation == answer else await self._send_confirmation(job, answer)
 
-    async def _send_confirmation(self, job: Job, answer: ConfirmationAnswer) -> Job:
+    async def _send_confirmation(self, job: TrackedJob, answer: ConfirmationAnswer) -> TrackedJob:
         event = Confirmation(job_id=job.job_id, agent_id=self.agent_id, job_hash=job.job_hash, answer=answer)
         record_id = derive_id("confirmation", self.agent_id, job.job_id, answer)
 
-        def has_effect(current: Job) -> bool:
+        def has_effect(current: TrackedJob) -> bool:
             has_request = current.decision is not None and not current.decision.asks_user
             return current.confirmation == answer and (current.state != "waiting" or has_request)
 
         return await self._send_to_gate(job.job_id, event, record_id, has_effect)
 
-    async def describe_question(self, job: Job) -> str | None:
+    async def describe_question(self, job: TrackedJob) -> str | None:
         """Return what a job's user is asked, as safe text; None if policy does not ask them."""
         if job.decision is None or not job.decision.asks_user:
             return None
@@ -477,7 +478,7 @@ class AgentJobs:
             [f"{escape_line(job.decision.reason, 1_000).rstrip('.')}.", *(f"- {one.text}" for one in effects)]
         )
 
-    async def get_outcome(self, job: Job) -> Outcome | None:
+    async def get_outcome(self, job: TrackedJob) -> Outcome | None:
         """Return how a job ended, with its decrypted result; None if it has not ended."""
         if not job.has_ended:
             return None
@@ -490,11 +491,11 @@ class AgentJobs:
         events.set_signer(self._backend.pool_signer, wall_clock.now_ms)
         return events
 
-    async def _send_to_outputs(self, job: Job, *outputs: OutputRecord) -> Job:
+    async def _send_to_outputs(self, job: TrackedJob, *outputs: OutputRecord) -> TrackedJob:
         """Publish these worker events, and wait until the job's state has changed."""
         await self.run_in_thread(self._backend.publisher.publish_all, outputs)
 
-        def has_changed(current: Job) -> bool:
+        def has_changed(current: TrackedJob) -> bool:
             if job.runner is not None:  # a report; its deadline may pass while it is in flight
                 return current.succeeded is not None
             return (current.state, current.grant) != (job.state, job.grant)

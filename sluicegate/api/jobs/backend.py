@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from sluicegate.api.jobs.index import KEPT_LONGER_MS, JobIndex
 from sluicegate.api.jobs.job import Entry
-from sluicegate.clients.grants.control import require_trusted_gates
+from sluicegate.grants.control import require_trusted_gates
 from sluicegate.processors.base.control import compile_snapshot
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import DamagedState

@@ -40,7 +40,7 @@ def derive_runner_id(claim: str) -> str:
     return f"{AGENT_POOL}.{hashlib.sha256(claim.encode()).hexdigest()[:24]}"
 
 
-class Job:
+class TrackedJob:
     """The latest job with an id. ``entries`` may be in any order, and topics may have been read to different times.
 
     ``job_hash`` is that of the submitted content, and empty until the gate has accepted the job. ``grant`` is the

@@ -11,8 +11,8 @@ from sluicegate.cli import output
 from sluicegate.cli.configuration import load_settings, resolve_actor
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.formatting import format_time
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.formatting import format_time
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.clients.desk.request import VerdictAnswer

@@ -18,8 +18,8 @@ from sluicegate.cli.options import AsPerson, JsonOption, ReasonOption
 from sluicegate.cli.output import Columns, Output, format_time_left
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.records import RiskTier, Severity
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract import wall_clock
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.clients.desk.request import Request, VerdictAnswer

@@ -24,9 +24,9 @@ from sluicegate.cli.options import (
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.cli.policy.impact_text import format_counts, print_widened
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.formatting import format_time
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.keys.logins import OPERATOR
+from sluicegate.text.formatting import format_time
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.processors.reports.impact import ImpactReport
@@ -91,7 +91,7 @@ def level(
 
 def _print_history(out: Output, agent: str, wait_sec: float) -> None:
     from sluicegate.clients.auditor import Auditor
-    from sluicegate.schemas.files.names import NAME, PATTERN_DESCRIPTIONS
+    from sluicegate.files.names import NAME, PATTERN_DESCRIPTIONS
 
     auditor = Auditor(load_settings())
     wait_for_clickhouse(out, auditor, wait_sec)

@@ -15,9 +15,9 @@ from sluicegate.cli.operate.control import parse_duration_sec
 from sluicegate.cli.options import AsPerson, JsonOption, ReasonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.formatting import format_time
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract import wall_clock
+from sluicegate.text.formatting import format_time
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Final
 
 from sluicegate.cli import output
 from sluicegate.cli.output import Output, format_time_left
-from sluicegate.schemas.formatting import format_time
 from sluicegate.schemas.ids import NOT_ENFORCED
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.formatting import format_time
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.clients.desk.request import NamedValue, Request, RunSummary

@@ -14,8 +14,8 @@ from sluicegate.cli.approvals.staffing import DEFAULT_SINCE, HandlingOption, Per
 from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import JsonOption, LogOption, PoliciesOption, SinceOption
 from sluicegate.cli.output import Columns, Output, format_time_left
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract import wall_clock
+from sluicegate.text.safe_text import escape_line
 from sluicegate.web.login_link import create_login_link
 
 if TYPE_CHECKING:

@@ -16,10 +16,10 @@ from sluicegate.cli.log.since import find_newest_ms, parse_since_ms, read_topics
 from sluicegate.cli.output import Columns, Output
 from sluicegate.cli.policy.loading import errors_as_json, load_policy
 from sluicegate.schemas.errors import BadInput, SluicegateError
-from sluicegate.schemas.formatting import format_count, format_duration, format_percent
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN
+from sluicegate.text.formatting import format_count, format_duration, format_percent
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.policies.people.terms import DeskTerms

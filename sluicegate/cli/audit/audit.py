@@ -16,7 +16,7 @@ from sluicegate.cli.log.tail import EventFilter
 from sluicegate.cli.options import JsonOption, LogOption, WaitOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.clients.auditor import Auditor, Table
@@ -144,8 +144,8 @@ def _table_to_dict(table: Table) -> dict[str, Any]:
 
 def _print_events(out: Output, table: Table, empty: str) -> None:
     """Print the rows of a timeline as sentences, without internal events such as timers."""
+    from sluicegate.processors.clickhouse.tables import from_stored_body
     from sluicegate.processors.reports.sentences import describe_event
-    from sluicegate.streams.log.tables import from_stored_body
 
     event_filter = EventFilter()
     rows = [(row, from_stored_body(row["type"], row["body"])) for row in table.dicts()]

@@ -20,7 +20,7 @@ def plan(as_json: JsonOption = False) -> None:
     An administrator runs it; it is idempotent. The user is that of `clickhouse_dsn`, and only a salted
     hash of its password is printed. The projector makes the tables. This command connects to nothing.
     """
-    from sluicegate.streams.log.clickhouse_plan import plan_server
+    from sluicegate.processors.clickhouse.server_plan import plan_server
 
     out = Output(as_json)
     statements = plan_server(load_settings(), secrets.token_hex(16))

@@ -12,7 +12,7 @@ from sluicegate.cli import output
 from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput, NoSuchJob
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.processors.verify.proven_job import ProofReport
@@ -40,9 +40,9 @@ _UNTOLD: Final = (
 def write_proof(out: Output, job: str, file: Path, agent: str, log: Path | None, *, with_payload: bool) -> None:
     """Write the proof of a job into a new file. Exits 1 when the log holds nothing about it."""
     from sluicegate.admin.proofs import add_payloads, fetch_proof
+    from sluicegate.files.atomic import write_atomically
     from sluicegate.processors.tree.proof import has_plain_content
     from sluicegate.processors.verify.proof import decode_records
-    from sluicegate.schemas.files.atomic import write_atomically
     from sluicegate.streams.keys.seeds import create_auditor_keyring
 
     if file.exists():
@@ -97,9 +97,9 @@ def read_keys(path: Path) -> list[NoteKey]:
 
 def verify_proof(out: Output, file: Path, key_file: Path | None) -> None:
     """Check a proof and tell its story. Exits 1 if it has a fault."""
+    from sluicegate.processors.clickhouse.tables import to_stored_body
     from sluicegate.processors.verify.proof import check_proof, parse_proof
     from sluicegate.streams.contract.engine import get_position
-    from sluicegate.streams.log.tables import to_stored_body
 
     if key_file is None:
         raise BadInput("--proof needs --key; ask the log's operator for what `sluicegate keys public` prints")
@@ -131,8 +131,8 @@ def verify_proof(out: Output, file: Path, key_file: Path | None) -> None:
 
 def _print_story(out: Output, report: ProofReport) -> None:
     from sluicegate.processors.reports.sentences import describe_event
-    from sluicegate.schemas.formatting import format_time
     from sluicegate.streams.contract.engine import get_position
+    from sluicegate.text.formatting import format_time
 
     for record, event in report.entries:
         if type(event).__name__ not in _UNTOLD and getattr(event, "action", None) != "look":

@@ -10,22 +10,23 @@ import typer
 
 from sluicegate.admin.reporter import LINES_MAX
 from sluicegate.cli import output
+from sluicegate.cli.audit.report_wording import REVIEW_TEXTS, describe_open_samples, describe_rate
 from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.log.since import find_newest_ms, parse_period, read_tenant, read_topics
 from sluicegate.cli.output import JOB_COLUMNS, Columns, Output
 from sluicegate.cli.policy.loading import errors_as_json
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.formatting import (
+from sluicegate.text.formatting import (
     format_count,
     format_lower_bound,
     format_percent,
     format_time,
     format_upper_bound,
 )
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
-    from sluicegate.processors.reports.audit import AuditReport, ErrorRate
+    from sluicegate.processors.reports.audit import AuditReport
     from sluicegate.processors.reports.confidence import Calibration, ConfidenceReport
     from sluicegate.streams.keys.identity import Ed25519Verifier
 
@@ -87,7 +88,6 @@ def _explain_empty_report(report: AuditReport, html: Path | None) -> str:
     return f"no audited job{agent} finished in this time{unwritten}; try a longer --since, or publish an `audit` policy"
 
 
-_UNITS: Final = ((86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"))
 RATE_COLUMNS: Final[Columns] = {
     **{name: name for name in ("name", "jobs", "drawn", "judged", "waiting", "wrong", "harmful")},
     "error rate": lambda row: "none found" if row.rate == 0 else format_percent(row.rate),
@@ -132,49 +132,6 @@ def print_error_report(out: Output, report: AuditReport) -> None:
         out.print_list(noun, len(rates), rates, RATE_COLUMNS)
     out.print_list("errors", report.errors_count, report.errors, ERROR_COLUMNS)
     out.print_list("open samples", report.waiting_count, report.waiting, OPEN_SAMPLE_COLUMNS)
-
-
-def format_span(span_ms: int) -> str:
-    """A span in its largest whole unit: `3 days`."""
-    for unit_ms, noun in _UNITS:
-        if span_ms >= unit_ms:
-            return format_count(span_ms // unit_ms, noun)
-    return "less than a minute"
-
-
-def describe_rate(rate: ErrorRate) -> str:
-    """Describe an error rate in words. A sample without errors gives an upper bound, not a proof."""
-    if rate.jobs == 0:
-        return "no job finished"
-    if rate.rate is None:
-        reason = f"{format_count(rate.waiting, 'sample')} still open" if rate.waiting else "none was drawn"
-        return f"unknown: no sample has been judged ({reason})"
-    interval = f"at least {format_lower_bound(rate.low)} and at most {format_upper_bound(rate.high)} at 95 %"
-    if rate.wrong == 0:
-        return f"none found; at most {format_upper_bound(rate.high)} at 95 %"
-    return f"an estimated {format_percent(rate.rate)} were wrong or harmful; {interval}"
-
-
-def describe_open_samples(rate: ErrorRate) -> str:
-    """How open samples affect the numbers; empty if there are none."""
-    if not rate.waiting or rate.rate is None:
-        return ""
-    return (
-        f"{format_count(rate.waiting, 'sample')} still open: the lower bound counts them as correct, the upper "
-        "bound as "
-        "wrong, and the estimate leaves them out"
-    )
-
-
-REVIEW_TEXTS: Final = {
-    "approved": "right to run",
-    "denied": "WRONG to run",
-    "expired": "review EXPIRED",
-    "withdrawn": "review withdrawn",
-    "open": "review OPEN",
-    "nobody_asked": "no review",
-}
-"""The review of a job that ran during emergency access."""
 
 
 def report_confidence(out: Output, since: str, agent: str, log: Path | None) -> None:

@@ -6,15 +6,15 @@ from collections.abc import Callable
 from importlib import resources
 from typing import TYPE_CHECKING, Any, Final
 
-from sluicegate.cli.audit import report as report_text
-from sluicegate.schemas.formatting import (
+from sluicegate.cli.audit import report_wording
+from sluicegate.text.formatting import (
     format_count,
     format_lower_bound,
     format_percent,
     format_time,
     format_upper_bound,
 )
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from jinja2 import Template
@@ -41,7 +41,7 @@ def render_report(audit_report: AuditReport, *, source: str, tenant: str) -> str
         at_least=_with_no_break_percent(format_lower_bound),
         at_most=_with_no_break_percent(format_upper_bound),
         counted=format_count,
-        duration=report_text.format_span,
+        duration=report_wording.format_span,
         thousands=lambda number: "never" if number is None else f"{number:,}",
         weight=lambda number: "-" if number is None else f"{number:.4f}",
         to_x=lambda value, top: round(SCALE_LEFT + SCALE * value / top, 1) if top else SCALE_LEFT,
@@ -51,9 +51,9 @@ def render_report(audit_report: AuditReport, *, source: str, tenant: str) -> str
         evidence=audit_report.evidence,
         source=source,
         tenant=tenant,
-        describe_rate=_with_no_break_percent(report_text.describe_rate),
-        describe_open_samples=report_text.describe_open_samples,
-        review_texts=report_text.REVIEW_TEXTS,
+        describe_rate=_with_no_break_percent(report_wording.describe_rate),
+        describe_open_samples=report_wording.describe_open_samples,
+        review_texts=report_wording.REVIEW_TEXTS,
         advice=build_sampling_advice(audit_report.allocation, audit_report.agent_id),
         tables=(("agent", audit_report.agents), ("topic", audit_report.topics), ("stratum", audit_report.strata)),
         entries_max=ENTRIES_MAX,

@@ -17,8 +17,8 @@ from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import JsonOption, LogOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
-from sluicegate.schemas.formatting import format_count, format_time
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.formatting import format_count, format_time
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.admin.verify_log import Trust

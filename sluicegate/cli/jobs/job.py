@@ -18,7 +18,7 @@ from sluicegate.cli.jobs.runs import control_run, parse_run_id, read_run_events,
 from sluicegate.cli.options import AsAgent, JsonOption, ReasonOption, WaitOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.clients.jobs.outcomes import Handle, Judged, NotCancelled, Outcome

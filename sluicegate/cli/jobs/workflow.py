@@ -16,7 +16,7 @@ from sluicegate.cli.options import AsAgent, JsonOption, ReasonOption, WaitOption
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy.loading import check_workflows, errors_as_json, load_workflow, read_text_file
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.clients.runs import RunResult

@@ -16,13 +16,13 @@ from sluicegate.cli.log.since import read_topics
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.safe_text import escape_line
-from sluicegate.streams.contract.topics import get_topic_spec
+from sluicegate.streams.contract.topics import DEAD_LETTERS, get_topic_spec
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.schemas.events import DeadLetter
 
-TOPIC = "dead.letters"
+TOPIC = DEAD_LETTERS
 PREVIEW_BYTES = 512
 
 

@@ -11,8 +11,8 @@ from typer import Option
 from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.schemas.codec import Codec
@@ -95,9 +95,9 @@ def tail(
 
 
 def _print_record(out: Output, codec: Codec, event_filter: EventFilter, record: Record) -> None:
+    from sluicegate.processors.clickhouse.tables import to_stored_body
     from sluicegate.processors.reports.sentences import describe_event
     from sluicegate.schemas.errors import Undecodable
-    from sluicegate.streams.log.tables import to_stored_body
 
     try:
         event = codec.decode(record.value)

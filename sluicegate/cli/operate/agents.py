@@ -22,9 +22,9 @@ from sluicegate.cli.options import AsOperator, JsonOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.cli.policy.acknowledgements import print_refusals
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.keys.logins import OPERATOR
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.streams.control.state import ControlState

@@ -19,14 +19,14 @@ from typing import Any, Final
 
 import typer
 
-from sluicegate.cli.light import INTERRUPTED, format_version
+from sluicegate.cli.adapter_commands import INTERRUPTED, format_version
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
+from sluicegate.files.atomic import write_atomically
+from sluicegate.files.locks import try_lock
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.schemas.files.atomic import write_atomically
-from sluicegate.schemas.files.locks import try_lock
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.process.disk import describe_full_disk, is_disk_full
+from sluicegate.text.safe_text import escape_line
 
 LOCK_FILE: Final = "run/up.lock"
 START_LOCK_FILE: Final = "run/detach.lock"

@@ -17,14 +17,14 @@ from sluicegate.cli.jobs.runs import control_run, parse_run_id
 from sluicegate.cli.options import AsOperator, AsPerson, JsonOption, ReasonOption, WaitOption
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy import acknowledgements
-from sluicegate.clients.handler.stopping import STOP_WITHIN_SEC
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.events import CommandKind, StopAnswered
-from sluicegate.schemas.formatting import format_time
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.control.scopes import find_break_glass_scope_fault, find_scope_fault
 from sluicegate.streams.keys.logins import OPERATOR
+from sluicegate.text.formatting import format_time
+from sluicegate.text.safe_text import escape_line
+from sluicegate.worker.handler.stopping import STOP_WITHIN_SEC
 
 if TYPE_CHECKING:
     from sluicegate.clients.operator import Operator

@@ -19,15 +19,15 @@ from sluicegate.cli.operate.agents import FolderOption
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy.loading import read_text_file
+from sluicegate.files.names import to_topic_segment
+from sluicegate.integrations.claude_code.tools import SERVER
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.claude_code import SERVER
-from sluicegate.schemas.files.names import to_topic_segment
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.keys.logins import OPERATOR
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
-    from sluicegate.adapters.guessing import Guess
     from sluicegate.admin.draft_folder import DraftResult
+    from sluicegate.policies.drafting.guessing import Guess
     from sluicegate.streams.settings import Settings
 
 
@@ -61,9 +61,9 @@ def draft(
     A new folder also gets an agent with a token, and you as its reviewer. In a folder that is in use, what is there
     stays as it is. Run it again when the server has new tools.
     """
-    from sluicegate.adapters.guessing import list_claude_code_tools
     from sluicegate.adapters.mcp.command import guess_server_name
     from sluicegate.admin.draft_folder import write_draft
+    from sluicegate.integrations.claude_code.draft import list_claude_code_tools
 
     out, settings = Output(as_json), load_settings()
     if claude_code:

@@ -16,11 +16,11 @@ from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.cli.policy.acknowledgements import print_refusals
 from sluicegate.schemas import former_names
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.formatting import format_time
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.contract.services import SERVICES
 from sluicegate.streams.contract.topics import DEFAULT_POOL
 from sluicegate.streams.keys.logins import OPERATOR
+from sluicegate.text.formatting import format_time
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings

@@ -10,8 +10,8 @@ from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import AsOperator, JsonOption, ReasonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput, SluicegateError
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.keys.logins import OPERATOR
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.streams.keys.request import ErasedUnit

@@ -13,7 +13,7 @@ from sluicegate.cli.operate.agents import FolderOption
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.schemas.errors import BadInput, SluicegateError
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.infra.plan.desired import Plan

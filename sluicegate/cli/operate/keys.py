@@ -15,7 +15,6 @@ from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import AsOperator, JsonOption, ReasonOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.keys.folder import (
     get_keys_dir,
     load_operator_signer,
@@ -25,6 +24,7 @@ from sluicegate.streams.keys.folder import (
     write_private,
 )
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN, OPERATOR
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings

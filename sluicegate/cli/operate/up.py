@@ -87,7 +87,7 @@ def _run_services(out: Output, prepared: PreparedTenant, counts: dict[str, int],
     from sluicegate.admin.tokens import publish_pending_tokens
     from sluicegate.cli.operate.upkeep import Upkeep
     from sluicegate.infra.supervisor import NOTIFY, PROCESSORS, WEB, Supervisor
-    from sluicegate.streams.process.notify_file import is_notify_configured
+    from sluicegate.processors.notify.settings_file import is_notify_configured
 
     settings = prepared.settings
     publish_pending_tokens(settings, operator)

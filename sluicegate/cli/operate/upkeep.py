@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Final
 
 from sluicegate.admin.tokens import publish_pending_tokens
 from sluicegate.schemas.errors import SluicegateError
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.process.derived_state import delete_old_copies
 from sluicegate.streams.process.disk import ROOM_BYTES, describe_full_disk, is_disk_full, measure_free_bytes
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.admin.prepare import PreparedTenant

@@ -12,8 +12,8 @@ from typer import Argument, Option
 from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
+from sluicegate.files.names import to_pool_name, to_topic_segment
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.names import to_pool_name, to_topic_segment
 
 _METHODS: Final = {
     "worker": "by the worker",
@@ -47,9 +47,9 @@ def worker(
 
     from sluicegate.adapters.mcp.command import build_server, guess_server_name
     from sluicegate.adapters.mcp.listing import fetch_tools
-    from sluicegate.clients.mcp_handler import McpHandler
-    from sluicegate.clients.worker import Worker
     from sluicegate.streams.keys.folder import has_secret
+    from sluicegate.worker.mcp_handler import McpHandler
+    from sluicegate.worker.runtime import Worker
 
     out, settings = Output(as_json), load_settings()
     name, headers = to_topic_segment(name or guess_server_name(server)), header or []

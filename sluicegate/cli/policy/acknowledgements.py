@@ -10,7 +10,7 @@ import typer
 from sluicegate.admin.commands import REFUSAL_ADVICE
 from sluicegate.cli import output
 from sluicegate.cli.output import Output
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.clients.operator import CommandResult

@@ -19,8 +19,8 @@ from sluicegate.cli.output import Output
 from sluicegate.cli.policy.acknowledgements import report_result
 from sluicegate.cli.policy.proposal import print_proposal
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.keys.logins import OPERATOR
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.admin.folder_sync import Edit, FolderSync

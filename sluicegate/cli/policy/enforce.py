@@ -18,8 +18,8 @@ from sluicegate.cli.output import Output
 from sluicegate.cli.policy.acknowledgements import report_result
 from sluicegate.cli.policy.activation import publish, publish_edit
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.streams.keys.logins import OPERATOR
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.admin.folder_sync import Edit, FolderSync
@@ -79,8 +79,8 @@ def _plan_edit(sync: FolderSync, files: Sequence[str]) -> Edit:
 
     Raises BadInput if one of these has changed in the active policy too.
     """
-    from sluicegate.adapters.drafting import OWN_FILES, to_list_name
     from sluicegate.admin.folder_sync import find_file
+    from sluicegate.policies.drafting.rendering import OWN_FILES, to_list_name
 
     written, base, actions = sync.written, sync.base or sync.active, find_file(sync.written, "actions")
     prefixes = tuple(f"job.{Path(file).stem}." for file in files)
@@ -136,7 +136,7 @@ def switch_to_enforce(
 
 
 def _replace_mode(file: str, text: str) -> str:
-    from sluicegate.schemas.files.reading import read_source
+    from sluicegate.files.reading import read_source
 
     root = read_source(file, text).root
     mode_entry = None if root is None else root.get_child("mode")

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from sluicegate.cli.output import Output, to_json
-from sluicegate.schemas.formatting import format_duration
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.formatting import format_duration
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.policies.authoring.explain import DecidingRule, Explanation, LayerSteps

@@ -19,8 +19,8 @@ from sluicegate.cli.policy.impact_text import print_impact
 from sluicegate.cli.policy.loading import errors_as_json, load_policy, read_text_file
 from sluicegate.cli.policy.traces import report_on_traces
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.formatting import format_count
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.formatting import format_count
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.policies.snapshot.compile import CompiledPolicy

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from sluicegate.cli.output import JOB_COLUMNS, Columns, Output
-from sluicegate.schemas.formatting import format_count, format_time
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.formatting import format_count, format_time
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.processors.reports.impact import ImpactReport, PolicySummary, WidenedDecision

@@ -15,17 +15,17 @@ from sluicegate.cli import output
 from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
+from sluicegate.files.faults import reject_ineffective_keys
 from sluicegate.schemas.errors import BadInput, SluicegateError
-from sluicegate.schemas.files.faults import reject_ineffective_keys
-from sluicegate.schemas.formatting import format_count
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.formatting import format_count
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
+    from sluicegate.files.faults import Fault
     from sluicegate.policies.documents.definition import Definition
     from sluicegate.policies.snapshot.compile import CompiledPolicy
     from sluicegate.policies.snapshot.load import Bundle
     from sluicegate.policies.snapshot.workflow_files import LoadedWorkflows
-    from sluicegate.schemas.files.faults import Fault
 
 
 def resolve_paths(paths: Sequence[Path] | None) -> list[Path]:
@@ -38,9 +38,9 @@ def read_policy_files(paths: Sequence[Path]) -> dict[str, str]:
 
     Raises PolicyUnreadable, and PolicyFaults for a file that is not UTF-8 or a name that occurs twice.
     """
+    from sluicegate.files.faults import Fault
     from sluicegate.policies.parsing.faults import PolicyFaults
     from sluicegate.policies.snapshot.load import read_folder
-    from sluicegate.schemas.files.faults import Fault
 
     texts: dict[str, str] = {}
     origins: dict[str, Path] = {}
@@ -156,10 +156,10 @@ def check_workflows(
 
 def are_workflows(paths: Sequence[Path]) -> bool:
     """Whether these are files of workflows and nothing else. Raises PolicyUnreadable."""
+    from sluicegate.files.reading import read_source
     from sluicegate.policies.documents.models import detect_source_kind
     from sluicegate.policies.documents.workflow import WorkflowDocument
     from sluicegate.policies.parsing.faults import PolicyFaults
-    from sluicegate.schemas.files.reading import read_source
 
     if any(path.is_dir() for path in paths):
         return False

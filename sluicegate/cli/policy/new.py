@@ -14,7 +14,7 @@ from sluicegate.admin.policy_folder import get_built_in_folder, quote_path, writ
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.policies.authoring.advice import Question

@@ -33,16 +33,16 @@ from sluicegate.cli.policy.loading import (
     resolve_paths,
     try_load_bundle,
 )
+from sluicegate.files.faults import reject_ineffective_keys
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.faults import reject_ineffective_keys
-from sluicegate.schemas.formatting import format_count
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.formatting import format_count
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
+    from sluicegate.files.faults import Fault
     from sluicegate.policies.documents.output import AudienceKind
     from sluicegate.policies.output.review import Review
     from sluicegate.policies.snapshot.load import Bundle
-    from sluicegate.schemas.files.faults import Fault
 
 CASES_FOLDER: Final = "cases"
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024 + 1
@@ -102,9 +102,9 @@ def check(
 
 def _find_worker_faults(file: Path, paths: Sequence[Path], bundle: Bundle | None) -> tuple[Fault, ...]:
     """What is wrong with the list of workers, or else the limits that none can enforce. Raises BadInput."""
-    from sluicegate.clients.proxy.allowlist import find_allowlist_problem
     from sluicegate.policies.authoring.workers import check_workers, read_workers
     from sluicegate.policies.parsing.faults import PolicyFaults
+    from sluicegate.worker.proxy.allowlist import find_allowlist_problem
 
     try:
         manifests = read_workers(str(file), read_text_file(file))
@@ -245,8 +245,8 @@ def review(
 
 
 def _parse_audience(text: str) -> AudienceKind:
+    from sluicegate.files.faults import suggest
     from sluicegate.policies.documents.output import AUDIENCES
-    from sluicegate.schemas.files.faults import suggest
 
     for audience in AUDIENCES:
         if audience == text:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from sluicegate.admin.sign_off import describe_sign_offs
 from sluicegate.cli.output import Output
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.streams.control.state import ControlState, Proposal

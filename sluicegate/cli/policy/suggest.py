@@ -20,8 +20,8 @@ from sluicegate.cli.policy.loading import errors_as_json, load_policy, read_poli
 from sluicegate.cli.policy.offline import CASES_FOLDER, run_case_files
 from sluicegate.cli.policy.traces import judge_traces, resolve_trace_policies
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.formatting import format_count
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.formatting import format_count
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.policies.authoring.edits import Edit

@@ -10,12 +10,12 @@ import msgspec
 from sluicegate.admin.policy_folder import get_built_in_folder, is_built_in
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy.loading import load_policy, resolve_paths
+from sluicegate.files.faults import suggest
+from sluicegate.files.names import to_topic_segment
 from sluicegate.policies.documents.calls import ADAPTER
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.files.faults import suggest
-from sluicegate.schemas.files.names import to_topic_segment
-from sluicegate.schemas.formatting import format_count
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.formatting import format_count
+from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.admin.trace_files import BadLine

@@ -13,7 +13,7 @@ from sluicegate.policies.parsing.json_paths import parse_json_path
 from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.paths import read_path
-from sluicegate.schemas.safe_text import escape_line, escape_text
+from sluicegate.text.safe_text import escape_line, escape_text
 
 PIECE_CHARS_MAX: Final = 400
 """A longer piece loses its middle here. The whole payload is shown too."""

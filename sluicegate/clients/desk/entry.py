@@ -12,9 +12,9 @@ from sluicegate.clients.desk.permits import build_scopes
 from sluicegate.clients.desk.request import Claim, Look, Request, SealedTexts
 from sluicegate.schemas.events import ApprovalRequest, Sealed
 from sluicegate.schemas.ids import RUN_BY_AGENT
-from sluicegate.schemas.safe_text import escape_text
 from sluicegate.schemas.titles import Title, open_title
 from sluicegate.streams.views.requests import RequestState
+from sluicegate.text.safe_text import escape_text
 
 FOR_EVER_MS: Final = 1 << 62
 

@@ -14,8 +14,8 @@ import msgspec
 from sluicegate.policies.people.requests import check_permit
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.events import Permit, PermitScope, Sealed
-from sluicegate.schemas.safe_text import escape_line
 from sluicegate.schemas.titles import Title, TitleReader
+from sluicegate.text.safe_text import escape_line
 
 Translate = Callable[[str], str]
 TEXTS: Final = {

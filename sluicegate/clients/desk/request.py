@@ -14,10 +14,10 @@ from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import SealingError, Unavailable
 from sluicegate.schemas.events import Permit, PermitScope, RedactionDetail, RiskTier, Sealed, Threshold, TimeoutAction
 from sluicegate.schemas.ids import WORKFLOW
-from sluicegate.schemas.safe_text import escape_text
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.schemas.titles import KeyringTitleReader, Title
 from sluicegate.streams.views.requests import HistoryEntry, Inquiry, Vote
+from sluicegate.text.safe_text import escape_text
 
 DEFAULT_DESK: Final = "desk"
 LINE_CHARS_MAX: Final = 100

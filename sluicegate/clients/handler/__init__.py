@@ -1,1 +1,1 @@
-"""The sandbox of a handler: its own process, with limits on time, network and amounts."""
+"""Keeps the import paths of version 0.3.0 working. The code is in `sluicegate.worker.handler`."""

@@ -10,14 +10,14 @@ from typing import Any, Final, Protocol, TypedDict
 import msgspec
 
 from sluicegate.clients.jobs.outcomes import OpenQuestion
-from sluicegate.clients.jobs.strict_json import to_json_bytes
+from sluicegate.files.names import check_ids, check_topic_and_tags
 from sluicegate.schemas.errors import BadInput, RecordTooLarge
 from sluicegate.schemas.events import Answer, Ask, Intent, Sealed
-from sluicegate.schemas.files.names import check_ids, check_topic_and_tags
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import ANSWER_BYTES_MAX, SALT_BYTES, job_hash, wrap_unencrypted
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.session import Session
+from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.streams.keys.identity import Signer
 
 CONTEXT_BYTES_MAX: Final = 131_072

@@ -12,12 +12,12 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-from sluicegate.clients.jobs.strict_json import to_json_bytes
 from sluicegate.policies.output.binary import summarize, summarize_binary
 from sluicegate.policies.output.detectors import Detectors
 from sluicegate.policies.output.redaction import REDACTED
 from sluicegate.policies.parsing.json_paths import iter_strings
 from sluicegate.schemas.payload import SUMMARY
+from sluicegate.schemas.strict_json import to_json_bytes
 
 TEXT: Final = "text/plain"
 _NUMBER_MARKER: Final = "\U0010f7ff"

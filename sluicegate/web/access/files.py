@@ -6,7 +6,7 @@ from pathlib import Path
 
 import msgspec
 
-from sluicegate.schemas.files.atomic import write_atomically
+from sluicegate.files.atomic import write_atomically
 
 
 def save_json(path: Path, value: msgspec.Struct) -> None:

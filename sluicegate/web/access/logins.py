@@ -14,8 +14,8 @@ from typing import Final
 
 import msgspec
 
+from sluicegate.files.atomic import write_atomically
 from sluicegate.schemas.codec import from_json
-from sluicegate.schemas.files.atomic import write_atomically
 from sluicegate.schemas.ids import token_sha256
 from sluicegate.streams.keys.randomness import generate_token
 

@@ -22,8 +22,8 @@ import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from sluicegate.files.atomic import write_atomically
 from sluicegate.schemas.codec import from_json
-from sluicegate.schemas.files.atomic import write_atomically
 from sluicegate.streams.keys.randomness import TOKEN_MARK
 
 log = logging.getLogger(__name__)

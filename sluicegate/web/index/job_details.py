@@ -7,7 +7,7 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.web.index.jobs import REQUEST_OF_JOB_SQL
-from sluicegate.web.index.search import Job, load_jobs
+from sluicegate.web.index.search import JobRow, load_jobs
 from sluicegate.web.index.store import Index
 
 SAME_ID_JOBS_MAX: Final = 50
@@ -21,7 +21,7 @@ class JobDetails(msgspec.Struct):
     The agent's last job with the same id ended at ``earlier_ms``, and its next one came at ``later_ms``.
     """
 
-    job: Job
+    job: JobRow
     judgements: Rows
     requests: Rows
     verdicts: Rows
@@ -29,7 +29,7 @@ class JobDetails(msgspec.Struct):
     later_ms: int | None
 
 
-def find_jobs_by_id(index: Index, job_id: str, agent: str = "", at_ms: str = "") -> list[Job]:
+def find_jobs_by_id(index: Index, job_id: str, agent: str = "", at_ms: str = "") -> list[JobRow]:
     """Return the latest jobs with an id; only those of an agent or of a time, if given. Raises Unavailable."""
     rows = index.rows(
         f"""SELECT id FROM jobs WHERE job_id = ? AND ? IN ('', agent) AND ? IN ('', CAST(at_ms AS TEXT))
@@ -39,7 +39,7 @@ def find_jobs_by_id(index: Index, job_id: str, agent: str = "", at_ms: str = "")
     return load_jobs(index, [row["id"] for row in rows])
 
 
-def load_job_details(index: Index, job: Job) -> JobDetails:
+def load_job_details(index: Index, job: JobRow) -> JobDetails:
     """Load a job's details, with at most `ROWS_MAX` rows of each table. Raises Unavailable."""
 
     def fetch_rows(sql: str) -> Rows:

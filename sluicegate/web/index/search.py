@@ -40,7 +40,7 @@ class JobQuery(msgspec.Struct, frozen=True, kw_only=True):
     after: Cursor | None = None
 
 
-class Job(msgspec.Struct, kw_only=True):
+class JobRow(msgspec.Struct, kw_only=True):
     """One job. Times are in ms since the epoch. ``id`` is its row, which only this web UI knows.
 
     ``basis`` is what let it run: `person`, `policy`, `observe`, `permit`, `emergency` or `timeout`; `confirmed` by its
@@ -80,7 +80,7 @@ class Job(msgspec.Struct, kw_only=True):
 class SearchResult(msgspec.Struct):
     """One page of jobs. ``count`` includes later pages, up to `COUNTED_MAX` + 1. ``after`` is the next cursor."""
 
-    jobs: list[Job]
+    jobs: list[JobRow]
     count: int
     after: Cursor | None
 
@@ -152,7 +152,7 @@ def search_jobs(
     return SearchResult(load_jobs(index, [row["id"] for row in rows[:count]]), len(rows), after)
 
 
-def load_jobs(index: Index, ids: Sequence[int]) -> list[Job]:
+def load_jobs(index: Index, ids: Sequence[int]) -> list[JobRow]:
     """Load the jobs with these row ids, in this order, without titles. Raises Unavailable."""
     rows = index.rows(
         """SELECT jobs.*, (SELECT json_group_array(person) FROM verdicts v
@@ -164,6 +164,6 @@ def load_jobs(index: Index, ids: Sequence[int]) -> list[Job]:
         return [_row_to_job(dict(row)) for row in rows]
 
 
-def _row_to_job(row: dict[str, Any]) -> Job:
+def _row_to_job(row: dict[str, Any]) -> JobRow:
     row.update(quarantined=bool(row["quarantined"]), amount_unreadable=row["amount_rank"] == UNREADABLE)
-    return from_builtins({**row, "approved_by": msgspec.json.decode(row["people"])}, Job)
+    return from_builtins({**row, "approved_by": msgspec.json.decode(row["people"])}, JobRow)

@@ -12,7 +12,7 @@ import msgspec
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import TITLED_EVENTS, Compared, Decision, Held, Sealed
 from sluicegate.schemas.titles import UNCONFIRMED_SEC_MAX, Title, TitleReader
-from sluicegate.web.index.search import Job, RowMask
+from sluicegate.web.index.search import JobRow, RowMask
 from sluicegate.web.index.store import Index, Projection
 
 SEARCHED_MAX: Final = 250_000
@@ -61,7 +61,7 @@ class TitleIndex:
         }
         return dict(zip(sealed, self.reader.open(list(sealed.values())), strict=True))
 
-    def attach_titles(self, jobs: Sequence[Job]) -> None:
+    def attach_titles(self, jobs: Sequence[JobRow]) -> None:
         """Set the title of each job, unless it was erased or the key service is down."""
         ids = msgspec.json.encode([job.id for job in jobs]).decode()
         rows = self._index.rows("SELECT * FROM titles WHERE job IN (SELECT value FROM json_each(?))", (ids,))

@@ -17,7 +17,7 @@ from sluicegate.clients.auditor import blank_misplaced_events
 from sluicegate.schemas.errors import BadInput, NoSuchJob
 from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED
 from sluicegate.web.index.job_details import JobDetails, find_jobs_by_id, load_job_details
-from sluicegate.web.index.search import Job, JobQuery
+from sluicegate.web.index.search import JobQuery, JobRow
 from sluicegate.web.jobs.records import AuditRecords, fetch_audit_records, fetch_proof
 from sluicegate.web.jobs.timeline import build_timeline
 from sluicegate.web.site.jobs import find_hidden_jobs, list_jobs
@@ -91,7 +91,7 @@ def _render_job(
     ctx: RequestContext,
     details: JobDetails,
     records: AuditRecords | None,
-    earlier: list[Job],
+    earlier: list[JobRow],
     hidden: set[tuple[str, str]],
 ) -> Response:
     job = details.job

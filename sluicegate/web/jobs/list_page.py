@@ -9,7 +9,7 @@ import msgspec
 from starlette.responses import Response
 
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.web.index.search import COUNTED_MAX, Job, JobQuery
+from sluicegate.web.index.search import COUNTED_MAX, JobQuery, JobRow
 from sluicegate.web.index.store import Progress
 from sluicegate.web.jobs import job_page
 from sluicegate.web.jobs.query import CHOICES, format_cursor, parse_query
@@ -34,7 +34,7 @@ class JobList(msgspec.Struct):
     may have missed some.
     """
 
-    jobs: list[Job]
+    jobs: list[JobRow]
     after: str | None
     progress: Progress
     hidden: int

@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.web.index.job_details import JobDetails
-from sluicegate.web.index.search import Job
+from sluicegate.web.index.search import JobRow
 from sluicegate.web.jobs.records import AuditRecords
 from sluicegate.web.site import ui_text
 from sluicegate.web.site.job_text import BASIS_LABELS, DECISIONS, OUTCOMES, TONES
@@ -91,7 +91,7 @@ def _describe_reviews(details: JobDetails, name_of: Callable[[str], str]) -> Ite
         yield TimelineEntry(verdict["at_ms"], heading, tone, text, verdict["reason"])
 
 
-def _describe_hold_and_grant(job: Job) -> Iterator[TimelineEntry]:
+def _describe_hold_and_grant(job: JobRow) -> Iterator[TimelineEntry]:
     if job.held_ms:
         at_request_limit = job.held_by == "open_requests_max"
         reason = (

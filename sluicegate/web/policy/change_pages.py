@@ -9,13 +9,13 @@ from typing import Any, Final
 
 from starlette.responses import Response
 
+from sluicegate.files.faults import Fault
 from sluicegate.policies.authoring.export import export_document
 from sluicegate.policies.changes.formatting import clip
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
-from sluicegate.schemas.files.faults import Fault
-from sluicegate.web.index.search import Job, load_jobs
+from sluicegate.web.index.search import JobRow, load_jobs
 from sluicegate.web.policy import wording
 from sluicegate.web.policy.drafts import edit_draft, hash_active_file
 from sluicegate.web.policy.editing import (
@@ -120,7 +120,7 @@ def _build_comparison_context(
     }
 
 
-def _list_loosened_jobs(ctx: RequestContext, report: ImpactReport) -> list[tuple[LoosenedJob, Job | None]]:
+def _list_loosened_jobs(ctx: RequestContext, report: ImpactReport) -> list[tuple[LoosenedJob, JobRow | None]]:
     """Return the newest jobs that would pass more easily, those denied by a person first; with titles if known."""
     try:
         hidden = find_hidden_jobs(ctx)

@@ -11,11 +11,11 @@ from urllib.parse import quote_plus, urlencode
 from markupsafe import escape
 from starlette.responses import Response
 
+from sluicegate.files.faults import Fault
 from sluicegate.policies.authoring.export import build_zip, export_document
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle
 from sluicegate.schemas.errors import BadInput, SluicegateError
-from sluicegate.schemas.files.faults import Fault
 from sluicegate.web.access.middleware import BODY_BYTES_MAX
 from sluicegate.web.policy import wording
 from sluicegate.web.policy.drafts import Draft, edit_draft, hash_active_file, load_draft

@@ -8,12 +8,12 @@ from typing import Final
 
 from starlette.responses import Response
 
+from sluicegate.files.faults import Fault
 from sluicegate.policies.authoring.explain import Explanation, collect_notes, explain
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.rules.intents import read_facts, read_intent
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle
-from sluicegate.schemas.files.faults import Fault
 from sluicegate.web.site.request_context import RequestContext
 
 PLAYGROUND_FILE: Final = "playground.yaml"

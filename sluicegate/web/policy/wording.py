@@ -14,7 +14,7 @@ from sluicegate.policies.changes.formatting import ITEMS_SHOWN_MAX, quote_value
 from sluicegate.policies.rules.conditions import Condition
 from sluicegate.policies.rules.facts import FactTest
 from sluicegate.policies.rules.windows import COUNT, parse_window
-from sluicegate.schemas.safe_text import escape_text
+from sluicegate.text.safe_text import escape_text
 from sluicegate.web.site import ui_text
 from sluicegate.web.site.language import N_, _, format_number, get_locale, ngettext
 

@@ -13,6 +13,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import LoginChecked
 from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import VERDICTS
 from sluicegate.streams.control.reader import ControlReader
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.client import Publisher
@@ -44,7 +45,7 @@ def open_oidc_sessions(
     signer, codec = load_service_signer(settings, WEB), Codec(get_registry(settings.registry_url))
 
     def write(event: LoginChecked) -> None:
-        publisher.publish_signed(signer, codec, "approval.verdicts", DEFAULT_DESK.encode(), event, event.login_id)
+        publisher.publish_signed(signer, codec, VERDICTS, DEFAULT_DESK.encode(), event, event.login_id)
         deadline = time.monotonic() + ANSWER_SEC_MAX
         while not _is_accepted(event, control.refresh()):
             if time.monotonic() > deadline:

@@ -32,7 +32,6 @@ from sluicegate.streams.settings import Settings
 RECORDS_MAX: Final = 200_000
 BYTES_MAX: Final = 256 * 1024 * 1024
 SPAN_MS: Final = 30 * DAY_MS
-AUTONOMY_TOPIC: Final = AUTONOMY
 """Always read from its beginning: an agent may have earned its level long ago."""
 
 
@@ -66,7 +65,7 @@ def _read_newest(settings: Settings, topics: Collection[str], records_max: int) 
     ]
     now_ms, span_ms = wall_clock.now_ms(), 2 * SPAN_MS
     start_offsets, end_offsets = fetch_offset_ranges(settings, partitions)
-    from_offsets = {partition: 0 for partition in partitions if partition[0] != AUTONOMY_TOPIC}
+    from_offsets = {partition: 0 for partition in partitions if partition[0] != AUTONOMY}
     while (
         span_ms
         and sum(max(0, end_offsets[partition] - offset) for partition, offset in from_offsets.items()) > records_max

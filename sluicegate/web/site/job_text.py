@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 from urllib.parse import quote, urlencode
 
-from sluicegate.web.index.search import Job
+from sluicegate.web.index.search import JobRow
 from sluicegate.web.site.language import N_, _, ngettext
 from sluicegate.web.site.ui_text import format_usd
 
@@ -46,7 +46,7 @@ BASIS_LABELS: Final = {
 }
 
 
-def format_key_facts(job: Job) -> list[str]:
+def format_key_facts(job: JobRow) -> list[str]:
     """Format the amount and the number of affected people, where the action declares them."""
     texts = [_("Amount unreadable")] if job.amount_unreadable else []
     if job.amount_usd is not None:
@@ -56,7 +56,7 @@ def format_key_facts(job: Job) -> list[str]:
     return texts
 
 
-def build_job_url(job: Job, **params: str) -> str:
+def build_job_url(job: JobRow, **params: str) -> str:
     """Return the job's URL. The time distinguishes it from the agent's other jobs with the same id."""
     query = urlencode({"agent": job.agent, "at": job.at_ms, **params})
     if job.job_id in (".", "..") or not job.job_id.isprintable():  # these do not survive in a path

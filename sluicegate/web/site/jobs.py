@@ -7,7 +7,7 @@ from typing import Final
 
 from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.web.index.search import Job, JobQuery, SearchResult, search_jobs
+from sluicegate.web.index.search import JobQuery, JobRow, SearchResult, search_jobs
 from sluicegate.web.site.app_state import AppState
 from sluicegate.web.site.request_context import RequestContext
 
@@ -44,9 +44,9 @@ def list_jobs(
     return result
 
 
-def list_earlier_calls(state: AppState, person: str, request: Request) -> list[Job]:
+def list_earlier_calls(state: AppState, person: str, request: Request) -> list[JobRow]:
     """Return the last jobs of a request's conversation before its own, oldest first; none without the index."""
-    jobs: list[Job] = []
+    jobs: list[JobRow] = []
     if request.conversation:
         query = JobQuery(conversation=request.conversation, agent=request.agent_id, to_ms=request.created_at_ms + 1)
         with suppress(Unavailable):

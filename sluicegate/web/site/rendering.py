@@ -11,7 +11,7 @@ from typing import Any, Final
 from jinja2 import Environment, FunctionLoader, StrictUndefined
 from markupsafe import Markup, escape
 
-from sluicegate.schemas.safe_text import escape_text
+from sluicegate.text.safe_text import escape_text
 from sluicegate.web.site import job_text, ui_text
 from sluicegate.web.site.language import N_, _, format_local_time, format_number, get_locale
 

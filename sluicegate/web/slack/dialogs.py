@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from sluicegate.clients.desk.request import Request
-from sluicegate.schemas.safe_text import escape_line
+from sluicegate.text.safe_text import escape_line
 
 Block = dict[str, Any]
 CALLBACK: Final = "sluicegate.decide"

@@ -20,7 +20,7 @@ from slack_sdk.socket_mode.client import BaseSocketModeClient
 from slack_sdk.socket_mode.request import SocketModeRequest
 from slack_sdk.socket_mode.response import SocketModeResponse
 
-from sluicegate.streams.process.notify_file import SlackEntry
+from sluicegate.processors.notify.settings_file import SlackEntry
 from sluicegate.web.site.app_state import SlackReply
 from sluicegate.web.slack.interactions import SlackInteractions
 

@@ -23,7 +23,7 @@ import yaml
 from bench.figures import BenchResults, TextBlock, build_figure
 from bench.honest import sources
 from bench.honest.large import LARGE
-from sluicegate.adapters.drafting import render_server_action
+from sluicegate.policies.drafting.rendering import render_server_action
 from sluicegate.policies.output.policy import OutputPolicy, parse_audience
 from sluicegate.policies.output.review import Review, review
 from sluicegate.policies.output.scan import scan

@@ -17,13 +17,13 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from sluicegate.admin.trace_files import RecordedCall, RecordedRun
 from sluicegate.clients.jobs.intents import shorten_request
+from sluicegate.integrations.claude_code.tools import derive_topic
+from sluicegate.integrations.recorded_runs import RecordedCall, RecordedRun
 from sluicegate.policies.authoring.edits import edit_documents
 from sluicegate.policies.snapshot.load import parse_documents
 from sluicegate.processors.reports.opinions import REQUIRED_TOPICS, suggest_from_log
 from sluicegate.schemas.events import ApprovalRequest, Decision, Grant, Output, Started, Verdict
-from sluicegate.schemas.files.claude_code import derive_topic
 from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 from sluicegate.schemas.session import Session
 from sluicegate.testing import Gate

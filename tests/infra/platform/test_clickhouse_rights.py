@@ -21,9 +21,9 @@ from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.process import serve
 from sluicegate.processors.clickhouse.projector import Projector
+from sluicegate.processors.clickhouse.server_plan import plan_server
+from sluicegate.processors.clickhouse.store import AuditStore, get_database_name
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.streams.log.clickhouse import AuditStore, get_database_name
-from sluicegate.streams.log.clickhouse_plan import plan_server
 from sluicegate.streams.settings import Settings
 
 QUERIES_MAX = 50

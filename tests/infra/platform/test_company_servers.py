@@ -31,8 +31,8 @@ from sluicegate.clients.agent import Agent
 from sluicegate.clients.auditor import Auditor
 from sluicegate.clients.jobs.outcomes import Judged
 from sluicegate.infra.supervisor import build_health_url
+from sluicegate.processors.clickhouse.server_plan import plan_server
 from sluicegate.streams.contract.services import get_ready_path
-from sluicegate.streams.log.clickhouse_plan import plan_server
 from sluicegate.streams.settings import Settings
 
 HOST: Final = "127.0.7.3"  # of its own, so that no other test takes a port meanwhile

@@ -17,9 +17,7 @@ from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.cli.main import run
 from sluicegate.clients.agent import Agent
-from sluicegate.clients.jobs.keys import create_keyring
 from sluicegate.clients.jobs.outcomes import Outcome
-from sluicegate.clients.worker import Worker
 from sluicegate.infra.supervisor import Supervisor, build_health_url
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import KeyErased, Unavailable
@@ -28,8 +26,10 @@ from sluicegate.schemas.key_ids import job_key
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.folder import load_pool_signer
+from sluicegate.streams.keys.keyrings import create_keyring
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings
+from sluicegate.worker.runtime import Worker
 
 TOPIC = "job.report.read"
 EARLY, LATE = "deployer", "researcher"

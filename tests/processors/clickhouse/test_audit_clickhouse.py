@@ -21,7 +21,7 @@ from sluicegate.cli.main import run
 from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.projector import Projector, ProjectorStatus
 from sluicegate.processors.clickhouse.service import BODY_BYTES_MAX, AuditService
-from sluicegate.streams.log.clickhouse import AuditStore
+from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.streams.settings import Settings
 
 DATABASE: Final = "sluicegate_escapes"

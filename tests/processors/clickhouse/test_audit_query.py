@@ -12,13 +12,13 @@ import pytest
 from clickhouse_server import running_server
 from fixtures_clickhouse import embedded_store, project, record, rows, sample
 
+from sluicegate.processors.clickhouse import store as clickhouse
 from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import build_ddl
+from sluicegate.processors.clickhouse.embedded import run_embedded
+from sluicegate.processors.clickhouse.store import QUERY_ROWS_MAX, READERS, AuditStore, QueryFailed
 from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.streams.log import clickhouse
-from sluicegate.streams.log.clickhouse import QUERY_ROWS_MAX, READERS, AuditStore, QueryFailed
-from sluicegate.streams.log.clickhouse_embedded import run_embedded
 
 ANSWERED: Final = {
     "select 1; ": [[1]],

@@ -13,10 +13,10 @@ from fixtures_clickhouse import project, record, sample
 from sluicegate.clients.auditor import Auditor
 from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.service import BODY_BYTES_MAX, AuditService
+from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.keys.folder import get_keys_dir, write_private
 from sluicegate.streams.keys.tls import make_service_secrets
-from sluicegate.streams.log.clickhouse import AuditStore
 from sluicegate.streams.settings import Settings
 
 BAD_REQUESTS: Final[tuple[tuple[str, bytes | None, int], ...]] = (

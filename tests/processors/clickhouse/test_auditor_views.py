@@ -15,9 +15,9 @@ from world import World, agent_key, policy_files
 
 from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import FREE_TEXT_LISTS, FREE_TEXTS
+from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.events import Decision
 from sluicegate.streams.keys.identity import Ed25519Signer
-from sluicegate.streams.log.clickhouse import AuditStore
 
 DAY_MS: Final = 86_400_000
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from damage import Damage, deleted, emptied, garbage, truncated
 
+from sluicegate.processors.clickhouse.embedded import find_damage, run_embedded
+from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.errors import DamagedState
-from sluicegate.streams.log.clickhouse import AuditStore
-from sluicegate.streams.log.clickhouse_embedded import find_damage, run_embedded
 
 
 @pytest.fixture(scope="module")

@@ -16,12 +16,13 @@ from fixtures_kafka import TenantFactory
 from waiting import WAIT_SEC, until
 
 from sluicegate.clients.auditor import Auditor
+from sluicegate.processors.clickhouse import embedded as clickhouse_embedded
 from sluicegate.processors.clickhouse import on_demand, process
+from sluicegate.processors.clickhouse import store as clickhouse
 from sluicegate.processors.clickhouse.on_demand import OnDemandStore, serve_on_demand
 from sluicegate.processors.clickhouse.service import AuditService
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.kafka.client import Publisher
-from sluicegate.streams.log import clickhouse, clickhouse_embedded
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

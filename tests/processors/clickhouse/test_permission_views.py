@@ -9,10 +9,10 @@ from fixtures_clickhouse import project, rows
 from world import CODEC, World, ids, policy_files
 
 from sluicegate.processors.clickhouse.permission_views import STARTS_THAT_RAN
+from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.events import Ended, Grant
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.partitioner import choose_partition
-from sluicegate.streams.log.clickhouse import AuditStore
 
 UNPERMITTED: Final = "SELECT job_id, attempt, worker_id, log_topic, why FROM executions_without_grant"
 

@@ -4,8 +4,8 @@ import pytest
 from fixtures_clickhouse import CODEC, project, record, rows, sample
 
 from sluicegate.processors.clickhouse.projection import Batch
+from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.log.clickhouse import AuditStore
 
 LOG = [
     *[record("job.intents", at, sample("Intent", job_id=f"j{at}")) for at in range(5)],

@@ -20,11 +20,11 @@ from waiting import until
 from sluicegate.clients.auditor import Auditor
 from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.projector import Projector
+from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.keys.logins import build_kafka_config
 from sluicegate.streams.log.archiving import archive_log
-from sluicegate.streams.log.clickhouse import AuditStore
 from sluicegate.streams.log.segments import SegmentArchive
 from sluicegate.streams.settings import Settings
 

@@ -13,9 +13,9 @@ from waiting import until
 
 from sluicegate.processors.clickhouse.lease import Lease
 from sluicegate.processors.clickhouse.projector import Projector
+from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.keys.logins import build_kafka_config
-from sluicegate.streams.log.clickhouse import AuditStore
 from sluicegate.streams.settings import Settings
 
 pytestmark = pytest.mark.kafka

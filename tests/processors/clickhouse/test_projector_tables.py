@@ -11,13 +11,13 @@ import pytest
 from fixtures_clickhouse import SECRET, embedded_store, project, record, rows, sample
 from waiting import until
 
+from sluicegate.processors.clickhouse import server_plan as clickhouse_plan
 from sluicegate.processors.clickhouse.ddl import build_ddl
+from sluicegate.processors.clickhouse.store import AuditStore
+from sluicegate.processors.clickhouse.tables import get_table_name, get_tables
 from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS, DETAIL_VIEWS
 from sluicegate.schemas.events import EVENT_TYPES
 from sluicegate.streams.contract.topics import TOPICS
-from sluicegate.streams.log import clickhouse_plan
-from sluicegate.streams.log.clickhouse import AuditStore
-from sluicegate.streams.log.tables import get_table_name, get_tables
 
 TABLE_NAMES: Final = """
     acknowledged approval_requests attempt_ended attempt_opened closed commands dead_letters decisions ended

@@ -4,7 +4,7 @@ from typing import Final
 
 from fixtures_clickhouse import project, record, rows, sample
 
-from sluicegate.streams.log.clickhouse import AuditStore
+from sluicegate.processors.clickhouse.store import AuditStore
 
 GRANT: Final[dict[str, object]] = {"agent_id": "a", "job_id": "j", "attempt": 1, "grant_id": "g"}
 

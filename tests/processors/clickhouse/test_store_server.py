@@ -18,13 +18,13 @@ from sluicegate.cli.main import run
 from sluicegate.clients.auditor import Auditor
 from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import build_ddl
+from sluicegate.processors.clickhouse.server_plan import plan_server
 from sluicegate.processors.clickhouse.service import AuditService
+from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS
 from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.log.clickhouse import AuditStore
-from sluicegate.streams.log.clickhouse_plan import plan_server
 from sluicegate.streams.log.reading import Log
 from sluicegate.streams.settings import Settings
 

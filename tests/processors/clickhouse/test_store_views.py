@@ -8,8 +8,8 @@ from typing import Final
 
 from fixtures_clickhouse import project, record, rows, sample
 
+from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.log.clickhouse import AuditStore
 
 JOB: Final[dict[str, object]] = {"agent_id": "a", "job_id": "j"}
 GRANT: Final[dict[str, object]] = {**JOB, "attempt": 1, "grant_id": "g"}

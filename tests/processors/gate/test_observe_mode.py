@@ -12,8 +12,8 @@ from world import World, policy_files
 from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.schemas.events import Decision, Held, Quarantined, Result
-from sluicegate.schemas.files.tool_definitions import definition_hash, definition_text, describe_changes
 from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.tool_definitions import definition_hash, definition_text, describe_changes
 
 TOOL = {"name": "list", "description": "Lists orders", "annotations": {"readOnlyHint": True}}
 CHANGED = definition_hash(definition_text(TOOL | {"annotations": {"destructiveHint": True}}))

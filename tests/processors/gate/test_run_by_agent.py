@@ -14,8 +14,9 @@ from world import CODEC, OPERATOR, PEOPLE, World, agent_key, policy_files
 from sluicegate.api.callers import BURST_SEC, TokenBucket
 from sluicegate.api.jobs.backend import TOPICS
 from sluicegate.api.jobs.index import JobIndex
-from sluicegate.api.jobs.job import Entry, Job
+from sluicegate.api.jobs.job import Entry, TrackedJob
 from sluicegate.policies.parsing.faults import PolicyFaults
+from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.processors.reports.sentences import describe_event
 from sluicegate.schemas.events import (
     ApprovalRequest,
@@ -29,7 +30,6 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import AGENT_POOL, RUN_BY_AGENT
 from sluicegate.streams.keys.identity import Signer
-from sluicegate.streams.log.clickhouse import AuditStore
 
 FILES = {
     "actions.yaml": "actions: [{topics: ['job.own.*'], run_by: agent, retry: safe}]",
@@ -62,8 +62,8 @@ def entries(world: World, topic: str, job_id: str = "j") -> list[Entry]:
     return [entry for entry in entries if getattr(entry.event, "job_id", None) == job_id]
 
 
-def seen(world: World) -> Job:
-    return Job("deployer", "j", [entry for topic in TOPICS for entry in entries(world, topic)], world.keys)
+def seen(world: World) -> TrackedJob:
+    return TrackedJob("deployer", "j", [entry for topic in TOPICS for entry in entries(world, topic)], world.keys)
 
 
 def test_the_first_claim_wins_and_the_second_is_no_incident(world: World, audit_store: AuditStore) -> None:
@@ -140,7 +140,7 @@ def test_the_api_is_consistent_however_far_each_topic_is_read(world: World) -> N
     world.finish(second)
     topics = [entries(world, topic) for topic in TOPICS]
     for lengths in itertools.product(*[range(len(topic) + 1) for topic in topics]):
-        job = Job(
+        job = TrackedJob(
             "deployer", "j", [entry for read, n in zip(topics, lengths, strict=True) for entry in read[:n]], world.keys
         )
         assert job.runner is None or (job.runner == "w1" and job.grant in (None, second)), lengths
@@ -156,7 +156,7 @@ def test_the_index_forgets_an_old_job_and_not_a_new_one_of_its_id(world: World, 
     world.advance(30 * 86_400 + 3_600)
     world.submit("j", "job.own.pay")
     index.add([("deployer", "j", entry) for topic in TOPICS for entry in entries(world, topic)], {}, kept_ms)
-    job = Job("deployer", "j", index.get_entries("deployer", "j"), world.keys)
+    job = TrackedJob("deployer", "j", index.get_entries("deployer", "j"), world.keys)
     assert (job.state, job.fold.outcome) == ("waiting", None)
     world.log.advance(24 * 3_600_000)
     granted(world, "later")

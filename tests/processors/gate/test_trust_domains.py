@@ -10,9 +10,9 @@ from world import CODEC, World
 
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
+from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.processors.reports.replay import LevelOverride, compute_log_impact
 from sluicegate.schemas.events import LevelChanged
-from sluicegate.streams.log.clickhouse import AuditStore
 
 DOMAINS = AUTONOMY + 'domains: { crm: ["job.crm.*"], pay: ["job.pay.*"] }\n'
 

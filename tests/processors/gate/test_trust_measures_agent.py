@@ -12,9 +12,10 @@ from test_trust import LEAK, files, set_level
 from test_web_agent_scores import RICH, Follower
 from world import World
 
-from sluicegate.adapters.drafting import render_action
-from sluicegate.adapters.guessing import guess_effects, list_claude_code_tools
+from sluicegate.integrations.claude_code.draft import list_claude_code_tools
 from sluicegate.policies.changes.actions import diff_actions
+from sluicegate.policies.drafting.guessing import guess_effects
+from sluicegate.policies.drafting.rendering import render_action
 from sluicegate.schemas.events import Closed, Decision, Grant, Result
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.web.index.projections import PROJECTIONS

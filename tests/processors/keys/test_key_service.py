@@ -18,16 +18,16 @@ import msgspec
 import pytest
 from key_log import MemoryKeyLog
 
-from sluicegate.clients.jobs import keys as key_client
-from sluicegate.clients.jobs.keys import ServiceKeyring
 from sluicegate.processors.keys import service as key_service
 from sluicegate.processors.keys.ledger import KeyManager
 from sluicegate.processors.keys.service import KeyResponder, KeyService, NonceCache
 from sluicegate.schemas.errors import BadInput, KeyErased, SealingError, Unavailable
 from sluicegate.schemas.key_ids import job_key, quarantine_key
 from sluicegate.schemas.payload import SALT_BYTES
+from sluicegate.streams.keys import keyrings as key_client
 from sluicegate.streams.keys.client import KeyClient, read_endpoint
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, HmacKey, Signer, Verifier
+from sluicegate.streams.keys.keyrings import ServiceKeyring
 from sluicegate.streams.keys.request import (
     BODY_BYTES_MAX,
     WINDOW_MS,

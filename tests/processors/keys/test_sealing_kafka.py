@@ -26,12 +26,10 @@ from waiting import until
 from sluicegate.cli.main import run
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.auditor import Auditor
-from sluicegate.clients.handler.call import Call
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.clients.jobs.outcomes import Outcome
 from sluicegate.clients.pending import Pending
 from sluicegate.clients.reviewer import Reviewer
-from sluicegate.clients.worker import Worker
 from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import to_kafka_name
@@ -39,6 +37,8 @@ from sluicegate.streams.kafka.client import Publisher, build_signed_headers
 from sluicegate.streams.keys.folder import load_agent_signer
 from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
 from sluicegate.streams.settings import Settings
+from sluicegate.worker.handler.call import Call
+from sluicegate.worker.runtime import Worker
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

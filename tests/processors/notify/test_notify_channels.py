@@ -19,14 +19,14 @@ from notify_world import CHANNEL, WEBHOOK_SECRET, World, block_faults, world
 from sluicegate.processors.notify.channels import RETRY_SEC_MAX, Channel, MailChannel, SendResult, build_channels
 from sluicegate.processors.notify.notifications import Notification, NotificationBuilder
 from sluicegate.processors.notify.process import FAILURES_MAX, WAITING_MAX, ChannelOutbox, WaitingEvent
+from sluicegate.processors.notify.settings_file import ChannelEntry, NotifyDocument, RetryEntry
 from sluicegate.processors.notify.slack import build_message
 from sluicegate.processors.notify.titles import TitleResolver
 from sluicegate.schemas.events import Cause, Handled, SecondReviewDrawn
-from sluicegate.schemas.safe_text import strip_to_line
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitleReader, Title, TitlePart, seal_title
-from sluicegate.streams.process.notify_file import ChannelEntry, NotifyDocument, RetryEntry
 from sluicegate.streams.process.slack import OPEN, REVIEW
+from sluicegate.text.safe_text import strip_to_line
 
 CAUSE = Cause(topic="approval.events", partition=0, offset=7)
 HOSTILE = "<!channel> *bold* <https://evil.example|ok> \x1b[31mred\x1b[0m a\u202eb\u200bc\n@here " + "x" * 5_000

@@ -10,7 +10,8 @@ from typing import Final
 import pytest
 from erasure_world import ErasureWorld, make_erasure_world, make_granted_job
 
-from sluicegate.clients.grants.attempts import Finished, WorkerEvents
+from sluicegate.grants.outcomes import Finished
+from sluicegate.grants.records import WorkerEvents
 from sluicegate.schemas.events import Output, Result
 from sluicegate.schemas.payload import hash_payload
 from sluicegate.schemas.versions import FIRST_VERSION, LOGIC_VERSION

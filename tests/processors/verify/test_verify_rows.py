@@ -17,11 +17,11 @@ from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.projection import to_rows
 from sluicegate.processors.clickhouse.service import AuditService
+from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.processors.verify.rows import PartitionOffsets, RowReport, RowVerifier, list_columns
 from sluicegate.schemas.events import AttemptStarted
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.log.clickhouse import AuditStore
 from sluicegate.streams.log.reading import Log
 from sluicegate.streams.settings import Settings
 

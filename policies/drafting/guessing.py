@@ -1,0 +1,365 @@
+"""Guess what tools do from their definitions, as in MCP's `tools/list`. Pure.
+
+A server's claims are untrusted: a reason quotes only words from the tables here.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final, Literal, NamedTuple
+
+from sluicegate.files.names import is_result_tool, tool_topic
+
+REASON_SENDS_OUT: Final = "Its arguments go to the outside"
+REASON_RUNS_COMMAND: Final = "It runs a command, which could do anything"
+REASON_UNREVIEWED: Final = "Its output reaches the model without a full review"
+EVERYDAY_TAGS: Final = ("read", "write", "fetch", "clean_up", "run_code")
+STRICT_TAGS: Final = ("read", "write", "fetch")
+
+_DELETES: Final = frozenset(
+    "clean clear del delete destroy drop erase kill prune purge remove reset revoke rm rmdir terminate truncate unlink "
+    "wipe".split()
+)
+_WRITES: Final = frozenset(
+    "add append apply approve bash buy cancel charge checkout close copy create deploy disable edit enable eval exec "
+    "execute grant insert install invite kick mkdir modify move overwrite pay publish push put rename replace restart "
+    "save send set shell shutdown start stop submit update upload upsert write".split()
+)
+_ALSO_NOUNS: Final = frozenset("commit merge patch post refund run transfer".split())
+"""These count as writes, unless the name begins with a read verb, as `get_commit` does."""
+_READS: Final = frozenset("describe find get list read search show view".split())
+_SECRETS: Final = frozenset(
+    "cookie cookies credential credentials env environment key keys password passwords secret secrets "
+    "token tokens".split()
+)
+_CODE_ARGUMENTS: Final = frozenset("cmd command script sql".split())
+_LOOKS_UP: Final = frozenset("browse cat fetch glob grep lookup ls query stat".split())
+_CODE_RUNNING_WORDS: Final = frozenset(
+    "bash build cmd command compile eval exec lint powershell pytest python sh shell terminal test tests zsh".split()
+)
+_SHELL_ARGUMENTS: Final = frozenset("argv cmd code command commands script".split())
+_RUNS_SHELL: Final = frozenset("bash sh shell terminal zsh run execute exec process".split())
+_OTHER_INTERPRETERS: Final = frozenset(
+    "powershell ssh remote redis mongo docker container pod kubectl python sql sudo root admin".split()
+)
+_HARMLESS_SHELL_ARGUMENTS: Final = frozenset(
+    "description explanation reason timeout timeout_ms timeout_sec background".split()
+)
+_HARMLESS_SQL_ARGUMENTS: Final = _HARMLESS_SHELL_ARGUMENTS | frozenset(
+    "database database_name db schema project project_id branch_id connection connection_id params parameters "
+    "bindings values args format".split()
+)
+_DIALECTS: Final = {
+    **{name: name for name in "postgres mysql sqlite clickhouse bigquery snowflake".split()},
+    **dict.fromkeys("postgresql pg supabase neon".split(), "postgres"),
+    "mariadb": "mysql",
+}
+_PATHS: Final = frozenset(
+    "path paths file_path file_paths filepath repo_path directory dir source destination notebook_path".split()
+)
+_PATH_ENDINGS: Final = frozenset("path paths file files filepath dir directory".split())
+_NESTING_MAX: Final = 3
+_WRITES_FILES: Final = frozenset("append copy create edit mkdir move overwrite rename replace save write".split())
+_HARMLESS_FILE_ARGUMENTS: Final = frozenset(
+    "content contents text edits dry_run mode encoding recursive old_string new_string old_text new_text old_str "
+    "new_str replace_all expected_replacements".split()
+)
+_LOCAL_GIT: Final = (["git", "add"], ["git", "commit"], ["git", "create", "branch"])
+_URLS: Final = frozenset("url urls link href endpoint webhook_url".split())
+_LOCATION_ENDINGS: Final = frozenset("address uri site website source target location page resource".split())
+_FETCHES: Final = frozenset("browse crawl fetch get navigate open read scrape visit".split())
+_REQUEST_BODY_ARGUMENTS: Final = frozenset("method body data payload headers json content form script actions".split())
+_ADDRESSES: Final = frozenset("cc bcc email emails email_address user_email participants attendees invitees".split())
+_RECIPIENT_ARGUMENTS: Final = frozenset("to recipient recipients channel channel_id chat_id phone phone_number".split())
+_MESSAGE_TEXT_ARGUMENTS: Final = frozenset(
+    "subject body html_body text content message html markdown summary title description location caption".split()
+)
+"""What a recipient reads. An address in there sends nothing."""
+_SENDS: Final = frozenset("send post reply forward message mail email event".split())
+_PAYMENTS: Final = frozenset("amount price total iban payee".split())
+_LOOKS_AT_PAGE: Final = frozenset("close emulate_media hover navigate_back resize tabs".split())
+"""Tools of a browser that change only what it shows."""
+_NO_TEXT: Final = ("integer", "number", "boolean")
+_HINTS: Final = ("readOnlyHint", "destructiveHint", "idempotentHint", "openWorldHint")
+_TAGS: Final = {"read": ("read",), "write": ("write",), "delete": ("delete", "write")}
+_SAFE_NAME: Final = re.compile(r"[A-Za-z_][\w-]{0,60}", re.ASCII)
+
+Access = Literal["read", "write", "delete"]
+
+
+class Guess(NamedTuple):
+    """What a tool seems to do, and why we think so. It runs without a person if it reads, or has ``allowed_tags``."""
+
+    topic: str
+    effect: Access
+    reason: str
+    tool: Mapping[str, Any]
+    allowed_tags: Sequence[str] | None = None
+    """It runs only while the call has no other tags than these."""
+    effects: Mapping[str, Any] = {}
+    targets: Mapping[str, Any] = {}
+    """Both as in `actions.yaml`."""
+    allowed_values: Mapping[str, Sequence[str]] = {}
+    """The values that some arguments may have; without any, the argument must be absent."""
+
+    @property
+    def can_run(self) -> bool:
+        """Whether some calls run without a person."""
+        return self.effect == "read" or self.allowed_tags is not None
+
+    @property
+    def may_be_remembered(self) -> bool:
+        """Whether a reviewer may let the same call run again: not what destroys, is secret, or is not parsed."""
+        return self.effect != "delete" and "secrets" not in self.tags and self.reason != REASON_RUNS_COMMAND
+
+    @property
+    def tags(self) -> Sequence[str]:
+        """The tags of every call. Those of a command or of SQL come from its text alone."""
+        kinds = {kind if isinstance(kind, str) else kind["kind"] for kind in self.effects.values()}
+        return () if self.can_run and not kinds.isdisjoint(("shell", "sql")) else _TAGS[self.effect]
+
+
+def guess_effects(server: str, tools: Iterable[Mapping[str, Any] | Guess]) -> list[Guess]:
+    """Return one guess per topic. A tool has a `name`, and may have `description`, `inputSchema`, `annotations`."""
+    by_topic: dict[str, Guess] = {}
+    for tool in tools:
+        if isinstance(tool, Guess):  # a built-in entry
+            by_topic[tool.topic] = tool
+            continue
+        topic = tool_topic(server, tool["name"])
+        shared = Guess(topic, "delete", "Several tools have this topic", {})
+        by_topic[topic] = shared if topic in by_topic else _ToolGuesser(server, topic, tool).guess()
+    return list(by_topic.values())
+
+
+def _get_object(mapping: Mapping[str, Any], name: str) -> Mapping[str, Any]:
+    return value if isinstance(value := mapping.get(name), dict) else {}
+
+
+def get_hints(tool: Mapping[str, Any]) -> dict[str, bool]:
+    """Return what a server claims about a tool."""
+    tool_hints = _get_object(tool, "annotations")
+    return {name: tool_hints[name] for name in _HINTS if isinstance(tool_hints.get(name), bool)}
+
+
+def _split_name(name: str) -> list[str]:
+    return [word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", name)]
+
+
+def _iter_text_arguments(schema: Mapping[str, Any], prefix: str = "", depth: int = 1) -> Iterator[tuple[str, str]]:
+    """Yield the path of each argument that may be a text or a list of texts, and the last word of its name."""
+    for name in filter(_SAFE_NAME.fullmatch, properties := _get_object(schema, "properties")):
+        own = _get_object(properties, name)
+        inner = _get_object(own, "items") or own
+        if "properties" in inner and depth < _NESTING_MAX:
+            yield from _iter_text_arguments(inner, f"{prefix}{name}{'' if inner is own else '[*]'}.", depth + 1)
+        elif inner.get("type") not in _NO_TEXT:
+            yield prefix + name, "".join(_split_name(name)[-1:])
+
+
+class _ToolGuesser:
+    """Guesses about one tool: first from its name and hints, then from the names of its arguments."""
+
+    def __init__(self, server: str, topic: str, tool: Mapping[str, Any]) -> None:
+        self._topic, self._tool, self._hints = topic, tool, get_hints(tool)
+        self._words, self._server_words = _split_name(tool["name"]), _split_name(server)
+        schema = _get_object(tool, "inputSchema")
+        self._properties = _get_object(schema, "properties")
+        required = schema.get("required")
+        self._required = [name for name in self._properties if isinstance(required, list) and name in required]
+        self._spelled = {name: "_".join(_split_name(name)) for name in self._properties}
+        """Each argument's name as the tables spell it."""
+        self._endings = dict(_iter_text_arguments(schema))
+
+    def _find(self, names: Iterable[str]) -> list[str]:
+        return [name for name, spelled in self._spelled.items() if spelled in names]
+
+    def _find_by_ending(self, endings: Iterable[str]) -> list[str]:
+        """Return the paths of arguments such as `output_path`, also inside objects."""
+        return [path for path, ending in self._endings.items() if ending in endings]
+
+    def _declare(self, names: Iterable[str], kind: str, **more: str) -> dict[str, Any]:
+        optional = {name: {} if name in self._required else {"optional": True} for name in names}
+        return {name: {"kind": kind, **more, **flag} if more or flag else kind for name, flag in optional.items()}
+
+    def guess(self) -> Guess:
+        guess = Guess(self._topic, *self._guess_by_name(), self._tool)
+        is_named_plainly = self._tool["name"].isascii() and all(map(_SAFE_NAME.fullmatch, self._properties))
+        if not is_named_plainly and guess.effect == "read":  # no rule could name that argument to check it
+            return guess._replace(effect="write", reason="The name of an argument has unusual signs")
+        if not is_named_plainly or not _DELETES.isdisjoint(self._words):
+            return guess
+        for refine in (self._as_shell, self._as_sql, self._as_file_change, self._as_message, self._as_reading):
+            if (refined := refine(guess)) is not None:
+                return refined
+        return guess._replace(targets=self._list_targets())
+
+    def _guess_by_name(self) -> tuple[Access, str]:
+        hints, name, words = self._hints, self._tool["name"], self._words
+        # The first word may name the server, as in `slack_get_users`, but `mark_read` and `share_list` do not read.
+        verbs = words[:2] if words[:1] and words[0] in (*self._server_words, "browser", "git") else words[:1]
+        is_joined = not {"and", "or", "then"}.isdisjoint(words)
+        writes = _WRITES if _READS.intersection(words[:2]) and not is_joined else _WRITES | _ALSO_NOUNS
+        prefix = "The server calls it read-only, but its" if hints.get("readOnlyHint") else "Its"
+        if matched := _DELETES.intersection(words):
+            return "delete", f"{prefix} name says `{min(matched)}`"
+        if hints.get("destructiveHint"):
+            return "delete", "The server says that it can destroy data"
+        if matched := (writes | _SECRETS).intersection(words):
+            return "write", f"{prefix} name says `{min(matched)}`"
+        if matched := _CODE_ARGUMENTS.intersection(self._spelled.values()):
+            return "write", f"{prefix} argument `{min(matched)}` could do anything"
+        if not name.isascii():
+            return "write", f"{prefix} name has unusual letters"
+        if is_result_tool(name):
+            return "read", "Sluicegate's own tool, which fetches the result of a call"
+        if hints.get("readOnlyHint"):
+            return "read", "The server says that it only reads"
+        if "readOnlyHint" not in hints and not is_joined and (matched := _READS.intersection(verbs)):
+            return "read", f"Guess: its name says `{min(matched)}`"
+        return "write", "The server does not say that it only reads"
+
+    def _as_shell(self, guess: Guess) -> Guess | None:
+        commands = self._find(("command", "cmd"))
+        others = [name for name in self._properties if name not in (*commands, *self._find(_HARMLESS_SHELL_ARGUMENTS))]
+        is_shell = _RUNS_SHELL.intersection(self._words) and _OTHER_INTERPRETERS.isdisjoint(
+            self._words + self._server_words
+        )
+        if len(commands) != 1 or not is_shell or {*others} & {*self._required}:
+            return None
+        return guess._replace(
+            effect="write",
+            reason="Guess: a shell command that only reads, writes in the workspace or runs the project's code",
+            allowed_tags=EVERYDAY_TAGS,
+            effects={commands[0]: "shell"},
+            allowed_values=dict.fromkeys(others, ()),  # a folder or more words would change what the command means
+        )
+
+    def _as_sql(self, guess: Guess) -> Guess | None:
+        description = self._tool.get("description")
+        words = [
+            *self._server_words,
+            *self._words,
+            *(description.lower().split() if isinstance(description, str) else ()),
+        ]
+        dialect = next((_DIALECTS[word] for word in words if word in _DIALECTS), None)
+        is_query = not {"query", "execute"}.isdisjoint(self._words)
+        is_database = "sql" in words or (is_query and (dialect is not None or self._find(("database",))))
+        names = self._find(("sql", "sql_query", *(("query", "statement") if is_database else ())))
+        others = [name for name in self._properties if name not in (*names, *self._find(_HARMLESS_SQL_ARGUMENTS))]
+        others = [*filter(self._may_hold_text, others)]  # they could be more SQL, or a file to write
+        if (
+            len(names) != 1
+            or {*others} & {*self._required}
+            or self._find(_CODE_ARGUMENTS - {"sql"})
+            or not (_WRITES - {"execute", "exec"}).isdisjoint(self._words)
+        ):
+            return None
+        effects = self._declare(names, "sql", **({} if dialect is None else {"dialect": dialect}))
+        return guess._replace(
+            effect="write",
+            reason="Guess: SQL that only reads",
+            allowed_tags=("read",),
+            effects=effects,
+            allowed_values=dict.fromkeys(others, ()),
+        )
+
+    def _as_file_change(self, guess: Guess) -> Guess | None:
+        paths = self._find(_PATHS)
+        is_file_tool = _WRITES_FILES.intersection(self._words) and len(
+            paths + self._find(_HARMLESS_FILE_ARGUMENTS)
+        ) == len(self._properties)
+        if not paths or not (is_file_tool or (self._words in _LOCAL_GIT and paths == ["repo_path"])):
+            return None
+        effects = self._declare(paths, "write_path")
+        effects |= self._declare(self._find(("source",)), "search_path" if "copy" in self._words else "move_path")
+        if self._words in _LOCAL_GIT:
+            effects |= self._declare(self._find(("files",)), "read_path")
+        reason = "Guess: it changes an ordinary file of the workspace"
+        return guess._replace(effect="write", reason=reason, allowed_tags=("read", "write"), effects=effects)
+
+    def _list_targets(self) -> dict[str, Any]:
+        kinds = {
+            **dict.fromkeys(_RECIPIENT_ARGUMENTS, "text"),
+            **dict.fromkeys(_ADDRESSES, "email"),
+            **dict.fromkeys(_URLS, "url"),
+        }
+        if self._find(("cc", "bcc")) or not {"mail", "email"}.isdisjoint(self._words):
+            kinds |= dict.fromkeys(("to", "recipient", "recipients"), "email")
+        named = {name: kinds[spelled] for name, spelled in self._spelled.items() if spelled in kinds}
+        # In a list of objects such as `attendees: [{email, name}]`, the addresses are searched for.
+        named |= {name: "links_and_emails" for name in named if named[name] == "email" and name not in self._endings}
+        return {name: self._declare([name], kind)[name] for name, kind in named.items()}
+
+    def _as_message(self, guess: Guess) -> Guess | None:
+        targets, verbs = self._list_targets(), _WRITES.intersection(self._words) - {"send", "create"}
+        if (
+            guess.effect != "write"
+            or not targets
+            or verbs
+            or _SENDS.isdisjoint(self._words)
+            or self._find(_PAYMENTS | _CODE_ARGUMENTS)
+            or not all(name in targets or self._may_hold_text(name) for name in self._required)  # such as an amount
+        ):
+            return None
+        is_addressed = "event" in self._words or not targets.keys().isdisjoint(self._required)
+        if not is_addressed or not {"reply", "forward"}.isdisjoint(self._words) or not _SECRETS.isdisjoint(self._words):
+            return None  # its real recipients may come from an earlier message
+        attached = [name for name, spelled in self._spelled.items() if re.search("attach|file|path", spelled)]
+        # An argument that is not recognised could name more recipients.
+        links = {
+            name: "links" if spelled in _MESSAGE_TEXT_ARGUMENTS else "links_and_emails"
+            for name, spelled in self._spelled.items()
+            if name not in targets and self._may_hold_text(name)
+        }
+        reason = "Guess: it sends only to known targets, and has no unknown link"
+        return guess._replace(
+            reason=reason, allowed_tags=("write",), targets=targets | links, allowed_values=dict.fromkeys(attached, ())
+        )
+
+    def _may_hold_text(self, name: str) -> bool:
+        return _get_object(self._properties, name).get("type") not in _NO_TEXT
+
+    def _as_reading(self, guess: Guess) -> Guess | None:
+        urls, words = self._find_by_ending(_URLS), self._words
+        only_fetches = not self._find(_REQUEST_BODY_ARGUMENTS | _CODE_ARGUMENTS) and (_WRITES | _SECRETS).isdisjoint(
+            words
+        )
+        if words[:1] == ["browser"] and "_".join(words[1:]) in _LOOKS_AT_PAGE:
+            guess = guess._replace(effect="read", reason="Guess: it changes only what the browser shows")
+        elif (
+            urls
+            and only_fetches
+            and (guess.effect != "delete" or words[:1] == ["browser"])
+            and (guess.effect == "read" or _FETCHES.intersection(words[:2]))
+        ):
+            guess = guess._replace(effect="read", reason="Guess: it reads from a known host")
+        elif guess.effect == "read" and urls:
+            return guess._replace(effect="write", reason=REASON_SENDS_OUT, targets=self._list_targets())
+        if guess.effect != "read":
+            return None
+        searches = not {"search", "grep"}.isdisjoint(words)
+        effects = self._declare(self._find_by_ending(_PATH_ENDINGS), "search_path" if searches else "read_path")
+        effects |= self._declare(urls, "fetch_url")
+        effects |= self._declare(self._find(("filename",)) if words[:1] == ["browser"] else (), "write_path")
+        # A tool that reaches the outside could be sent anywhere by an argument of any name.
+        others = [name for name in self._properties if name not in (*effects, *self._find(("q", "query", "text")))]
+        reaches_out = self._hints.get("openWorldHint") is not False and words[:1] != ["browser"]
+        if "openWorldHint" not in self._hints:  # a repository may be called `socket.io`
+            others = [name for name in others if self._endings.get(name) in _LOCATION_ENDINGS]
+        targets = {name: "links" for name in others if reaches_out and self._may_hold_text(name)}
+        targets |= self._declare(self._find(("host", "hostname", "domain")), "url")
+        allowed = ("read", "fetch", "write") if words[:1] == ["browser"] else ("read", "fetch")
+        return guess._replace(allowed_tags=allowed if effects or targets else None, effects=effects, targets=targets)
+
+
+def can_fail_by_input(guess: Guess) -> bool:
+    """Check whether a tool runs code or seems to read. The answer allows no call, so a guess is safe."""
+    if guess.reason in (REASON_SENDS_OUT, REASON_RUNS_COMMAND, REASON_UNREVIEWED) or not guess.tags:
+        return True
+    words = _split_name(guess.tool.get("name", ""))
+    arguments = _get_object(_get_object(guess.tool, "inputSchema"), "properties")
+    runs_code = _CODE_RUNNING_WORDS.intersection(words) or _SHELL_ARGUMENTS.intersection(arguments)
+    looks_up = get_hints(guess.tool).get("readOnlyHint") or (_READS | _LOOKS_UP).intersection(words)
+    return bool(runs_code or (looks_up and guess.effect == "write" and _WRITES.isdisjoint(words)))

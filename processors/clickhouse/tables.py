@@ -1,0 +1,275 @@
+"""The columns of the ClickHouse tables: `events`, and one table for each event class, made from the Avro schemas.
+
+Topic, partition and offset identify each row. Encrypted content is never stored here: only its algorithm, key id and
+size, both in the columns and in the JSON body.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from functools import cache
+from operator import itemgetter
+from typing import Any, Final, get_args
+
+import msgspec
+
+from sluicegate.schemas.avro import schema_json
+from sluicegate.schemas.events import EVENT_TYPES, Event, TreeExtended
+from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
+from sluicegate.text.spreadsheets import build_escape_sql
+
+EVENTS: Final = "events"
+LOG_ENDS: Final = "log_ends"
+LOG_IDENTITY: Final = "log_identity"
+UNDECODABLE: Final = "undecodable"
+"""The type of a record that is not an event; its position, key and hash are stored, too."""
+MISPLACED: Final = "misplaced"
+"""The type of an event that does not belong on its topic, such as a verdict that an agent sent as an intent."""
+PERMANENT_TOPICS: Final = (COMMANDS, SNAPSHOTS)
+"""Their rows outlive the retention: a policy or command from years ago may still apply."""
+
+_BLOOM: Final = "TYPE bloom_filter(0.001) GRANULARITY 1"
+_INDEXED_COLUMNS: Final = ("job_id", "request_id")
+"""Ids that people search for; these columns get a skip index."""
+
+SEALED: Final = "Sealed"
+_SCALARS: Final = frozenset({str, int, float, bool, type(None)})
+_PRIMITIVES: Final = {
+    "string": "String",
+    "bytes": "String",
+    "long": "Int64",
+    "int": "Int64",
+    "double": "Float64",
+    "float": "Float64",
+    "boolean": "Bool",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Column:
+    """One column: name, ClickHouse type, description, and how to read its value from an event."""
+
+    name: str
+    type: str
+    doc: str
+    read: Callable[[dict[str, Any]], Any]
+
+
+@dataclass(frozen=True, slots=True)
+class Table:
+    """The table of one event class."""
+
+    name: str
+    event: str
+    columns: tuple[Column, ...]
+
+
+def quote_string(text: str) -> str:
+    """Quote a text as a ClickHouse string literal."""
+    return "'" + text.replace("\\", "\\\\").replace("'", "\\'") + "'"
+
+
+def render_column(name: str, kind: str, doc: str) -> str:
+    """Render a column definition for CREATE or ALTER TABLE."""
+    return f"`{name}` {kind} COMMENT {quote_string(doc)}"
+
+
+def list_indices(column_names: Collection[str]) -> dict[str, str]:
+    """Return the skip indices of a table with these columns: each name, and the SQL that follows it.
+
+    Each id is indexed twice: a filter on a view compares the escaped id, and only an index of that expression fits it.
+    """
+    columns = [name for name in _INDEXED_COLUMNS if name in column_names]
+    exact = {f"{name}_skip": f"`{name}` {_BLOOM}" for name in columns}
+    return exact | {f"{name}_escaped_skip": f"{build_escape_sql(f'`{name}`')} {_BLOOM}" for name in columns}
+
+
+EVENT_COLUMNS: Final[tuple[tuple[str, str, str], ...]] = (
+    ("topic", "LowCardinality(String)", "logical name of the topic"),
+    ("partition", "Int32", "partition of the topic"),
+    ("offset", "Int64", "offset in the partition"),
+    ("timestamp", "DateTime64(3, 'UTC')", "append time, by Kafka's clock"),
+    ("key", "String", "the record's key as text"),
+    ("type", "LowCardinality(String)", "event class, `undecodable` or `misplaced`"),
+    ("job_id", "String", "the job concerned, empty if none"),
+    ("agent_id", "String", "the agent concerned, empty if none"),
+    ("request_id", "String", "the approval request concerned, empty if none"),
+    ("body", "String", "the event as JSON; encrypted content is reduced to algorithm, key id and size"),
+    ("hash", "String", "SHA-256 in hex over the record's exact value bytes"),
+    ("size_bytes", "Int64", "length of the value, in bytes"),
+)
+"""The columns of `events`: name, type, meaning."""
+
+POSITION_COLUMNS: Final[tuple[tuple[str, str, str], ...]] = (
+    ("log_topic", "LowCardinality(String)", "logical name of the record's topic"),
+    ("log_partition", "Int32", "its partition"),
+    ("log_offset", "Int64", "its offset"),
+    ("log_timestamp", "DateTime64(3, 'UTC')", "its append time, by Kafka's clock"),
+)
+"""The first columns of every table of an event class."""
+
+
+def get_table_name(event: str) -> str:
+    """The name of the table of an event class: `approval_requests` for `ApprovalRequest`, `granted` for `Granted`."""
+    snake = re.sub(r"(?<!^)(?=[A-Z])", "_", event).lower()
+    if re.search(r"(ed|eld|wn)$", snake):
+        return snake
+    return f"{snake[:-1]}ies" if snake.endswith("y") else f"{snake}s"
+
+
+def to_text(value: bytes) -> str:
+    """Bytes as text. Invalid UTF-8 becomes escapes, so that two different keys never look the same."""
+    return value.decode("utf-8", "backslashreplace")
+
+
+def to_stored_body(event: Event) -> dict[str, Any]:
+    """The fields of an event for storage; see `strip_ciphertext`."""
+    if isinstance(event, TreeExtended):  # no query can use them, and as text they would be a fifth of the database
+        event = msgspec.structs.replace(event, gaps=[], hashes=b"")
+    body: dict[str, Any] = strip_ciphertext(msgspec.to_builtins(event, builtin_types=(bytes,)))
+    return body
+
+
+def strip_ciphertext(value: Any) -> Any:
+    """Prepare an event for storage: reduce envelopes to algorithm, key id and size, and turn other bytes into text."""
+    if isinstance(value, dict):
+        # The headers in a dead letter can have the same names, but their values are all bytes.
+        if "nonce" in value and "bytes" in value and "key_id" in value and isinstance(value.get("algorithm"), str):
+            return {"algorithm": value["algorithm"], "key_id": value["key_id"], "size_bytes": len(value["bytes"])}
+        return {key: inner if type(inner) in _SCALARS else strip_ciphertext(inner) for key, inner in value.items()}
+    if isinstance(value, list):
+        return [strip_ciphertext(inner) for inner in value]
+    return to_text(value) if isinstance(value, bytes) else value
+
+
+def from_stored_body(name: str, body: str) -> Event:
+    """The event that was stored as this JSON, with empty bytes in its envelopes. Raises msgspec.ValidationError."""
+    cls = EVENT_TYPES[name]
+    bytes_fields = {field.encode_name for field in msgspec.structs.fields(cls) if get_args(field.type)[:1] == (bytes,)}
+    fields = {
+        key: value.encode() if key in bytes_fields else _restore_envelope(value)
+        for key, value in json.loads(body).items()
+    }
+    return msgspec.convert(fields, cls, builtin_types=(bytes,))
+
+
+def _restore_envelope(value: Any) -> Any:
+    """An envelope with nothing in it, if the value is what `strip_ciphertext` made of one."""
+    if isinstance(value, dict) and value.keys() == {"algorithm", "key_id", "size_bytes"}:
+        return {"algorithm": value["algorithm"], "key_id": value["key_id"], "nonce": b"", "bytes": b""}
+    return value
+
+
+@cache
+def get_tables() -> dict[str, Table]:
+    """All tables of event classes."""
+    return {event: _build_table(event) for event in EVENT_TYPES}
+
+
+def _build_table(event: str) -> Table:
+    named_types: dict[str, Any] = {}
+    schema = schema_json(event)
+    columns: list[Column] = []
+    for field in schema["fields"]:
+        columns.extend(
+            _build_columns(field["name"], field["type"], field.get("doc", ""), itemgetter(field["name"]), named_types)
+        )
+    return Table(get_table_name(event), event, tuple(columns))
+
+
+ColumnReader = Callable[[dict[str, Any]], Any]
+
+
+def _make_field_reader(outer: ColumnReader, name: str) -> ColumnReader:
+    def read(body: dict[str, Any]) -> Any:
+        holder = outer(body)
+        return None if holder is None else holder[name]
+
+    return read
+
+
+def _make_array_reader(outer: ColumnReader, name: str) -> ColumnReader:
+    return lambda body: [item[name] for item in outer(body) or ()]  # None for a nullable record without a value
+
+
+def _resolve_type(kind: Any, named_types: dict[str, Any]) -> tuple[Any, bool]:
+    """The type of a field, with names replaced by their definition, and whether it may be null."""
+    nullable = False
+    if isinstance(kind, list):
+        nullable = "null" in kind
+        (kind,) = [branch for branch in kind if branch != "null"]
+    if isinstance(kind, dict) and "name" in kind:
+        named_types[kind["name"]] = kind
+    if isinstance(kind, str) and kind not in _PRIMITIVES:
+        kind = named_types[kind.rsplit(".", 1)[-1]]
+    return kind, nullable
+
+
+def _build_columns(
+    name: str, kind: Any, doc: str, read: ColumnReader, named_types: dict[str, Any], optional: bool = False
+) -> list[Column]:
+    """The columns of one field: records are spread as ``name_field``, arrays of records as Nested ``name.field``."""
+    kind, nullable = _resolve_type(kind, named_types)
+    nullable = nullable or optional
+    if isinstance(kind, dict) and kind["type"] == "record":
+        if kind["name"] == SEALED:
+            return _build_sealed_columns(name, read, nullable)
+        return [
+            column
+            for field in kind["fields"]
+            for column in _build_columns(
+                f"{name}_{field['name']}",
+                field["type"],
+                field["doc"],
+                _make_field_reader(read, field["name"]),
+                named_types,
+                nullable,
+            )
+        ]
+    if isinstance(kind, dict) and kind["type"] == "array":
+        return _build_array_columns(name, kind["items"], doc, read, named_types)
+    if isinstance(kind, dict) and kind["type"] == "map":
+        return [Column(name, "Map(String, String)", doc, read)]
+    scalar_type = "String" if isinstance(kind, dict) else _PRIMITIVES[kind]
+    if isinstance(kind, dict):
+        return [Column(name, f"LowCardinality({'Nullable(String)' if nullable else 'String'})", doc, read)]
+    return [Column(name, f"Nullable({scalar_type})" if nullable else scalar_type, doc, read)]
+
+
+def _build_array_columns(
+    name: str, items: Any, doc: str, read: ColumnReader, named_types: dict[str, Any]
+) -> list[Column]:
+    items, _ = _resolve_type(items, named_types)
+    if not isinstance(items, dict) or items["type"] != "record":
+        scalar_type = "String" if isinstance(items, dict) else _PRIMITIVES[items]
+        return [Column(name, f"Array({scalar_type})", doc, lambda body: read(body) or [])]  # as in `_make_array_reader`
+    columns: list[Column] = []
+    for field in items["fields"]:
+        kind, nullable = _resolve_type(field["type"], named_types)
+        if isinstance(kind, dict) and kind["type"] != "enum":
+            raise TypeError(
+                f"field `{name}.{field['name']}` has more levels than a table can show; flatten the event class"
+            )
+        scalar_type = "String" if isinstance(kind, dict) else _PRIMITIVES[kind]
+        array_type = f"Array(Nullable({scalar_type}))" if nullable else f"Array({scalar_type})"
+        columns.append(
+            Column(f"{name}.{field['name']}", array_type, field["doc"], _make_array_reader(read, field["name"]))
+        )
+    return columns
+
+
+def _build_sealed_columns(name: str, read: ColumnReader, nullable: bool) -> list[Column]:
+    text, size = ("Nullable(String)", "Nullable(Int64)") if nullable else ("String", "Int64")
+    return [
+        Column(f"{name}_algorithm", text, "encryption algorithm", _make_field_reader(read, "algorithm")),
+        Column(f"{name}_key_id", text, "id of its key", _make_field_reader(read, "key_id")),
+        Column(
+            f"{name}_sealed_bytes",
+            size,
+            "length of the encrypted content, in bytes",
+            _make_field_reader(read, "size_bytes"),
+        ),
+    ]

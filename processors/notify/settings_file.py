@@ -1,0 +1,210 @@
+"""`notify.yaml`: who gets messages about what, and through which channel. It names secrets but never contains one.
+
+Notify reads it, and the web UI's process reads it for the secrets with which it answers Slack. It is in the run folder
+and not with the policies, because policies are published to everybody.
+"""
+
+from __future__ import annotations
+
+import base64
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Final, Literal, Self
+
+from pydantic import Field, model_validator
+
+from sluicegate.files.models import InvalidValue, StrictModel, validate_source
+from sluicegate.files.reading import read_source
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.records import RiskTier
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+FILE: Final = "notify.yaml"
+CHANNELS_MAX: Final = 50
+WEBHOOK_SECRET: Final = "whsec_"
+WEBHOOK_SECRET_BYTES_MIN: Final = 24
+OUTAGE_ATTEMPTS_MAX: Final = 100
+"""With the default delays, these attempts take about 95 minutes."""
+SLACK_URL: Final = "https://slack.com/api"
+
+NotificationKind = Literal["opened", "escalated", "alarm", "resolved"]
+ChannelName = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.-]{0,63}$")]
+Address = Annotated[str, Field(pattern=r"^[^@\s<>,]{1,64}@[^@\s<>,]{1,255}$")]
+HttpUrl = Annotated[str, Field(pattern=r"^https?://[^\s/]+(?:/\S*)?$", max_length=2_000)]
+
+
+class SecretEntry(StrictModel):
+    """Where a secret is stored: the name of an environment variable or of a file."""
+
+    env: Annotated[str, Field(min_length=1)] | None = None
+    file: Annotated[str, Field(min_length=1)] | None = None
+
+    @model_validator(mode="after")
+    def _check_one_source(self) -> Self:
+        if (self.env is None) == (self.file is None):
+            text = "a secret needs `env` or `file`: the name of a variable or a file, never the secret itself"
+            raise InvalidValue(text, "write exactly one of them")
+        return self
+
+    def read(self, description: str) -> str:
+        """Read the secret. Raises BadInput, which names its location but never its content."""
+        if self.env is not None:
+            secret = os.environ.get(self.env, "")
+            location = f"the environment variable `{self.env}`"
+        else:
+            location = f"the file `{self.file}`"
+            try:
+                secret = Path(self.file or "").read_text(encoding="utf-8")
+            except (OSError, UnicodeDecodeError):
+                raise BadInput(
+                    f"{description} cannot be read from {location}; make it readable for this process"
+                ) from None
+        if not secret.strip():
+            raise BadInput(f"{description} is missing: {location} is empty or not set")
+        return secret.strip()
+
+
+class SlackEntry(StrictModel):
+    """One Slack app. With an app token or a signing secret, requests have a button that opens them in a dialog."""
+
+    token: SecretEntry
+    app_token: SecretEntry | None = None
+    """For Socket Mode."""
+    signing_secret: SecretEntry | None = None
+    """For interactions that Slack posts to a public address."""
+    url: HttpUrl = SLACK_URL
+
+    @property
+    def is_interactive(self) -> bool:
+        """Whether the web UI's process answers its buttons."""
+        return self.app_token is not None or self.signing_secret is not None
+
+
+class MailEntry(StrictModel):
+    """The mail server."""
+
+    host: Annotated[str, Field(min_length=1)]
+    port: Annotated[int, Field(ge=1, le=65_535)] = 587
+    security: Literal["starttls", "tls", "none"] = "starttls"
+    sender: Address
+    user: str | None = None
+    password: SecretEntry | None = None
+
+    @model_validator(mode="after")
+    def _check_login(self) -> Self:
+        if (self.user is None) != (self.password is None):
+            raise InvalidValue("`user` and `password` are needed together", "add the missing one")
+        if self.user is not None and self.security == "none":
+            raise InvalidValue("a password must not be sent unencrypted", "set `security` to `starttls` or `tls`")
+        return self
+
+
+class WebhookEntry(StrictModel):
+    """An address that gets signed JSON."""
+
+    url: HttpUrl
+    secret: SecretEntry
+
+
+class FilterEntry(StrictModel):
+    """Which messages a channel gets. A missing key means all."""
+
+    kinds: Annotated[list[NotificationKind], Field(min_length=1)] = ["opened", "escalated", "alarm", "resolved"]
+    queues: Annotated[list[str], Field(min_length=1)] | None = None
+    tiers: Annotated[list[RiskTier], Field(min_length=1)] | None = None
+
+    def matches(self, kind: NotificationKind, queue: str | None, tier: RiskTier | None) -> bool:
+        """Whether the channel gets a message. Messages without a queue or a known tier always match."""
+        in_queue = self.queues is None or queue is None or queue in self.queues
+        return kind in self.kinds and in_queue and (self.tiers is None or tier is None or tier in self.tiers)
+
+
+class ChannelEntry(StrictModel):
+    """One channel: the id of a Slack channel, a webhook or mail addresses, and which messages it gets."""
+
+    slack: Annotated[str, Field(pattern=r"^[A-Z0-9]{2,20}$")] | None = None
+    webhook: WebhookEntry | None = None
+    mail: Annotated[list[Address], Field(min_length=1, max_length=50)] | None = None
+    tell: Annotated[list[FilterEntry], Field(min_length=1)]
+    titles: bool = False
+    """Whether messages name jobs by their titles. Titles contain payload values, which cannot be erased once sent."""
+
+    @model_validator(mode="after")
+    def _check_one_target(self) -> Self:
+        if [self.slack, self.webhook, self.mail].count(None) != 2:
+            raise InvalidValue("a channel has exactly one of `slack`, `webhook` and `mail`", "name one of them")
+        return self
+
+    def matches(self, kind: NotificationKind, queue: str | None, tier: RiskTier | None) -> bool:
+        """Whether the channel gets a message."""
+        return any(entry.matches(kind, queue, tier) for entry in self.tell)
+
+
+class RetryEntry(StrictModel):
+    """How often a message is tried. The delay doubles after each failure."""
+
+    attempts_max: Annotated[int, Field(ge=1, le=100)] = 6
+    first_sec: Annotated[float, Field(gt=0, le=3_600)] = 2.0
+    rest_sec_max: Annotated[float, Field(gt=0, le=3_600)] = 60.0
+
+    @property
+    def outage_attempts_max(self) -> int:
+        """How often a webhook is tried while its receiver is unavailable. An explicit `attempts_max` limits it, too."""
+        return self.attempts_max if "attempts_max" in self.model_fields_set else OUTAGE_ATTEMPTS_MAX
+
+
+class NotifyDocument(StrictModel):
+    """The whole file."""
+
+    slack: SlackEntry | None = None
+    mail: MailEntry | None = None
+    channels: Annotated[dict[ChannelName, ChannelEntry], Field(min_length=1, max_length=CHANNELS_MAX)]
+    retry: RetryEntry = RetryEntry()
+
+    @model_validator(mode="after")
+    def _check_transports(self) -> Self:
+        for name, channel in self.channels.items():
+            if channel.slack is not None and self.slack is None:
+                raise InvalidValue(f"channel `{name}` needs Slack", "add `slack` with a `token` at the top of the file")
+            if channel.mail is not None and self.mail is None:
+                raise InvalidValue(f"channel `{name}` needs mail", "add `mail` with a `host` at the top of the file")
+        return self
+
+
+def get_notify_path(settings: Settings) -> Path:
+    """The path of the file."""
+    return settings.notify_file or settings.run_dir / FILE
+
+
+def is_notify_configured(settings: Settings) -> bool:
+    """Whether there are messages to send: the file exists, or a setting names one."""
+    return settings.notify_file is not None or get_notify_path(settings).exists()
+
+
+def load_notify(path: Path) -> NotifyDocument:
+    """The checked document. Raises BadInput with all faults, their lines and columns, but no values of the file."""
+    try:
+        content = path.read_bytes()
+    except OSError as error:
+        raise BadInput(f"`{path}` cannot be read ({error.strerror}); `docs/notify.md` shows how to write one") from None
+    source = read_source(str(path), content, secret=True)
+    document = validate_source(source, NotifyDocument)
+    if document is None or source.faults:
+        raise BadInput("\n".join([str(fault) for fault in sorted(source.faults)]))
+    return document
+
+
+def parse_webhook_key(secret: str, description: str) -> bytes:
+    """The key in a Standard Webhooks secret. Raises BadInput, without the secret."""
+    try:
+        key = base64.b64decode(secret.removeprefix(WEBHOOK_SECRET), validate=True)
+    except ValueError:
+        key = b""
+    if not secret.startswith(WEBHOOK_SECRET) or len(key) < WEBHOOK_SECRET_BYTES_MIN:
+        command = 'echo "whsec_$(head -c 32 /dev/urandom | base64)"'
+        raise BadInput(
+            f"{description} must be `whsec_` and {WEBHOOK_SECRET_BYTES_MIN} bytes or more in base64; `{command}`"
+        )
+    return key

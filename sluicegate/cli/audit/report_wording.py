@@ -1,0 +1,60 @@
+"""The wording that the audit report uses both in the terminal and on its HTML page."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from sluicegate.text.formatting import (
+    format_count,
+    format_lower_bound,
+    format_percent,
+    format_upper_bound,
+)
+
+if TYPE_CHECKING:
+    from sluicegate.processors.reports.audit import ErrorRate
+
+_UNITS: Final = ((86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"))
+
+
+def format_span(span_ms: int) -> str:
+    """A span in its largest whole unit: `3 days`."""
+    for unit_ms, noun in _UNITS:
+        if span_ms >= unit_ms:
+            return format_count(span_ms // unit_ms, noun)
+    return "less than a minute"
+
+
+def describe_rate(rate: ErrorRate) -> str:
+    """Describe an error rate in words. A sample without errors gives an upper bound, not a proof."""
+    if rate.jobs == 0:
+        return "no job finished"
+    if rate.rate is None:
+        reason = f"{format_count(rate.waiting, 'sample')} still open" if rate.waiting else "none was drawn"
+        return f"unknown: no sample has been judged ({reason})"
+    interval = f"at least {format_lower_bound(rate.low)} and at most {format_upper_bound(rate.high)} at 95 %"
+    if rate.wrong == 0:
+        return f"none found; at most {format_upper_bound(rate.high)} at 95 %"
+    return f"an estimated {format_percent(rate.rate)} were wrong or harmful; {interval}"
+
+
+def describe_open_samples(rate: ErrorRate) -> str:
+    """How open samples affect the numbers; empty if there are none."""
+    if not rate.waiting or rate.rate is None:
+        return ""
+    return (
+        f"{format_count(rate.waiting, 'sample')} still open: the lower bound counts them as correct, the upper "
+        "bound as "
+        "wrong, and the estimate leaves them out"
+    )
+
+
+REVIEW_TEXTS: Final = {
+    "approved": "right to run",
+    "denied": "WRONG to run",
+    "expired": "review EXPIRED",
+    "withdrawn": "review withdrawn",
+    "open": "review OPEN",
+    "nobody_asked": "no review",
+}
+"""The review of a job that ran during emergency access."""

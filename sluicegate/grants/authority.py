@@ -1,0 +1,46 @@
+"""Check that a trusted gate has signed a grant, and that no operator has revoked it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from sluicegate.grants.decision import WorkerControl
+from sluicegate.schemas.events import Grant
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.topics import to_kafka_name
+from sluicegate.streams.keys.identity import Verifier, check_signature
+from sluicegate.streams.keys.members import Member, build_key_lookup
+
+
+def find_signature_fault(
+    record: Record,
+    tenant: str,
+    gates: Mapping[str, Verifier],
+    members: Mapping[str, Member],
+    renewals_ms: Sequence[int] = (),
+) -> tuple[str, str] | None:
+    """Return (code, message) if a grant is not signed by a gate that this worker trusts, else None.
+
+    ``renewals_ms`` are the times at which the tenant's keys were renewed, in milliseconds.
+    """
+    topic = to_kafka_name(tenant, record.topic)
+    keys = build_key_lookup(gates, members, record.timestamp_ms, "gate", renewals_ms=renewals_ms)
+    result = check_signature(record.headers, topic, record.key, record.value, keys)
+    if result.code is None and result.principal is not None and result.principal.kind == "gate":
+        return None
+    return "grant_unsigned", f"it is not signed by a gate that this worker trusts ({result.code or 'wrong_signer'})"
+
+
+def get_grant_scope(grant: Grant) -> tuple[str, str, list[str], str]:
+    """Return what the scopes of operators' commands are matched against: agent, topic, risk tags and job."""
+    return grant.agent_id, grant.topic, grant.judged_tags, grant.job_id
+
+
+def describe_revocation(grant: Grant, control: WorkerControl) -> str | None:
+    """Return a message that says who revoked a grant, or None if it is not revoked."""
+    revocation = control.find_revocation(grant.control_offset, *get_grant_scope(grant))
+    return (
+        None
+        if revocation is None
+        else f"`{revocation.by}` revoked `{revocation.scope}` (command `{revocation.command_id}`)"
+    )

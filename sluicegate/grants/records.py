@@ -1,0 +1,198 @@
+"""Build the Kafka records with which a worker or the agent API reports about a grant and its attempt."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+
+from sluicegate.grants.outcomes import (
+    ERROR_CHARS_MAX,
+    Breach,
+    Finished,
+    StopResponse,
+)
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import KeyErased, SealingError, Unavailable
+from sluicegate.schemas.events import (
+    Breached,
+    Ended,
+    EndKind,
+    Event,
+    Grant,
+    GrantRefused,
+    Lapsed,
+    Output,
+    Progressed,
+    Started,
+    StopAnswered,
+)
+from sluicegate.schemas.ids import AGENT_POOL, derive_id
+from sluicegate.schemas.payload import SALT_BYTES, hash_payload
+from sluicegate.schemas.sealing import Keyring, NoKeyring
+from sluicegate.schemas.versions import FIRST_VERSION
+from sluicegate.streams.contract.engine import Headers, OutputRecord, Record
+from sluicegate.streams.contract.topics import DEFAULT_TENANT, OUTPUTS, STARTS, to_kafka_name
+from sluicegate.streams.kafka.client import build_event_headers, build_signed_headers
+from sluicegate.streams.keys.identity import Signer
+from sluicegate.streams.keys.request import KeyRefused
+
+
+class WorkerEvents:
+    """Builds the records that a worker writes, keyed by agent id. They are signed after `set_signer`.
+
+    Keep ``logic_version`` at that of the log. From version 2 on, the hash of an output includes its salt, so that
+    nobody can guess a short output from the log. Output review of an older release would refuse such a hash.
+    """
+
+    def __init__(self, codec: Codec, worker_id: str, keys: Keyring | None = None, tenant: str = DEFAULT_TENANT) -> None:
+        self._codec, self._worker_id, self._tenant = codec, worker_id, tenant
+        self.logic_version = FIRST_VERSION
+        self._signing: tuple[Signer, Callable[[], int]] | None = None
+        self._keys: Keyring = NoKeyring() if keys is None else keys
+
+    def set_signer(self, signer: Signer, clock_ms: Callable[[], int]) -> None:
+        """Sign all records from now on. The steps ignore unsigned reports from workers."""
+        self._signing = signer, clock_ms
+
+    def _build_record(self, topic: str, key: str, event: Event, record_id: str, extra: Headers = ()) -> OutputRecord:
+        source, value, key_bytes = f"worker/{self._worker_id}", self._codec.encode(event), key.encode()
+        if self._signing is None:
+            return OutputRecord(topic, key_bytes, value, build_event_headers(event, source, record_id, extra))
+        signer, clock_ms = self._signing
+        kafka_topic = to_kafka_name(self._tenant, topic)
+        headers = build_signed_headers(
+            signer, kafka_topic, event, record_id, clock_ms(), key_bytes, value, extra, source
+        )
+        return OutputRecord(topic, key_bytes, value, headers)
+
+    def _build_attempt_record(
+        self, topic: str, grant: Grant, kind: Callable[..., Event], record_id: str, headers: Headers, **fields: Any
+    ) -> OutputRecord:
+        """Build a record with an event of type ``kind`` about the attempt."""
+        event = kind(
+            job_id=grant.job_id,
+            agent_id=grant.agent_id,
+            grant_id=grant.grant_id,
+            attempt=grant.attempt,
+            worker_id=self._worker_id,
+            **fields,
+        )
+        trace_headers = tuple(pair for pair in headers if pair[0] == "traceparent")
+        return self._build_record(topic, grant.agent_id, event, record_id, trace_headers)
+
+    def build_started(self, grant: Grant, headers: Headers) -> OutputRecord:
+        """Build the record by which the worker takes a grant. `judge_grant` has verified the job's hash."""
+        return self._build_attempt_record(
+            STARTS,
+            grant,
+            Started,
+            derive_id("started", grant.grant_id),
+            headers,
+            pool=grant.pool,
+            job_hash=grant.job_hash,
+            granted_seq=grant.granted_seq,
+            plan_hash=grant.plan_hash,
+        )
+
+    def build_lapsed(self, grant: Grant, headers: Headers) -> OutputRecord:
+        """Build the record for a grant that the worker saw after its start-by time."""
+        fields = {"granted_seq": grant.granted_seq, "start_by_ms": grant.start_by_ms}
+        return self._build_attempt_record(STARTS, grant, Lapsed, derive_id("lapsed", grant.grant_id), headers, **fields)
+
+    def build_refused(self, grant: Grant, code: str, message: str, record: Record) -> OutputRecord:
+        """Build the record that refuses the grant in ``record``."""
+        # The same grant may be refused in two records, so the id includes the offset.
+        record_id = derive_id("grant_refused", grant.grant_id, record.topic, record.partition, record.offset)
+        fields = {"granted_seq": grant.granted_seq, "code": code, "message": message}
+        return self._build_attempt_record(STARTS, grant, GrantRefused, record_id, record.headers, **fields)
+
+    def build_unreadable(self, record: Record) -> OutputRecord:
+        """Build the refusal of a record that is not a grant. The agent is unknown, so the worker id is the key.
+
+        It is an event, because a line in the worker's log file is no evidence.
+        """
+        source = f"worker/{self._worker_id}"
+        position = f"{record.topic}/{record.partition}/{record.offset}"
+        event = GrantRefused(
+            job_id=record.key.decode("utf-8", errors="replace"),
+            agent_id=source,
+            grant_id="",
+            attempt=0,
+            worker_id=self._worker_id,
+            granted_seq=0,
+            code="grant_unreadable",
+            message=f"the record at {position} is not a grant that this version can read; it was skipped",
+        )
+        record_id = derive_id("grant_refused", "", record.topic, record.partition, record.offset)
+        return self._build_record(STARTS, source, event, record_id)
+
+    def build_progressed(self, grant: Grant, number: int, note: str | None, headers: Headers) -> OutputRecord:
+        """Build a heartbeat. The handler's note is encrypted, or left out if the job's key is unavailable."""
+        record_id, sealed = derive_id("progressed", grant.grant_id, number), None
+        if note is not None:
+            with suppress(SealingError, Unavailable):
+                sealed = self._keys.seal(note.encode(errors="replace"), os.urandom(SALT_BYTES), grant.payload.key_id)
+        return self._build_attempt_record(STARTS, grant, Progressed, record_id, headers, note=sealed)
+
+    def build_ended(self, grant: Grant, outcome: EndKind, detail: str | None, headers: Headers) -> OutputRecord:
+        """Build the record that ends the attempt."""
+        fields = {"outcome": outcome, "detail": detail}
+        return self._build_attempt_record(STARTS, grant, Ended, derive_id("ended", grant.grant_id), headers, **fields)
+
+    def build_breached(self, grant: Grant, number: int, breach: Breach, headers: Headers) -> OutputRecord:
+        """Build the record for a constraint that the handler violated or tried to."""
+        detail, record_id = breach.detail[:ERROR_CHARS_MAX], derive_id("breached", grant.grant_id, number)
+        fields = {"constraint": breach.constraint, "detail": detail, "prevented": breach.prevented}
+        return self._build_attempt_record(STARTS, grant, Breached, record_id, headers, **fields)
+
+    def build_output(
+        self, result: Finished, headers: Headers, broken: Iterable[str] = (), salt: bytes | None = None
+    ) -> list[OutputRecord]:
+        """Build the encrypted output, which ends the attempt. Raises Unavailable while there is no key.
+
+        A second record says why an attempt failed or was stopped. There is no output if the handler overran, or if a
+        worker's key was erased meanwhile. ``broken`` names the constraints that the handler violated or tried to: the
+        review may read the output before the `Breached` events. ``salt`` has 16 secret bytes, and is random by default.
+        """
+        if result.overran:
+            return [self.build_ended(result.grant, result.outcome, result.detail, headers)]
+        grant, salt = result.grant, salt or os.urandom(SALT_BYTES)
+        try:
+            sealed = self._keys.seal(result.content, salt, grant.payload.key_id, f"output/{grant.grant_id}")
+        except KeyRefused as error:  # the refusal concerns this worker, not the output
+            raise Unavailable(str(error)) from None
+        except SealingError as error:
+            if grant.pool != AGENT_POOL or not isinstance(error, KeyErased):
+                detail = f"the output is lost because it cannot be encrypted: {error}"
+                return [self.build_ended(grant, "failed", detail, headers)]
+            # A missing report counts against the agent. So send an empty one; review sees its key is erased.
+            sealed = msgspec.structs.replace(grant.payload, content=b"")
+            result = msgspec.structs.replace(result, content=b"")
+        output = self._build_attempt_record(
+            OUTPUTS,
+            grant,
+            Output,
+            derive_id("output", grant.grant_id),
+            headers,
+            succeeded=result.succeeded,
+            interrupted=result.interrupted or result.stopped,
+            output=sealed,
+            output_hash=hash_payload(result.content, salt if self.logic_version >= 2 else b""),
+            output_size_bytes=len(result.content),
+            breached=list(broken),
+            api_review=result.api_review,
+            agent_has_copy=result.agent_has_copy,
+        )
+        return (
+            [output] if result.succeeded else [output, self.build_ended(grant, result.outcome, result.detail, headers)]
+        )
+
+    def build_stop_answered(self, grant: Grant, response: StopResponse, headers: Headers) -> OutputRecord:
+        """Build the record that says what happened to the attempt after a stop command."""
+        record_id = derive_id("stop", grant.grant_id, response.command_id)
+        fields = {"command_id": response.command_id, "answer": response.answer, "detail": response.detail}
+        return self._build_attempt_record(STARTS, grant, StopAnswered, record_id, headers, **fields)

@@ -1,0 +1,11 @@
+"""Everything that Sluicegate knows about Claude Code.
+
+`sluicegate hooks install` (`install`) writes a shell script (`hook_script`) into the user's settings. Claude Code runs
+that script before and after each tool call, and the script forwards the event to endpoints of the agent API (`hooks`,
+with the formats in `hook_models`).
+
+- `tools` lists Claude Code's tools, and how the output of each one reaches the model.
+- `conversations` tells the user's own words from other prompts, and finds the project of a conversation.
+- `draft` describes the tools for `sluicegate policy draft --claude-code`.
+- `transcripts` reads past conversations for `sluicegate policy impact --traces`.
+"""

@@ -1,0 +1,60 @@
+"""What each of Claude Code's tools does, for `sluicegate policy draft --claude-code`. Pure."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from sluicegate.files.names import tool_topic
+from sluicegate.integrations.claude_code.tools import SERVER
+from sluicegate.policies.drafting.guessing import (
+    EVERYDAY_TAGS,
+    REASON_RUNS_COMMAND,
+    REASON_SENDS_OUT,
+    REASON_UNREVIEWED,
+    STRICT_TAGS,
+    Access,
+    Guess,
+)
+
+
+def list_claude_code_tools(*, is_strict: bool = False) -> list[Guess]:
+    """Return Claude Code's own tools, also those of older versions. They have no schemas, which change often."""
+    allowed = STRICT_TAGS if is_strict else EVERYDAY_TAGS
+    routine = "It only reads, or writes in the workspace" + ("" if is_strict else ", or runs the project's code")
+    no_secret, inside = "It reads no secret", "It changes an ordinary file of the workspace"
+    search = {name: {"kind": kind, "optional": True} for name, kind in (("path", "search_path"), ("glob", "read_path"))}
+    outside: Access = "write" if is_strict else "read"
+    rows: tuple[tuple[str, Access, str, dict[str, Any]], ...] = (
+        ("Read", "read", no_secret, {"effects": {"file_path": "read_path"}}),
+        ("NotebookRead", "read", no_secret, {"effects": {"notebook_path": "read_path"}}),
+        ("Grep", "read", no_secret, {"effects": search}),
+        ("Glob LS LSP ToolSearch ListAgents", "read", "It only looks up names", {}),
+        ("TodoWrite TodoRead TaskCreate TaskGet TaskList TaskUpdate", "read", "It only keeps the list of tasks", {}),
+        ("TaskOutput TaskStop BashOutput KillShell KillBash", "read", "It only follows or stops its own tasks", {}),
+        (
+            "AskUserQuestion EnterPlanMode ExitPlanMode exit_plan_mode ReportFindings",
+            "read",
+            "It only talks to the user",
+            {},
+        ),
+        ("Edit MultiEdit Write", "write", inside, {"effects": {"file_path": "write_path"}}),
+        ("NotebookEdit", "write", inside, {"effects": {"notebook_path": "write_path"}}),
+        ("Bash", "write", routine, {"effects": {"command": "shell"}}),
+        ("Monitor", "write", REASON_UNREVIEWED, {"effects": {"command": "shell"}, "allowed_tags": None}),
+        ("WebFetch", "read", "It reads from a known host", {"effects": {"url": "fetch_url"}}),
+        ("WebSearch", outside, REASON_SENDS_OUT if is_strict else "Its words go only to the search engine", {}),
+        (
+            "Agent Task",
+            "read",
+            "Each call of the subagent passes the gate",
+            {"allowed_values": {"isolation": ["worktree"]}},
+        ),
+        ("Skill SlashCommand", "write", "No hook sees the text that it loads, or the commands in that text", {}),
+        ("PowerShell", "write", REASON_RUNS_COMMAND, {}),
+        ("Workflow", "write", "It can start work that the hooks do not see", {}),
+    )
+    return [
+        Guess(tool_topic(SERVER, name), effect, reason, {}, allowed if "effects" in fields else None)._replace(**fields)
+        for names, effect, reason, fields in rows
+        for name in names.split()
+    ]

@@ -1,0 +1,476 @@
+"""Claude Code's hooks of type `http`. The docstrings of the operations are texts of the OpenAPI document.
+
+A call that the model tries again has a new `tool_use_id`, and the API keeps no state. So a job's id is made of the
+session, the call's content, its workspace and a number; `POST /v1/jobs` creates no job with such an id. The
+`tool_use_id` is the claim, by which later hooks find the job.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import time
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final
+from urllib.parse import unquote
+
+from pydantic import ValidationError
+
+from sluicegate.api.jobs.agent_jobs import INDEX_LAG_SEC_MAX, Call, Declined
+from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
+from sluicegate.api.models import JobStatus, Report
+from sluicegate.api.operations import Operation, RequestContext, choose_tool_payload, report_output
+from sluicegate.api.problems import explain_error, to_invalid_request
+from sluicegate.api.status import MESSAGES, WITHHELD, build_job_status
+from sluicegate.clients.jobs.loggable import LoggableValue, make_loggable
+from sluicegate.files.names import tool_topic
+from sluicegate.integrations.claude_code.conversations import (
+    Notification,
+    find_project_folder,
+    is_users_text,
+    parse_notification,
+)
+from sluicegate.integrations.claude_code.hook_models import (
+    BatchEvent,
+    HookAnswer,
+    HookEvent,
+    HookOptions,
+    PromptEvent,
+    ToolAnswer,
+    ToolEvent,
+    ToolUse,
+    build_placeholder,
+    build_replacement,
+    extract_output,
+)
+from sluicegate.integrations.claude_code.tools import MCP, UNREVIEWED_TOPICS
+from sluicegate.policies.snapshot.subject import build_subject
+from sluicegate.schemas.constraints import find_unenforced
+from sluicegate.schemas.session import Session
+
+RETRY_ADVICE: Final = " To check, make exactly the same call again."
+NOT_ACCEPTED: Final = "This call has not run: the approval service did not accept it. Tell the user."
+BAD_ARGUMENTS: Final = "This call has not run, because of its arguments: "
+UNREVIEWED: Final = "This call has run, but its output could not be reviewed. Do not run it again. Tell the user."
+EXPOSED: Final = (
+    "Sluicegate ended this turn: an output has not passed review, and Claude Code does not let a hook replace it. "
+    "The model reads it if you go on from here, so use /rewind or begin a new session."
+)
+DROPPED: Final = (
+    "Sluicegate dropped the notification of a background task, because its text did not pass output review. "
+    "The model has not been told. Ask it to read the task's output, which is then reviewed as usual."
+)
+NO_RESULT: Final = "Claude Code gave no result: it refused the call, the call was interrupted, or its output was lost"
+_BAD_ARGUMENT_CODES: Final = ("unfit_payload", "not_json", "too_large")
+REMEMBER_ADVICE: Final = "After a yes, `sluicegate permits list` or the page Permits may offer to remember it."
+UNREVIEWED_TAG: Final = "unreviewed_output"
+"""The risk tag of a subagent's call that starts a background task, because a subagent's notifications pass no hook.
+Drafted rules allow `Bash` and `Monitor` only with the tags that they list, so such a call waits."""
+_REJECTED_INPUT: Final = "<tool_use_error>"
+"""How the result begins if Claude Code has rejected a call's input, which it does before the hook `PreToolUse`."""
+_PROMPTING_MODES: Final = ("default", "acceptEdits", "plan", "auto")
+_UNDECIDED: Final = ("waiting", "paused", "queued")
+
+
+def _parse_options(ctx: RequestContext) -> HookOptions:
+    try:
+        return HookOptions.model_validate(dict(ctx.headers))
+    except ValidationError as error:
+        raise to_invalid_request(error, HookOptions) from None
+
+
+def _digest(*parts: Any) -> str:
+    return hashlib.sha256(json.dumps(parts, sort_keys=True).encode()).hexdigest()[:16]
+
+
+def _build_session_prefix(event: HookEvent) -> str:
+    """Return the prefix that the ids of all jobs of a session share."""
+    return f"claude-{_digest(event.session_id)}-"
+
+
+def _build_call_prefix(event: ToolEvent) -> str:
+    """Return the job id prefix that equal calls share. The same command in another directory is not equal."""
+    return f"{_build_session_prefix(event)}{_digest_call(event, event.tool_input)}-"
+
+
+def _build_job_prefix(event: ToolEvent, workspace: str | None) -> str:
+    """Return a job's id without its number. The gate judges paths by both folders, so a grant holds only for these."""
+    return f"{_build_call_prefix(event)}{_digest(workspace, event.cwd)}-"
+
+
+def _digest_call(event: ToolEvent, tool_input: Any) -> str:
+    if event.tool_name == "Bash" and isinstance(tool_input, dict):
+        tool_input = tool_input | {"description": ""}  # the model rewords it on each retry
+    return _digest(event.tool_name, tool_input, event.cwd)
+
+
+def _choose_topic(ctx: RequestContext, use: ToolUse) -> str:
+    """Choose a call's topic. While Claude Code is in observe mode, so are MCP tools that policy does not mention."""
+    agent_id, claude_topic = ctx.jobs.agent_id, tool_topic("claude", use.tool_name)
+    is_observed = use.tool_name.startswith(MCP) and ctx.catalogue.is_observed(agent_id, claude_topic)
+    return claude_topic if is_observed and ctx.catalogue.is_unmentioned(agent_id, use.topic) else use.topic
+
+
+async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
+    """Claude Code's hook `PreToolUse`: submit a call, and wait for its permission.
+
+    `sluicegate hooks install` sets up all hooks. Each needs `"onFailure": "block"`. An equal call in the same session,
+    workspace and folder is the same job until that has started. A call that still waits is denied, with the advice to
+    make it again.
+
+    Headers: `Sluicegate-Wait-Sec` is the `wait_sec`. `Sluicegate-Enforces` names the constraints that you obey, with
+    spaces between. With `Sluicegate-Defer: 1 sdk-cli` a call that waits is deferred at once. Never send that from a
+    terminal session, which would run the call. `Sluicegate-Workspace` is the project's folder, percent-encoded.
+
+    Where the policy lets the user confirm and Claude Code shows prompts, the answer is `ask`.
+    """
+    options = _parse_options(ctx)
+    defers = options.defers and event.agent_id is None  # a subagent cannot be resumed
+    if (started := ctx.jobs.find_by_claim(event.tool_use_id, _build_call_prefix(event))) is not None:
+        return _build_denial(MESSAGES["unknown"], f"job `{started.job_id}` has started before")  # killed, then resumed
+    if ctx.catalogue.get_run_by(topic := _choose_topic(ctx, event)) != "agent":
+        advice = "`sluicegate policy draft` adds the tools of Claude Code or of an MCP server"
+        return _build_denial(NOT_ACCEPTED, f"`actions.yaml` does not say `run_by: agent` for `{topic}`; {advice}")
+    try:
+        payload = await ctx.prepare_payload(topic, event.tool_input)
+        status = await _request_permission(
+            ctx, event, payload, ctx.started_at + (0 if defers else options.wait_sec), defers
+        )
+    except Exception as error:  # noqa: BLE001  # for an HTTP error the user would see only the status code
+        code, detail = explain_error(error)
+        return _build_denial(f"{BAD_ARGUMENTS}{detail}" if code in _BAD_ARGUMENT_CODES else NOT_ACCEPTED, detail)
+    if status.state in _UNDECIDED:
+        if defers:
+            return _build_pre_tool_answer(permission_decision="defer")
+        return _build_denial(status.message + RETRY_ADVICE, f"job `{status.job_id}` is {status.state}")
+    if status.state != "permitted":
+        return _build_denial(status.message)
+    if names := ", ".join(find_unenforced(status.constraints, options.enforces.split())):
+        reason = f"the call has not run: Claude Code does not enforce {names}"
+        await _report_failure(ctx, status.job_id, reason, "ConstraintUnenforceable", interrupted=True)
+        return _build_denial(NOT_ACCEPTED, f"{reason}; see `sluicegate hooks install --help`")
+    permitted, fields = choose_tool_payload(status.payload, event.tool_input, payload), dict[str, Any]()
+    if _digest(permitted) != _digest(event.tool_input):
+        notice = "This call runs with the arguments that were approved, which differ from the ones you gave."
+        fields |= {"updated_input": permitted, "additional_context": notice}
+    # Also if the job counts as confirmed already: a program that the model has started could have claimed that.
+    if (job := ctx.jobs.get_job(status.job_id)).confirmation in ("prompted", "confirmed"):
+        question = f"Sluicegate: {await ctx.jobs.describe_question(job) or status.reason}\n{REMEMBER_ADVICE}"
+        fields |= {"permission_decision": "ask", "permission_decision_reason": question}
+    return _build_pre_tool_answer(**fields) if fields else HookAnswer()
+
+
+def _build_pre_tool_answer(**fields: Any) -> HookAnswer:
+    return HookAnswer(hook_specific_output=ToolAnswer(hook_event_name="PreToolUse", **fields))
+
+
+def _build_denial(for_model: str, for_user: str | None = None) -> HookAnswer:
+    answer = _build_pre_tool_answer(permission_decision="deny", permission_decision_reason=for_model)
+    answer.system_message = for_user and f"Sluicegate: {for_user}"
+    return answer
+
+
+async def _request_permission(
+    ctx: RequestContext, event: ToolEvent, payload: LoggableValue, deadline: float, defers: bool
+) -> JobStatus:
+    session = _build_session(ctx, event)
+    jobs, prefix = ctx.jobs, _build_job_prefix(event, session.workspace)
+    can_prompt = _parse_options(ctx).is_interactive and event.permission_mode in _PROMPTING_MODES
+    topic, digest = _choose_topic(ctx, event), _digest_call(event, json.loads(payload.content))
+    has_folders = partial(ctx.catalogue.has_same_folders, topic, session)
+    call = Call(topic, lambda granted: _digest_call(event, granted) == digest, has_folders)
+    while True:  # retry if an equal call won the race; the request's timeout bounds the loop
+        job = jobs.find_last(prefix)
+        if job is None or await _needs_new_job(ctx, job, defers) or not await jobs.is_for(job, call):
+            number = 1 if job is None else int(job.job_id.removeprefix(prefix)) + 1
+            correlation_id = "/".join(filter(None, (event.session_id, event.agent_id)))
+            job = await ctx.submit(
+                f"{prefix}{number:06}",
+                topic,
+                payload,
+                {"cwd": event.cwd},
+                claim=event.tool_use_id,
+                risk_tags=[UNREVIEWED_TAG] if _starts_subagent_task(event) else [],
+                correlation_id=correlation_id,
+                session=session,
+                user_can_confirm=can_prompt,
+            )
+        job = await jobs.wait_until(job.job_id, lambda job: job.asks_user or job.state not in _UNDECIDED, deadline)
+        if job.asks_user:  # after its prompt Claude Code runs the call without another hook, so it needs the grant now
+            job = await jobs.confirm(job.job_id, "prompted" if can_prompt else "nobody")
+            until = deadline if job.state != "queued" else max(deadline, time.monotonic() + INDEX_LAG_SEC_MAX)
+            await jobs.wait_until(job.job_id, lambda job: job.state not in _UNDECIDED, until)
+        job, permission = await jobs.take_permission(job.job_id, event.tool_use_id, call, 0, ctx.check_not_revoked)
+        if not job.by_agent or job.runner in (None, derive_runner_id(event.tool_use_id)):
+            return build_job_status(job, await jobs.get_outcome(job), permission)
+
+
+def _starts_subagent_task(event: ToolEvent) -> bool:
+    """Whether a subagent asks for a task whose output Claude Code can quote in a notification."""
+    is_in_background = isinstance(event.tool_input, dict) and event.tool_input.get("run_in_background")
+    is_background_command = event.tool_name in ("Bash", "PowerShell") and bool(is_in_background)
+    return event.agent_id is not None and (is_background_command or event.topic in UNREVIEWED_TOPICS)
+
+
+def _build_session(ctx: RequestContext, event: HookEvent) -> Session:
+    workspace = unquote(_parse_options(ctx).workspace) or find_project_folder(
+        event.transcript_path or "", event.cwd or ""
+    )
+    return Session(request=ctx.jobs.prompts.get(event.session_id), workspace=workspace, cwd=event.cwd)
+
+
+async def _needs_new_job(ctx: RequestContext, job: TrackedJob, defers: bool) -> bool:
+    """Check whether an equal call needs a new job. A person's denial stands: the model may not have read it."""
+    if job.runner is not None or (outcome := await ctx.jobs.get_outcome(job)) is None:
+        return job.runner is not None
+    if outcome.outcome == "expired":
+        return not defers  # a script that resumes until the call is decided would never end
+    return outcome.outcome != "denied" or outcome.by == "policy"
+
+
+def _get_started_job(ctx: RequestContext, event: HookEvent, use: ToolUse) -> TrackedJob | None:
+    """Return the job that a call has started. The job of another tool could have a more lenient output review."""
+    job = ctx.jobs.find_by_claim(use.tool_use_id, _build_session_prefix(event))
+    # Either topic of `_choose_topic`, because the policy may have changed while the call ran.
+    return job if job is not None and job.topic in (use.topic, tool_topic("claude", use.tool_name)) else None
+
+
+async def _find_started_job(ctx: RequestContext, event: ToolEvent) -> TrackedJob:
+    """Find the job of a tool call that has run. Raises Declined."""
+    while (job := _get_started_job(ctx, event, event)) is None:
+        if (
+            time.monotonic() > ctx.started_at + INDEX_LAG_SEC_MAX
+            or ctx.catalogue.get_run_by(_choose_topic(ctx, event)) != "agent"
+        ):
+            raise Declined("not_permitted", "this call ran without a permission; run `sluicegate hooks install` again")
+        await asyncio.sleep(INDEX_LAG_SEC_MAX / 20)  # another agent API may have given the permission
+    return job
+
+
+async def _report_failure(
+    ctx: RequestContext,
+    job_id: str,
+    message: str,
+    kind: str = "ToolError",
+    *,
+    interrupted: bool = False,
+    **details: Any,
+) -> TrackedJob:
+    error = {"type": kind, "message": message, **details}
+    await _report(ctx, job_id, Report(output={"error": error}, succeeded=False, interrupted=interrupted, wait_sec=0))
+    return ctx.jobs.get_job(job_id)
+
+
+async def _report(ctx: RequestContext, job_id: str, report: Report) -> JobStatus:
+    # One hook may report several jobs. Claude Code keeps an output that is not replaced.
+    job_ctx = replace(ctx, job_id=job_id, agent_has_copy=True)
+    status = await report_output(job_ctx, report)
+    ctx.logged_bytes = (ctx.logged_bytes or 0) + (job_ctx.logged_bytes or 0)
+    return status
+
+
+async def post_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
+    """Claude Code's hook `PostToolUse`: report an output, and replace it with the reviewed result.
+
+    An output that the MCP proxy has reported stays as it is. Errors are answered with 200 and a replacement too,
+    because Claude Code keeps the raw output when this hook fails.
+
+    A subagent is stopped if its command goes on in the background and the output so far has not passed review,
+    because Claude Code would repeat the last lines in a notification that passes no hook.
+    """
+    answer = await _review_result(ctx, event)
+    is_in_background = isinstance(event.tool_response, dict) and "backgroundTaskId" in event.tool_response
+    if event.agent_id is not None and is_in_background and answer.hook_specific_output is not None:
+        return _mark_turn_ended(answer)
+    return answer
+
+
+async def _review_result(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
+    """Report a call's output. Return an answer that replaces the output, or an empty one if it has passed review."""
+    output = extract_output(event)
+    try:
+        job = await _find_started_job(ctx, event)
+        if event.tool_name.startswith(MCP) and job.succeeded:
+            ctx.logged_bytes = 0
+            return HookAnswer()
+        status = await _report(ctx, job.job_id, Report(output=output, wait_sec=_parse_options(ctx).wait_sec))
+    except Exception as error:  # noqa: BLE001  # see above
+        answer = _withhold_output(event, UNREVIEWED)
+        answer.system_message = f"Sluicegate: {explain_error(error)[1]}"
+        return answer
+    if status.state == "succeeded" and status.review == "passed":
+        return HookAnswer()
+    is_redacted = status.state == "succeeded" and status.review == "redacted"
+    reviewed = build_replacement(event, output, status.output) if is_redacted else None
+    return _withhold_output(event, WITHHELD) if reviewed is None else _build_post_tool_answer(reviewed, status.message)
+
+
+def _build_post_tool_answer(output: Any, message: str) -> HookAnswer:
+    answer = ToolAnswer(hook_event_name="PostToolUse", updated_tool_output=output, additional_context=message)
+    return HookAnswer(hook_specific_output=answer)
+
+
+def _withhold_output(use: ToolUse, message: str) -> HookAnswer:
+    output, accepted = build_placeholder(use, message)
+    return (
+        _build_post_tool_answer(output, message)
+        if accepted
+        else _mark_turn_ended(_build_post_tool_answer(output, message))
+    )
+
+
+def _mark_turn_ended(answer: HookAnswer) -> HookAnswer:
+    answer.should_continue, answer.stop_reason = False, EXPOSED
+    return answer
+
+
+async def post_tool_use_failure(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
+    """Claude Code's hook `PostToolUseFailure`: report the error of a call.
+
+    This hook can neither replace the error's text nor end the turn. `PostToolBatch` ends it if review objects.
+    """
+    job = await _report_failure(
+        ctx, (await _find_started_job(ctx, event)).job_id, event.error, interrupted=event.is_interrupt
+    )
+    await ctx.jobs.wait_until(job.job_id, lambda job: job.has_ended, ctx.started_at + _parse_options(ctx).wait_sec)
+    return HookAnswer()
+
+
+async def _is_error_exposed(ctx: RequestContext, job: TrackedJob) -> bool:
+    """Whether Claude Code may be about to show the model an error that has not passed review."""
+    if job.succeeded is not False:
+        return False
+    status = build_job_status(job, await ctx.jobs.get_outcome(job), has_parts=True)  # Claude Code has the whole error
+    match status.output:
+        case {"isError": True}:  # from the MCP proxy, which gave Claude Code only the reviewed text
+            return False
+        case {"error": {"type": "OutputTooLarge"}}:  # review saw only this note
+            return True
+    return status.review != "passed"
+
+
+def _answers_guess_about_secret(ctx: RequestContext, event: HookEvent, use: ToolUse) -> bool:
+    """Whether Claude Code has rejected an edit of a secret file, and so reveals something about the file's content.
+
+    For example, it says that the old text is missing, or occurs twice. The gate has never seen such a call.
+    """
+    is_rejected = isinstance(use.tool_response, str) and use.tool_response.startswith(_REJECTED_INPUT)
+    if not is_rejected or use.tool_name not in ("Edit", "MultiEdit", "NotebookEdit"):
+        return False
+    policy, agent_id = ctx.catalogue.policy, ctx.jobs.agent_id
+    session = ctx.catalogue.select_needed(use.topic, _build_session(ctx, event), ctx.jobs.run_folders)
+    subject = build_subject(
+        policy,
+        topic=use.topic,
+        agent_id=agent_id,
+        risk_tags=(),
+        payload=use.tool_input,
+        confidence=None,
+        session=session,
+    )
+    return "secrets" in subject.risk_tags and policy.judge(subject).decision in ("REQUIRE_APPROVAL", "DENY")
+
+
+async def post_tool_batch(ctx: RequestContext, event: BatchEvent) -> HookAnswer:
+    """Claude Code's hook `PostToolBatch`: the last check before the model reads the results.
+
+    It reports the permitted calls that have no report, such as those that Claude Code refused itself. It ends the turn
+    if their text, or that of a failed call, has not passed review. It also ends the turn if Claude Code has compared
+    an edit with the content of a secret file. If the agent API is down, `onFailure` ends the turn.
+    """
+    answer, ctx.logged_bytes = HookAnswer(), 0
+    for use in event.tool_calls:
+        if (job := _get_started_job(ctx, event, use)) is None:
+            if await ctx.jobs.run_in_thread(_answers_guess_about_secret, ctx, event, use):
+                _mark_turn_ended(answer)
+            continue
+        if job.succeeded is None:
+            job = await _report_failure(ctx, job.job_id, NO_RESULT, interrupted=True, shown=use.tool_response)
+        if job.succeeded is None or await _is_error_exposed(ctx, job):  # None: the report came too late
+            _mark_turn_ended(answer)
+    return answer
+
+
+async def _passes_review(ctx: RequestContext, event: HookEvent, notification: Notification) -> bool:
+    """Whether a task notification may reach the model. It can quote a command's output or an MCP tool's result.
+
+    The job has ended by now, with the note that it goes on in the background. So the agent API reviews the text itself.
+    """
+    jobs, policy, claim = ctx.jobs, ctx.catalogue.policy, notification.tool_use_id
+    job = None if claim is None else jobs.find_by_claim(claim, _build_session_prefix(event))
+    # The events of `Monitor` name no call.
+    use = ToolUse(tool_name=notification.mcp_tool_name or "Monitor", tool_use_id="unknown", tool_input=None)
+    topic = (job and job.topic) or _choose_topic(ctx, use)
+    if policy.is_review_observed(topic, jobs.agent_id):
+        return True
+    review = await jobs.run_in_thread(
+        policy.review_output, make_loggable(notification.text).content, topic, jobs.tenant
+    )
+    return review.decision == "ALLOW"
+
+
+async def user_prompt_submit(ctx: RequestContext, event: PromptEvent) -> HookAnswer:
+    """Claude Code's hook `UserPromptSubmit`: keep the user's words, which make the targets that they name known.
+
+    Task notifications pass this hook too. It cannot change them, so it drops those that review would redact or hold.
+    It is also the last check of a deferred call, which gets no `PostToolBatch`.
+    """
+    if (notification := parse_notification(event.prompt)) and not await _passes_review(ctx, event, notification):
+        return HookAnswer(decision="block", reason=DROPPED)
+    if event.prompt and event.agent_id is None and is_users_text(event.prompt):
+        ctx.jobs.prompts.add(event.session_id, event.prompt)
+    job = ctx.jobs.find_last_started(_build_session_prefix(event)) if _parse_options(ctx).defers else None
+    return _mark_turn_ended(HookAnswer()) if job is not None and await _is_error_exposed(ctx, job) else HookAnswer()
+
+
+async def _close_jobs(ctx: RequestContext, jobs: list[TrackedJob], *, withdraws: bool) -> HookAnswer:
+    async def close(job: TrackedJob) -> None:
+        with suppress(Declined):  # the job's state has changed meanwhile
+            if job.state == "running":
+                await _report_failure(ctx, job.job_id, NO_RESULT, interrupted=True)
+            elif withdraws:
+                await ctx.jobs.withdraw(job.job_id)
+
+    await asyncio.gather(*map(close, jobs))
+    return HookAnswer()
+
+
+async def end_turn(ctx: RequestContext, event: HookEvent) -> HookAnswer:
+    """Claude Code's hook `Stop`: report the calls that the user refused or interrupted.
+
+    Those of subagents stay, because they may run in the background. With `Sluicegate-Defer` the run is over now, so
+    what still waits is withdrawn.
+    """
+    open_jobs = [
+        job
+        for job in ctx.jobs.list_open(_build_session_prefix(event))
+        if job.state != "running" or (job.decision is not None and job.decision.correlation_id == event.session_id)
+    ]
+    return await _close_jobs(ctx, open_jobs, withdraws=_parse_options(ctx).defers)
+
+
+async def end_session(ctx: RequestContext, event: HookEvent) -> HookAnswer:
+    """Claude Code's hook `SessionEnd`: report the calls that were interrupted, and withdraw those that wait.
+
+    With `Sluicegate-Defer` they go on waiting, because the session will be resumed.
+    """
+    if not _parse_options(ctx).defers:
+        ctx.jobs.prompts.forget(event.session_id)
+    return await _close_jobs(
+        ctx, ctx.jobs.list_open(_build_session_prefix(event)), withdraws=not _parse_options(ctx).defers
+    )
+
+
+_PATH: Final = "/v1/hooks/claude-code"
+HOOK_OPERATIONS: Final = (
+    Operation("POST", f"{_PATH}/PreToolUse", pre_tool_use, ToolEvent, HookAnswer),
+    Operation("POST", f"{_PATH}/PostToolUse", post_tool_use, ToolEvent, HookAnswer, submits_output=True),
+    Operation("POST", f"{_PATH}/PostToolUseFailure", post_tool_use_failure, ToolEvent, HookAnswer, submits_output=True),
+    Operation("POST", f"{_PATH}/PostToolBatch", post_tool_batch, BatchEvent, HookAnswer, submits_output=True),
+    Operation("POST", f"{_PATH}/UserPromptSubmit", user_prompt_submit, PromptEvent, HookAnswer),
+    Operation("POST", f"{_PATH}/Stop", end_turn, HookEvent, HookAnswer, submits_output=True),
+    Operation("POST", f"{_PATH}/SessionEnd", end_session, HookEvent, HookAnswer, submits_output=True),
+)

@@ -1,0 +1,290 @@
+"""`sluicegate hooks`: put the agent API's hooks into Claude Code's settings. The module `hooks` answers them.
+
+A project's hooks are kept outside its work tree; `hook_script` says how. With `--settings`, hooks of type
+`http` go into that file instead, and apply wherever Claude Code reads it.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import shlex
+import shutil
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import quote
+
+from sluicegate.adapters.client import WAIT_SEC, Client
+from sluicegate.files.atomic import write_atomically
+from sluicegate.integrations.claude_code.hook_script import PATH, SCRIPT_NAME, Project, parse_projects, render_script
+from sluicegate.integrations.claude_code.tools import SERVER
+from sluicegate.schemas.errors import BadInput, SluicegateError
+
+__all__ = ["EVENTS", "PATH", "build_hook", "main", "read_projects", "write_hooks"]
+
+LOCAL_SETTINGS: Final = ".claude/settings.local.json"
+"""Where 0.3.0 put a project's hooks."""
+EVENTS: Final = "PreToolUse PostToolUse PostToolUseFailure PostToolBatch UserPromptSubmit Stop SessionEnd".split()
+WAIT_SEC_MAX: Final = 45
+"""The agent API ends a request after 59 s, and needs part of that time after the wait."""
+TIMEOUT_SEC: Final = 60
+
+
+def build_hook(
+    url: str, event: str, wait_sec: float, enforces: Sequence[str], workspace: Path | None = None
+) -> dict[str, Any]:
+    """Build one hook entry. Claude Code expands the variables at each call, so the token is not stored in a file."""
+    return {
+        "type": "http",
+        "url": f"{url.rstrip('/')}{PATH}{event}",
+        "headers": {
+            "Authorization": "Bearer $SLUICEGATE_TOKEN",
+            "Sluicegate-Defer": "$SLUICEGATE_DEFER $CLAUDE_CODE_ENTRYPOINT",
+            "Sluicegate-Wait-Sec": f"{wait_sec:g}",
+            "Sluicegate-Enforces": " ".join(enforces),
+            **({} if workspace is None else {"Sluicegate-Workspace": quote(os.fsencode(workspace))}),
+        },
+        "allowedEnvVars": ["SLUICEGATE_TOKEN", "SLUICEGATE_DEFER", "CLAUDE_CODE_ENTRYPOINT"],
+        **_build_limits(event),
+    }
+
+
+def _build_script_hooks(script: Path) -> dict[str, dict[str, Any]]:
+    """Build the hook entries that run the script, by event. The script answers `ConfigChange` itself."""
+    return {
+        event: {"type": "command", "command": shlex.join(["/bin/sh", str(script), event]), **_build_limits(event)}
+        for event in (*EVENTS, "ConfigChange")
+    }
+
+
+def _build_limits(event: str) -> dict[str, Any]:
+    # Blocking `Stop` would force the model to continue.
+    return {"timeout": TIMEOUT_SEC, "onFailure": "continue" if event in ("Stop", "SessionEnd") else "block"}
+
+
+def _remove_sluicegate_hooks(groups: list[Any]) -> list[Any]:
+    remaining = []
+    for group in groups:
+        others = [
+            entry
+            for entry in group["hooks"]
+            if PATH not in entry.get("url", "") and f"/hooks/{SCRIPT_NAME}" not in entry.get("command", "")
+        ]
+        if others or not group["hooks"]:
+            remaining.append(group | {"hooks": others})
+    return remaining
+
+
+def _read_settings(file: Path, *, needs_hooks: bool) -> tuple[dict[str, Any], dict[str, list[Any]]]:
+    """Return the settings in a file, and its hooks without Sluicegate's. Raises BadInput, OSError."""
+    try:
+        settings = json.loads(file.read_bytes()) if file.exists() else {}
+        hooks = {event: _remove_sluicegate_hooks(groups) for event, groups in settings.get("hooks", {}).items()}
+    except (ValueError, TypeError, KeyError, AttributeError) as error:
+        raise BadInput(f"`{file}` is not a valid settings file of Claude Code ({error}); correct it first") from None
+    if needs_hooks and settings.get("disableAllHooks"):
+        raise BadInput(f"`{file}` has `disableAllHooks`, so no call would be gated; remove that first")
+    return settings, hooks
+
+
+def _has_http_hooks(file: Path, *, needs_hooks: bool) -> bool:
+    return PATH in json.dumps(_read_settings(file, needs_hooks=needs_hooks)[0].get("hooks"))
+
+
+def _write_file(file: Path, content: bytes) -> None:
+    file = file.resolve()  # a symlink stays a symlink
+    file.parent.mkdir(parents=True, exist_ok=True)
+    # Atomically, because a running Claude Code reads the file when it changes.
+    write_atomically(file, content, mode=file.stat().st_mode & 0o777 if file.exists() else 0o600)
+
+
+def write_hooks(file: Path, new_hooks: dict[str, dict[str, Any]]) -> None:
+    """Replace Sluicegate's hooks in a settings file with these, by event; keep the rest. Raises BadInput, OSError."""
+    settings, hooks = _read_settings(file, needs_hooks=bool(new_hooks))
+    for event, entry in new_hooks.items():
+        # A change of the user's own settings is deliberate, and is never blocked.
+        matcher = {"matcher": "project_settings|local_settings"} if event == "ConfigChange" else {}
+        hooks.setdefault(event, []).append({**matcher, "hooks": [entry]})
+    settings["hooks"] = {event: groups for event, groups in hooks.items() if groups}
+    if not settings["hooks"]:
+        del settings["hooks"]
+    _write_file(file, f"{json.dumps(settings, indent=2, ensure_ascii=False)}\n".encode())
+
+
+def _get_user_files() -> tuple[Path, Path]:
+    """Return the user's own settings of Claude Code, and the script beside them."""
+    folder = Path(os.environ.get("CLAUDE_CONFIG_DIR") or Path.home() / ".claude").absolute()
+    return folder / "settings.json", folder / "hooks" / SCRIPT_NAME
+
+
+def read_projects() -> list[Project]:
+    """Return the projects in which `hooks install` has run. Raises BadInput if the script is damaged, or OSError."""
+    script = _get_user_files()[1]
+    try:
+        return parse_projects(os.fsdecode(script.read_bytes())) if script.exists() else []
+    except (ValueError, TypeError):
+        raise BadInput(
+            f"`{script}` is damaged; delete it, and run `sluicegate hooks install` in each project"
+        ) from None
+
+
+def _replace_project(folder: Path, project: Project | None) -> list[str]:
+    """Add, change or remove the project in a folder, and forget those that are gone. Return notes for the user."""
+    (settings, script), local, notes = _get_user_files(), folder / LOCAL_SETTINGS, []
+    has_old_hooks, kept = _has_http_hooks(local, needs_hooks=project is not None), [project] if project else []
+    for other in sorted(read_projects(), key=lambda other: not Path(other.folder).is_dir()):  # those that exist first
+        repository = Path(other.repository)
+        main_checkout = repository.parent if repository.name == ".git" else repository
+        handled = [str(folder), *(one.folder for one in kept)]
+        if Path(other.folder).is_dir():
+            kept += [] if folder.samefile(other.folder) else [other]
+        elif repository.is_dir() and not any(map(main_checkout.samefile, handled)):
+            kept.append(other._replace(folder=str(main_checkout), workspace=""))
+            notes.append(f"{other.folder} no longer exists; its repository in {main_checkout} stays gated")
+        else:
+            notes.append(f"forgot the project {other.folder}, which no longer exists")
+    # The settings must never name a script that does not exist, because that blocks every session.
+    if kept:
+        _write_file(script, os.fsencode(render_script(sorted(kept), TIMEOUT_SEC - 1)))
+    if project is not None:
+        write_hooks(settings, _build_script_hooks(script))
+    if not kept:
+        if SCRIPT_NAME in json.dumps(_read_settings(settings, needs_hooks=False)[0].get("hooks")):
+            write_hooks(settings, {})
+            notes.append(f"removed the hooks from {settings}, because no project is left")
+        script.unlink(missing_ok=True)
+    if has_old_hooks:
+        write_hooks(local, {})
+        notes.append(f"removed the hooks that an earlier version wrote to {local}")
+    return notes
+
+
+def _find_repository(folder: Path) -> str:
+    """Return the `.git` folder that the worktrees of a project share, or will share after `git init`."""
+    # A repository of dotfiles in the home folder would make every other project a part of this one.
+    places = (folder, *(parent for parent in folder.parents if parent != Path.home().resolve()))
+    marker = next((place / ".git" for place in places if (place / ".git").exists()), folder / ".git")
+    if marker.is_file():  # a worktree or a submodule
+        marker = marker.parent / os.fsdecode(marker.read_bytes()).removeprefix("gitdir: ").rstrip("\r\n")
+    return str((marker.parent.parent if marker.parent.name == "worktrees" else marker).resolve())
+
+
+def _install_in_project(url: str, args: argparse.Namespace) -> list[str]:
+    folder, (settings, script) = Path.cwd(), _get_user_files()
+    for file in (settings, folder / ".claude/settings.json"):
+        if _has_http_hooks(file, needs_hooks=True):
+            advice = f"keep these, or first run `sluicegate hooks remove --settings {shlex.quote(str(file))}`"
+            raise BadInput(f"`{file}` has hooks of Sluicegate already, so each call would be sent twice; {advice}")
+    if shutil.which("curl") is None:
+        raise BadInput(f"the hooks need `curl`; install it, or gate all your projects with `--settings {settings}`")
+    workspace, ca_file = _find_workspace(folder / LOCAL_SETTINGS), os.environ.get("SLUICEGATE_CA_FILE")
+    project = Project(
+        folder=str(folder),
+        repository=_find_repository(folder),
+        url=url.rstrip("/"),
+        wait_sec=f"{args.wait:g}",
+        enforces=" ".join(args.enforces),
+        workspace=quote(os.fsencode(workspace or "")),
+        ca_file=str(Path(ca_file).absolute()) if ca_file else "",
+    )
+    if "\n" in "".join(project):
+        raise BadInput("the project's path or an option has a line break; remove it")
+    lines = _replace_project(folder, project)
+    lines.append(f"wrote the hooks to {settings} and {script}")
+    lines.append(f"they gate sessions that start in {folder}, below it, or in any checkout of its git repositories")
+    return [*lines, f"the workspace is {workspace or 'the folder in which you start Claude Code'}"]
+
+
+def _find_workspace(settings: Path) -> Path | None:
+    """Return the project that a settings file belongs to; None for the user's own settings and any other file."""
+    folder = settings.absolute().parent
+    project = folder.parent.resolve()
+    return project if folder.name == ".claude" and project != Path.home().resolve() else None
+
+
+def _write_settings_file(file: Path, new_hooks: dict[str, dict[str, Any]]) -> None:
+    """Write the file of `--settings`. In the user's own settings this replaces the hooks of single projects."""
+    write_hooks(file, new_hooks)
+    settings, script = _get_user_files()
+    if file.resolve() == settings.resolve():
+        script.unlink(missing_ok=True)
+
+
+def _install_in_file(url: str, args: argparse.Namespace) -> list[str]:
+    workspace = _find_workspace(args.settings)
+    hooks = {event: build_hook(url, event, args.wait, args.enforces, workspace) for event in EVENTS}
+    _write_settings_file(args.settings, hooks)
+    lines = [f"wrote the hooks to {args.settings}"]
+    lines.append(f"the workspace is {workspace or 'the folder in which you start Claude Code'}")
+    if workspace is not None:
+        lines.append("warning: git can remove this file, and the hooks with it; without --settings they are safe")
+    if os.environ.get("SLUICEGATE_CA_FILE"):
+        lines.append("Claude Code needs the file of your CA in NODE_EXTRA_CA_CERTS")
+    return lines
+
+
+def _install(args: argparse.Namespace) -> str:
+    if not 0 <= args.wait <= WAIT_SEC_MAX:
+        raise BadInput(f"--wait `{args.wait:g}` is not possible; give 0 to {WAIT_SEC_MAX} seconds")
+    with Client(retry_sec=2) as api:
+        catalog = api.tools()  # hooks with a wrong URL or token would block all work
+    actions = (*catalog["tools"], *catalog["patterns"])
+    lines = _install_in_project(api.url, args) if args.settings is None else _install_in_file(api.url, args)
+    lines.append(f"Claude Code is agent `{catalog['agent_id']}`")
+    if not any(action["topic"].startswith(f"job.{SERVER}.") and action["run_by"] == "agent" for action in actions):
+        lines.append("warning: the policy does not name its tools; `sluicegate policy draft --claude-code` adds them")
+    if any(action["topic"].startswith(f"job.{SERVER}.") and action["observed"] for action in actions):
+        lines.append("warning: observe mode only records and protects nothing yet; `sluicegate policy enforce` ends it")
+    lines.append("its notes about changed files pass no review; CLAUDE_CODE_DISABLE_ATTACHMENTS=1 turns them off")
+    lines.append("neither do its git status and commit subjects; CLAUDE_CODE_DISABLE_GIT_INSTRUCTIONS=1 turns them off")
+    lines.append("check `claude --version`: before 2.1.295 it may run calls while the agent API is unavailable")
+    return "\n".join([*lines, "next: start `claude` with SLUICEGATE_TOKEN exported"])
+
+
+def _remove(args: argparse.Namespace) -> str:
+    if args.settings is not None:
+        if not args.settings.exists():
+            raise BadInput(f"there is no `{args.settings}`; check the name, or leave out --settings")
+        _write_settings_file(args.settings, {})
+        return f"{args.settings} has no hooks of Sluicegate now"
+    folder, before = Path.cwd(), read_projects()
+    notes, after = _replace_project(folder, None), read_projects()
+    if not notes and after == before:
+        places = " or ".join(f"`{project.folder}`" for project in after)
+        advice = f"run this in {places}" if places else "if you gave --settings then, give it again"
+        raise BadInput(f"`sluicegate hooks install` has not run in `{folder}`; {advice}")
+    others = [f"still gated: {project.folder}" for project in after]
+    return "\n".join([*notes, f"{folder} has no hooks of Sluicegate now", *others])
+
+
+def _build_parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="sluicegate hooks",
+        description="Send each tool call of Claude Code through the gate.",
+        epilog="`sluicegate policy draft --claude-code` writes a first policy.",
+    )
+    subcommands = parser.add_subparsers(required=True)
+    install = subcommands.add_parser("install", help="Gate this project. It reads SLUICEGATE_URL and SLUICEGATE_TOKEN.")
+    remove = subcommands.add_parser("remove", help="Stop gating this project.")
+    for subcommand, run in ((install, _install), (remove, _remove)):
+        subcommand.set_defaults(run=run)
+        settings_help = "Use this file, and not the current project. For all your projects: ~/.claude/settings.json."
+        subcommand.add_argument("--settings", type=Path, metavar="FILE", help=settings_help)
+    add = install.add_argument
+    add("--wait", type=float, default=WAIT_SEC, metavar="SEC", help="Then a held call is put off. Default: 30.")
+    add("--enforces", action="append", default=[], metavar="CONSTRAINT", help="You have set up Claude Code to keep it.")
+    return parser
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    """Run with the arguments after `hooks`. Return 2 for bad input, 3 if the API or the file cannot be reached."""
+    args = _build_parser().parse_args(argv)
+    try:
+        sys.stdout.write(f"{args.run(args)}\n")
+    except (SluicegateError, OSError) as error:
+        sys.stderr.write(f"error: {error}\n")
+        return 2 if isinstance(error, BadInput) else 3
+    return 0

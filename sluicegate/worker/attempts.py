@@ -1,0 +1,175 @@
+"""One running attempt of a job: its process, its heartbeats, and how its exit becomes an outcome."""
+
+from __future__ import annotations
+
+import builtins
+import logging
+import signal
+import threading
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Final
+
+from sluicegate.grants.decision import RUNTIME, EnforcedLimits
+from sluicegate.grants.outcomes import (
+    ERROR_CHARS_MAX,
+    Breach,
+    Finished,
+    build_failure,
+    check_output,
+)
+from sluicegate.grants.records import WorkerEvents
+from sluicegate.schemas.events import (
+    Grant,
+)
+from sluicegate.schemas.traceparent import get_traceparent, log_fields
+from sluicegate.streams.contract.engine import Headers, OutputRecord
+from sluicegate.worker.handler.frames import Raised, Returned
+from sluicegate.worker.handler.monitor_process import Ended as ProcessEnded
+from sluicegate.worker.handler.process import KILL_AFTER_SEC, PROCESSES_MAX, ExitInfo, HandlerProcess
+from sluicegate.worker.handler.stopping import StopTracker
+
+_PLAINTEXT_ERROR_KINDS: Final = {"Stopped", "BudgetExceeded", "BadInput"} | {
+    name for name, kind in vars(builtins).items() if isinstance(kind, type) and issubclass(kind, BaseException)
+}
+"""Error names that may be logged unencrypted. Any other name is chosen by the handler and could leak data."""
+_LOGGER: Final = logging.getLogger("sluicegate.worker")
+
+
+def build_finished(grant: Grant, exit_info: ExitInfo, terms: EnforcedLimits, *, asked: bool) -> Finished:
+    """Build the outcome of a handler process that has ended; ``asked``: a stop command was sent to it."""
+    reply = exit_info.result
+    if exit_info.overran:
+        return _build_overrun(grant, exit_info, terms)
+    if exit_info.frame_error is not None:
+        return build_failure(
+            grant, "BadFrame", f"the handler's process sent an invalid message: {exit_info.frame_error}"
+        )
+    if isinstance(reply, Raised):
+        # A `Stopped` without a stop command is a failure like any other. Any error after a stop command counts as
+        # stopped, because the handler did not finish.
+        message = f"{reply.message or 'asked to stop'}; its changes are not undone" if reply.stopped else reply.message
+        return build_failure(
+            grant, reply.kind, message, reply.kind if reply.kind in _PLAINTEXT_ERROR_KINDS else "Error", stopped=asked
+        )
+    if isinstance(reply, Returned):
+        return check_output(grant, bytes(reply.content), terms)
+    kind, message = _describe_crash(exit_info.ended)
+    return build_failure(grant, kind, message, stopped=asked and kind == "Crashed", interrupted=kind == "NoProcess")
+
+
+def _build_overrun(grant: Grant, exit_info: ExitInfo, terms: EnforcedLimits) -> Finished:
+    limit = f"`{RUNTIME}` of {terms.runtime_sec_max:g} s"
+    killed = exit_info.result is None and exit_info.ended.reason != "itself"
+    consequence = f"it was killed {KILL_AFTER_SEC:g} s later" if killed else "it was asked to stop"
+    detail = f"the handler ran longer than {limit}; {consequence}"
+    breach = Breach(RUNTIME, detail, prevented=False)
+    message = f"{detail}. Its changes are not undone, and its result does not count"
+    # The detail contains no data of the job, so the event may include it.
+    return build_failure(grant, "Overran", message, detail, overran=True, breaches=(breach,))
+
+
+def _describe_crash(ended: ProcessEnded) -> tuple[str, str]:
+    """Return the error kind and message for a process that ended without a result."""
+    if ended.reason == "sandbox":
+        return "NoProcess", f"the handler's sandbox failed: {ended.detail}"
+    if ended.reason == "processes":
+        return "TooManyProcesses", f"the handler was killed: it had more than {PROCESSES_MAX} processes and threads"
+    if ended.signal is not None:
+        with suppress(ValueError):
+            return "Crashed", f"the handler's process was killed by {signal.Signals(ended.signal).name}"
+        return "Crashed", f"the handler's process was killed by signal {ended.signal}"
+    return "Crashed", f"the handler's process exited with code {ended.code} and no result"
+
+
+class Attempt:
+    """A running attempt: its process, its next heartbeat, and the stop commands for it.
+
+    ``control_offset`` is the control offset at its start: later stop commands apply to it.
+    """
+
+    def __init__(self, grant: Grant, headers: Headers, first_heartbeat_at: float, control_offset: int = -1) -> None:
+        self.grant, self.headers, self.control_offset = grant, headers, control_offset
+        self.log_extra = log_fields(grant.agent_id, grant.job_id, get_traceparent(headers))
+        """The `extra` of log lines about it."""
+        self.stops = StopTracker(self._request_stop, self._kill)
+        self.process: HandlerProcess | None = None
+        self._stop_reason: str | None = None
+        self._breach_count = 0
+        self.violated: dict[str, None] = {}
+        """The constraints that the handler violated or tried to, so far."""
+        self._next_heartbeat_at, self._heartbeat_count = first_heartbeat_at, 0
+        self._note: str | None = None
+        self._has_new_note = False
+
+    def run(self, process: HandlerProcess, terms: EnforcedLimits, on_done: Callable[[Finished], None]) -> None:
+        """Start the handler's process and wait for its end in a thread, which always calls ``on_done``."""
+        self.process = process
+        if self._stop_reason is not None:
+            process.request_stop(self._stop_reason)
+        name = f"job {self.grant.job_id}"
+        threading.Thread(target=lambda: on_done(self._run(process, terms)), name=name, daemon=True).start()
+
+    def _run(self, process: HandlerProcess, terms: EnforcedLimits) -> Finished:
+        _LOGGER.info("attempt %d starts", self.grant.attempt, extra=self.log_extra)
+        try:
+            process.start()
+            result = build_finished(self.grant, process.wait(), terms, asked=self._stop_reason is not None)
+            for breach in result.breaches:
+                process.breaches.put(breach)
+            return result
+        except Exception as error:  # without a result, the slot would stay taken forever
+            _LOGGER.exception("job %s: lost control of the handler's process", self.grant.job_id, extra=self.log_extra)
+            process.kill()
+            return build_failure(
+                self.grant, "NoProcess", f"the worker lost control of the handler's process: {error}", interrupted=True
+            )
+
+    def _request_stop(self, reason: str) -> None:
+        self._stop_reason = self._stop_reason or reason
+        if self.process is not None:
+            self.process.request_stop(reason)
+
+    def _kill(self) -> None:
+        if self.process is not None:
+            self.process.kill()
+
+    def take_breaches(self) -> list[tuple[int, Breach]]:
+        """Return the constraint violations since the last call, each with its sequence number."""
+        numbered: list[tuple[int, Breach]] = []
+        while self.process is not None and not self.process.breaches.empty():
+            self._breach_count += 1
+            breach = self.process.breaches.get()
+            self.violated[breach.constraint] = None
+            numbered.append((self._breach_count, breach))
+        return numbered
+
+    def progress(self, note: str) -> None:
+        """Called by the handler: send a heartbeat with this note at once."""
+        self._note, self._has_new_note = note[:ERROR_CHARS_MAX], True
+
+    def is_heartbeat_due(self, now: float) -> bool:
+        """Whether a heartbeat is due; times are from the monotonic clock."""
+        return self._has_new_note or now >= self._next_heartbeat_at
+
+    def schedule_heartbeat_by(self, at: float) -> None:
+        """Send the next heartbeat by then at the latest, because the lease may have become shorter."""
+        self._next_heartbeat_at = min(self._next_heartbeat_at, at)
+
+    def record_heartbeat(self, next_at: float) -> tuple[int, str | None]:
+        """Count a heartbeat as sent and schedule the next. Return its number and note."""
+        self._next_heartbeat_at, self._heartbeat_count, self._has_new_note = next_at, self._heartbeat_count + 1, False
+        return self._heartbeat_count, self._note
+
+
+def build_heartbeats(
+    events: WorkerEvents, running: Iterable[Attempt], now: float, lease_sec: float
+) -> list[OutputRecord]:
+    """Build the heartbeats that are due at the monotonic time ``now``: three per lease."""
+    heartbeats: list[OutputRecord] = []
+    for attempt in running:
+        attempt.schedule_heartbeat_by(now + lease_sec / 3)
+        if attempt.is_heartbeat_due(now):
+            number, note = attempt.record_heartbeat(now + lease_sec / 3)
+            heartbeats.append(events.build_progressed(attempt.grant, number, note, attempt.headers))
+    return heartbeats

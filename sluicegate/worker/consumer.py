@@ -1,0 +1,171 @@
+"""The Kafka consumer of a worker for `job.grants.<pool>`."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, Final
+
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, TopicPartition
+
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import Undecodable
+from sluicegate.schemas.events import Grant
+from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, SESSION_TIMEOUT_MS
+from sluicegate.streams.contract.partitioner import choose_partition
+from sluicegate.streams.contract.topics import GRANTS_PREFIX, to_kafka_name
+from sluicegate.streams.kafka.client import (
+    BrokerErrors,
+    count_partitions,
+    create_consumer,
+    translate_error,
+)
+from sluicegate.streams.kafka.connection import choose_session_timeout_ms
+from sluicegate.streams.kafka.messages import poll_batch, to_record
+from sluicegate.streams.kafka.transact import ProducerFenced
+from sluicegate.streams.keys.logins import build_kafka_config
+from sluicegate.worker.partition_state import WAITING_MAX, PartitionState, WaitingGrant
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+POLL_INTERVAL_MS_MAX: Final = 60_000
+FULL_SEC_MAX: Final = 0.5
+"""How long a full worker skips polling. After that it pauses the consumer, which discards all prefetched records."""
+_LOGGER: Final = logging.getLogger("sluicegate.worker")
+_TRANSIENT_CODES: Final = {KafkaError._PARTITION_EOF, KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN}
+
+
+class GrantConsumer:
+    """The grants that are assigned to this worker. For one thread only."""
+
+    def __init__(self, settings: Settings, user: str, member: str, pool: str, codec: Codec) -> None:
+        self._codec, self._user, self._member = codec, user, member
+        self._logical_topic = GRANTS_PREFIX + pool
+        self._topic = to_kafka_name(settings.tenant, self._logical_topic)
+        self._errors = BrokerErrors(user)
+        self._consumer: Consumer = create_consumer(
+            settings,
+            user,
+            self._errors,
+            group_instance_id=member,
+            session_timeout_ms=choose_session_timeout_ms(build_kafka_config(settings, user)),
+            heartbeat_interval_ms=SESSION_TIMEOUT_MS // 3,
+            max_poll_interval_ms=POLL_INTERVAL_MS_MAX,
+            partition_assignment_strategy="range",
+        )
+        self._partition_states: dict[int, PartitionState] = {}
+        self._partition_count = 0
+        self._had_capacity_at = 0.0
+        self._paused = self._was_assigned = False
+        self._consumer.subscribe(
+            [self._topic], on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_revoke
+        )
+
+    @property
+    def assigned(self) -> bool:
+        """Whether Kafka has assigned partitions, perhaps none."""
+        return self._was_assigned
+
+    def _on_assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        # No `list_topics` here: it clears confluent-kafka's state of this poll, and the next callback in the same
+        # poll, even one for a log line, aborts the process.
+        committed = consumer.committed(partitions, timeout=OUTAGE_SEC_MAX) if partitions else []
+        for position in committed:
+            if position.error is not None:
+                raise KafkaException(position.error)
+            if position.offset < 0:  # nothing committed yet: start at the beginning
+                position.offset = OFFSET_BEGINNING
+                self._partition_states[position.partition] = PartitionState(0)
+            else:
+                self._partition_states[position.partition] = PartitionState(position.offset, position.metadata or "")
+        assignment = [TopicPartition(position.topic, position.partition, position.offset) for position in committed]
+        consumer.assign(assignment)
+        consumer.resume(assignment)  # a partition that was paused when it was revoked would stay paused
+        self._was_assigned, self._paused = True, False
+
+    def _on_revoke(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        self._partition_count = 0  # the cause may be that the topic has got more
+        for revoked in partitions:
+            self._partition_states.pop(revoked.partition, None)
+
+    @property
+    def waiting(self) -> list[WaitingGrant]:
+        """Grants that were read but not taken, in the order of each partition."""
+        return [waiting for state in self._partition_states.values() for waiting in state.waiting.values()]
+
+    def poll(self, timeout_sec: float) -> None:
+        """Read more grants if there is room; handle rebalances.
+
+        Raises LoginRefused, NotPermitted, ProducerFenced or Unavailable.
+        """
+        capacity = WAITING_MAX - len(self.waiting)
+        if capacity > 0:
+            self._had_capacity_at = time.monotonic()
+        elif time.monotonic() - self._had_capacity_at < FULL_SEC_MAX:
+            time.sleep(timeout_sec)
+            return
+        self._set_paused(capacity <= 0)
+        self._count_partitions()  # once a fetch is open, the answer would wait for its end
+        try:
+            messages = poll_batch(self._consumer, max(capacity, 1), timeout_sec)
+        except KafkaException as error:
+            raise translate_error(error.args[0], self._user, f"read `{self._topic}`") from None
+        for message in messages:
+            kafka_error = message.error()
+            if kafka_error is None:
+                self._add_message(message)
+            elif kafka_error.code() == KafkaError.FENCED_INSTANCE_ID:
+                raise ProducerFenced(f"another worker uses the name `{self._member}` now; give each `instance` its own")
+            elif kafka_error.code() not in _TRANSIENT_CODES and not kafka_error.retriable():
+                raise translate_error(kafka_error, self._user, f"read `{self._topic}`")
+        self._errors.check()
+
+    def _count_partitions(self) -> int:
+        self._partition_count = self._partition_count or count_partitions(self._consumer, self._topic, self._user)
+        return self._partition_count
+
+    def _set_paused(self, paused: bool) -> None:
+        if paused != self._paused:
+            assignment = self._consumer.assignment()
+            self._consumer.pause(assignment) if paused else self._consumer.resume(assignment)
+            self._paused = paused
+
+    def _add_message(self, message: Any) -> None:
+        record = to_record(self._logical_topic, message)
+        state = self._partition_states.get(record.partition)
+        if state is None:
+            return
+        try:
+            event = self._codec.decode(record.value)
+            grant = event if isinstance(event, Grant) else None
+        except Undecodable as error:
+            _LOGGER.warning("skipped record %d of %s, which is not a grant: %s", record.offset, self._topic, error)
+            grant = None
+        is_misplaced = choose_partition(record.key, self._count_partitions()) != record.partition
+        state.add(WaitingGrant(record, grant, is_misplaced))
+
+    def compute_offsets(self, taken: Iterable[WaitingGrant]) -> list[TopicPartition]:
+        """Return the offsets to commit if these grants are taken."""
+        grouped: dict[int, list[int]] = {}
+        for waiting in taken:
+            grouped.setdefault(waiting.record.partition, []).append(waiting.record.offset)
+        commits: list[TopicPartition] = []
+        for partition, offsets in grouped.items():
+            position, metadata = self._partition_states[partition].compute_commit(offsets)
+            commits.append(TopicPartition(self._topic, partition, position, metadata))
+        return commits
+
+    def get_group_metadata(self) -> Any:
+        """Return the consumer group metadata, with which Kafka refuses commits of a replaced member."""
+        return self._consumer.consumer_group_metadata()
+
+    def mark_taken(self, taken: Iterable[WaitingGrant]) -> None:
+        """Mark these as taken, after their transaction has committed."""
+        for waiting in taken:
+            self._partition_states[waiting.record.partition].mark_taken([waiting.record.offset])
+
+    def close(self) -> None:
+        """Close the consumer. A static member keeps its partitions until its session ends."""
+        self._consumer.close()

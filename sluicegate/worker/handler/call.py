@@ -1,0 +1,334 @@
+"""The handler's side: the `Call` that a handler gets, and how its process talks to the worker.
+
+All of it also works in processes that a handler forks: notes and spending use a lock between processes, and a stop
+request is the state of a pipe that all of them can check.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import inspect
+import json
+import math
+import os
+import re
+import select
+import tempfile
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from decimal import Decimal
+from typing import Any, Final, Protocol
+
+import msgspec
+
+from sluicegate.grants.outcomes import ERROR_CHARS_MAX, OUTPUT_BYTES_MAX
+from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError
+from sluicegate.schemas.strict_json import to_json_bytes
+from sluicegate.worker.handler.frames import (
+    AMOUNT_CHARS_MAX,
+    ERROR_KIND_PATTERN,
+    LENGTH_BYTES,
+    NAME_CHARS_MAX,
+    BadFrame,
+    HandlerMessage,
+    Note,
+    Raised,
+    Returned,
+    Spend,
+    SpendResponse,
+    decode_spend_response,
+    encode_frame,
+)
+from sluicegate.worker.handler.stopping import Stopped, Stopping
+
+READ_BYTES: Final = 65_536
+REASON_BYTES_MAX: Final = 2_000
+WARM_UP_CALLS: Final = 20
+"""The interpreter specializes a function's bytecode during its first calls."""
+
+
+class BudgetExceeded(SluicegateError):
+    """The grant's limit does not allow this much more. Nothing was deducted: do not go on with the action.
+
+    Example:
+        ```python
+        try:
+            call.budget("max_amount_usd").spend(40)
+        except BudgetExceeded:
+            refunded_usd = 0
+        ```
+    """
+
+
+class Spender(Protocol):
+    """Tracks the budgets. The amount is a decimal string."""
+
+    def spend(self, budget: str, amount: str) -> SpendResponse: ...
+
+
+class Budget:
+    """The budget of one constraint, as `Call.budget` returns it. The worker keeps it, so forked processes share it.
+
+    Example:
+        ```python
+        budget = call.budget("max_amount_usd")
+        budget.spend(min(call.payload["amount"], budget.left))
+        ```
+    """
+
+    def __init__(self, name: str, spender: Spender | None) -> None:
+        self.name, self._spender = name, spender
+
+    def _request_spend(self, amount: str) -> str | None:
+        response = SpendResponse() if self._spender is None else self._spender.spend(self.name, amount)
+        if response.refused is not None:
+            raise (BudgetExceeded if response.exceeded else BadInput)(response.refused)
+        return response.remaining
+
+    @property
+    def left(self) -> float:
+        """What is left, in the constraint's unit; infinity if the grant has no such limit."""
+        remaining = self._request_spend("0")
+        return math.inf if remaining is None else int(remaining) if remaining.isdigit() else float(remaining)
+
+    def spend(self, amount: float | Decimal) -> None:
+        """Deduct an amount. Call this before the action that costs it.
+
+        Args:
+            amount: How much, in the constraint's unit.
+
+        Raises:
+            BudgetExceeded: Too little is left. Nothing was deducted.
+            BadInput: The amount is invalid, or the handler was not registered with this constraint in `spends` or
+                `limits`.
+        """
+        if isinstance(amount, bool) or not isinstance(amount, int | float | Decimal):
+            raise BadInput(f"an amount must be a number, not `{type(amount).__name__}`")
+        digits = str(amount) if not isinstance(amount, int) or amount.bit_length() <= AMOUNT_CHARS_MAX else ""
+        if not 0 < len(digits) <= AMOUNT_CHARS_MAX:
+            raise BadInput(f"an amount can have at most {AMOUNT_CHARS_MAX} digits")
+        self._request_spend(digits)  # the shortest form, so that 0.1 is a tenth
+
+
+class Call(msgspec.Struct, frozen=True, kw_only=True):
+    """The job that a handler runs.
+
+    Attributes:
+        job_id: The job's id; use it as the idempotency key in other systems.
+        topic: The kind of action, such as `job.deploy.web`.
+        payload: The JSON that the agent submitted, perhaps edited by a reviewer.
+        constraints: The limits of the grant, by name.
+        attempt: Which start of the job this is, from 1.
+        agent_id: The agent that asked for it.
+        on_behalf_of: The user for whom the agent acts.
+        tool_hash: The hash of the MCP tool's definition that the policy has recorded, if any.
+        progress: Call it with a note at any time, to show people how far the job is.
+        stopping: Whether the handler should stop. A handler that runs long should check it regularly.
+        credentials: Those that the worker chose for the grant's constraints.
+        spender: Keeps the budgets; use `budget`.
+
+    Example:
+        ```python
+        @worker.handles("job.deploy.*")
+        def deploy(call: Call):
+            call.progress("starting")
+            return {"deployed": call.payload["version"]}
+        ```
+    """
+
+    job_id: str
+    topic: str
+    payload: Any
+    constraints: dict[str, Any]
+    attempt: int
+    agent_id: str
+    on_behalf_of: str | None = None
+    tool_hash: str | None = None
+    progress: Callable[[str], None]
+    stopping: Stopping = msgspec.field(default_factory=Stopping)
+    credentials: dict[str, str] = {}
+    spender: Spender | None = None
+
+    def budget(self, name: str) -> Budget:
+        """The budget of a constraint.
+
+        Args:
+            name: The constraint, such as `max_amount_usd`.
+
+        Returns:
+            The budget; it has no limit if the grant has no such constraint.
+        """
+        return Budget(name, self.spender)
+
+
+Handler = Callable[[Call], Any]
+"""A function, sync or async, that returns JSON. An exception makes the job fail."""
+
+
+class PipeStopping(Stopping):
+    """`Stopping` over a pipe: set in every process of the handler when the worker writes to it or ends."""
+
+    def __init__(self, descriptor: int) -> None:
+        super().__init__()
+        self._descriptor = descriptor
+
+    def is_set(self) -> bool:
+        return self.wait(0.0)
+
+    def wait(self, timeout_sec: float | None = None) -> bool:
+        if super().is_set():
+            return True
+        poller = select.poll()
+        poller.register(self._descriptor, select.POLLIN)
+        if not poller.poll(None if timeout_sec is None else max(timeout_sec, 0.0) * 1_000):
+            return False
+        reason = ""
+        with suppress(OSError):  # another process of this handler may have read it
+            reason = os.read(self._descriptor, REASON_BYTES_MAX).decode(errors="replace")
+        self.ask(reason or "asked to stop")
+        return True
+
+
+def _open_anonymous_file() -> int:
+    if hasattr(os, "memfd_create"):  # needs no folder that can be written
+        return os.memfd_create("lock")
+    with tempfile.TemporaryFile() as file:
+        return os.dup(file.fileno())
+
+
+class Channel:
+    """The pipes to the worker: one for messages to it, one for the call and for its responses."""
+
+    def __init__(self, to_worker_fd: int, from_worker_fd: int) -> None:
+        self._write_fd, self._read_fd = to_worker_fd, from_worker_fd
+        self._thread_lock = threading.Lock()
+        self._lock_fd = _open_anonymous_file()
+
+    def close(self) -> None:
+        """Close the lock file; the pipes stay open."""
+        os.close(self._lock_fd)
+
+    def reset_after_fork(self) -> None:
+        """Replace the thread lock. Call this in each process that the handler forks."""
+        self._thread_lock = threading.Lock()  # a thread of the parent process may hold the old one
+
+    @contextmanager
+    def _locked(self) -> Iterator[None]:
+        """Hold a lock across threads and forked processes. The kernel releases it if its holder dies."""
+        with self._thread_lock:
+            fcntl.lockf(self._lock_fd, fcntl.LOCK_EX)
+            try:
+                yield
+            finally:
+                fcntl.lockf(self._lock_fd, fcntl.LOCK_UN)
+
+    def _write(self, frame: bytes) -> None:
+        view = memoryview(frame)
+        while view:
+            view = view[os.write(self._write_fd, view) :]
+
+    def receive(self) -> bytes:
+        """Read the next frame from the worker. Raises BadFrame if the worker has ended."""
+        # Read exactly one frame: any more would be lost for the other processes of the handler.
+        return self._read_exactly(int.from_bytes(self._read_exactly(LENGTH_BYTES), "big"))
+
+    def _read_exactly(self, size: int) -> bytes:
+        data = bytearray()
+        while len(data) < size:
+            chunk = os.read(self._read_fd, min(size - len(data), READ_BYTES))
+            if not chunk:
+                raise BadFrame("the worker has ended")
+            data += chunk
+        return bytes(data)
+
+    def send(self, message: HandlerMessage) -> None:
+        """Send a message to the worker. Raises BrokenPipeError if it has ended."""
+        frame = encode_frame(message)
+        with self._locked():
+            self._write(frame)
+
+    def spend(self, budget: str, amount: str) -> SpendResponse:
+        """Ask the worker to deduct from a budget."""
+        frame = encode_frame(Spend(budget[:NAME_CHARS_MAX], amount))
+        with self._locked():
+            self._write(frame)
+            return decode_spend_response(self.receive())
+
+
+def _to_raised(error: BaseException) -> Raised:
+    name = type(error).__name__[:NAME_CHARS_MAX]
+    kind = name if re.fullmatch(ERROR_KIND_PATTERN, name) else "Exception"
+    try:
+        message = str(error)
+    except Exception:  # noqa: BLE001  # the handler's exception may fail here, too
+        message = ""
+    printable = message.encode(errors="replace").decode()[:ERROR_CHARS_MAX]
+    return Raised(kind, printable, isinstance(error, Stopped))
+
+
+def run_call(handler: Handler, call: Call) -> HandlerMessage:
+    """Run a handler and return the message for the worker: `Returned` or `Raised`, whatever the handler does."""
+    try:
+        value = handler(call)
+        if inspect.iscoroutine(value):
+            import asyncio  # lazy, as imports slow each fork; the zygote preloads it for async handlers
+
+            value = asyncio.run(value)
+    except BaseException as error:  # noqa: BLE001  # SystemExit is a failure, too
+        return _to_raised(error)
+    try:
+        content = to_json_bytes(value)
+    except BadPayload as error:
+        return Raised("BadOutput", f"the handler returned {error}"[:ERROR_CHARS_MAX], stopped=False)
+    if len(content) > OUTPUT_BYTES_MAX:
+        message = f"the handler returned {len(content)} bytes, more than {OUTPUT_BYTES_MAX}; store it and return a link"
+        return Raised("OutputTooLarge", message, stopped=False)
+    return Returned(msgspec.Raw(content))
+
+
+class CallMessage(msgspec.Struct, frozen=True, kw_only=True):
+    """A call as it is sent over the pipe."""
+
+    job_id: str
+    topic: str
+    payload: Any
+    constraints: dict[str, Any]
+    attempt: int
+    agent_id: str
+    on_behalf_of: str | None
+    credentials: dict[str, str]
+    tool_hash: str | None = None
+
+
+def serve_call(handler: Handler, to_worker_fd: int, from_worker_fd: int, stop_fd: int) -> None:
+    """The main function of a handler's process: read the call, run the handler, send the result."""
+    channel = Channel(to_worker_fd, from_worker_fd)
+    os.register_at_fork(after_in_child=channel.reset_after_fork)
+    _serve(handler, channel, stop_fd)
+
+
+def warm_up() -> None:
+    """Run calls of a no-op handler, so that processes forked later start faster."""
+    for _ in range(WARM_UP_CALLS):
+        (up_read, to_worker_fd), (from_worker_fd, down_write), (stop_fd, stop_write) = os.pipe(), os.pipe(), os.pipe()
+        message = CallMessage(
+            job_id="", topic="", payload={}, constraints={}, attempt=1, agent_id="", on_behalf_of=None, credentials={}
+        )
+        os.write(down_write, encode_frame(message))
+        with closing(Channel(to_worker_fd, from_worker_fd)) as channel:
+            _serve(lambda _: {}, channel, stop_fd)
+        for descriptor in (up_read, to_worker_fd, from_worker_fd, down_write, stop_fd, stop_write):
+            os.close(descriptor)
+
+
+def _serve(handler: Handler, channel: Channel, stop_fd: int) -> None:
+    # The same JSON parser as in the worker, so that numbers are the same.
+    message = msgspec.convert(json.loads(channel.receive()), CallMessage)
+    call = Call(
+        **{name: getattr(message, name) for name in message.__struct_fields__},
+        progress=lambda note: channel.send(Note(str(note)[:ERROR_CHARS_MAX])),
+        stopping=PipeStopping(stop_fd),
+        spender=channel,
+    )
+    channel.send(run_call(handler, call))

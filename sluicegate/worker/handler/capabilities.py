@@ -1,0 +1,222 @@
+"""Which constraints a worker can enforce for a handler, and how. Pure.
+
+    @worker.handles(
+        "job.support.refund",
+        limits={"max_amount_usd": "refund.amount_usd"},  # checked in the payload before anything runs
+        spends=("max_affected_rows",),  # the handler calls `call.budget(...).spend` before it acts
+        enforces=("path_allowlist",),  # checked only by the handler itself, and logged as such
+    )
+
+The worker itself enforces `max_runtime_sec`, `max_output_bytes` and `network_allowlist`. Constraints that are true or
+false select credentials: `Worker(..., credentials={"": {...}, "read_only": {...}, "dry_run+read_only": {...}})` has a
+set for each combination of true ones, and the handler gets only that set. A grant with any other constraint is refused,
+because nobody would enforce it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Mapping
+from decimal import Decimal
+from typing import Any, Final
+
+import msgspec
+
+from sluicegate.grants.decision import OUTPUT, RUNTIME, EnforcedLimits, Refuse
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.paths import MISSING, check_path, compile_path, read_path
+from sluicegate.worker.handler.budget import to_exact_decimal
+from sluicegate.worker.proxy.allowlist import find_allowlist_problem, to_printable
+
+UNENFORCEABLE: Final = "constraint_unenforceable"
+EXCEEDED: Final = "constraint_exceeded"
+NETWORK: Final = "network_allowlist"
+BY_WORKER: Final = frozenset({RUNTIME, OUTPUT, NETWORK})
+"""The constraints that the worker enforces for every handler."""
+HARMLESS_FALSE: Final = frozenset({"read_only", "dry_run"})
+"""Constraints without an effect if they are `false`. For others, `false` may be the tighter value."""
+
+PathSteps = tuple[str | int, ...]
+_NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,63}")
+
+
+class Capability(msgspec.Struct, frozen=True):
+    """The constraints that one handler supports. ``limits`` are parsed payload paths."""
+
+    topics: str
+    limits: Mapping[str, PathSteps] = {}
+    spends: frozenset[str] = frozenset()
+    enforces: frozenset[str] = frozenset()
+
+    def describe(self) -> dict[str, str]:
+        """Map each constraint to how it is enforced: `worker`, `argument`, `budget` or `handler`."""
+        methods = dict.fromkeys(self.enforces, "handler") | dict.fromkeys(self.spends, "budget")
+        methods |= dict.fromkeys(self.limits, "argument") | dict.fromkeys(BY_WORKER, "worker")
+        return dict(sorted(methods.items()))
+
+
+def build_capability(
+    topics: str,
+    *,
+    limits: Mapping[str, str] | None = None,
+    spends: Collection[str] = (),
+    enforces: Collection[str] = (),
+) -> Capability:
+    """Build the `Capability` for a handler's registration. Raises BadInput if it is invalid or probably a mistake."""
+    for option, names in (("limits", limits or {}), ("spends", spends), ("enforces", enforces)):
+        if isinstance(names, str):
+            raise BadInput(f'`{option}` must be a list, not a string; write `{option}=("{names}",)`')
+        for name in names:
+            if not _NAME.fullmatch(name):
+                raise BadInput(
+                    f"`{to_printable(name)}` in `{option}` is not a constraint; see `constraint_types` in `bundle.yaml`"
+                )
+            if name in BY_WORKER:
+                raise BadInput(f"the worker enforces `{name}` itself; remove it from `{option}`")
+            if option != "enforces" and name.startswith("min_"):
+                raise BadInput(
+                    f"the worker cannot check `{name}`, because it is not an upper limit; move it to `enforces`"
+                )
+    paths = {name: _parse_path(path) for name, path in (limits or {}).items()}
+    return Capability(topics, paths, frozenset(spends), frozenset(enforces))
+
+
+def check_credential_sets(credentials: Mapping[str, Any] | None) -> frozenset[str]:
+    """Return the names of a worker's credential sets. Raises BadInput for one that no grant could select."""
+    for name in credentials or {}:
+        parts = name.split("+") if name else []
+        if parts != sorted(set(parts)) or not all(_NAME.fullmatch(part) for part in parts):
+            suggestion = "+".join(sorted({part.strip() for part in parts if part.strip()}))
+            raise BadInput(f"no grant can select the credentials `{to_printable(name)}`; rename them to `{suggestion}`")
+    return frozenset(credentials or {})
+
+
+def plan_enforcement(
+    constraints: Mapping[str, Any], payload: Any, handler: Capability, set_names: Collection[str] = ()
+) -> EnforcedLimits | Refuse:
+    """Return what to enforce for this job, or why the grant is refused. ``set_names`` names the credential sets."""
+    credential_set = _choose_credential_set(
+        {name for name, value in constraints.items() if value is True} - BY_WORKER, handler, set_names
+    )
+    if isinstance(credential_set, Refuse):
+        return credential_set
+    for name in sorted(constraints):
+        problem = _check_constraint(name, constraints[name], payload, handler)
+        if problem is not None:
+            return problem
+    amounts = handler.spends | set(handler.limits)
+    network = constraints.get(NETWORK)
+    by_handler = {name for name in handler.enforces & set(constraints) if name not in amounts}
+    return EnforcedLimits(
+        runtime_sec_max=constraints.get(RUNTIME),
+        output_bytes_max=constraints.get(OUTPUT),
+        network=None if network is None else tuple(network),
+        budget={name: constraints.get(name) for name in sorted(amounts)},
+        credential_set=credential_set,
+        by_handler=tuple(sorted(by_handler - set(credential_set.split("+")))),
+    )
+
+
+def _choose_credential_set(enabled: set[str], handler: Capability, set_names: Collection[str]) -> str | Refuse:
+    """Choose the credential set for these constraints, preferably one that leaves none of them to the handler."""
+    for names in (enabled, enabled - handler.enforces):
+        name = "+".join(sorted(names))
+        if not name or name in set_names:
+            return name
+    name = "+".join(sorted(enabled))
+    remedy = f"add a set `{name}` to the worker's `credentials`, or register the handler with `enforces`"
+    return _refuse_unenforceable(" and ".join(sorted(enabled)), handler, remedy)
+
+
+def _check_constraint(name: str, value: Any, payload: Any, handler: Capability) -> Refuse | None:
+    if name in BY_WORKER:
+        return _check_builtin_constraint(name, value, handler)
+    if isinstance(value, bool):
+        if value or name in HARMLESS_FALSE or name in handler.enforces:
+            return None  # a true flag was already used to select the credentials
+        return _refuse_unenforceable(
+            name, handler, f"if it respects `{name}: false`, register it with `enforces=({name!r},)`"
+        )
+    if name in handler.limits or name in handler.spends:
+        limit = _parse_amount(value)
+        if limit is None:
+            return _refuse_unenforceable(
+                name, handler, f"{_format_value(value)} is not a number of 0 or more; correct the policy"
+            )
+        return _check_payload_limit(name, limit, payload, handler) if name in handler.limits else None
+    if name in handler.enforces:
+        return None
+    if _parse_amount(value) is None:
+        return _refuse_unenforceable(
+            name, handler, f"if it checks this itself, register it with `enforces=({name!r},)`"
+        )
+    remedy = f"register it with `limits={{{name!r}: PATH}}`, `spends=({name!r},)` or `enforces=({name!r},)`"
+    return _refuse_unenforceable(name, handler, remedy)
+
+
+def _check_builtin_constraint(name: str, value: Any, handler: Capability) -> Refuse | None:
+    if name == NETWORK:
+        if not isinstance(value, list) or not all(isinstance(entry, str) for entry in value):
+            return _refuse_unenforceable(name, handler, "it is not a list of strings; correct the policy")
+        problem = find_allowlist_problem(value)
+        return None if problem is None else _refuse_unenforceable(name, handler, f"{problem}; correct the policy")
+    if _parse_amount(value) is None or (name == OUTPUT and not isinstance(value, int)):
+        expected = "whole number" if name == OUTPUT else "number"
+        return _refuse_unenforceable(
+            name, handler, f"{_format_value(value)} is not a {expected} of 0 or more; correct the policy"
+        )
+    return None
+
+
+def _check_payload_limit(name: str, limit: Decimal, payload: Any, handler: Capability) -> Refuse | None:
+    steps = handler.limits[name]
+    value = read_path(payload, steps)
+    location = f"`{_format_path(steps)}` of the payload"
+    if value is MISSING:
+        return Refuse(EXCEEDED, f"{location} is missing, but handler `{handler.topics}` checks `{name}` there")
+    amount = _parse_amount(value)
+    if amount is None:
+        return Refuse(EXCEEDED, f"{location} is not a number of 0 or more, so `{name}` cannot be checked")
+    if amount > limit:
+        return Refuse(
+            EXCEEDED,
+            (
+                f"{location} is {to_printable(f'{amount:f}', 40)}, more than `{name}` allows "
+                f"({to_printable(f'{limit:f}', 40)})"
+            ),
+        )
+    return None
+
+
+def _refuse_unenforceable(name: str, handler: Capability, remedy: str) -> Refuse:
+    message = f"cannot enforce constraint `{to_printable(name)}` for handler `{to_printable(handler.topics)}`: {remedy}"
+    return Refuse(UNENFORCEABLE, message)
+
+
+def _format_value(value: Any) -> str:
+    return (
+        f"`{to_printable(str(value), 40)}`" if isinstance(value, str | float | None) else f"its {type(value).__name__}"
+    )
+
+
+def _parse_amount(value: Any) -> Decimal | None:
+    try:
+        return to_exact_decimal(value)
+    except BadInput:
+        return None
+
+
+def build_manifest(pool: str, handlers: Iterable[Capability], set_names: Collection[str]) -> dict[str, Any]:
+    """Describe what a worker can enforce, for `policy check --workers`. Handlers are listed in matching order."""
+    handles = [{"topics": handler.topics, "constraints": handler.describe()} for handler in handlers]
+    return {"pool": pool, "credentials": sorted(set_names), "handles": handles}
+
+
+def _parse_path(path: str) -> PathSteps:
+    if check_path(str(path)) is not None:
+        raise BadInput(f"`{to_printable(str(path))}` is not a payload path; write it like `order.lines[0].price`")
+    return compile_path(str(path))
+
+
+def _format_path(steps: PathSteps) -> str:
+    return "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in steps).removeprefix(".")

@@ -1,0 +1,124 @@
+"""The messages between a worker and a handler's process: four bytes of length (big endian) and one JSON value.
+
+They use pipes, not a socket: a socket can pass file descriptors, and closing a hostile one may hang. The worker does
+not trust the process: an invalid frame, or one longer than ``FRAME_BYTES_MAX``, is `BadFrame`, and the attempt fails.
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Annotated, Final
+
+import msgspec
+
+from sluicegate.grants.outcomes import ERROR_CHARS_MAX
+from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX
+
+FRAME_BYTES_MAX: Final = MESSAGE_BYTES_MAX
+CALL_BYTES_MAX: Final = 8 * MESSAGE_BYTES_MAX
+"""Larger than a payload, because Python may write numbers with more digits."""
+NAME_CHARS_MAX: Final = 200
+AMOUNT_CHARS_MAX: Final = 1_000
+LENGTH_BYTES: Final = 4
+ERROR_KIND_PATTERN: Final = "[A-Za-z_][A-Za-z0-9_]*"
+"""The form of an error's kind. Everybody who reads the log sees it, so it cannot be free text."""
+_LENGTH: Final = struct.Struct(">I")
+
+
+class BadFrame(Exception):
+    """An invalid frame: too long, not JSON, or of an unknown type."""
+
+
+class Note(msgspec.Struct, frozen=True, tag="note", forbid_unknown_fields=True):
+    """A progress note for people."""
+
+    text: Annotated[str, msgspec.Meta(max_length=ERROR_CHARS_MAX)]
+
+
+class Spend(msgspec.Struct, frozen=True, tag="spend", forbid_unknown_fields=True):
+    """The handler deducts from a budget; the amount is a decimal string. An amount of 0 asks what is left."""
+
+    budget: Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX)]
+    amount: Annotated[str, msgspec.Meta(max_length=AMOUNT_CHARS_MAX)]
+
+
+class Returned(msgspec.Struct, frozen=True, tag="returned", forbid_unknown_fields=True):
+    """The JSON that the handler returned, byte for byte."""
+
+    content: msgspec.Raw
+
+
+class Raised(msgspec.Struct, frozen=True, tag="raised", forbid_unknown_fields=True):
+    """The handler raised an exception; ``stopped`` if it was `Stopped`."""
+
+    kind: Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX, pattern=rf"\A{ERROR_KIND_PATTERN}\Z")]
+    message: Annotated[str, msgspec.Meta(max_length=ERROR_CHARS_MAX)]
+    stopped: bool
+
+
+HandlerMessage = Note | Spend | Returned | Raised
+"""The messages of a handler's process."""
+
+
+class SpendResponse(msgspec.Struct, frozen=True):
+    """The answer to `Spend`: what is left (None: no limit), or why it was refused.
+
+    ``exceeded``: too little is left. Otherwise the budget or the amount was invalid.
+    """
+
+    remaining: str | None = None
+    refused: str | None = None
+    exceeded: bool = False
+
+
+_MESSAGE_DECODER: Final = msgspec.json.Decoder(HandlerMessage)
+_RESPONSE_DECODER: Final = msgspec.json.Decoder(SpendResponse)
+
+
+def encode_frame(value: msgspec.Struct, bytes_max: int = FRAME_BYTES_MAX) -> bytes:
+    """Encode a message as a frame. Raises BadFrame if it is longer than ``bytes_max``."""
+    content = msgspec.json.encode(value)
+    if len(content) > bytes_max:
+        raise BadFrame(f"{len(content)} bytes, more than {bytes_max}")
+    return _LENGTH.pack(len(content)) + content
+
+
+class FrameSplitter:
+    """Splits a stream of bytes into frames."""
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+
+    def feed(self, data: bytes) -> list[bytes]:
+        """Add bytes and return the frames that are now complete. Raises BadFrame as soon as a length is too large."""
+        self._buffer += data
+        frames: list[bytes] = []
+        start = 0
+        while len(self._buffer) - start >= LENGTH_BYTES:
+            (size,) = _LENGTH.unpack_from(self._buffer, start)
+            if size > FRAME_BYTES_MAX:
+                raise BadFrame(f"a frame of {size} bytes, more than {FRAME_BYTES_MAX}")
+            end = start + LENGTH_BYTES + size
+            if len(self._buffer) < end:
+                break
+            frames.append(bytes(self._buffer[start + LENGTH_BYTES : end]))
+            start = end
+        del self._buffer[:start]
+        return frames
+
+
+def decode_message(frame: bytes) -> HandlerMessage:
+    """Decode a message from a handler's process. Raises BadFrame."""
+    try:
+        message: HandlerMessage = _MESSAGE_DECODER.decode(frame)
+        return message
+    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
+        raise BadFrame(f"not a valid message: {type(error).__name__}") from None
+
+
+def decode_spend_response(frame: bytes) -> SpendResponse:
+    """Decode the worker's response to `Spend`. Raises BadFrame."""
+    try:
+        return _RESPONSE_DECODER.decode(frame)
+    except msgspec.MsgspecError:
+        raise BadFrame("the worker's answer cannot be read") from None

@@ -1,0 +1,147 @@
+"""The handlers of a worker: which one takes a topic, what constraints it supports, and the process it runs in."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Collection, Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from sluicegate.grants.decision import Refuse, Start
+from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.worker.handler.call import CallMessage, Handler
+from sluicegate.worker.handler.capabilities import (
+    Capability,
+    build_capability,
+    check_credential_sets,
+    plan_enforcement,
+)
+from sluicegate.worker.handler.log import HandlerLog
+from sluicegate.worker.handler.process import HandlerProcess
+from sluicegate.worker.handler.sandbox import HiddenPath, Isolation, record_hidden_path
+from sluicegate.worker.handler.zygote_process import Zygote, build_environment, detect_isolation
+
+Credentials = Mapping[str, Mapping[str, str]]
+"""Credentials by the constraints that select them, such as `read_only`; the default set has an empty name."""
+
+
+class RegisteredHandler(NamedTuple):
+    """One registered handler."""
+
+    pattern: re.Pattern[str]
+    handler: Handler
+    capability: Capability
+
+
+def _compile_glob(glob: str) -> re.Pattern[str]:
+    if not glob or any(char in glob for char in "?["):
+        raise BadInput(f"invalid topic pattern `{glob}`; use `*` for any characters, not `?` or `[`")
+    return re.compile(".*".join(re.escape(part) for part in glob.split("*")), re.DOTALL)
+
+
+class Handlers:
+    """The registered handlers. Between `start` and `stop` there is a process (zygote) to fork handlers from."""
+
+    def __init__(
+        self,
+        *,
+        environment: Mapping[str, str] | None = None,
+        credentials: Credentials | None = None,
+        hidden: Sequence[Path] = (),
+        log_path: Path | None = None,
+    ) -> None:
+        self._environment = dict(environment or {})
+        self._credentials = {name: dict(values) for name, values in (credentials or {}).items()}
+        self._credential_set_names = check_credential_sets(self._credentials)
+        self._hidden, self._log_path = tuple(hidden), log_path
+        self._hidden_paths: list[HiddenPath] = []
+        self._log: HandlerLog | None = None
+        self._registered: list[RegisteredHandler] = []
+        self._zygote: Zygote | None = None
+
+    def __bool__(self) -> bool:
+        return bool(self._registered)
+
+    def add(
+        self,
+        glob: str,
+        handler: Handler,
+        *,
+        limits: Mapping[str, str] | None = None,
+        spends: Collection[str] = (),
+        enforces: Collection[str] = (),
+    ) -> None:
+        """Register a handler. Raises BadInput for an invalid pattern or registration."""
+        handler_capability = build_capability(glob, limits=limits, spends=spends, enforces=enforces)
+        self._registered.append(RegisteredHandler(_compile_glob(glob), handler, handler_capability))
+
+    @property
+    def capabilities(self) -> list[Capability]:
+        """The constraints that each handler supports, in the order of registration."""
+        return [entry.capability for entry in self._registered]
+
+    @property
+    def credential_set_names(self) -> frozenset[str]:
+        """The names of the credential sets."""
+        return self._credential_set_names
+
+    def find(self, topic: str) -> int | None:
+        """Return the index of the first handler whose pattern matches, or None."""
+        matches = (index for index, entry in enumerate(self._registered) if entry.pattern.fullmatch(topic))
+        return next(matches, None)
+
+    def apply_constraints(self, index: int, start: Start) -> Start | Refuse:
+        """Add the limits to enforce to ``start``, or return why the job must not start."""
+        terms = plan_enforcement(
+            start.constraints, start.payload, self._registered[index].capability, self._credential_set_names
+        )
+        return terms if isinstance(terms, Refuse) else Start(start.payload, start.constraints, terms)
+
+    def start(self) -> None:
+        """Start the process that loads the handlers, without waiting for it. Raises BadInput."""
+        if self._log_path is not None:
+            try:
+                self._log = HandlerLog(self._log_path)
+            except OSError as error:
+                raise BadInput(f"cannot write the handler log `{self._log_path}`: {error.strerror}") from None
+        self._hidden_paths = [record_hidden_path(path) for path in self._hidden]
+        handlers = [(entry.capability.topics, entry.handler) for entry in self._registered]
+        self._zygote = Zygote(handlers, build_environment(os.environ, self._environment))
+
+    def wait_until_ready(self) -> Isolation:
+        """Wait until the handlers are loaded. Raises BadInput if one cannot be loaded, Unavailable."""
+        if self._zygote is None:
+            raise Unavailable("the handlers are not started; call `start` first")
+        return self._zygote.wait_until_ready().isolation
+
+    @property
+    def isolation_support(self) -> Isolation:
+        """How handlers are isolated on this machine."""
+        return detect_isolation() if self._zygote is None else self.wait_until_ready()
+
+    def create_process(
+        self, index: int, call_message: CallMessage, start: Start, on_note: Callable[[str], None]
+    ) -> HandlerProcess:
+        """Create the process for one attempt, without starting it."""
+        if self._zygote is None:
+            raise Unavailable("the handlers are not started; call `start` first")
+        return HandlerProcess(
+            self._zygote,
+            index,
+            call_message,
+            start.limits,
+            hidden=self._hidden_paths,
+            on_note=on_note,
+            log=None if self._log is None else self._log.write,
+        )
+
+    def get_credentials(self, start: Start) -> dict[str, str]:
+        """Return the credentials that this job's constraints select."""
+        return self._credentials.get(start.limits.credential_set, {})
+
+    def stop(self) -> None:
+        """End the process and everything that still runs."""
+        zygote, self._zygote = self._zygote, None
+        if zygote is not None:
+            zygote.close()

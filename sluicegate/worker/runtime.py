@@ -1,0 +1,533 @@
+"""The client for workers: it runs jobs that were allowed, each at most once.
+
+    worker = Worker(settings, "default")
+
+    @worker.handles("job.deploy.*")
+    def deploy(call):
+        return {"deployed": call.payload["version"]}
+
+    worker.run()
+
+One thread (`run`) owns the Kafka consumer and the transactions. It takes a grant by committing `Started` and the offset
+in one transaction. Only then does the handler run, so an attempt starts at most once despite crashes or rebalances. The
+`Output` needs no transaction, because only the first one counts. If a worker disappears during a job, the outputs
+processor decides what happens next.
+
+Each handler call runs in its own process, which enforces the constraints of the grant. The process shares no memory
+with your program or with other calls: open connections inside the handler, and return the result. It cannot see the run
+folder or the worker's environment, except for paths and locale; add variables with ``environment``. What it prints is
+discarded, or appended to ``handler_log``.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections import ChainMap, OrderedDict
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from sluicegate.grants.authority import get_grant_scope
+from sluicegate.grants.control import get_latest_control, require_trusted_gates, start_control_reader
+from sluicegate.grants.decision import Judgement, Lapse, Refuse, Start, Wait, WorkerControl
+from sluicegate.grants.outcomes import StopResponse
+from sluicegate.grants.records import WorkerEvents
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import BadInput, IndeterminateCommit, SluicegateError, StaleControl, Unavailable
+from sluicegate.streams.contract.engine import ABORTING_SEC_MAX, ControlSource, OutputRecord
+from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.topics import to_kafka_name
+from sluicegate.streams.contract.wall_clock import now_ms
+from sluicegate.streams.control.reader import ControlReader
+from sluicegate.streams.kafka.client import Publisher
+from sluicegate.streams.kafka.transact import NothingWritten, ProducerFenced, Transactor
+from sluicegate.streams.keys.folder import load_pool_signer
+from sluicegate.streams.keys.identity import Verifier
+from sluicegate.streams.keys.keyrings import WORKER_KEY_TIMEOUT_SEC, create_keyring
+from sluicegate.streams.keys.logins import build_kafka_config
+from sluicegate.worker.attempts import Attempt, build_heartbeats
+from sluicegate.worker.consumer import GrantConsumer
+from sluicegate.worker.handler.call import CallMessage, Handler
+from sluicegate.worker.handler.capabilities import build_manifest
+from sluicegate.worker.handler.sandbox import Isolation
+from sluicegate.worker.handlers import Credentials, Handlers
+from sluicegate.worker.health import WorkerHealth
+from sluicegate.worker.outbox import Outbox, ResultQueue
+from sluicegate.worker.partition_state import WaitingGrant
+from sluicegate.worker.waiting_grants import judge_waiting_grant
+
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
+SEEN_GRANTS_MAX: Final = 100_000
+"""How many grant ids a worker remembers."""
+POLL_SEC: Final = 0.05
+IDLE_POLL_SEC: Final = 0.25  # a grant ends the wait at once
+BUSY_POLL_SEC: Final = 0.005  # the poll interval while handlers run; short, because it delays new grants
+RECONNECT_DELAY_SEC: Final = 1.0
+"""How long a worker waits before it connects again. Connecting itself waits up to 30 s for Kafka."""
+TRANSIENT_ERRORS: Final = (NothingWritten, StaleControl, Unavailable)
+"""Errors that stop once Kafka is back. After an IndeterminateCommit running jobs continue; see `_run_once`."""
+PUBLISH_SEC_MAX: Final = 2.0
+"""How long a worker waits for Kafka to confirm an output, before it writes it again in a transaction."""
+STOP_SEC_MAX: Final = 30.0
+"""How long a stopping worker waits for its running jobs."""
+
+_LOGGER: Final = logging.getLogger("sluicegate.worker")
+_NOT_ISOLATED: Final = (
+    "worker %s does not isolate its handlers (%s): they can read its keys and get around `network_allowlist`; "
+    "run only handlers that you trust, or use Linux with user namespaces"
+)
+H = TypeVar("H", bound=Handler)
+
+
+class Worker:
+    """One worker of a pool. Register handlers with `handles`, then call `run`, or `start` and `stop`.
+
+    Each call of a handler runs in a process of its own: open connections inside the handler, and return the result.
+
+    Args:
+        settings: Where Kafka and the keys are.
+        pool: The pool whose jobs it takes.
+        handlers: Handlers by topic pattern, as an alternative to `handles`.
+        control: For tests: replaces the reader of operators' commands.
+        instance: Its name, which must be unique in the pool and stay the same over restarts.
+        jobs_max: How many jobs run at once; by default the setting `handlers_max`.
+        credentials: Maps constraints such as `read_only` to the credentials for jobs with that constraint.
+        environment: Variables for handlers, which otherwise see only paths and locale.
+        handler_log: The log file for what handlers print; by default that is discarded.
+        clock_ms: For tests: returns the time in milliseconds since the epoch.
+
+    Raises:
+        BadInput: `jobs_max` is below 1, or no grant could select a set of `credentials`.
+
+    Example:
+        ```python
+        worker = Worker(Settings(), "deploy")
+
+        @worker.handles("job.deploy.*")
+        def deploy(call):
+            return {"deployed": call.payload["version"]}
+
+        worker.run()
+        ```
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        pool: str = "default",
+        handlers: Mapping[str, Handler] | None = None,
+        *,
+        control: ControlSource[WorkerControl] | None = None,
+        instance: str = "",
+        jobs_max: int | None = None,
+        credentials: Credentials | None = None,
+        environment: Mapping[str, str] | None = None,
+        handler_log: Path | None = None,
+        clock_ms: Callable[[], int] = now_ms,
+    ) -> None:
+        instance = instance or settings.instance("1")
+        self.pool, self.worker_id = pool, f"{pool}.{instance}"
+        self.jobs_max = settings.handlers_max if jobs_max is None else jobs_max
+        """How many jobs run at once."""
+        if self.jobs_max < 1:
+            raise BadInput(f"`jobs_max` must be 1 or more, not `{jobs_max}`")
+        self._settings, self._injected_control = settings, control
+        self._user, self._instance, self._clock_ms = f"worker.{pool}", instance, clock_ms
+        self._handlers = Handlers(
+            environment=environment,
+            credentials=credentials,
+            hidden=settings.secret_paths,
+            log_path=handler_log,
+        )
+        for glob, handler in (handlers or {}).items():
+            self.handles(glob)(handler)
+        self._codec = Codec(get_registry(settings.registry_url))
+        self._gates: Mapping[str, Verifier] = {}
+        self._keys = create_keyring(
+            settings, lambda: load_pool_signer(settings, pool), timeout_sec=WORKER_KEY_TIMEOUT_SEC
+        )
+        self._events = WorkerEvents(self._codec, self.worker_id, self._keys, settings.tenant)
+        self._running: dict[str, Attempt] = {}
+        self._finished = ResultQueue()
+        self._outbox = Outbox()
+        self._seen_grant_ids: OrderedDict[str, None] = OrderedDict()
+        self._lease_sec = settings.attempt_lease_sec  # until the control state sets another
+        self._stopping, self._ready = threading.Event(), threading.Event()
+        self._health = WorkerHealth(settings, self.worker_id, self.jobs_max, self._stopping)
+        self._thread: threading.Thread | None = None
+        self._aborted_since: float | None = None
+        self.failure: BaseException | None = None
+        """The error that ended the worker after `start`; None if there was none."""
+
+    def handles(
+        self,
+        glob: str,
+        *,
+        limits: Mapping[str, str] | None = None,
+        spends: Collection[str] = (),
+        enforces: Collection[str] = (),
+    ) -> Callable[[H], H]:
+        """Register a handler. The first one whose pattern matches a job's topic runs it.
+
+        The worker enforces run time, output size and network access for every handler. For other constraints, say how
+        they are enforced. Jobs with any other constraint are refused.
+
+        Args:
+            glob: The pattern of topics; `*` matches any characters.
+            limits: Maps a constraint to the payload path that the worker checks against it.
+            spends: The constraints that the handler takes from `Call.budget`.
+            enforces: The constraints that the handler checks itself.
+
+        Returns:
+            A decorator for a function, plain or `async`, that takes a `Call` and returns JSON.
+        """
+
+        def register(handler: H) -> H:
+            self._handlers.add(glob, handler, limits=limits, spends=spends, enforces=enforces)
+            return handler
+
+        return register
+
+    @property
+    def isolation(self) -> Isolation:
+        """Whether this machine can isolate handlers with Linux namespaces, and if not, why."""
+        return self._handlers.isolation_support
+
+    def manifest(self) -> dict[str, Any]:
+        """Return the constraints that this worker can enforce.
+
+        Returns:
+            JSON for `sluicegate policy check --workers`.
+        """
+        return build_manifest(self.pool, self._handlers.capabilities, self._handlers.credential_set_names)
+
+    def run(self) -> None:
+        """Run jobs until `stop`. In the main thread SIGTERM means `stop`, and it serves health on `metrics_port`.
+
+        Once it has been ready, it reconnects and continues if Kafka is unreachable or does not confirm a commit.
+
+        Raises:
+            BadInput: There is no handler, or one cannot be pickled.
+            LoginRefused: Kafka refuses the login.
+            NotPermitted: The login may not read this pool's grants.
+            Unavailable: Kafka does not answer at startup.
+            StaleControl: The operators' commands cannot be read at startup.
+            IndeterminateCommit: Kafka does not confirm a commit before the worker is ready.
+        """
+        if not self._handlers:
+            raise BadInput(
+                f"the worker of pool `{self.pool}` has no handler; register one with `@worker.handles(TOPIC)`"
+            )
+        with self._health.as_process():
+            while True:
+                try:
+                    self._run_once()
+                    return
+                except TRANSIENT_ERRORS as error:
+                    if not self._can_reconnect(error):
+                        raise
+                    _LOGGER.warning("worker %s connects again: %s", self.worker_id, error)
+                    if self._stopping.wait(RECONNECT_DELAY_SEC):
+                        return
+
+    def _run_once(self) -> None:
+        """Run until stopped, or until Kafka is unreachable for too long. Jobs that still run then count as lost.
+
+        After an unconfirmed commit a new producer takes over, and running jobs continue. Their results may be written
+        twice; the duplicate is ignored.
+        """
+        self._handlers.start()
+        try:
+            while True:
+                try:
+                    self._connect_and_run()
+                    return
+                except IndeterminateCommit as error:
+                    if not self._can_reconnect(error):
+                        raise
+                    _LOGGER.warning("worker %s takes a new connection: %s", self.worker_id, error)
+        finally:
+            self._handlers.stop()
+            self._running.clear()
+            self._outbox.clear()
+            self._finished, self._aborted_since = ResultQueue(), None
+
+    def _can_reconnect(self, error: SluicegateError) -> bool:
+        return self._ready.is_set() and not self._stopping.is_set() and not isinstance(error, ProducerFenced)
+
+    def _connect_and_run(self) -> None:
+        settings = self._settings
+        self._health.record_tick()
+        self._gates = require_trusted_gates(settings)
+        control = self._injected_control or start_control_reader(settings, self._user, self._instance, self._codec)
+        self._events.set_signer(load_pool_signer(settings, self.pool), self._clock_ms)
+        # The producer first: it ends transactions of a previous run before any offset is read.
+        transactor = Transactor(build_kafka_config(settings, self._user), self._group_member_id, tenant=settings.tenant)
+        self._outbox.publisher = Publisher(settings, self._user, PUBLISH_SEC_MAX)
+        grants = GrantConsumer(self._settings, self._user, self._group_member_id, self.pool, self._codec)
+        try:
+            isolation = self._handlers.wait_until_ready()
+            if isolation.namespaces:
+                _LOGGER.info("worker %s isolates handlers with Linux namespaces", self.worker_id)
+            else:
+                _LOGGER.warning(_NOT_ISOLATED, self.worker_id, isolation.why)
+            while not self._stopping.is_set():
+                transactor.poll()
+                self._tick(transactor, grants, control)
+            self._drain(transactor, control)
+        except IndeterminateCommit:
+            raise
+        except SluicegateError:
+            self._try_drain(transactor, control)
+            raise
+        finally:
+            grants.close()
+            transactor.close()
+            self._outbox.publisher = None
+            if isinstance(control, ControlReader) and control is not self._injected_control:
+                control.stop()
+
+    @property
+    def _group_member_id(self) -> str:
+        return to_kafka_name(self._settings.tenant, f"{self._user}.{self._instance}")
+
+    def start(self, timeout_sec: float = 30.0) -> None:
+        """Run in a thread, and return when the worker is ready.
+
+        Args:
+            timeout_sec: How many seconds to wait for that.
+
+        Raises:
+            Unavailable: It is not ready in time.
+            SluicegateError: What `run` raises.
+        """
+        self._stopping.clear()
+        self._ready.clear()
+        self.failure = None
+        self._thread = threading.Thread(target=self._run_in_thread, name=f"worker {self.worker_id}", daemon=True)
+        self._thread.start()
+        deadline = time.monotonic() + timeout_sec
+        while not self._ready.wait(POLL_SEC):
+            if self.failure is not None:
+                raise self.failure
+            if time.monotonic() > deadline:
+                message = f"worker `{self.worker_id}` was not ready within {timeout_sec:g} s"
+                raise Unavailable(f"{message}; check that no other worker of the pool has the same `instance`")
+
+    def _run_in_thread(self) -> None:
+        try:
+            self.run()
+        except BaseException as error:  # noqa: BLE001  # `start` and `stop` raise it in the caller's thread
+            self.failure = error
+            _LOGGER.warning("worker %s ended: %s", self.worker_id, error)
+
+    def stop(self) -> None:
+        """Take no new jobs, and wait up to 30 seconds for running ones.
+
+        Raises:
+            SluicegateError: The error that ended the worker after `start`, if there was one.
+        """
+        self._stopping.set()
+        if self._thread is not None:
+            self._thread.join()
+            self._thread = None
+            if self.failure is not None:
+                raise self.failure
+
+    def _tick(self, transactor: Transactor, grants: GrantConsumer, source: ControlSource[WorkerControl]) -> None:
+        """Run the loop once. Stop commands and results are handled even if no grant can be taken."""
+        if self._running:  # with a backlog, the results of a whole round of handlers share one transaction
+            busy_sec = self._settings.commit_interval_ms / 1000 if grants.waiting else BUSY_POLL_SEC
+            self._finished.wait(len(self._running), busy_sec)
+        grants.poll(0.0 if self._running else POLL_SEC if grants.waiting or self._outbox else IDLE_POLL_SEC)
+        self._health.record_tick(source, len(self._running), assigned=grants.assigned)
+        if grants.assigned:
+            self._ready.set()
+        latest = get_latest_control(source)
+        self._lease_sec, self._events.logic_version = latest.lease_sec, latest.logic_version
+        aborted: NothingWritten | None = None
+        self._collect_results()
+        try:
+            self._take_grants(transactor, grants, source)
+        except NothingWritten as error:
+            aborted = error
+        self._ask_to_stop(get_latest_control(source))
+        try:
+            self._write_reports(transactor)
+        except NothingWritten as error:
+            aborted = error
+        if aborted is None:
+            self._aborted_since = None
+        else:
+            self._handle_abort(aborted)
+
+    def _handle_abort(self, error: NothingWritten) -> None:
+        """Log an aborted transaction, usually due to a rebalance. Nothing was written; the worker retries.
+
+        If transactions keep aborting, for example because of a missing ACL, the worker ends.
+        """
+        _LOGGER.info("worker %s: %s", self.worker_id, error)
+        now = time.monotonic()
+        self._aborted_since = self._aborted_since or now
+        if now - self._aborted_since > ABORTING_SEC_MAX:
+            raise error
+
+    def _take_grants(self, transactor: Transactor, grants: GrantConsumer, source: ControlSource[WorkerControl]) -> None:
+        if not grants.waiting:
+            return
+        free_slots = self.jobs_max - len(self._running)
+        # Only a worker that may start a job needs a fresh control state.
+        control = source.current() if free_slots > 0 else get_latest_control(source)
+        now_ms = self._clock_ms()
+        taken: list[WaitingGrant] = []
+        starts: list[tuple[int, WaitingGrant, Start]] = []
+        outputs: list[OutputRecord] = []
+        seen = ChainMap[str, None]({}, self._seen_grant_ids)
+        for waiting in grants.waiting:
+            judgement = self._judge(waiting, now_ms, seen, control, has_slot=len(starts) < free_slots)
+            if isinstance(judgement, Wait):
+                continue
+            taken.append(waiting)
+            if waiting.grant is None or judgement is None:
+                outputs.append(self._events.build_unreadable(waiting.record))
+                continue
+            if isinstance(judgement, Start):
+                seen[waiting.grant.grant_id] = None
+                starts.append((len(outputs), waiting, judgement))
+                outputs.append(self._events.build_started(waiting.grant, waiting.record.headers))
+            elif isinstance(judgement, Lapse):
+                outputs.append(self._events.build_lapsed(waiting.grant, waiting.record.headers))
+            elif isinstance(judgement, Refuse):
+                _LOGGER.warning("refused grant %s: %s", waiting.grant.grant_id, judgement.message)
+                outputs.append(
+                    self._events.build_refused(waiting.grant, judgement.code, judgement.message, waiting.record)
+                )
+        if not taken:
+            return
+        started_at = time.monotonic()
+        published = self._outbox.commit(transactor, outputs, grants.compute_offsets(taken), grants.get_group_metadata())
+        grants.mark_taken(taken)
+        if starts:
+            control = source.current()  # again, because the commit may have waited through a Kafka outage
+        for index, waiting, start in starts:
+            waited_ms = round((time.monotonic() - started_at) * 1000)
+            self._launch(waiting, start, published[index].timestamp_ms + waited_ms, control)
+
+    def _judge(
+        self,
+        waiting: WaitingGrant,
+        now_ms: int,
+        seen: Collection[str],
+        control: WorkerControl,
+        *,
+        has_slot: bool = True,
+    ) -> Judgement | None:
+        worker_args = self._settings.tenant, self.pool, self._gates, self._keys, self._handlers
+        return judge_waiting_grant(waiting, now_ms, seen, control, *worker_args, has_slot=has_slot)
+
+    def _launch(self, waiting: WaitingGrant, start: Start, started_ms: int, control: WorkerControl) -> None:
+        """Start the handler, unless its start-by time passed or an operator stopped the job during the commit."""
+        grant = waiting.grant
+        handler_index = None if grant is None else self._handlers.find(grant.topic)
+        if grant is None or handler_index is None:
+            return
+        self._seen_grant_ids[grant.grant_id] = None
+        while len(self._seen_grant_ids) > SEEN_GRANTS_MAX:
+            self._seen_grant_ids.popitem(last=False)
+        scope = get_grant_scope(grant)
+        detail = None
+        if started_ms > grant.start_by_ms:
+            detail = f"started {started_ms - grant.start_by_ms} ms after the start-by time, so nothing ran"
+        elif control.find_pause(*scope) or control.find_revocation(grant.control_offset, *scope):
+            detail = "an operator paused or revoked the job just before it ran, so nothing ran"
+        if detail is not None:
+            self._outbox.append(self._events.build_ended(grant, "lapsed", detail, waiting.record.headers))
+            return
+        attempt = Attempt(grant, waiting.record.headers, time.monotonic() + self._lease_sec / 3, control.offset)
+        call_message = CallMessage(
+            job_id=grant.job_id,
+            topic=grant.topic,
+            payload=start.payload,
+            constraints=start.constraints,
+            attempt=grant.attempt,
+            agent_id=grant.agent_id,
+            on_behalf_of=grant.on_behalf_of,
+            tool_hash=grant.tool_hash,
+            credentials=self._handlers.get_credentials(start),
+        )
+        for name in start.limits.by_handler:
+            _LOGGER.info("job %s: constraint `%s` is enforced only by the handler itself", grant.job_id, name)
+        self._running[grant.grant_id] = attempt
+        attempt.run(
+            self._handlers.create_process(handler_index, call_message, start, attempt.progress),
+            start.limits,
+            self._finished.put,
+        )
+
+    def _ask_to_stop(self, control: WorkerControl) -> None:
+        """Ask running jobs in a stopped scope to stop, even while all slots are full or Kafka is down."""
+        now = time.monotonic()
+        for attempt in self._running.values():
+            for stop in control.find_stops_after(attempt.control_offset, *get_grant_scope(attempt.grant)):
+                attempt.stops.add_command(stop, now)
+
+    def _collect_results(self) -> None:
+        """Collect the results of handlers that have ended, and free their slots."""
+        for result in self._finished.take():
+            attempt = self._running[result.grant.grant_id]
+            self._queue_breaches(attempt)
+            try:
+                outputs = self._events.build_output(result, attempt.headers, attempt.violated)
+            except Unavailable:  # no encryption key yet: keep sending heartbeats and try again
+                self._finished.put_back(result)
+                continue
+            del self._running[result.grant.grant_id]
+            self._queue_stop_responses(attempt, attempt.stops.on_handler_ended(stopped=result.stopped))
+            self._outbox.extend(outputs)
+
+    def _write_reports(self, transactor: Transactor) -> None:
+        """Write results and heartbeats. Nothing is lost if the transaction aborts."""
+        now = time.monotonic()
+        for attempt in self._running.values():
+            self._queue_breaches(attempt)
+            self._queue_stop_responses(attempt, attempt.stops.enforce_deadlines(now))
+        heartbeats = build_heartbeats(self._events, self._running.values(), now, self._lease_sec)
+        if self._outbox or heartbeats:
+            self._outbox.write(transactor, heartbeats)
+
+    def _queue_stop_responses(self, attempt: Attempt, responses: list[StopResponse]) -> None:
+        self._outbox.extend(
+            [self._events.build_stop_answered(attempt.grant, response, attempt.headers) for response in responses]
+        )
+
+    def _queue_breaches(self, attempt: Attempt) -> None:
+        for number, breach in attempt.take_breaches():
+            self._outbox.append(self._events.build_breached(attempt.grant, number, breach, attempt.headers))
+
+    def _drain(self, transactor: Transactor, source: ControlSource[WorkerControl]) -> None:
+        deadline = time.monotonic() + STOP_SEC_MAX
+        while self._running or self._outbox:
+            with suppress(SluicegateError):  # if the control reader has failed, still report the results
+                self._ask_to_stop(get_latest_control(source))
+            self._collect_results()
+            try:
+                self._write_reports(transactor)
+            except NothingWritten as error:
+                _LOGGER.info("worker %s: %s", self.worker_id, error)
+            if time.monotonic() > deadline:
+                _LOGGER.warning(
+                    "worker %s stops; %d jobs still run and count as lost", self.worker_id, len(self._running)
+                )
+                return
+            threading.Event().wait(POLL_SEC if self._running else 0.0)
+
+    def _try_drain(self, transactor: Transactor, source: ControlSource[WorkerControl]) -> None:
+        try:
+            self._drain(transactor, source)
+        except SluicegateError as error:
+            _LOGGER.warning("worker %s could not write the results of its jobs: %s", self.worker_id, error)
