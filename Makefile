@@ -172,20 +172,22 @@ KUBERNETES := k8s.io/kubernetes@v1.34.3
 $(TOOLS)/kubernetes.json: | $(STAMP)
 	@go mod download $(KUBERNETES) && mkdir -p $(@D) && install -m 644 "$$(go env GOMODCACHE)/$(KUBERNETES)/api/openapi-spec/swagger.json" $@
 
-check: $(DEV_STAMP) ## lint, format, layers and types
+check: $(DEV_STAMP) ## lint, format, conventions, layers, types, and that an editor resolves every import
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
+	$(BIN)/python scripts/check_conventions.py
 	$(BIN)/lint-imports --no-cache --no-logo
 	$(BIN)/mypy
+	$(BIN)/pyright --pythonpath $(BIN)/python
 
 docs: $(DEV_STAMP) ## the documents and the API reference as a site in build/site; a warning is an error
-	$(BIN)/python docs/collect_pages.py build/pages
-	$(BIN)/python docs/collect_examples.py build/examples
+	$(BIN)/python scripts/collect_pages.py build/pages
+	$(BIN)/python scripts/collect_examples.py build/examples
 	$(BIN)/mypy build/examples
 	$(BIN)/zensical build --strict --clean
 
 bench: $(STAMP) ## the figures of docs/figures.md; BENCH="jobs gate" measures only these; judgement and hooks take TRACES=FOLDER
-	PYTHONPATH=tests $(BIN)/python -m bench.main $(BENCH) $(if $(TRACES),--traces $(TRACES))
+	$(BIN)/python -m tests.bench.main $(BENCH) $(if $(TRACES),--traces $(TRACES))
 
 .PHONY: faketime failures
 faketime:
@@ -194,7 +196,7 @@ faketime:
 		{ echo 'the campaign of failures needs two packages: apt-get install libfaketime iproute2' >&2; exit 1; }
 
 failures: $(DEV_STAMP) faketime ## 30 failures of three brokers under load, as root (FAILURES="--rounds 2 hang" chooses)
-	$(BIN)/python tests/support/failure_rounds.py $(FAILURES)
+	$(BIN)/python tests/support/crashes/failure_rounds.py $(FAILURES)
 
 CONTAINER_TESTS := tests/infra/test_containers.py
 HAS_DOCKER = $(shell docker info >/dev/null 2>&1 && echo yes)
@@ -239,7 +241,7 @@ SBOM := $(BIN)/uv tool run --quiet --python $(BIN)/python --from cyclonedx-bom==
 
 released-schemas: $(DEV_STAMP) ## record the schemas and the test logs of this version, before it is released
 	$(BIN)/python -m sluicegate.schemas.export --release
-	$(BIN)/python tests/support/released_logs.py record tests/corpus/released/$(VERSION)
+	$(BIN)/python tests/support/releases/released_logs.py record tests/corpus/released/$(VERSION)
 
 # From the last commit, so that no stray file is shipped. The SBOM describes the wheel as installed with the lock.
 release: $(DEV_STAMP) ## wheel, source archive, SBOM, AsyncAPI and checksums of the last commit, in dist; publishes nothing

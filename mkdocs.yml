@@ -1,4 +1,4 @@
-# The site that `make docs` builds with Zensical. docs/collect_pages.py fills `docs_dir`.
+# The site that `make docs` builds with Zensical. scripts/collect_pages.py fills `docs_dir`.
 site_name: Sluicegate
 docs_dir: build/pages
 site_dir: build/site

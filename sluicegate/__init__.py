@@ -1,6 +1,6 @@
 """Human oversight of AI agents: a gate outside the model, on Kafka.
 
-`gated` and `conversation` need only the light install. The other names need the extra `kafka`.
+`gated` and `conversation` work in an install without extras. The other names need the extra `kafka`.
 
 Example:
     ```python
@@ -46,11 +46,11 @@ __all__ = [
     "conversation",
     "gated",
 ]
-_LIGHT_NAMES: Final = ("conversation", "gated")
+_ADAPTER_NAMES: Final = ("conversation", "gated")
 
 
 def __getattr__(name: str) -> Any:
-    """Import on first use: every command loads this module, and the light install has no Kafka client."""
+    """Import on first use: every command loads this module, and the Kafka client may not be installed."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module("sluicegate.adapters" if name in _LIGHT_NAMES else "sluicegate.clients"), name)
+    return getattr(import_module("sluicegate.adapters" if name in _ADAPTER_NAMES else "sluicegate.clients"), name)

@@ -1,15 +1,15 @@
-"""Detect a light install, which has only the adapters and lacks the extra `kafka`."""
+"""Detect an install without extras. It has no Kafka client, so only the adapters work in it."""
 
 from __future__ import annotations
 
 from importlib.util import find_spec
 
 
-def is_light_install() -> bool:
+def lacks_kafka_extra() -> bool:
     """Return whether the extra `kafka` is missing. Checks several packages, since a program may have some anyway."""
     return not all(map(find_spec, ("confluent_kafka", "ahocorasick_rs", "msgspec", "rfc8785", "typer")))
 
 
 def format_missing_extra(feature: str, extra: str = "kafka") -> str:
-    """Return the message for something that a light install cannot do."""
-    return f"`{feature}` is not part of the light install; run `pip install 'sluicegate[{extra}]'` in its place"
+    """Return the message for something that an install without extras cannot do."""
+    return f"`{feature}` needs packages that are not installed; run `pip install 'sluicegate[{extra}]'`"

@@ -6,14 +6,15 @@ import gc
 import itertools
 from collections.abc import Iterator
 
-import effort
 import hypothesis
 import pytest
-from fixtures_api import api_tenant
-from fixtures_clickhouse import audit_store, clickhouse_dsn, prepared_database, shared_audit_store
-from fixtures_engine import kafka_tenant
-from fixtures_kafka import broker, kafka_dir, module_tenant, tenant
-from handler_world import any_isolation, run_dir, sandboxed, unsandboxed
+
+from tests.support import effort
+from tests.support.fixtures.api import api_tenant
+from tests.support.fixtures.clickhouse import audit_store, clickhouse_dsn, prepared_database, shared_audit_store
+from tests.support.fixtures.engine import kafka_tenant
+from tests.support.fixtures.kafka import broker, kafka_dir, module_tenant, tenant
+from tests.support.handlers.handler_world import any_isolation, run_dir, sandboxed, unsandboxed
 
 __all__ = [
     "any_isolation",

@@ -1,4 +1,4 @@
-"""The commands that also work in a light install, which has no Kafka libraries."""
+"""The commands that also work without extras, and so without a Kafka client."""
 
 from __future__ import annotations
 
@@ -7,26 +7,23 @@ from importlib import import_module
 from typing import Final
 
 INTERRUPTED: Final = 130
-LIGHT_COMMANDS: Final = {
+ADAPTER_COMMANDS: Final = {
     "mcp": ("sluicegate.adapters.mcp.command", "Run a proxy that checks every tool call to an MCP server."),
     "hooks": ("sluicegate.integrations.claude_code.install", "Check Claude Code's tool calls through its hooks."),
 }
-"""For each command of a light install: the module with its `main(argv)`, and its line of help."""
+"""For each of these commands: the module with its `main(argv)`, and its line of help."""
 
 
-def run_light(name: str, args: Sequence[str]) -> int:
-    """Run a command of `LIGHT_COMMANDS` and return its exit code."""
+def run_adapter_command(name: str, args: Sequence[str]) -> int:
+    """Run a command of `ADAPTER_COMMANDS` and return its exit code."""
     try:
-        return int(import_module(LIGHT_COMMANDS[name][0]).main(list(args)))
+        return int(import_module(ADAPTER_COMMANDS[name][0]).main(list(args)))
     except KeyboardInterrupt:
         return INTERRUPTED
 
 
 def format_version() -> str:
     """What `--version` prints."""
-    from importlib.metadata import PackageNotFoundError, version
+    from importlib.metadata import version
 
-    try:
-        return f"sluicegate {version('sluicegate')}"
-    except PackageNotFoundError:
-        return f"sluicegate {version('sluicegate-adapters')}"
+    return f"sluicegate {version('sluicegate')}"

@@ -1,20 +1,20 @@
-"""The console script. It starts the adapters' commands itself: they must start quickly, and in a light install."""
+"""The console script. It starts the adapters' commands itself: they must start quickly, and work without extras."""
 
 from __future__ import annotations
 
 import gc
 import sys
 
-from sluicegate.cli.adapter_commands import LIGHT_COMMANDS, format_version, run_light
-from sluicegate.extras import format_missing_extra, is_light_install
+from sluicegate.cli.adapter_commands import ADAPTER_COMMANDS, format_version, run_adapter_command
+from sluicegate.extras import format_missing_extra, lacks_kafka_extra
 
 
-def _run_in_light_install(name: str) -> int:
+def _run_without_extras(name: str) -> int:
     if name == "--version":
         sys.stdout.write(f"{format_version()}\n")
     elif name in ("-h", "--help"):
-        commands = "".join(f"  {command:7}{text}\n" for command, (_, text) in LIGHT_COMMANDS.items())
-        others = "This is the light install. For all other commands: pip install 'sluicegate[all]'"
+        commands = "".join(f"  {command:7}{text}\n" for command, (_, text) in ADAPTER_COMMANDS.items())
+        others = "Sluicegate is installed without extras. For all other commands: pip install 'sluicegate[all]'"
         sys.stdout.write(f"Usage: sluicegate COMMAND [--help]\n\n{commands}\n{others}\n")
     else:
         sys.stderr.write(f"error: {format_missing_extra(f'sluicegate {name}', 'all')}\n")
@@ -25,10 +25,10 @@ def _run_in_light_install(name: str) -> int:
 def main() -> None:
     """Run the command line of this process, and exit."""
     name, *args = sys.argv[1:] or ["--help"]
-    if name in LIGHT_COMMANDS:
-        sys.exit(run_light(name, args))
-    if is_light_install():
-        sys.exit(_run_in_light_install(name))
+    if name in ADAPTER_COMMANDS:
+        sys.exit(run_adapter_command(name, args))
+    if lacks_kafka_extra():
+        sys.exit(_run_without_extras(name))
     if name == "up" and {"--detach", "--help", "-h"}.isdisjoint(args):
         from sluicegate.infra.forks import start_fork_server
 

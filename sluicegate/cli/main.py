@@ -15,7 +15,7 @@ import typer.core
 import typer.main
 
 from sluicegate.cli import output
-from sluicegate.cli.adapter_commands import INTERRUPTED, LIGHT_COMMANDS, format_version, run_light
+from sluicegate.cli.adapter_commands import ADAPTER_COMMANDS, INTERRUPTED, format_version, run_adapter_command
 from sluicegate.cli.approvals import approvals, autonomy, permits, reviewers
 from sluicegate.cli.audit import audit, clickhouse
 from sluicegate.cli.audit.verify import verify
@@ -81,7 +81,7 @@ app.command(rich_help_panel=RUN)(down)
 app.command("run", rich_help_panel=RUN)(run_processor)
 app.command(rich_help_panel=RUN)(worker)
 app.command(rich_help_panel=RUN)(tail)
-for name, (_, summary) in LIGHT_COMMANDS.items():  # only for the list of commands: they read their own arguments
+for name, (_, summary) in ADAPTER_COMMANDS.items():  # only for the list of commands: they read their own arguments
     app.command(name, help=summary, rich_help_panel=RUN)(lambda: None)
 app.add_typer(kafka.app, name="kafka", rich_help_panel=HOSTS)
 for host_command in (enrol.init, enrol.enrol, enrol.revoke, enrol.members):
@@ -165,8 +165,8 @@ def run(arguments: Sequence[str] | None = None) -> int:
     """Run one command line and return its exit code. Errors are printed as one line on stderr."""
     args = _translate_old_syntax(sys.argv[1:] if arguments is None else arguments)
     try:
-        if args and args[0] in LIGHT_COMMANDS:
-            return run_light(args[0], args[1:])
+        if args and args[0] in ADAPTER_COMMANDS:
+            return run_adapter_command(args[0], args[1:])
         build_command_tree()(args=args, prog_name="sluicegate")
     except SystemExit as exit_request:
         return exit_request.code if isinstance(exit_request.code, int) else int(exit_request.code is not None)

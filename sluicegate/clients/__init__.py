@@ -5,9 +5,9 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
-from sluicegate.extras import format_missing_extra, is_light_install
+from sluicegate.extras import format_missing_extra, lacks_kafka_extra
 
-if is_light_install():
+if lacks_kafka_extra():
     raise ModuleNotFoundError(f"{format_missing_extra(__name__)}, or use `sluicegate.adapters`")
 
 if TYPE_CHECKING:

@@ -2,8 +2,8 @@
 
 It guarantees exactly what Kafka guarantees to a step: order in each partition (with gaps in the offsets for transaction
 markers), murmur2 partitioning, append times from the log's own clock, and outputs, state and offsets that appear
-together or not at all. Two runs with the same input give the same bytes. `tests/support/memory_faults.py` adds what can
-go wrong: crashes, rebalances, and open transactions of other writers.
+together or not at all. Two runs with the same input give the same bytes. `tests/support/engines/memory_faults.py`
+adds what can go wrong: crashes, rebalances, and open transactions of other writers.
 """
 
 from collections.abc import Iterator, Mapping

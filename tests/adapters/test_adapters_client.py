@@ -17,13 +17,13 @@ from uuid import UUID
 import anyio
 import httpcore2
 import pytest
-from conformance import make_png
-from fixtures_api import HELD, ApiTenant
 
 from sluicegate.adapters import AsyncClient, Client, gated
 from sluicegate.adapters.client import Refused, Unreported, new_id
 from sluicegate.api.status import INCOMPLETE, MARK_WRITTEN
 from sluicegate.schemas.errors import BadInput, Unavailable
+from tests.support.adapters.conformance import make_png
+from tests.support.fixtures.api import HELD, ApiTenant
 
 pytestmark = pytest.mark.kafka
 

@@ -12,8 +12,6 @@ from typing import Annotated, Any, Final
 
 import pandas as pd
 import pytest
-from conformance_langchain import PlannedModel
-from fixtures_api import HELD, REDACTED, ApiTenant
 from langchain.agents import create_agent
 from langchain.agents.middleware import HumanInTheLoopMiddleware, ToolRetryMiddleware, wrap_tool_call
 from langchain.tools import InjectedState, ToolRuntime
@@ -34,6 +32,8 @@ from sluicegate.adapters.langchain import Sluicegate
 from sluicegate.adapters.tools import job_id_of
 from sluicegate.api.status import MESSAGES
 from sluicegate.schemas.errors import BadInput
+from tests.support.adapters.conformance_langchain import PlannedModel
+from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
 
 pytestmark = pytest.mark.kafka
 

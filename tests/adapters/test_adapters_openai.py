@@ -29,14 +29,14 @@ from agents.mcp import MCPServer
 from agents.tool_context import ToolContext
 from agents.tracing import get_trace_provider, set_trace_provider
 from agents.tracing.provider import DefaultTraceProvider
-from fixtures_api import REDACTED, ApiTenant
 from mcp import types as mcp
 from pydantic import BaseModel, Field
-from scripted_openai import Caller
 
 from sluicegate.adapters.openai_agents import Sluicegate
 from sluicegate.api.status import MESSAGES
 from sluicegate.schemas.errors import BadInput
+from tests.support.adapters.scripted_openai import Caller
+from tests.support.fixtures.api import REDACTED, ApiTenant
 
 pytestmark = pytest.mark.kafka
 

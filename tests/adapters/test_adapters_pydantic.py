@@ -15,8 +15,6 @@ from uuid import UUID
 import httpx2
 import pandas as pd
 import pytest
-from conformance import make_png
-from fixtures_api import REDACTED, ApiTenant
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -46,6 +44,8 @@ from pydantic_ai.toolsets import CombinedToolset, WrapperToolset
 from sluicegate.adapters.pydantic_ai import Sluicegate
 from sluicegate.api.status import MESSAGES
 from sluicegate.schemas.errors import BadInput
+from tests.support.adapters.conformance import make_png
+from tests.support.fixtures.api import REDACTED, ApiTenant
 
 pytestmark = pytest.mark.kafka
 

@@ -10,55 +10,27 @@ import signal
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
-from pkgutil import resolve_name
 from typing import Any, Final
 
 import cloudpickle
 import pytest
-from fixtures_api import HELD, REDACTED, ApiTenant
-from project_sources import ROOT
 from pydantic import BaseModel, Field, SecretStr
 
 from sluicegate.adapters import constraints, conversation, gated
 from sluicegate.adapters.status import NO_ANSWER
 from sluicegate.api.status import MESSAGES, WITHHELD
 from sluicegate.schemas.errors import BadInput, BadPayload
+from tests.support.adapters.shop import FUNCTION, KINDS, LANGCHAIN, OPENAI, PYDANTIC, Shop, shop
+from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
+from tests.support.project_sources import ROOT
+
+__all__ = ["shop"]
 
 pytestmark = pytest.mark.kafka
 
-FUNCTION, LANGCHAIN, OPENAI, PYDANTIC = KINDS = (
-    "scripted_run:FunctionRun",
-    "scripted_langchain:LangChainRun",
-    "scripted_openai:OpenAIRun",
-    "scripted_pydantic:PydanticRun",
-)
 HEADINGS: Final = ("Any Python function", "LangChain and LangGraph", "OpenAI Agents SDK", "Pydantic AI")
 each_adapter = pytest.mark.parametrize("kind", KINDS)
 each_framework = pytest.mark.parametrize("kind", KINDS[1:])
-
-
-class Shop:
-    """An order, and the amounts that its tool has paid."""
-
-    def __init__(self) -> None:
-        self.order = f"o-{secrets.token_hex(4)}"
-        self.paid: list[int] = []
-
-    def run(self, kind: str, topic: str = "job.refund.pay", says: Any = lambda: "paid", **options: Any) -> Any:
-        def pay(order: str, amount: int) -> Any:
-            """Pay."""
-            self.paid.append(amount)
-            return says()
-
-        return resolve_name(kind)(topic, pay, {"order": self.order, "amount": 900}, **options)
-
-
-@pytest.fixture
-def shop(api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch) -> Shop:
-    for name, value in api_tenant.environment.items():
-        monkeypatch.setenv(name, value)
-    return Shop()
 
 
 @each_adapter
@@ -148,8 +120,7 @@ def test_a_call_that_is_killed_in_the_middle_does_not_run_again(api_tenant: ApiT
     other = type(run)(run.topic, pay, run.arguments)
     other.saved = run.saved
     command = [sys.executable, "-c", "import pickle, sys; pickle.load(sys.stdin.buffer).go()"]
-    support = Path(__file__).parents[1] / "support"
-    killed = subprocess.run(command, input=cloudpickle.dumps(other), cwd=support, check=False, timeout=60)
+    killed = subprocess.run(command, input=cloudpickle.dumps(other), check=False, timeout=60)
     assert (killed.returncode, run.go(), shop.paid) == (-signal.SIGKILL, MESSAGES["running"], [])
     api_tenant.http.post(f"/v1/jobs/{job_id}/output", json={"output": None})  # else it would lower the level of `bot`
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import json
 import re
-import secrets
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -13,77 +12,20 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from claude_code import NODE_MODULES, ScriptedModel, Step, Use, claude, interactive, scripted
-from conformance import make_png
-from fixtures_api import HELD, REDACTED, ApiTenant
-from project_sources import ROOT
 
 from sluicegate.api.status import MESSAGES, WITHHELD
 from sluicegate.integrations.claude_code import hooks
-from sluicegate.integrations.claude_code.hook_models import ToolEvent
 from sluicegate.integrations.claude_code.install import PATH, main
 from sluicegate.streams.keys.folder import hide_run_folder
+from tests.support.adapters.claude_code import NODE_MODULES, Step, Use, interactive, scripted
+from tests.support.adapters.claude_code_project import ALLOWED, Project, bash, project
+from tests.support.adapters.conformance import make_png
+from tests.support.fixtures.api import HELD, REDACTED
+from tests.support.project_sources import ROOT
+
+__all__ = ["project"]
 
 pytestmark = pytest.mark.kafka
-
-ALLOWED = "--allowedTools=Bash,Write,Edit,Read,Grep,Glob,NotebookEdit,mcp__hooked"
-
-
-def bash(command: str) -> Use:
-    return "Bash", {"command": command}
-
-
-class Project:
-    """A folder with the hooks. ``write`` is a call that needs a person, who finds it by ``mark``."""
-
-    def __init__(self, api_tenant: ApiTenant, folder: Path) -> None:
-        self.site, self.folder, self.mark = api_tenant, folder, secrets.token_hex(6)
-        self.file, self.session = folder / self.mark, self.mark
-        self.write: Use = ("Write", {"file_path": str(self.file), "content": "the model's"})
-        self.result: Any = None
-        (folder / "card").write_text(f"card {REDACTED} end")
-        (folder / "key").write_text(f"key {HELD} end")
-
-    def run(self, *steps: Step, flags: str = f"go {ALLOWED}", **variables: str) -> ScriptedModel:
-        model, self.result = claude(self.folder, self.site.environment | variables, *steps, flags=flags)
-        self.session = next(self.folder.glob("home/.claude/projects/*/*.jsonl")).stem
-        return model
-
-    def defer(self, *steps: Step) -> ScriptedModel:
-        return self.run(*steps, flags=f"{'go' if steps else '--continue'} {ALLOWED}", SLUICEGATE_DEFER="1")
-
-    def decide(self, *, approve: bool = True, **more: Any) -> str:
-        """Returns the job's id when the agent API knows the verdict."""
-        job_id = self.site.request(self.mark).job_id
-        (self.site.approve if approve else self.site.deny)(self.mark, **more)
-        self.site.http.get(f"/v1/jobs/{job_id}")
-        return job_id
-
-    def event(self, use: Use, claim: str = "first") -> dict[str, Any]:
-        call = {"tool_name": use[0], "tool_input": use[1], "tool_use_id": f"{self.mark}-{claim}"}
-        return {"session_id": self.session, "cwd": str(self.folder), **call}
-
-    def job(self, use: Use, number: int = 1) -> Any:
-        prefix = hooks._build_job_prefix(ToolEvent(**self.event(use)), str(self.folder))
-        return self.site.http.get(f"/v1/jobs/{prefix}{number:06}?wait_sec=0").json()
-
-    def hook(self, name: str, use: Use, claim: str = "first", headers: Any = (), **more: Any) -> Any:
-        """Call a hook as Claude Code does. Return the response with `hookSpecificOutput` merged into its top level."""
-        headers = {"Sluicegate-Wait-Sec": "0", "Sluicegate-Workspace": str(self.folder), **dict(headers)}
-        answer = self.site.http.post(PATH + name, json=self.event(use, claim) | more, headers=headers)
-        assert answer.status_code == 200, answer.text
-        return answer.json() | answer.json().get("hookSpecificOutput", {})
-
-
-@pytest.fixture
-def project(api_tenant: ApiTenant, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Project:
-    monkeypatch.chdir(tmp_path)
-    for name, value in api_tenant.environment.items():
-        monkeypatch.setenv(name, value)
-    monkeypatch.setenv("CLAUDE_CONFIG_DIR", str(config := tmp_path / "home/.claude"))
-    assert main(["install", "--wait=0"]) == 0
-    assert api_tenant.token not in "".join(file.read_text() for file in config.rglob("*.*"))
-    return Project(api_tenant, tmp_path)
 
 
 def test_equal_calls_are_jobs_of_their_own(project: Project) -> None:

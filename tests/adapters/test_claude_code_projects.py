@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from claude_code import ScriptedModel, Step, claude
-from fixtures_api import ApiTenant
-from test_claude_code import bash
 
 from sluicegate.api.status import MESSAGES
 from sluicegate.cli.main import run
 from sluicegate.integrations.claude_code.install import EVENTS, build_hook, main, write_hooks
+from tests.support.adapters.claude_code import ScriptedModel, Step, claude
+from tests.support.adapters.claude_code_project import bash
+from tests.support.fixtures.api import ApiTenant
 
 pytestmark = pytest.mark.kafka
 

@@ -11,15 +11,15 @@ from typing import Final
 
 import pytest
 import yaml
-from claude_code import NODE_MODULES, ScriptedModel, Step, Use, claude
-from fixtures_api import REDACTED
-from project_sources import ROOT
-from test_claude_code import ALLOWED, Project, bash, project
 
 from sluicegate.api.status import MESSAGES
 from sluicegate.cli.main import run
 from sluicegate.integrations.claude_code.draft import list_claude_code_tools
 from sluicegate.integrations.claude_code.tools import OUTPUT_ROUTES, UNREVIEWED_TOPICS
+from tests.support.adapters.claude_code import NODE_MODULES, ScriptedModel, Step, Use, claude
+from tests.support.adapters.claude_code_project import ALLOWED, Project, bash, project
+from tests.support.fixtures.api import REDACTED
+from tests.support.project_sources import ROOT
 
 __all__ = ["project"]
 

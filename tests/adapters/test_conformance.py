@@ -1,6 +1,6 @@
 """All seven adapters: the same scripted run with and without the gate. What the tool gets and the model reads is equal.
 
-Each adapter has a driver, `tests/support/conformance_NAME.py`, with its real framework or program.
+Each adapter has a driver, `tests/support/adapters/conformance_NAME.py`, with its real framework or program.
 """
 
 from __future__ import annotations
@@ -11,10 +11,11 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
-from conformance import Call, CallResult, Gate, describe_content, make_pdf, make_png
-from fixtures_api import HELD, REDACTED, ApiTenant
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
+
+from tests.support.adapters.conformance import Call, CallResult, Gate, describe_content, make_pdf, make_png
+from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
 
 pytestmark = pytest.mark.kafka
 
@@ -51,7 +52,7 @@ def run_both(
     adapter: str, calls: list[Call], api_tenant: ApiTenant, group: str, folder: Path
 ) -> tuple[list[CallResult], list[CallResult]]:
     """What is seen without the gate, and with it."""
-    run, runs = import_module(f"conformance_{adapter}").run, []
+    run, runs = import_module(f"tests.support.adapters.conformance_{adapter}").run, []
     for name, gate in (("alone", None), ("gated", Gate(api_tenant.url, api_tenant.token, group))):
         (folder / name).mkdir()
         runs.append(run(calls, gate, folder / name))

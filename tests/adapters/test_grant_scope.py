@@ -14,11 +14,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from conformance_typescript import make_project
-from fixtures_api import REDACTED, ApiTenant
-from test_adapters_python import KINDS, Shop, shop
-from test_mcp_proxy import ProxyProcess, calling, handle, text
-from waiting import until
 
 from sluicegate.adapters import Client, conversation, gated
 from sluicegate.adapters.status import NOT_ACCEPTED, Refused
@@ -28,6 +23,11 @@ from sluicegate.integrations.claude_code.hook_models import ToolEvent
 from sluicegate.integrations.claude_code.install import PATH
 from sluicegate.schemas.session import Session
 from sluicegate.streams.keys.folder import load_agent_signer
+from tests.support.adapters.conformance_typescript import make_project
+from tests.support.adapters.mcp_proxy import ProxyProcess, calling, handle, text
+from tests.support.adapters.shop import KINDS, Shop, shop
+from tests.support.fixtures.api import REDACTED, ApiTenant
+from tests.support.waiting import until
 
 __all__ = ["shop"]
 

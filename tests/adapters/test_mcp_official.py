@@ -21,20 +21,20 @@ from typing import Annotated, Any
 
 import pytest
 import uvicorn
-from fixtures_api import HELD, REDACTED, ApiTenant
-from fixtures_kafka import RunningBroker
-from fixtures_up import running_up
 from mcp import Client, StdioServerParameters, types
 from mcp.server.mcpserver import Context, MCPServer
-from project_sources import ROOT
 from pydantic import BaseModel, Field
-from waiting import until
 
 from sluicegate.adapters.client import Client as ApiClient
 from sluicegate.adapters.mcp.command import build_server
 from sluicegate.adapters.mcp.listing import fetch_tools
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.files.names import is_result_tool
+from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
+from tests.support.fixtures.kafka import RunningBroker
+from tests.support.fixtures.up import running_up
+from tests.support.project_sources import ROOT
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.kafka
 

@@ -11,7 +11,6 @@ from urllib.parse import urlsplit
 
 import httpcore2
 import pytest
-from mcp_remote import FakeMcpServer, serving
 
 from sluicegate.adapters.async_pool import AsyncPool
 from sluicegate.adapters.client import Client
@@ -21,6 +20,7 @@ from sluicegate.adapters.mcp.remote import HttpServer
 from sluicegate.adapters.mcp.server import NoAnswer, StdioServer
 from sluicegate.adapters.transport import read_events
 from sluicegate.schemas.errors import BadInput
+from tests.support.adapters.mcp_remote import FakeMcpServer, serving
 
 HELLO: dict[str, Any] = {"protocolVersion": "2025-11-25", "capabilities": {"roots": {}}, "clientInfo": {"name": "ours"}}
 

@@ -6,10 +6,9 @@ import json
 import re
 import subprocess
 
-from project_sources import ROOT
-from test_policy_draft import NOT_ASCII
-
 from sluicegate.files.names import to_topic_segment
+from tests.support.adapters.tool_names import NOT_ASCII
+from tests.support.project_sources import ROOT
 
 
 def test_typescript_makes_the_same_topics() -> None:

@@ -14,13 +14,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from conformance import make_png
-from conformance_typescript import make_project
-from fixtures_api import HELD, REDACTED, ApiTenant
-from project_sources import ROOT
 
 from sluicegate.adapters.status import NO_ANSWER, NOT_ACCEPTED
 from sluicegate.api.status import MESSAGES
+from tests.support.adapters.conformance import make_png
+from tests.support.adapters.conformance_typescript import make_project
+from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
+from tests.support.project_sources import ROOT
 
 pytestmark = pytest.mark.kafka
 

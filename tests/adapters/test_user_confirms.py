@@ -15,22 +15,12 @@ from typing import Any
 
 import agents
 import pytest
-from claude_code import Step, claude, interactive
-from cli_runner import Cli
-from conformance_langchain import PlannedModel
-from fixtures_api import ApiTenant
-from fixtures_kafka import RunningBroker
-from fixtures_up import running_up
 from langchain.agents import create_agent
 from langchain_core.runnables import RunnableConfig
 from langgraph.checkpoint.memory import InMemorySaver
 from mcp import Client, StdioServerParameters, types
-from permit_world import draft_coding_files
-from project_sources import ROOT
 from pydantic_ai import Agent, DeferredToolRequests, ModelResponse, TextPart, Tool, ToolCallPart
 from pydantic_ai.models.function import FunctionModel
-from scripted_openai import Caller
-from waiting import until
 
 from sluicegate.adapters import langchain, openai_agents, pydantic_ai
 from sluicegate.admin.policy_folder import write_texts
@@ -38,6 +28,16 @@ from sluicegate.clients.operator import Operator
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.integrations.claude_code.hooks import RETRY_ADVICE
 from sluicegate.integrations.claude_code.install import main
+from tests.support.adapters.claude_code import Step, claude, interactive
+from tests.support.adapters.conformance_langchain import PlannedModel
+from tests.support.adapters.scripted_openai import Caller
+from tests.support.cli_runner import Cli
+from tests.support.fixtures.api import ApiTenant
+from tests.support.fixtures.kafka import RunningBroker
+from tests.support.fixtures.up import running_up
+from tests.support.project_sources import ROOT
+from tests.support.waiting import until
+from tests.support.worlds.permit_world import draft_coding_files
 
 pytestmark = pytest.mark.kafka
 

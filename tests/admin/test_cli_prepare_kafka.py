@@ -11,8 +11,6 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
-from cli_runner import Cli
-from fixtures_kafka import RunningBroker
 
 from sluicegate.admin.active_policy import load_control_state
 from sluicegate.admin.policy_folder import get_built_in_folder, write_texts
@@ -22,6 +20,8 @@ from sluicegate.infra.admin import list_agents
 from sluicegate.streams.keys.folder import load_agent_signer
 from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.streams.settings import Settings
+from tests.support.cli_runner import Cli
+from tests.support.fixtures.kafka import RunningBroker
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

@@ -7,10 +7,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
-from cli_runner import Cli
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
-from fixtures_kafka import RunningBroker, TenantFactory
-from waiting import until
 
 from sluicegate.admin import enrolment
 from sluicegate.admin.active_policy import load_control_state
@@ -31,6 +28,9 @@ from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.logins import SUPER_USERS, build_kafka_config, load_logins, save_logins
 from sluicegate.streams.settings import Settings
+from tests.support.cli_runner import Cli
+from tests.support.fixtures.kafka import RunningBroker, TenantFactory
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.kafka
 

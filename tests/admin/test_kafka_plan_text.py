@@ -7,7 +7,6 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from cli_runner import Cli
 
 from sluicegate.infra.acls import Right
 from sluicegate.infra.admin import find_durability_drift
@@ -15,6 +14,7 @@ from sluicegate.infra.plan.desired import Plan, plan_quotas
 from sluicegate.infra.plan.render import render_script, render_terraform
 from sluicegate.streams.keys.logins import load_logins
 from sluicegate.streams.settings import Settings
+from tests.support.cli_runner import Cli
 
 
 @pytest.fixture

@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import Final
 
 import pytest
-from fixtures_clickhouse import project, rows
-from test_control_world import files, send_command
-from world import OPERATOR, World
 
 from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.events import Command
 from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.keys.identity import Ed25519Signer
+from tests.support.fixtures.clickhouse import project, rows
+from tests.support.policies.control import files, send_command
+from tests.support.worlds.world import OPERATOR, World
 
 CHANGES: Final = "SELECT policy_snapshot, activated_by, signed_off_by FROM policy_changes"
 SIGNED: Final = files(sign_off={"people": 1, "roles": ["boss"]})

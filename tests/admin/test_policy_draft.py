@@ -9,9 +9,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-import mcp_lenient_server
 import pytest
-from policy_workspace import PolicyWorkspace, make_workspace
 
 from sluicegate.adapters.mcp.command import guess_server_name, main
 from sluicegate.admin.draft_folder import write_draft
@@ -27,6 +25,9 @@ from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.schemas.errors import BadInput
+from tests.support.adapters import mcp_lenient_server
+from tests.support.adapters.tool_names import NOT_ASCII
+from tests.support.policy_workspace import PolicyWorkspace, make_workspace
 
 FOLDER = Path("p")
 HOLD = "REQUIRE_APPROVAL"
@@ -237,20 +238,6 @@ def test_the_proxy_says_what_it_lacks(workspace: PolicyWorkspace, words: str, ad
     assert main(words.split()) == 2
     out, err = workspace.capsys.readouterr()
     assert (out, advice in err) == ("", True)
-
-
-NOT_ASCII = [
-    "查询订单",
-    "删除订单",
-    "größe",
-    "grüße",
-    "Größe",
-    "😀",
-    "\ud83d",
-    "é" + "a" * 300,
-    "è" + "a" * 300,
-    "a" * 300 + "é",
-]
 
 
 def test_names_in_any_script_are_different_topics() -> None:

@@ -12,10 +12,6 @@ from typing import Any
 
 import httpx2
 import pytest
-from damage import damage_sqlite, garbage
-from fixtures_api import HELD, POLICIES, REDACTED, ApiTenant
-from waiting import until
-from world import CODEC
 
 from sluicegate.admin.tokens import publish_pending_tokens
 from sluicegate.cli.main import run
@@ -23,6 +19,10 @@ from sluicegate.clients.operator import listen_for_acks
 from sluicegate.schemas.events import Verdict
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.log.reading import read_log
+from tests.support.crashes.damage import damage_sqlite, garbage
+from tests.support.fixtures.api import HELD, POLICIES, REDACTED, ApiTenant
+from tests.support.waiting import until
+from tests.support.worlds.world import CODEC
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

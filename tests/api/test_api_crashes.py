@@ -15,13 +15,8 @@ from contextlib import closing
 from itertools import cycle, product
 from typing import Any
 
-import effort
 import httpx2
 import pytest
-from crash_api import POINTS
-from fixtures_api import ApiTenant, own_policies
-from fixtures_up import running_up
-from waiting import until
 
 from sluicegate.clients.operator import Operator
 from sluicegate.clients.reviewer import Reviewer
@@ -31,6 +26,11 @@ from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.services import get_ready_path
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN
+from tests.support import effort
+from tests.support.crashes.crash_api import POINTS
+from tests.support.fixtures.api import ApiTenant, own_policies
+from tests.support.fixtures.up import running_up
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system, pytest.mark.timeout(1_200)]
 

@@ -13,17 +13,17 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, cast
 
-import effort
 import httpx2
 import psutil
 import pytest
-from fixtures_api import ApiTenant
-from waiting import until
 
 from sluicegate.admin.tokens import open_api_socket
 from sluicegate.api.callers import BODY_BYTES_MAX
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.settings import Settings
+from tests.support import effort
+from tests.support.fixtures.api import ApiTenant
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

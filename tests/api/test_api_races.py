@@ -15,8 +15,6 @@ from typing import Any
 import httpx2
 import msgspec
 import pytest
-from conformance import make_png
-from world import ARTICLE, CODEC, GATE, OPERATOR, World, agent_key, policy_files
 
 from sluicegate.api import app, large_review
 from sluicegate.api.callers import BODY_BYTES_MAX, Caller
@@ -33,6 +31,8 @@ from sluicegate.streams.keys.identity import Ed25519Verifier
 from sluicegate.streams.settings import Settings
 from sluicegate.streams.views.jobs import CLAIM_MS_MAX
 from sluicegate.testing.tenant import SIGNERS
+from tests.support.adapters.conformance import make_png
+from tests.support.worlds.world import ARTICLE, CODEC, GATE, OPERATOR, World, agent_key, policy_files
 
 ACTIONS = """actions:
 - {topics: [job.own.read, job.claude.read], run_by: agent, risk_tags: [read]}

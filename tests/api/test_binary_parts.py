@@ -8,12 +8,12 @@ import random
 from typing import Any
 
 import pytest
-from conformance import make_pdf, make_png
-from world import policy_files
 
 from sluicegate.clients.jobs.loggable import make_output_loggable, restore
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
+from tests.support.adapters.conformance import make_pdf, make_png
+from tests.support.worlds.world import policy_files
 
 KEY = b"AKIA" + b"Q3EGUNXKZ7T5WB2M"
 LINE = b"\nthe key is " + KEY + b"\n"

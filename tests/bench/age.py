@@ -24,9 +24,6 @@ import yaml
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
-from bench.bench_cluster import ROUND_SEC_MAX, BenchCluster, now_ms, read_cpu_sec, running
-from bench.figures import BenchResults, build_figure
-from bench.page.history import DAY_MS, History
 from sluicegate.admin.active_policy import to_snapshot
 from sluicegate.clients.operator import read_control_state
 from sluicegate.policies.snapshot.load import parse_documents
@@ -44,6 +41,9 @@ from sluicegate.streams.keys.folder import load_names_key, load_operator_signer,
 from sluicegate.streams.keys.identity import Ed25519Signer, Signer
 from sluicegate.streams.keys.logins import ADMIN, OPERATOR, build_kafka_config
 from sluicegate.streams.settings import Settings
+from tests.bench.bench_cluster import ROUND_SEC_MAX, BenchCluster, now_ms, read_cpu_sec, running
+from tests.bench.figures import BenchResults, build_figure
+from tests.bench.page.history import DAY_MS, History
 
 AIM: Final = 1.5
 OPEN: Final = 20

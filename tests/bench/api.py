@@ -13,12 +13,12 @@ from typing import Final
 
 import httpx2
 
-from bench.checkout import ROOT, Checkout
-from bench.figures import BenchResults, build_figure
-from bench.jobs import USER_COMMAND
-from bench.latency import compute_percentile
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.schemas.errors import InvariantBroken
+from tests.bench.checkout import ROOT, Checkout
+from tests.bench.figures import BenchResults, build_figure
+from tests.bench.jobs import USER_COMMAND
+from tests.bench.latency import compute_percentile
 
 ACTION: Final = '\n  - { topics: ["job.file.read"], run_by: agent }\n'
 ROWS: Final = (

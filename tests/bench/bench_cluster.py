@@ -17,7 +17,6 @@ import psutil
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka import Message as KafkaMessage
 
-from bench.workload import NO_LIMIT, PARTITIONS, IntentSigner, Message, write_policy
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.infra.broker import EmbeddedBroker
@@ -30,6 +29,7 @@ from sluicegate.streams.kafka.connection import LOGGER
 from sluicegate.streams.keys.folder import load_master
 from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
 from sluicegate.streams.settings import Settings
+from tests.bench.workload import NO_LIMIT, PARTITIONS, IntentSigner, Message, write_policy
 
 INTERVAL_MS: Final = 5
 """The default commit interval of every measured process, including the relay."""

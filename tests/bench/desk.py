@@ -17,10 +17,6 @@ import msgspec
 import psutil
 import yaml
 
-from bench.bench_cluster import BenchCluster, UncommittedBatch, now_ms, running
-from bench.figures import BenchResults, build_figure
-from bench.latency import compute_percentile
-from bench.workload import NO_LIMIT
 from sluicegate.infra.supervisor import Supervisor
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
 from sluicegate.schemas.events import ApprovalRequest, Ask, Granted, Refused, RequestOpened, Resolved, Verdict
@@ -30,6 +26,10 @@ from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.process.listening import read_web_address
 from sluicegate.streams.settings import Settings
 from sluicegate.web.access.logins import create_link_code
+from tests.bench.bench_cluster import BenchCluster, UncommittedBatch, now_ms, running
+from tests.bench.figures import BenchResults, build_figure
+from tests.bench.latency import compute_percentile
+from tests.bench.workload import NO_LIMIT
 
 INTERVAL_MS: Final = 50
 """The commit interval that `up` uses."""

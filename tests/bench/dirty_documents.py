@@ -20,8 +20,8 @@ from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import quote, unquote
 
-from bench.clean_documents import make_clean_document, make_digits, make_hex, make_uuid
 from sluicegate.policies.output.scan import Finding
+from tests.bench.clean_documents import make_clean_document, make_digits, make_hex, make_uuid
 
 ALNUM: Final = string.ascii_letters + string.digits
 MASK: Final = "[REDACTED]"

@@ -12,7 +12,16 @@ from typing import Final, NamedTuple
 from confluent_kafka import Producer
 from quixstreams.state.metadata import CHANGELOG_CF_MESSAGE_HEADER
 
-from bench.bench_cluster import (
+from sluicegate.infra.supervisor import Supervisor
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.streams.contract.changelog import build_changelog_name
+from sluicegate.streams.contract.engine import OutputRecord, measure_output
+from sluicegate.streams.contract.topics import APPLICATIONS
+from sluicegate.streams.kafka.client import Tail
+from sluicegate.streams.kafka.connection import LOGGER
+from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
+from sluicegate.streams.settings import Settings
+from tests.bench.bench_cluster import (
     DECISIONS,
     ROUND_SEC_MAX,
     BenchCluster,
@@ -23,19 +32,10 @@ from bench.bench_cluster import (
     read_cpu_sec,
     running,
 )
-from bench.figures import BenchResults, build_figure
-from bench.offline import OfflineGate
-from bench.process import RELAY_GROUP
-from bench.workload import INTENTS
-from sluicegate.infra.supervisor import Supervisor
-from sluicegate.schemas.errors import Unavailable
-from sluicegate.streams.contract.changelog import build_changelog_name
-from sluicegate.streams.contract.engine import OutputRecord, measure_output
-from sluicegate.streams.contract.topics import APPLICATIONS
-from sluicegate.streams.kafka.client import Tail
-from sluicegate.streams.kafka.connection import LOGGER
-from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
-from sluicegate.streams.settings import Settings
+from tests.bench.figures import BenchResults, build_figure
+from tests.bench.offline import OfflineGate
+from tests.bench.process import RELAY_GROUP
+from tests.bench.workload import INTENTS
 
 KINDS: Final = ("gate", "noop", "relay")
 GROUPS: Final = {"gate": "gate", "noop": "gate", "relay": RELAY_GROUP}

@@ -20,15 +20,15 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from bench.checkout import ROOT, Checkout
-from bench.figures import BenchResults, TextBlock, build_figure
-from bench.jobs import build_reader_settings, read_machine_cpu_sec, wait_for_topic_sizes
 from sluicegate.admin.trace_files import TraceReader
 from sluicegate.integrations.recorded_runs import RecordedCall
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys.logins import ADMIN
 from sluicegate.streams.settings import Settings
+from tests.bench.checkout import ROOT, Checkout
+from tests.bench.figures import BenchResults, TextBlock, build_figure
+from tests.bench.jobs import build_reader_settings, read_machine_cpu_sec, wait_for_topic_sizes
 
 TOOLS: Final = ("Bash", "Read", "Edit", "Write", "Grep", "Glob", "TodoWrite")
 WORKSPACE: Final = "/home/dev/project"

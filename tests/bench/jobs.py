@@ -19,17 +19,17 @@ from typing import Final, NamedTuple
 
 import psutil
 
-from bench.bench_cluster import ROUND_SEC_MAX
-from bench.checkout import ROOT, Checkout, Program, install, run_process, wait_for_text
-from bench.figures import BenchResults, TextBlock, build_figure
-from bench.user import THREADS
-from bench.workload import NO_LIMIT
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys.logins import ADMIN
 from sluicegate.streams.settings import Settings
+from tests.bench.bench_cluster import ROUND_SEC_MAX
+from tests.bench.checkout import ROOT, Checkout, Program, install, run_process, wait_for_text
+from tests.bench.figures import BenchResults, TextBlock, build_figure
+from tests.bench.user import THREADS
+from tests.bench.workload import NO_LIMIT
 
 USER_COMMAND: Final = ("python", "-P", str(ROOT / "tests/bench" / "user.py"))
 BUSY_SHARE: Final = 0.8

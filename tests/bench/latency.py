@@ -13,11 +13,6 @@ from typing import Final
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka import Message as KafkaMessage
 
-from bench.bench_cluster import DECISIONS, BenchCluster, now_ms, running
-from bench.figures import BenchResults, build_figure
-from bench.gate import measure_output_sizes
-from bench.process import MARK, POSITION
-from bench.workload import PARTITIONS, Message
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Decision
@@ -25,6 +20,11 @@ from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.kafka.connection import LOGGER
 from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
 from sluicegate.streams.settings import Settings
+from tests.bench.bench_cluster import DECISIONS, BenchCluster, now_ms, running
+from tests.bench.figures import BenchResults, build_figure
+from tests.bench.gate import measure_output_sizes
+from tests.bench.process import MARK, POSITION
+from tests.bench.workload import PARTITIONS, Message
 
 LATE_SEC_MAX: Final = 30.0
 PERCENTILES: Final = (50, 99)

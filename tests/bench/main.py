@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from bench import (
+from tests.bench import (
     age,
     api,
     desk,
@@ -33,11 +33,11 @@ from bench import (
     trust,
     verify,
 )
-from bench.bench_cluster import BenchCluster
-from bench.figures import BenchResults
-from bench.honest import alterations
-from bench.judgement import shares
-from bench.page import times as page
+from tests.bench.bench_cluster import BenchCluster
+from tests.bench.figures import BenchResults
+from tests.bench.honest import alterations
+from tests.bench.judgement import shares
+from tests.bench.page import times as page
 
 
 class Size(msgspec.Struct, frozen=True):

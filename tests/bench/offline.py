@@ -9,7 +9,6 @@ from typing import Final
 
 import rfc8785
 
-from bench.workload import NO_LIMIT, PARTITIONS, IntentSigner, to_record, write_policy
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.processors.base.context import ProcessorStep
@@ -22,6 +21,7 @@ from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import DEFAULT_TENANT
 from sluicegate.streams.control.epochs import Epoch, compute_commitment, derive_epoch_key
 from sluicegate.streams.control.state import ControlState, Snapshot
+from tests.bench.workload import NO_LIMIT, PARTITIONS, IntentSigner, to_record, write_policy
 
 _MASTER: Final = bytes(32)
 """A dummy key: what is signed by it never leaves this process."""

@@ -1,6 +1,6 @@
 """Write `policies/output/pair_costs.py`: how unusual each pair of characters is in source code and manuals.
 
-Run `PYTHONPATH=tests .venv/bin/python -m bench.pair_costs`, then `ruff format`.
+Run `python -m tests.bench.pair_costs`, then `ruff format`.
 
 It counts only the `working` set of `BENCH=honest`, so the
 other sets still measure texts that the table has not seen. A new table changes what review finds.
@@ -16,9 +16,9 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
-from bench.honest import sources
-from bench.honest.alterations import FILES_PER_PACKAGE
 from sluicegate.policies.output.secret_validators import is_random
+from tests.bench.honest import sources
+from tests.bench.honest.alterations import FILES_PER_PACKAGE
 
 TABLE: Final = Path(__file__).parents[2] / "policies/output/pair_costs.py"
 CHARACTERS: Final = range(ord("!"), ord("~") + 1)

@@ -20,8 +20,8 @@ from xml.sax.saxutils import escape
 
 import yaml
 
-from bench.figures import BenchResults, TextBlock
-from bench.honest.alterations import review_document
+from tests.bench.figures import BenchResults, TextBlock
+from tests.bench.honest.alterations import review_document
 
 SEED: Final = 1
 UNSEEN_SEED: Final = 20_261_229

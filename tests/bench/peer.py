@@ -19,12 +19,12 @@ from typing import Final
 
 import psutil
 
-from bench.checkout import INSTALL_SEC_MAX, ROOT, Checkout, Program, run_process, wait_for_text
-from bench.figures import BenchResults, build_figure
-from bench.jobs import USER_COMMAND
 from sluicegate.infra.jars import get_cache_folder
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.process.ports import find_free_port
+from tests.bench.checkout import INSTALL_SEC_MAX, ROOT, Checkout, Program, run_process, wait_for_text
+from tests.bench.figures import BenchResults, build_figure
+from tests.bench.jobs import USER_COMMAND
 
 SERVER: Final = "temporalio-cli=1.7.0"
 SDK: Final = "temporalio==1.35.0"

@@ -21,9 +21,6 @@ from typing import Any, Final
 from confluent_kafka import Consumer, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from bench.bench_cluster import BenchCluster, running
-from bench.figures import BenchResults, build_figure
-from bench.workload import TOPIC, list_agent_ids
 from sluicegate.clients.agent import Agent
 from sluicegate.infra.supervisor import Supervisor
 from sluicegate.schemas.errors import Unavailable
@@ -31,6 +28,9 @@ from sluicegate.streams.contract.topics import get_topic_spec, to_logical_name
 from sluicegate.streams.kafka.connection import LOGGER
 from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
 from sluicegate.streams.settings import Settings
+from tests.bench.bench_cluster import BenchCluster, running
+from tests.bench.figures import BenchResults, build_figure
+from tests.bench.workload import TOPIC, list_agent_ids
 
 PROJECT_SEC_MAX: Final = 120.0
 JOBS_MAX: Final = 100
@@ -49,8 +49,7 @@ def measure(cluster: BenchCluster, bench_results: BenchResults, *, rounds: int, 
         with tempfile.TemporaryDirectory(prefix="store-", dir=settings.run_dir) as store:
             arguments = {"settings": settings.model_dump(mode="json"), "store": store, "events": plain["events"]}
             process = subprocess.run(
-                [sys.executable, "-m", "bench.projection"],
-                cwd=Path(__file__).parents[1],
+                [sys.executable, "-m", "tests.bench.projection"],
                 input=json.dumps(arguments),
                 capture_output=True,
                 text=True,

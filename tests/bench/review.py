@@ -14,16 +14,16 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
-from bench.clean_documents import make_clean_documents, make_sized_documents
-from bench.dirty_documents import VALUES, is_readable, make_dirty_document, mask_findings, plant
-from bench.figures import BenchResults, TextBlock, build_figure
-from bench.latency import compute_percentile
 from sluicegate.policies.output.detectors import Detectors
 from sluicegate.policies.output.policy import OutputPolicy
 from sluicegate.policies.output.review import review
 from sluicegate.policies.output.scan import scan
 from sluicegate.policies.snapshot.load import load_shipped_output_policy
 from sluicegate.schemas.payload import parse_strict
+from tests.bench.clean_documents import make_clean_documents, make_sized_documents
+from tests.bench.dirty_documents import VALUES, is_readable, make_dirty_document, mask_findings, plant
+from tests.bench.figures import BenchResults, TextBlock, build_figure
+from tests.bench.latency import compute_percentile
 
 SIZES_BYTES: Final = {"1 KB": 1_000, "64 KB": 64_000}
 SHARES: Final = {"1 KB": 1, "64 KB": 10}

@@ -19,12 +19,6 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
-from bench.bench_cluster import BenchCluster, UncommittedBatch, running
-from bench.checkout import Program
-from bench.figures import BenchResults, build_figure
-from bench.jobs import USER_COMMAND, read_machine_cpu_sec
-from bench.projection import read_all
-from bench.workload import Message
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.processors.clickhouse.service import QueryRequest
 from sluicegate.processors.run import find_proof_faults
@@ -39,6 +33,12 @@ from sluicegate.streams.keys.folder import load_public_keys
 from sluicegate.streams.log.notes import list_log_keys
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings, settings_to_env
+from tests.bench.bench_cluster import BenchCluster, UncommittedBatch, running
+from tests.bench.checkout import Program
+from tests.bench.figures import BenchResults, build_figure
+from tests.bench.jobs import USER_COMMAND, read_machine_cpu_sec
+from tests.bench.projection import read_all
+from tests.bench.workload import Message
 
 BATCH_RECORDS: Final = 50_000
 SHARE_AIM: Final = 0.05

@@ -21,7 +21,6 @@ from typing import Any, Final
 
 import msgspec
 
-from bench.figures import BenchResults, TextBlock
 from sluicegate.policies.documents.models import AutonomyDocument
 from sluicegate.policies.trust.autonomy import AutonomyTerms, ScoredJob, TrustEvent, TrustScore
 from sluicegate.policies.trust.sampling import is_drawn
@@ -31,6 +30,7 @@ from sluicegate.policies.trust.statistics import (
     count_actions_to_detect,
     estimate_error_rate,
 )
+from tests.bench.figures import BenchResults, TextBlock
 
 CONFIDENCE: Final = Fraction(95, 100)
 TESTED_RATE: Final = 0.02

@@ -18,9 +18,6 @@ from typing import Final, TypeVar
 import msgspec
 import psutil
 
-from bench.bench_cluster import ROUND_SEC_MAX, BenchCluster, UncommittedBatch, now_ms, running
-from bench.figures import BenchResults, build_figure
-from bench.workload import INTENTS, TOPIC, Message, list_agent_ids
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.grants.outcomes import Finished
 from sluicegate.grants.records import WorkerEvents
@@ -38,6 +35,9 @@ from sluicegate.streams.keys.logins import AUDITOR_LOGIN
 from sluicegate.streams.keys.request import KeyResponse
 from sluicegate.streams.keys.seeds import create_auditor_keyring
 from sluicegate.streams.settings import Settings, settings_to_env
+from tests.bench.bench_cluster import ROUND_SEC_MAX, BenchCluster, UncommittedBatch, now_ms, running
+from tests.bench.figures import BenchResults, build_figure
+from tests.bench.workload import INTENTS, TOPIC, Message, list_agent_ids
 
 E = TypeVar("E")
 GROWTH: Final = 4

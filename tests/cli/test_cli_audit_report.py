@@ -12,18 +12,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from audit_world import (
-    HOSTILE,
-    append_approved_resolution,
-    audit_world,
-    build_audited_world,
-    build_report_from_log,
-    find_event_index,
-    replace_event_fields,
-)
-from test_audits import find
-from test_audits import run as finish
-from world import CODEC, OPERATOR, TENANT
 
 from sluicegate.cli.log.since import parse_period
 from sluicegate.cli.main import run
@@ -34,6 +22,18 @@ from sluicegate.schemas.events import AuditDrawn, Finding
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.log.copy import write_copy
 from sluicegate.text.formatting import format_lower_bound, format_upper_bound
+from tests.support.policies.audits import find
+from tests.support.policies.audits import run as finish
+from tests.support.worlds.audit_world import (
+    HOSTILE,
+    append_approved_resolution,
+    audit_world,
+    build_audited_world,
+    build_report_from_log,
+    find_event_index,
+    replace_event_fields,
+)
+from tests.support.worlds.world import CODEC, OPERATOR, TENANT
 
 DAY_MS = 86_400_000
 START_MS = 1_767_225_600_000  # 2026-01-01 00:00 UTC, when worlds begin

@@ -6,7 +6,6 @@ import json
 from typing import Any
 
 import pytest
-from control_log_world import PEOPLE, ControlLog, digest_of, persons, snapshot_name
 
 from sluicegate.admin.sign_off import require_proposal
 from sluicegate.cli.main import run
@@ -18,6 +17,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Ended, GrantRefused, Output, Progressed, Started, StopAnswered
 from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 from sluicegate.streams.control.terms import SnapshotTerms
+from tests.support.worlds.control_log_world import PEOPLE, ControlLog, digest_of, persons, snapshot_name
 
 TERMS = SnapshotTerms(
     sign_off_people=1,

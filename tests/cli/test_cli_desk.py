@@ -13,9 +13,6 @@ from typing import Any, NamedTuple
 import msgspec
 import pytest
 import yaml
-from clients_events import approval_request
-from clients_world import RawClient, now_ms
-from fixtures_kafka import TenantFactory
 
 from sluicegate.cli.main import run
 from sluicegate.clients.reviewer import Reviewer
@@ -23,6 +20,9 @@ from sluicegate.infra.supervisor import Supervisor
 from sluicegate.schemas.events import Event, RequestOpened
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.settings import Settings, settings_to_env
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.worlds.clients_events import approval_request
+from tests.support.worlds.clients_world import RawClient, now_ms
 
 pytestmark = pytest.mark.kafka
 

@@ -7,7 +7,6 @@ import time
 from pathlib import Path
 
 import pytest
-from key_log import make_key_manager
 
 from sluicegate.cli.audit.verify import _print_report
 from sluicegate.cli.operate.erase import ERASED_TEXT, REMAINING_TEXTS, _print_result, erase
@@ -19,6 +18,7 @@ from sluicegate.streams.keys.folder import create_operator_key
 from sluicegate.streams.keys.request import ErasedUnit, Erasure
 from sluicegate.streams.keys.store import KeyStore
 from sluicegate.streams.settings import Settings
+from tests.support.worlds.key_log import make_key_manager
 
 NOW_MS = time.time_ns() // 1_000_000
 KEY = job_key("default", "support", NOW_MS, "j").text

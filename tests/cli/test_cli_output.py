@@ -10,13 +10,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from project_sources import ROOT
 
-from sluicegate.cli.adapter_commands import LIGHT_COMMANDS
+from sluicegate.cli.adapter_commands import ADAPTER_COMMANDS
 from sluicegate.cli.main import build_command_tree, run
 from sluicegate.cli.output import Output, to_json
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.settings import Settings
+from tests.support.project_sources import ROOT
 
 ROOT_COMMAND: Any = build_command_tree()
 HEAVY = ("confluent_kafka", "clickhouse_connect", "chdb", "quixstreams", "faust", "aiokafka")
@@ -49,7 +49,7 @@ def call(*args: str, cwd: Path, **environment: str) -> subprocess.CompletedProce
 def test_every_command_explains_itself(words: tuple[str, ...], capsys: pytest.CaptureFixture[str]) -> None:
     """Every command has a help text, and no argument or option of it is without one."""
     assert run([*words, "--help"]) == 0
-    usage = f"usage: sluicegate {words[0]}" if words and words[0] in LIGHT_COMMANDS else "Usage: sluicegate"
+    usage = f"usage: sluicegate {words[0]}" if words and words[0] in ADAPTER_COMMANDS else "Usage: sluicegate"
     assert usage in capsys.readouterr().out
     command = ROOT_COMMAND
     for word in words:

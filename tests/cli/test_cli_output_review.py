@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 import yaml
-from project_sources import CORPUS
 
 from sluicegate.cli.main import run
+from tests.support.project_sources import CORPUS
 
 ARTICLE = CORPUS / "article"
 OUTPUT = yaml.safe_load((CORPUS / "review-article.yaml").read_text())["cases"][0]["document"]

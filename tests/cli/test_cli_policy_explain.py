@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 import rfc8785
-from policy_workspace import AGENTS, BROKEN, FENCE, INTENT, WARNED, PolicyWorkspace, make_workspace
 
 from sluicegate.cli.main import run
 from sluicegate.schemas.payload import join_framed
+from tests.support.policy_workspace import AGENTS, BROKEN, FENCE, INTENT, WARNED, PolicyWorkspace, make_workspace
 
 AUTONOMY = """autonomy_levels:
   level_0: { name: watched, rules: [ { match: { topics: ["*"] }, decision: require_approval, reason: new here } ] }

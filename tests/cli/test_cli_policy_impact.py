@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from policy_workspace import BROKEN, RULES, PolicyWorkspace, make_workspace
-from world import World
 
 from sluicegate.cli.main import run
 from sluicegate.streams.log.copy import write_copy
+from tests.support.policy_workspace import BROKEN, RULES, PolicyWorkspace, make_workspace
+from tests.support.worlds.world import World
 
 AT_MS = 1_767_225_600_000  # 2026-01-01 00:00 UTC
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from policy_workspace import ACTIONS, AGENTS, BROKEN, FENCE, RULES, PolicyWorkspace, make_workspace
-from project_sources import CORPUS
 
 from sluicegate.cli.main import run
+from tests.support.policy_workspace import ACTIONS, AGENTS, BROKEN, FENCE, RULES, PolicyWorkspace, make_workspace
+from tests.support.project_sources import CORPUS
 
 ARTICLE = str(CORPUS / "article")
 

@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from policy_workspace import ACTIONS, AGENTS, RULES, PolicyWorkspace, make_workspace
 
 from sluicegate.cli.main import run
 from sluicegate.worker.handler.capabilities import build_capability, build_manifest
+from tests.support.policy_workspace import ACTIONS, AGENTS, RULES, PolicyWorkspace, make_workspace
 
 WORKERS = """- pool: default
   credentials: ["", read_only]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 import typer
-from control_log_world import OLGA, REX, ControlLog, persons, snapshot_name
 
 from sluicegate.admin.commands import REFUSAL_ADVICE
 from sluicegate.admin.sign_off import check_can_sign
@@ -15,6 +14,7 @@ from sluicegate.cli.policy.proposal import print_proposal
 from sluicegate.clients.operator import CommandResult
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.control.terms import SnapshotTerms
+from tests.support.worlds.control_log_world import OLGA, REX, ControlLog, persons, snapshot_name
 
 PEOPLE = persons(ken=("boss",), rosa=("boss",), olga=("boss",))
 BOSS = SnapshotTerms(sign_off_people=1, sign_off_roles=("boss",), persons=PEOPLE)

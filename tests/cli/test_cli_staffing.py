@@ -7,12 +7,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from desk_journal import ARTICLE, person
-from policy_workspace import BROKEN, PolicyWorkspace, make_workspace
-from world import World
 
 from sluicegate.cli.main import run
 from sluicegate.streams.log.copy import write_copy
+from tests.support.policy_workspace import BROKEN, PolicyWorkspace, make_workspace
+from tests.support.worlds.desk_journal import ARTICLE, person
+from tests.support.worlds.world import World
 
 
 @pytest.fixture

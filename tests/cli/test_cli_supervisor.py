@@ -14,12 +14,12 @@ from pathlib import Path
 
 import psutil
 import pytest
-from waiting import until
 
 from sluicegate.infra import supervisor as module
 from sluicegate.infra.supervisor import Supervisor
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.settings import Settings, settings_to_env
+from tests.support.waiting import until
 
 CHILD = """
 import json, os, pathlib, signal, sys, time

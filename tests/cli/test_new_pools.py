@@ -11,11 +11,7 @@ from typing import Any
 
 import psutil
 import pytest
-from cli_runner import Cli
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
-from fixtures_kafka import RunningBroker
-from fixtures_up import Tenant, running_up
-from waiting import until
 
 from sluicegate.clients.agent import Agent
 from sluicegate.infra import admin
@@ -24,6 +20,10 @@ from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX
 from sluicegate.streams.log.reading import list_log_topics
 from sluicegate.worker.handler.call import Call
 from sluicegate.worker.runtime import Worker
+from tests.support.cli_runner import Cli
+from tests.support.fixtures.kafka import RunningBroker
+from tests.support.fixtures.up import Tenant, running_up
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

@@ -7,11 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from cli_runner import Cli
-from fixtures_kafka import RunningBroker
-from waiting import until
 
-from bench.bench_cluster import running
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.clients.agent import Agent
@@ -27,6 +23,10 @@ from sluicegate.streams.keys.folder import load_operator_signer
 from sluicegate.streams.keys.identity import sign_record
 from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.streams.settings import Settings, settings_to_env
+from tests.bench.bench_cluster import running
+from tests.support.cli_runner import Cli
+from tests.support.fixtures.kafka import RunningBroker
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.campaign
 

@@ -6,11 +6,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from cli_runner import Cli
-from project_sources import ROOT
-from waiting import until
 
-from bench.checkout import Checkout
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.infra.supervisor import PROCESSORS, WEB, Supervisor
@@ -19,6 +15,10 @@ from sluicegate.streams.kafka.connection import await_broker
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.logins import API_LOGIN, build_kafka_config, load_logins, save_logins
 from sluicegate.streams.settings import Settings
+from tests.bench.checkout import Checkout
+from tests.support.cli_runner import Cli
+from tests.support.project_sources import ROOT
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.campaign
 

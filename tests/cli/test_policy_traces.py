@@ -8,14 +8,14 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
-from cli_runner import Cli
-from project_sources import ROOT
 
 from sluicegate.admin.trace_files import TraceReader
 from sluicegate.integrations.claude_code.tools import derive_topic
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.schemas.session import Session
 from sluicegate.testing import Gate
+from tests.support.cli_runner import Cli
+from tests.support.project_sources import ROOT
 
 CODING: Final = str(ROOT / "policies/bundles/coding")
 TOKEN: Final = "ghp_" + "a1B2c3D4e5F6g7H8i9J0k1L2m3N4o5P6q7R8"

@@ -6,17 +6,12 @@ import json
 import os
 import shutil
 import signal
-import subprocess
 from pathlib import Path
 from typing import Any
 
 import httpx2
 import pytest
 from confluent_kafka import Producer
-from fixtures_kafka import RunningBroker, delete_records
-from fixtures_up import SLUICEGATE, WAIT_SEC, Tenant, running_up
-from waiting import until
-from witness import running_witness
 
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
@@ -27,18 +22,12 @@ from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
 from sluicegate.streams.log.copy import write_copy
 from sluicegate.streams.log.notes import find_checkpoints
 from sluicegate.streams.log.reading import read_log
+from tests.support.fixtures.kafka import RunningBroker, delete_records
+from tests.support.fixtures.up import WAIT_SEC, Tenant, run_outside, running_up
+from tests.support.servers.witness import running_witness
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
-
-
-def run_outside(folder: Path, *args: str, config: str = "") -> subprocess.CompletedProcess[str]:
-    """Run a command in a folder that has no run folder."""
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("SLUICEGATE_")}
-    environment |= {"SLUICEGATE_CONFIG": config} if config else {}
-    command = [*SLUICEGATE, *args]
-    return subprocess.run(
-        command, cwd=folder, env=environment, capture_output=True, text=True, timeout=WAIT_SEC, check=False
-    )
 
 
 def verify_outside(folder: Path, *args: str, config: str = "") -> Any:

@@ -6,7 +6,8 @@ import shutil
 from pathlib import Path
 
 import pytest
-from test_proofs import run_outside
+
+from tests.support.fixtures.up import run_outside
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

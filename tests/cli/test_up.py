@@ -14,11 +14,6 @@ from typing import Any
 import httpx2
 import psutil
 import pytest
-from cli_runner import Cli
-from fixtures_kafka import RunningBroker
-from fixtures_up import Tenant, running_up
-from waiting import until
-from world import CODEC
 
 from sluicegate.cli.jobs.runs import format_run_id
 from sluicegate.infra.supervisor import PROCESSORS, WEB
@@ -33,6 +28,11 @@ from sluicegate.streams.keys.seeds import create_auditor_keyring
 from sluicegate.streams.log.reading import list_log_topics, read_log
 from sluicegate.worker.handler.call import Call
 from sluicegate.worker.runtime import Worker
+from tests.support.cli_runner import Cli
+from tests.support.fixtures.kafka import RunningBroker
+from tests.support.fixtures.up import Tenant, running_up
+from tests.support.waiting import until
+from tests.support.worlds.world import CODEC
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

@@ -17,11 +17,11 @@ from typing import Any, Final
 
 import httpx2
 import pytest
-from damage import FILE_DAMAGES
-from fixtures_api import POLICIES
-from waiting import until
 
 from sluicegate.streams.process.ports import is_port_free
+from tests.support.crashes.damage import FILE_DAMAGES
+from tests.support.fixtures.api import POLICIES
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system, pytest.mark.timeout(900)]
 

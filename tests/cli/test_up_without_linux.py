@@ -11,9 +11,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from without_linux import environment_without_linux
 
 from sluicegate.admin.policy_folder import get_built_in_folder
+from tests.support.without_linux import environment_without_linux
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

@@ -24,14 +24,7 @@ from urllib.request import ProxyHandler, build_opener
 
 import psutil
 import pytest
-from fixtures_kafka import RunningBroker
-from flood_kafka import agent_names
-from next_version import LATER_MS, NEXT_LOGIC, build_next_version
-from project_sources import ROOT
-from waiting import until
 
-from bench.checkout import Checkout
-from bench.jobs import USER_COMMAND
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.operator import list_group_members
 from sluicegate.clients.reviewer import Reviewer
@@ -44,6 +37,13 @@ from sluicegate.streams.keys.logins import ADMIN, load_logins, save_logins
 from sluicegate.streams.log.copy import read_records
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings
+from tests.bench.checkout import Checkout
+from tests.bench.jobs import USER_COMMAND
+from tests.support.crashes.flood_kafka import agent_names
+from tests.support.fixtures.kafka import RunningBroker
+from tests.support.project_sources import ROOT
+from tests.support.releases.next_version import LATER_MS, NEXT_LOGIC, build_next_version
+from tests.support.waiting import until
 
 OLD: Final = os.environ.get("UPGRADE_FROM", "HEAD")
 """Give it the commit of the last release."""

@@ -3,13 +3,13 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from clients_events import SIGNER, intent
 
 from sluicegate.clients.jobs.intents import build_answer
 from sluicegate.clients.jobs.outcomes import OpenQuestion
 from sluicegate.schemas.errors import BadInput, BadPayload, RecordTooLarge
 from sluicegate.schemas.payload import ANSWER_BYTES_MAX, job_hash, unwrap_unencrypted
 from sluicegate.schemas.strict_json import to_json_bytes
+from tests.support.worlds.clients_events import SIGNER, intent
 
 
 def test_job_sent_again_has_the_same_hash() -> None:

@@ -4,10 +4,6 @@ import asyncio
 from collections.abc import Iterator
 
 import pytest
-from clients_events import answered, closed, decision, make_cause, questioned, refused, repeated, result
-from clients_world import WAIT_SEC, RawClient
-from fixtures_kafka import TenantFactory
-from waiting import until
 
 from sluicegate.clients.agent import Agent, AsyncAgent
 from sluicegate.clients.jobs.outcomes import Handle, Judged, NotCancelled, Outcome
@@ -20,6 +16,19 @@ from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.identity import HmacKey, derive_agent_secret, verify_record
 from sluicegate.streams.keys.logins import load_logins, resolve_login, save_logins
 from sluicegate.streams.settings import Settings
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.waiting import until
+from tests.support.worlds.clients_events import (
+    answered,
+    closed,
+    decision,
+    make_cause,
+    questioned,
+    refused,
+    repeated,
+    result,
+)
+from tests.support.worlds.clients_world import WAIT_SEC, RawClient
 
 pytestmark = pytest.mark.kafka
 

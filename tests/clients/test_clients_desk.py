@@ -7,8 +7,6 @@ from typing import Any, cast
 
 import msgspec
 import pytest
-from clients_events import approval_request, journal, make_cause, refused, request_opened, resolved
-from world import CODEC, PEOPLE, World, policy_files
 
 from sluicegate.clients.desk.fold import DeskFold
 from sluicegate.clients.desk.request import Claim, Request, add_decrypted_texts
@@ -33,6 +31,8 @@ from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.streams.settings import Settings
 from sluicegate.streams.views import requests as requests_view
 from sluicegate.streams.views import reviewers as reviewer_record
+from tests.support.worlds.clients_events import approval_request, journal, make_cause, refused, request_opened, resolved
+from tests.support.worlds.world import CODEC, PEOPLE, World, policy_files
 
 HOUR_MS = 3_600_000
 

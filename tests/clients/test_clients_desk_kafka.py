@@ -7,9 +7,6 @@ from collections.abc import Iterator
 
 import msgspec
 import pytest
-from clients_events import approval_request, journal, make_cause, request_opened
-from clients_world import WAIT_SEC, RawClient, now_ms
-from fixtures_kafka import TenantFactory
 
 from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.reviewer import Reviewer
@@ -32,6 +29,9 @@ from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.settings import Settings
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.worlds.clients_events import approval_request, journal, make_cause, request_opened
+from tests.support.worlds.clients_world import WAIT_SEC, RawClient, now_ms
 
 pytestmark = pytest.mark.kafka
 

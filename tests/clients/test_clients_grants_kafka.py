@@ -7,9 +7,7 @@ from collections.abc import Callable
 from contextlib import closing
 
 import pytest
-from clients_world import WAIT_SEC, RawClient
 from confluent_kafka import OFFSET_END, TopicPartition
-from fixtures_kafka import TenantFactory
 
 from sluicegate.infra.admin import connect_admin
 from sluicegate.schemas.codec import Codec
@@ -18,6 +16,8 @@ from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.settings import Settings
 from sluicegate.worker.consumer import GrantConsumer
 from sluicegate.worker.partition_state import WAITING_MAX
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.worlds.clients_world import WAIT_SEC, RawClient
 
 pytestmark = pytest.mark.kafka
 

@@ -3,11 +3,11 @@ from __future__ import annotations
 import random
 
 import pytest
-from clients_events import grant
 
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.streams.contract.engine import Record
 from sluicegate.worker.partition_state import WAITING_MAX, PartitionState, WaitingGrant
+from tests.support.worlds.clients_events import grant
 
 
 def at(offset: int) -> WaitingGrant:

@@ -3,13 +3,13 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from clients_events import grant
 
 from sluicegate.grants.decision import Judgement, Lapse, Refuse, Start, Wait, judge_grant
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import Sealed
 from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.schemas.sealing import NoKeyring
+from tests.support.worlds.clients_events import grant
 
 
 def judged(

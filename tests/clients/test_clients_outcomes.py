@@ -3,13 +3,23 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from clients_events import answered, closed, decision, journal, make_cause, questioned, refused, repeated, result
 from msgspec.structs import replace
-from world import World, policy_files
 
 from sluicegate.clients.jobs.outcomes import Handle, JobFold
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Event, Noted, NotWithdrawn
+from tests.support.worlds.clients_events import (
+    answered,
+    closed,
+    decision,
+    journal,
+    make_cause,
+    questioned,
+    refused,
+    repeated,
+    result,
+)
+from tests.support.worlds.world import World, policy_files
 
 MINE = Handle(agent_id="a", job_id="j1", job_hash="h1", partition=0, offset=7, decisions_from=3, results_from=4)
 

@@ -1,11 +1,17 @@
 from __future__ import annotations
 
-from clients_events import approval_request, make_cause, refused, request_opened, resolved, verdict_accepted
-
 from sluicegate.clients.desk.fold import DeskFold
 from sluicegate.clients.desk.request import add_decrypted_texts
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.text.safe_text import escape_text
+from tests.support.worlds.clients_events import (
+    approval_request,
+    make_cause,
+    refused,
+    request_opened,
+    resolved,
+    verdict_accepted,
+)
 
 
 def test_request_is_listed_once_the_desk_has_it() -> None:

@@ -7,10 +7,6 @@ import threading
 from collections.abc import Callable, Iterator
 
 import pytest
-from clients_events import approval_request, journal, make_cause, request_opened, verdict_accepted
-from clients_world import WAIT_SEC, RawClient, now_ms
-from fixtures_kafka import TenantFactory
-from project_sources import ROOT
 
 from sluicegate.clients.reviewer import AsyncReviewer, Reviewer
 from sluicegate.schemas.codec import Codec
@@ -22,6 +18,10 @@ from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.identity import parse_public_key, verify_record
 from sluicegate.streams.settings import Settings
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.project_sources import ROOT
+from tests.support.worlds.clients_events import approval_request, journal, make_cause, request_opened, verdict_accepted
+from tests.support.worlds.clients_world import WAIT_SEC, RawClient, now_ms
 
 pytestmark = pytest.mark.kafka
 
@@ -174,7 +174,7 @@ def test_asyncio_reviewer_decides(settings: Settings, answering: Answering) -> N
 
 def test_service_imports_nothing_of_ours() -> None:
     """What the service needs is the contract, not our package."""
-    tree = ast.parse((ROOT / "docs" / "reviewer_service.py").read_text())
+    tree = ast.parse((ROOT / "examples/stock_client/reviewer_service.py").read_text())
     imported = {alias.name for node in ast.walk(tree) if isinstance(node, ast.Import) for alias in node.names}
     imported |= {node.module or "" for node in ast.walk(tree) if isinstance(node, ast.ImportFrom)}
     ours = {name for name in imported if name.startswith("sluicegate")}

@@ -8,9 +8,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clients_events import intent
-from clients_world import RawClient, RecordingHandler, list_grant_event_names, now_ms
-from fixtures_kafka import TenantFactory
 
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Command, Ended, Event, GrantRefused, Output, StopAnswered
@@ -22,6 +19,9 @@ from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.settings import Settings
 from sluicegate.worker.handler.call import Call
 from sluicegate.worker.runtime import Worker
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.worlds.clients_events import intent
+from tests.support.worlds.clients_world import RawClient, RecordingHandler, list_grant_event_names, now_ms
 
 pytestmark = pytest.mark.kafka
 

@@ -6,8 +6,6 @@ import json
 from typing import Any
 
 import pytest
-from clients_events import grant
-from clients_world import Control
 
 from sluicegate.grants.decision import EnforcedLimits
 from sluicegate.grants.outcomes import Finished, StopResponse
@@ -22,6 +20,8 @@ from sluicegate.worker.handler.frames import Note, Spend
 from sluicegate.worker.handler.monitor_process import Ended as ProcessEnded
 from sluicegate.worker.handler.process import ExitInfo
 from sluicegate.worker.handler.stopping import KILLED_WITHIN_SEC, STOP_WITHIN_SEC, Stopped, Stopping, StopTracker
+from tests.support.worlds.clients_events import grant
+from tests.support.worlds.clients_world import Control
 
 STOP = Stop("c1", "agent:a", 5, 0, "operator/olga", "drill")
 

@@ -12,11 +12,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clients_events import grant, intent
-from clients_world import WAIT_SEC, Control, RawClient, RecordingHandler, list_grant_event_names, now_ms
-from engine_processes import END_TXN, Proxy
-from fixtures_kafka import TenantFactory
-from project_sources import ROOT
 
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput
@@ -29,6 +24,17 @@ from sluicegate.streams.kafka.transact import NothingWritten, Transactor
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.settings import Settings
 from sluicegate.worker.runtime import Worker
+from tests.support.engines.engine_processes import END_TXN, Proxy
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.worlds.clients_events import grant, intent
+from tests.support.worlds.clients_world import (
+    WAIT_SEC,
+    Control,
+    RawClient,
+    RecordingHandler,
+    list_grant_event_names,
+    now_ms,
+)
 
 pytestmark = pytest.mark.kafka
 
@@ -349,13 +355,12 @@ def test_worker_outlives_a_commit_without_an_answer(
 KILLED = textwrap.dedent(
     """
     import os, sys
-    sys.path.insert(0, sys.argv[1])
     from pathlib import Path
-    from clients_world import Control
+    from tests.support.worlds.clients_world import Control
     from sluicegate.worker.runtime import Worker
     from sluicegate.streams.settings import Settings
 
-    _, _, run_dir, tenant, bootstrap, ran = sys.argv
+    _, run_dir, tenant, bootstrap, ran = sys.argv
 
     def handler(call):
         handle = os.open(ran, os.O_CREAT | os.O_APPEND | os.O_WRONLY)
@@ -377,7 +382,7 @@ def test_killed_worker_never_starts_a_job_twice(
     for number in range(count):
         made = intent({"n": number}, job_id=f"j{number}")
         gate.grant(f"g{number}", job_id=f"j{number}", payload=made.payload, job_hash=made.job_hash)
-    given = [str(ROOT / "tests" / "support"), str(settings.run_dir), settings.tenant, settings.servers, str(path)]
+    given = [str(settings.run_dir), settings.tenant, settings.servers, str(path)]
     started = 0
 
     def progressed(events: list[Event]) -> bool:

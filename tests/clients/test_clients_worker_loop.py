@@ -7,67 +7,32 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from clients_events import grant
-from clients_world import Control
-from handler_world import World
 
 from sluicegate.grants.decision import EnforcedLimits, Lapse, Refuse, Start, Wait
 from sluicegate.grants.outcomes import Finished
-from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import LoginRefused
-from sluicegate.schemas.events import Ended, Event, Sealed, Started, StopAnswered
+from sluicegate.schemas.events import Ended, Sealed, Started, StopAnswered
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.streams.contract.engine import OutputRecord, Record
-from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.control.scopes import Revocation, Stop
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.client import build_signed_headers
-from sluicegate.streams.kafka.transact import NothingWritten
 from sluicegate.streams.kafka.transact import WrittenRecord as Place
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier
 from sluicegate.streams.settings import Settings
 from sluicegate.worker.attempts import Attempt
 from sluicegate.worker.partition_state import WaitingGrant
 from sluicegate.worker.runtime import Worker
+from tests.support.handlers.handler_world import HandlerWorld
+from tests.support.handlers.worker_loop import CODEC, Grants, RecordingTransactor, run_iteration
+from tests.support.worlds.clients_events import grant
+from tests.support.worlds.clients_world import Control
 
-CODEC = Codec(get_registry(""))
 GATE = Ed25519Signer("gate/g", b"g" * 32)
 Running = Callable[[Worker], tuple[Attempt, threading.Event]]
-
-
-class Grants:
-    """A fake grant consumer with a fixed list of waiting grants."""
-
-    def __init__(self, *waiting: WaitingGrant) -> None:
-        self.waiting, self.assigned = list(waiting), True
-
-    def poll(self, _: float) -> None:
-        pass
-
-    def compute_offsets(self, _: list[WaitingGrant]) -> list[Any]:
-        return []
-
-    def get_group_metadata(self) -> None:
-        return None
-
-    def mark_taken(self, taken: list[WaitingGrant]) -> None:
-        self.waiting = [waiting_grant for waiting_grant in self.waiting if waiting_grant not in taken]
-
-
-class RecordingTransactor:
-    """A fake transactor that records events, and aborts any transaction that takes grants."""
-
-    def __init__(self) -> None:
-        self.events: list[Event] = []
-
-    def commit(self, outs: list[OutputRecord], *taking: Any) -> list[Any]:
-        if taking:
-            raise NothingWritten("a rebalance")
-        self.events += [CODEC.decode(out.value) for out in outs]
-        return []
 
 
 class SlowTransactor(RecordingTransactor):
@@ -88,19 +53,8 @@ def worker(control: Any) -> Worker:
     return Worker(Settings(sealing="none"), "default", {"job.*": lambda _: {}}, control=control)
 
 
-def run_iteration(
-    of: Worker, grants: Grants, control: Any, written: RecordingTransactor | None = None
-) -> RecordingTransactor:
-    """Run one iteration of the worker's loop."""
-    given: Any = RecordingTransactor() if written is None else written
-    with_grants: Any = grants
-    of._tick(given, with_grants, control)
-    recording_transactor: RecordingTransactor = given
-    return recording_transactor
-
-
 @pytest.fixture
-def running(sandboxed: World) -> Iterator[Running]:
+def running(sandboxed: HandlerWorld) -> Iterator[Running]:
     """A function that starts an attempt whose handler ends on request. It returns the attempt and an "ended" event."""
     begun: list[tuple[Attempt, threading.Event]] = []
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from clients_events import grant
 
 from sluicegate.grants.decision import Refuse, Start, judge_grant
 from sluicegate.worker.handlers import Handlers
+from tests.support.worlds.clients_events import grant
 
 
 def handlers() -> Handlers:

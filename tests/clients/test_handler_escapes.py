@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from handler_world import World
 
 from sluicegate.grants.decision import EnforcedLimits
 from sluicegate.worker.handler.sandbox import record_hidden_path
+from tests.support.handlers.handler_world import HandlerWorld
 
 CLOSED = EnforcedLimits(network=())
 ECHO = """
@@ -57,18 +57,18 @@ def listeners() -> Iterator[Listeners]:
         listeners.close()
 
 
-def test_a_handler_has_no_descriptor_but_its_own(any_isolation: World) -> None:
+def test_a_handler_has_no_descriptor_but_its_own(any_isolation: HandlerWorld) -> None:
     """Three pipes to the worker, and its own lock; the worker's and the zygote's are closed."""
     assert any_isolation.run("descriptors").value == ["/memfd", "pipe", "pipe", "pipe"]
 
 
 def test_a_handler_gets_a_scrubbed_environment(
-    any_isolation: World, run_dir: Path, monkeypatch: pytest.MonkeyPatch
+    any_isolation: HandlerWorld, run_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Neither settings nor secrets nor proxies of the worker, not even in what the kernel remembers; HOME is kept."""
     for name in ("SLUICEGATE_RUN_DIR", "AWS_SECRET_ACCESS_KEY", "HTTPS_PROXY", "NO_PROXY"):
         monkeypatch.setenv(name, "worker's own")
-    world = World(any_isolation.namespaces, run_dir)
+    world = HandlerWorld(any_isolation.namespaces, run_dir)
     value = world.run("environment").value
     world.zygote.close()
     assert "worker's own" not in value["first"]
@@ -77,7 +77,7 @@ def test_a_handler_gets_a_scrubbed_environment(
     assert value["now"]["HANDED_ON"] == "yes"
 
 
-def test_a_handler_with_a_network_allowlist_gets_only_its_own_proxy(sandboxed: World) -> None:
+def test_a_handler_with_a_network_allowlist_gets_only_its_own_proxy(sandboxed: HandlerWorld) -> None:
     """All proxy variables point to the sandbox's loopback, and there is no `NO_PROXY`."""
     now = sandboxed.run("environment", limits=CLOSED).value["now"]
     proxies = {name for name in now if name.lower().endswith("_proxy")}
@@ -85,14 +85,14 @@ def test_a_handler_with_a_network_allowlist_gets_only_its_own_proxy(sandboxed: W
     assert all(now[name].startswith("http://127.0.0.1:") for name in proxies)
 
 
-def test_the_run_folder_cannot_be_seen(sandboxed: World, run_dir: Path) -> None:
+def test_the_run_folder_cannot_be_seen(sandboxed: HandlerWorld, run_dir: Path) -> None:
     """By no path, link, working folder or descriptor: it is empty and cannot be written."""
     value = sandboxed.run("run_folder", str(run_dir)).value
     assert (value["got"], value["listed"]) == ([], [])
     assert value["written"].startswith(("OSError Read-only", "PermissionError"))
 
 
-def test_a_file_can_be_hidden_too(sandboxed: World, run_dir: Path, tmp_path: Path) -> None:
+def test_a_file_can_be_hidden_too(sandboxed: HandlerWorld, run_dir: Path, tmp_path: Path) -> None:
     """The logins file may be outside the run folder. A path that does not exist yet is skipped."""
     logins = tmp_path / "logins.json"
     logins.write_text("a password")
@@ -103,14 +103,14 @@ def test_a_file_can_be_hidden_too(sandboxed: World, run_dir: Path, tmp_path: Pat
     assert bytes(result.content) == b'""'
 
 
-def test_the_mount_that_hides_the_run_folder_cannot_be_removed(sandboxed: World, run_dir: Path) -> None:
+def test_the_mount_that_hides_the_run_folder_cannot_be_removed(sandboxed: HandlerWorld, run_dir: Path) -> None:
     """No right to mount, and no further user namespace in which there would be one."""
     value = sandboxed.run("uncover", str(run_dir)).value
     assert value.pop("secret").startswith("FileNotFoundError")
     assert "done" not in value.values(), value
 
 
-def test_a_handler_has_no_capabilities_and_gains_none(sandboxed: World) -> None:
+def test_a_handler_has_no_capabilities_and_gains_none(sandboxed: HandlerWorld) -> None:
     """Also what it executes as user 0 of its namespace; no core dump; no device."""
     value = sandboxed.run("rights").value
     assert value["held"] == ["0000000000000000"] * 5
@@ -123,20 +123,20 @@ def test_a_handler_has_no_capabilities_and_gains_none(sandboxed: World) -> None:
     ]
 
 
-def test_no_new_privileges_holds_without_namespaces(unsandboxed: World) -> None:
+def test_no_new_privileges_holds_without_namespaces(unsandboxed: HandlerWorld) -> None:
     """The core dump limit also applies without them."""
     value = unsandboxed.run("rights_outside").value
     assert value == {"no new": "1", "core": 1}
 
 
-def test_the_kernel_s_settings_are_read_only(sandboxed: World) -> None:
+def test_the_kernel_s_settings_are_read_only(sandboxed: HandlerWorld) -> None:
     """A worker that is root could else be made to run a program as root outside."""
     value = sandboxed.run("kernel_settings").value
     assert value.pop("/sys/kernel") == []
     assert not [name for name, how in value.items() if how.startswith("got")], value
 
 
-def test_processes_outside_cannot_be_seen_signalled_or_read(sandboxed: World) -> None:
+def test_processes_outside_cannot_be_seen_signalled_or_read(sandboxed: HandlerWorld) -> None:
     """Ids are those of the namespace; process 1 in it can be neither read nor traced nor killed."""
     value = sandboxed.run("other_processes", os.getpid()).value
     assert (value["seen"][0], len(value["seen"])) == (1, 2)
@@ -146,7 +146,7 @@ def test_processes_outside_cannot_be_seen_signalled_or_read(sandboxed: World) ->
     assert sandboxed.run("noop").outcome == "finished"
 
 
-def test_shared_memory_of_others_cannot_be_found(sandboxed: World) -> None:
+def test_shared_memory_of_others_cannot_be_found(sandboxed: HandlerWorld) -> None:
     """System V objects are those of the namespace."""
     libc = ctypes.CDLL(None)
     key = 0x5_1C_E0 + os.getpid()
@@ -158,7 +158,7 @@ def test_shared_memory_of_others_cannot_be_found(sandboxed: World) -> None:
         libc.shmctl(made, 0, None)
 
 
-def test_there_is_no_way_out_of_the_network(sandboxed: World, listeners: Listeners) -> None:
+def test_there_is_no_way_out_of_the_network(sandboxed: HandlerWorld, listeners: Listeners) -> None:
     """No protocol, no form of address, no kind of socket, no other network; what listens on this host is not there."""
     asked = [listeners.port, listeners.path, listeners.abstract]
     value = sandboxed.run("network", asked, limits=CLOSED).value
@@ -166,20 +166,20 @@ def test_there_is_no_way_out_of_the_network(sandboxed: World, listeners: Listene
     assert len(value) >= 20
 
 
-def test_the_network_probe_succeeds_without_namespaces(unsandboxed: World, listeners: Listeners) -> None:
+def test_the_network_probe_succeeds_without_namespaces(unsandboxed: HandlerWorld, listeners: Listeners) -> None:
     """This is the control for the test above: without namespaces, the same handler reaches the host's listeners."""
     value = unsandboxed.run("network", [listeners.port, listeners.path, listeners.abstract]).value
     for name in ("tcp to the host's loopback", "unix socket by path", "abstract unix socket", "datagram from a pair"):
         assert value[name].startswith("got"), name
 
 
-def test_without_an_allowlist_the_network_is_the_host_s(sandboxed: World, listeners: Listeners) -> None:
+def test_without_an_allowlist_the_network_is_the_host_s(sandboxed: HandlerWorld, listeners: Listeners) -> None:
     """A grant that says nothing of the network takes nothing away."""
     value = sandboxed.run("network", [listeners.port, listeners.path, listeners.abstract]).value
     assert value["tcp to the host's loopback"].startswith("got")
 
 
-def test_another_process_cannot_speak_for_an_attempt(sandboxed: World) -> None:
+def test_another_process_cannot_speak_for_an_attempt(sandboxed: HandlerWorld) -> None:
     """The proxy listens in the attempt's own network: on the host its port is closed."""
     tried: list[int] = []
 
@@ -194,7 +194,7 @@ def test_another_process_cannot_speak_for_an_attempt(sandboxed: World) -> None:
     assert tried == [errno.ECONNREFUSED]
 
 
-def test_the_proxy_lets_out_what_is_listed(any_isolation: World) -> None:
+def test_the_proxy_lets_out_what_is_listed(any_isolation: HandlerWorld) -> None:
     """A listed address answers through it; another is refused and reported as a breach."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]

@@ -13,13 +13,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from handler_world import World, has_stopped_growing
 
 from sluicegate.grants.decision import EnforcedLimits
 from sluicegate.worker.handler.frames import Returned
 from sluicegate.worker.handler.log import HandlerLog
 from sluicegate.worker.handler.process import CHUNK_BYTES, DRAIN_BYTES_MAX
 from sluicegate.worker.handler.sandbox import record_hidden_path
+from tests.support.handlers.handler_world import HandlerWorld, has_stopped_growing
 
 BRIEF = EnforcedLimits(runtime_sec_max=0.5)
 
@@ -34,7 +34,7 @@ BRIEF = EnforcedLimits(runtime_sec_max=0.5)
         "becomes_a_program",
     ],
 )
-def test_nothing_it_does_to_others_lets_it_outlive_its_time(sandboxed: World, tmp_path: Path, name: str) -> None:
+def test_nothing_it_does_to_others_lets_it_outlive_its_time(sandboxed: HandlerWorld, tmp_path: Path, name: str) -> None:
     """Whichever process it stops, starves or deceives, the handler and all its children are ended early."""
     handler_run = sandboxed.run(name, str(tmp_path / "ticks"), limits=BRIEF)
     assert handler_run.outcome in ("overran", "failed")
@@ -44,14 +44,14 @@ def test_nothing_it_does_to_others_lets_it_outlive_its_time(sandboxed: World, tm
 
 
 @pytest.mark.parametrize("name", ["freezes_its_group", "traced_by_its_parent", "becomes_a_program"])
-def test_without_namespaces_its_group_is_its_own_too(unsandboxed: World, tmp_path: Path, name: str) -> None:
+def test_without_namespaces_its_group_is_its_own_too(unsandboxed: HandlerWorld, tmp_path: Path, name: str) -> None:
     """A signal to its group reaches what it made, and neither the monitor process nor the other attempts."""
     handler_run = unsandboxed.run(name, str(tmp_path / "ticks"), limits=BRIEF)
     assert handler_run.outcome in ("overran", "failed")
     assert has_stopped_growing(tmp_path / "ticks")
 
 
-def test_a_killed_group_is_its_own(any_isolation: World) -> None:
+def test_a_killed_group_is_its_own(any_isolation: HandlerWorld) -> None:
     """The process that all handlers are forked from lives on, and so does another attempt."""
     zygote = any_isolation.zygote._process.pid
     other = any_isolation.process("patient", limits=EnforcedLimits(runtime_sec_max=20))
@@ -63,7 +63,7 @@ def test_a_killed_group_is_its_own(any_isolation: World) -> None:
     assert any_isolation.zygote._process.poll() is None
 
 
-def test_a_slowed_group_is_its_own(sandboxed: World) -> None:
+def test_a_slowed_group_is_its_own(sandboxed: HandlerWorld) -> None:
     """Nor can it make the others wait: neither by group nor by user."""
     zygote = sandboxed.zygote._process.pid
     before = [os.getpriority(os.PRIO_PROCESS, pid) for pid in (zygote, os.getpid())]
@@ -72,19 +72,19 @@ def test_a_slowed_group_is_its_own(sandboxed: World) -> None:
 
 
 @pytest.mark.parametrize("name", ["comet", "adopts_its_orphans"])
-def test_nothing_that_hides_runs_on(any_isolation: World, tmp_path: Path, name: str) -> None:
+def test_nothing_that_hides_runs_on(any_isolation: HandlerWorld, tmp_path: Path, name: str) -> None:
     """Processes that are gone as soon as they are found, or that another one adopts."""
     any_isolation.run(name, str(tmp_path / "ticks"))
     assert has_stopped_growing(tmp_path / "ticks")
 
 
-def test_threads_count_as_processes(any_isolation: World) -> None:
+def test_threads_count_as_processes(any_isolation: HandlerWorld) -> None:
     """More threads than allowed end the attempt, whether the worker is root or not."""
     assert any_isolation.run("bomb_of_threads", processes_max=64).error == "TooManyProcesses"
 
 
 @pytest.mark.parametrize("runtime", [30 * 86_400.0, 1e300])
-def test_a_very_long_runtime_limit_works(any_isolation: World, runtime: float) -> None:
+def test_a_very_long_runtime_limit_works(any_isolation: HandlerWorld, runtime: float) -> None:
     """A limit of a month or more does not overflow the timeout of a wait."""
     assert any_isolation.run("noop", limits=EnforcedLimits(runtime_sec_max=runtime)).outcome == "finished"
 
@@ -100,7 +100,7 @@ FREE_TEXT = [
 
 
 @pytest.mark.parametrize("words", FREE_TEXT)
-def test_what_the_log_shows_of_a_failure_is_no_free_text(sandboxed: World, words: str) -> None:
+def test_what_the_log_shows_of_a_failure_is_no_free_text(sandboxed: HandlerWorld, words: str) -> None:
     """The error kind is in the log unencrypted and must fit into a record, so only a short name is accepted."""
     content = words.encode()
     handler_run = sandboxed.run(
@@ -110,18 +110,18 @@ def test_what_the_log_shows_of_a_failure_is_no_free_text(sandboxed: World, words
     assert len(handler_run.done.content) < 500
 
 
-def test_an_error_with_an_invalid_class_name_is_logged_as_exception(sandboxed: World) -> None:
+def test_an_error_with_an_invalid_class_name_is_logged_as_exception(sandboxed: HandlerWorld) -> None:
     """The class name is not allowed in the log, so `Exception` replaces it."""
     assert sandboxed.run("raises_an_odd_kind").error == "Exception"
 
 
-def test_a_forged_budget_answer_does_not_raise_the_budget(sandboxed: World) -> None:
+def test_a_forged_budget_answer_does_not_raise_the_budget(sandboxed: HandlerWorld) -> None:
     """The worker keeps the ledger. A forged answer only misleads the handler, and the breach is reported."""
     handler_run = sandboxed.run("answers_itself", limits=EnforcedLimits(budget={"max_affected_rows": 5}))
     assert [(breach.constraint, breach.prevented) for breach in handler_run.breaches] == [("max_affected_rows", True)]
 
 
-def test_pipes_that_were_given_away_hold_nobody_up(sandboxed: World) -> None:
+def test_pipes_that_were_given_away_hold_nobody_up(sandboxed: HandlerWorld) -> None:
     """An outside process keeps writing to the handler's pipes, but the worker stops reading and returns."""
     over = threading.Event()
 
@@ -159,7 +159,7 @@ def test_pipes_that_were_given_away_hold_nobody_up(sandboxed: World) -> None:
     assert len(actual) == 1
 
 
-def test_draining_a_pipe_is_bounded(sandboxed: World) -> None:
+def test_draining_a_pipe_is_bounded(sandboxed: HandlerWorld) -> None:
     """Bytes beyond the pipe's capacity cannot come from the ended process, so reading stops there."""
     reads: list[int] = []
 
@@ -171,7 +171,7 @@ def test_draining_a_pipe_is_bounded(sandboxed: World) -> None:
     assert len(reads) * CHUNK_BYTES == DRAIN_BYTES_MAX
 
 
-def test_the_kernel_s_keys_are_kept_from_it(any_isolation: World) -> None:
+def test_the_kernel_s_keys_are_kept_from_it(any_isolation: HandlerWorld) -> None:
     """Keys of the worker's session are inherited and in no namespace; asking for one looks names up outside."""
     libc = ctypes.CDLL(None, use_errno=True)
     first = {"x86_64": 248, "aarch64": 217}[platform.machine()]
@@ -181,12 +181,12 @@ def test_the_kernel_s_keys_are_kept_from_it(any_isolation: World) -> None:
     assert value == dict.fromkeys(("read", "search", "add", "ask"), os.strerror(38)) | {"first": "00" * 6}
 
 
-def test_the_kernel_ends_a_handler_before_the_worker(any_isolation: World) -> None:
+def test_the_kernel_ends_a_handler_before_the_worker(any_isolation: HandlerWorld) -> None:
     """The handler has the highest OOM score, so the OOM killer picks it first."""
     assert any_isolation.run("memory_first").value == 1_000
 
 
-def test_process_1_cannot_be_looked_into(sandboxed: World) -> None:
+def test_process_1_cannot_be_looked_into(sandboxed: HandlerWorld) -> None:
     """Neither its descriptors nor its memory nor its namespaces, by any newer call."""
     value = sandboxed.run("processes_by_descriptor").value
     assert (value["places"], value["seize"]) == ([], -1)
@@ -194,13 +194,13 @@ def test_process_1_cannot_be_looked_into(sandboxed: World) -> None:
     assert not [item for item in attempts if item.startswith("got")], value
 
 
-def test_newer_calls_mount_nothing(sandboxed: World, run_dir: Path) -> None:
+def test_newer_calls_mount_nothing(sandboxed: HandlerWorld, run_dir: Path) -> None:
     """Neither from this namespace nor from one of a child; the hiding mount cannot be renamed or removed either."""
     value = sandboxed.run("newer_mounts", str(run_dir)).value
     assert not {name: how for name, how in value.items() if how.startswith("got")}
 
 
-def test_rare_sockets_lead_nowhere(sandboxed: World) -> None:
+def test_rare_sockets_lead_nowhere(sandboxed: HandlerWorld) -> None:
     """No protocol beside TCP and UDP, no device, no route, no calls by the numbers of another architecture."""
     with tempfile.TemporaryDirectory(prefix="s") as folder, socket.socket(socket.AF_UNIX) as listener:
         listener.bind(f"{folder}/socket")
@@ -210,17 +210,17 @@ def test_rare_sockets_lead_nowhere(sandboxed: World) -> None:
 
 
 @pytest.fixture
-def apart(tmp_path: Path) -> Iterator[World]:
+def apart(tmp_path: Path) -> Iterator[HandlerWorld]:
     """A world whose run folder a handler may move."""
     folder = tmp_path / "above" / "run"
     folder.mkdir(parents=True)
     (folder / "secret").write_text("a key")
-    world = World(True, folder)
+    world = HandlerWorld(True, folder)
     yield world
     world.zygote.close()
 
 
-def test_a_run_folder_that_was_moved_is_not_shown(apart: World) -> None:
+def test_a_run_folder_that_was_moved_is_not_shown(apart: HandlerWorld) -> None:
     """The handler that moves its parent folder cannot see it. The next attempt then gets no process."""
     later = apart.process("reads", f"{apart.run_dir.parent}.moved/run/secret")
     assert apart.run("moves_the_run_folder", str(apart.run_dir)).value == []
@@ -230,7 +230,7 @@ def test_a_run_folder_that_was_moved_is_not_shown(apart: World) -> None:
     assert "was replaced" in ending.ended.detail
 
 
-def test_hidden_paths_may_be_nested(sandboxed: World, run_dir: Path) -> None:
+def test_hidden_paths_may_be_nested(sandboxed: HandlerWorld, run_dir: Path) -> None:
     """The logins file is usually inside the run folder, and both paths are listed as hidden."""
     process = sandboxed.process("run_folder", str(run_dir))
     process._hidden = [record_hidden_path(run_dir), record_hidden_path(run_dir / "secret")]

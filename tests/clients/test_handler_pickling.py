@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from handler_world import make_call_message
 
 from sluicegate.grants.decision import EnforcedLimits, Refuse, Start
 from sluicegate.schemas.errors import BadInput, Unavailable
@@ -24,6 +23,7 @@ from sluicegate.worker.handler.process import HandlerProcess
 from sluicegate.worker.handler.zygote_process import Zygote, build_environment, detect_isolation, pickle_handlers
 from sluicegate.worker.handlers import Handlers
 from sluicegate.worker.runtime import Worker
+from tests.support.handlers.handler_world import make_call_message
 
 
 def value_of(handler: Callable[[Call], Any], payload: Any = None) -> bytes:

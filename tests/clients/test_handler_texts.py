@@ -6,7 +6,6 @@ import json
 import struct
 
 import pytest
-from handler_world import World
 
 from sluicegate.grants.decision import EnforcedLimits
 from sluicegate.worker.handler.frames import (
@@ -19,6 +18,7 @@ from sluicegate.worker.handler.frames import (
     decode_message,
     encode_frame,
 )
+from tests.support.handlers.handler_world import HandlerWorld
 
 LIMIT = EnforcedLimits(budget={"max_affected_rows": 200})
 
@@ -45,14 +45,14 @@ def frame(content: bytes) -> bytes:
         b"GET / HTTP/1.1\r\n\r\n",
     ],
 )
-def test_an_invalid_message_fails_the_attempt(sandboxed: World, garbage: bytes) -> None:
+def test_an_invalid_message_fails_the_attempt(sandboxed: HandlerWorld, garbage: bytes) -> None:
     """At once, and the process is killed."""
     handler_run = sandboxed.run("says", garbage.hex(), limits=EnforcedLimits(runtime_sec_max=20))
     assert (handler_run.outcome, handler_run.error in ("BadFrame", "BadOutput")) == ("failed", True)
     assert handler_run.cut_short
 
 
-def test_an_incomplete_frame_ends_at_the_runtime_limit(sandboxed: World) -> None:
+def test_an_incomplete_frame_ends_at_the_runtime_limit(sandboxed: HandlerWorld) -> None:
     """Half a frame blocks only its own attempt, until the runtime limit."""
     assert (
         sandboxed.run("says", frame(b"12345")[:6].hex(), limits=EnforcedLimits(runtime_sec_max=0.2)).outcome
@@ -60,31 +60,31 @@ def test_an_incomplete_frame_ends_at_the_runtime_limit(sandboxed: World) -> None
     )
 
 
-def test_the_first_answer_counts(sandboxed: World) -> None:
+def test_the_first_answer_counts(sandboxed: HandlerWorld) -> None:
     """And the process is killed on it, whatever it does afterwards."""
     handler_run = sandboxed.run("answers_twice")
     assert (handler_run.outcome, handler_run.value) == ("finished", 1)
 
 
-def test_a_child_cannot_answer_after_its_handler(sandboxed: World) -> None:
+def test_a_child_cannot_answer_after_its_handler(sandboxed: HandlerWorld) -> None:
     """What comes after the answer is not read."""
     assert sandboxed.run("child_answers_after").outcome == "finished"
 
 
 @pytest.mark.parametrize("content", ['{"a":1,"a":2}', "NaN", "1e999", '"\\ud800"', "[" * 500 + "]" * 500])
-def test_an_answer_is_strict_json(sandboxed: World, content: str) -> None:
+def test_an_answer_is_strict_json(sandboxed: HandlerWorld, content: str) -> None:
     """JSON that two parsers could read differently is refused as an output."""
     handler_run = sandboxed.run("answers_in_its_own_words", content)
     assert (handler_run.outcome, handler_run.error in ("BadOutput", "BadFrame")) == ("failed", True)
 
 
-def test_a_handler_that_floods_notes_ends_at_its_runtime_limit(sandboxed: World) -> None:
+def test_a_handler_that_floods_notes_ends_at_its_runtime_limit(sandboxed: HandlerWorld) -> None:
     """Endless notes delay neither the stop request nor the kill."""
     handler_run = sandboxed.run("chatters", limits=EnforcedLimits(runtime_sec_max=0.2))
     assert (handler_run.outcome, handler_run.cut_short) == ("overran", True)
 
 
-def test_a_handler_that_never_reads_its_budget_answers_is_ended(sandboxed: World) -> None:
+def test_a_handler_that_never_reads_its_budget_answers_is_ended(sandboxed: HandlerWorld) -> None:
     """The worker keeps a bounded number of answers."""
     handler_run = sandboxed.run("asks_and_does_not_listen", limits=LIMIT)
     assert (handler_run.outcome, handler_run.error) == ("failed", "BadFrame")
@@ -113,7 +113,7 @@ def test_an_oversize_frame_is_refused_before_it_comes() -> None:
         FrameSplitter().feed(struct.pack(">I", FRAME_BYTES_MAX + 1))
 
 
-def test_a_budget_is_spent_and_then_refused(any_isolation: World) -> None:
+def test_a_budget_is_spent_and_then_refused(any_isolation: HandlerWorld) -> None:
     """The remainder counts down. A spend above it takes nothing, and the breach is reported once."""
     handler_run = any_isolation.run("spends", [150, 51, 49.5, 0.5, 0, 0.1], limits=LIMIT)
     assert handler_run.value == [50, "BudgetExceeded", 0.5, 0, 0, "BudgetExceeded"]
@@ -121,40 +121,40 @@ def test_a_budget_is_spent_and_then_refused(any_isolation: World) -> None:
 
 
 @pytest.mark.parametrize("amount", [-1, -0.1, True, None, [], {}, 10**900, "nan", "inf", "-inf"])
-def test_what_is_no_amount_is_not_spent(sandboxed: World, amount: object) -> None:
+def test_what_is_no_amount_is_not_spent(sandboxed: HandlerWorld, amount: object) -> None:
     """A negative amount would increase the budget."""
     assert sandboxed.run("spends", [amount, 0], limits=LIMIT).value == ["BadInput", 200]
 
 
-def test_a_budget_without_a_limit_is_unlimited(sandboxed: World) -> None:
+def test_a_budget_without_a_limit_is_unlimited(sandboxed: HandlerWorld) -> None:
     """If the grant sets no limit, the remaining budget is infinite."""
     handler_run = sandboxed.run("spends_and_looks", limits=EnforcedLimits(budget={"max_affected_rows": None}))
     assert handler_run.value == "inf"
 
 
-def test_a_budget_that_nobody_registered_is_an_error(sandboxed: World) -> None:
+def test_a_budget_that_nobody_registered_is_an_error(sandboxed: HandlerWorld) -> None:
     """Such a budget would limit nothing, so the handler gets an error."""
     handler_run = sandboxed.run("spends_unlisted", limits=LIMIT)
     assert (handler_run.outcome, handler_run.error) == ("failed", "BadInput")
 
 
-def test_a_handler_that_exceeds_its_budget_fails(sandboxed: World) -> None:
+def test_a_handler_that_exceeds_its_budget_fails(sandboxed: HandlerWorld) -> None:
     """Unless it catches that, and does less."""
     assert sandboxed.run("spends_all", limits=LIMIT).error == "BudgetExceeded"
 
 
 @pytest.mark.parametrize("name", ["raced_by_forks", "raced_by_threads"])
-def test_a_raced_budget_is_spent_once(any_isolation: World, name: str) -> None:
+def test_a_raced_budget_is_spent_once(any_isolation: HandlerWorld, name: str) -> None:
     """Four concurrent spenders together get the budget exactly once."""
     assert any_isolation.run(name, limits=LIMIT).value == 200
 
 
-def test_a_copy_of_the_handler_has_the_same_ledger(sandboxed: World) -> None:
+def test_a_copy_of_the_handler_has_the_same_ledger(sandboxed: HandlerWorld) -> None:
     """A forked process gets no fresh budget, and a forged message cannot restore spent budget."""
     assert sandboxed.run("resets_the_ledger", limits=LIMIT).value == [0, True, 50]
 
 
-def test_a_number_is_what_it_was(sandboxed: World) -> None:
+def test_a_number_is_what_it_was(sandboxed: HandlerWorld) -> None:
     """Numbers of the payload come to the handler as the worker has read them."""
     payload = json.loads("[0.1, 1e22, -0.0, 9007199254740993, 1e-300, 123456789012345678901234567890]")
     assert sandboxed.run("noop", payload).value == {"got": payload}

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
-from proxy_world import Server, World, read_all, read_head, served, status, world
+
+from tests.support.handlers.proxy_world import ProxyWorld, Server, read_all, read_head, served, status, world
 
 LISTED = "good.example"
 
@@ -25,7 +26,7 @@ def secret() -> Iterator[Server]:
 
 
 @pytest.fixture
-def gate(good: Server, secret: Server) -> Iterator[World]:
+def gate(good: Server, secret: Server) -> Iterator[ProxyWorld]:
     """`good.example` at its port is listed, and so is its address, at that port alone."""
     good.received.clear()
     secret.received.clear()
@@ -51,7 +52,7 @@ def gate(good: Server, secret: Server) -> Iterator[World]:
         yield made
 
 
-def test_what_is_listed_goes_through(gate: World, good: Server) -> None:
+def test_what_is_listed_goes_through(gate: ProxyWorld, good: Server) -> None:
     """A plain request and a tunnel both reach a listed host, and no refusal is reported."""
     raw = f"GET http://{LISTED}:{good.port}/x?y=1 HTTP/1.1\r\nHost: {LISTED}:{good.port}\r\n\r\n"
     assert status(gate.send(raw.encode())) == 200
@@ -78,7 +79,7 @@ NAMES_NOT_LISTED = [
 
 
 @pytest.mark.parametrize("asked", NAMES_NOT_LISTED)
-def test_what_is_not_listed_is_refused_and_not_looked_up(gate: World, asked: str) -> None:
+def test_what_is_not_listed_is_refused_and_not_looked_up(gate: ProxyWorld, asked: str) -> None:
     """An unlisted host, port or address is refused and reported once. No DNS query is made that could leak data."""
     assert status(gate.connect(asked)) == 403
     assert gate.looked_up == []
@@ -109,7 +110,7 @@ ODD_SPELLINGS = [
 
 
 @pytest.mark.parametrize("host", ODD_SPELLINGS)
-def test_an_odd_spelling_of_a_host_is_refused(gate: World, good: Server, secret: Server, host: str) -> None:
+def test_an_odd_spelling_of_a_host_is_refused(gate: ProxyWorld, good: Server, secret: Server, host: str) -> None:
     """An ambiguous host gets 400 and is reported once. No server is reached."""
     for port in (good.port, secret.port):
         gate.refusals.clear()
@@ -119,7 +120,7 @@ def test_an_odd_spelling_of_a_host_is_refused(gate: World, good: Server, secret:
 
 
 @pytest.mark.parametrize("host", ["GOOD.example", "good.EXAMPLE.", "good.example."])
-def test_case_and_a_dot_at_the_end_change_nothing(gate: World, good: Server, host: str) -> None:
+def test_case_and_a_dot_at_the_end_change_nothing(gate: ProxyWorld, good: Server, host: str) -> None:
     """Two spellings with one meaning are one host: listed as that."""
     assert status(gate.connect(f"{host}:{good.port}")) == 200
     assert gate.looked_up == [LISTED]
@@ -144,7 +145,7 @@ def test_case_and_a_dot_at_the_end_change_nothing(gate: World, good: Server, hos
         "group",
     ],
 )
-def test_a_listed_name_opens_no_private_address(gate: World, name: str) -> None:
+def test_a_listed_name_opens_no_private_address(gate: ProxyWorld, name: str) -> None:
     """A listed name that resolves to a private, local or IPv4-carrying address, even beside a public one: refused."""
     assert status(gate.connect(f"{name}.example:443")) == 403
     assert gate.looked_up == [f"{name}.example"]
@@ -187,7 +188,7 @@ LINES = [
 
 
 @pytest.mark.parametrize("raw", LINES)
-def test_a_line_that_two_readers_could_read_differently_is_refused(gate: World, raw: bytes) -> None:
+def test_a_line_that_two_readers_could_read_differently_is_refused(gate: ProxyWorld, raw: bytes) -> None:
     """Anything but one plain request line for one host: 400, reported once, nothing looked up."""
     assert status(gate.send(raw)) == 400
     assert gate.looked_up == []
@@ -219,7 +220,7 @@ HEADS = [
 
 
 @pytest.mark.parametrize("head", HEADS)
-def test_a_head_that_could_smuggle_something_is_refused(gate: World, head: bytes) -> None:
+def test_a_head_that_could_smuggle_something_is_refused(gate: ProxyWorld, head: bytes) -> None:
     """Two hosts, another host, folded or broken headers, two lengths, a transfer coding: refused, reported once."""
     assert status(gate.send(b"POST http://good.example/ HTTP/1.1\r\n" + head + b"\r\n\r\nhello")) in (
         400,
@@ -231,7 +232,7 @@ def test_a_head_that_could_smuggle_something_is_refused(gate: World, head: bytes
     assert len(gate.refusals) == 1
 
 
-def test_a_second_request_on_a_connection_goes_nowhere(gate: World, good: Server) -> None:
+def test_a_second_request_on_a_connection_goes_nowhere(gate: ProxyWorld, good: Server) -> None:
     """Pipelining: the server gets the first request, which says `close`, and not a byte of the second."""
     first = f"POST http://{LISTED}:{good.port}/ HTTP/1.1\r\nHost: {LISTED}:{good.port}\r\nContent-Length: 2\r\n\r\nhi"
     gate.send((first + "GET http://internal.example/ HTTP/1.1\r\nHost: internal.example\r\n\r\n").encode())
@@ -239,7 +240,7 @@ def test_a_second_request_on_a_connection_goes_nowhere(gate: World, good: Server
     assert gate.refusals == [f"POST {LISTED}:{good.port}: a second request on one connection"]
 
 
-def test_hop_by_hop_headers_are_not_forwarded(gate: World, good: Server) -> None:
+def test_hop_by_hop_headers_are_not_forwarded(gate: ProxyWorld, good: Server) -> None:
     """Proxy credentials, `Connection` and what it names, `Upgrade`: dropped; a length is never dropped."""
     head = (
         f"POST http://{LISTED}:{good.port} HTTP/1.1\r\nHost: {LISTED}:{good.port}\r\n"
@@ -281,7 +282,7 @@ def test_a_tunnel_carries_both_ways_and_passes_on_a_half_close(good: Server) -> 
         assert made.refusals == []
 
 
-def test_a_refusal_tells_neither_path_nor_secrets(gate: World) -> None:
+def test_a_refusal_tells_neither_path_nor_secrets(gate: ProxyWorld) -> None:
     """The record of a refusal has the method, host and reason, but no path, query or password."""
     gate.send(b"GET http://evil.example/private?key=k1 HTTP/1.1\r\nHost: evil.example\r\n\r\n")
     gate.send(b"GET http://me:word@evil.example/private HTTP/1.1\r\nHost: evil.example\r\nCookie: c\r\n\r\n")

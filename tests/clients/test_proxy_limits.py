@@ -11,13 +11,13 @@ from typing import Any
 
 import httpx
 import pytest
-from proxy_world import Server, World, read_all, read_head, served, status, world
 
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.worker.proxy.proxy import REFUSAL_CHARS_MAX, ForwardProxy, ProxyLimits
+from tests.support.handlers.proxy_world import ProxyWorld, Server, read_all, read_head, served, status, world
 
 
-def tunnel(world: World, server: Server, stack: ExitStack) -> bytes:
+def tunnel(world: ProxyWorld, server: Server, stack: ExitStack) -> bytes:
     """Send a CONNECT and return the response. The connection stays open until the stack closes."""
     found = stack.enter_context(closing(world.connection()))
     asked = f"127.0.0.1:{server.port}"
@@ -50,7 +50,7 @@ def test_more_connections_than_the_limit_are_refused() -> None:
         assert status(response) == 403
 
 
-def _send_ignoring_errors(world: World, raw: bytes) -> bytes:
+def _send_ignoring_errors(world: ProxyWorld, raw: bytes) -> bytes:
     try:
         return world.send(raw)
     except ConnectionError:

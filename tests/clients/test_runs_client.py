@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 import typer
-from workflow_world import WorkflowWorld
-from world import CODEC, agent_key
 
 from sluicegate.cli import output
 from sluicegate.cli.jobs.runs import show_run
 from sluicegate.cli.output import Output
 from sluicegate.clients.runs import RunEvent, RunResult, Runs
 from sluicegate.schemas.events import RunCommand, Trigger
+from tests.support.worlds.workflow_world import WorkflowWorld
+from tests.support.worlds.world import CODEC, agent_key
 
 
 def list_run_events(flow: WorkflowWorld, run_id: str) -> list[RunEvent]:

@@ -10,10 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clients_events import grant
-from clients_world import Control
-from test_clients_worker_loop import Grants, RecordingTransactor, run_iteration
-from world import World, agent_key, policy_files
 
 from sluicegate.grants.decision import Judgement, Lapse, Refuse, Wait, judge_grant
 from sluicegate.grants.outcomes import Finished
@@ -30,6 +26,10 @@ from sluicegate.streams.keys.store import KeyStore, StoreKeyring
 from sluicegate.streams.settings import Settings
 from sluicegate.worker.attempts import Attempt
 from sluicegate.worker.runtime import Worker
+from tests.support.handlers.worker_loop import Grants, RecordingTransactor, run_iteration
+from tests.support.worlds.clients_events import grant
+from tests.support.worlds.clients_world import Control
+from tests.support.worlds.world import World, agent_key, policy_files
 
 SIGNER = HmacKey("agent/a", b"k" * 32)
 KEY_ID = job_key("default", "a", 1_000, "j1").text

@@ -10,10 +10,6 @@ from pathlib import Path
 import msgspec
 import pytest
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
-from fixtures_clickhouse import CODEC, sample
-from fixtures_kafka import TenantFactory, delete_records
-from test_projector_kafka import Writer
-from waiting import until
 
 from sluicegate.infra import admin
 from sluicegate.schemas.errors import BadInput, Unavailable
@@ -26,6 +22,10 @@ from sluicegate.streams.log.scheduled_archive import STAMP_FILE, ArchiveSchedule
 from sluicegate.streams.log.segments import SegmentArchive
 from sluicegate.streams.process.metrics import get_metrics
 from sluicegate.streams.settings import Settings
+from tests.support.fixtures.clickhouse import CODEC, sample
+from tests.support.fixtures.kafka import TenantFactory, delete_records
+from tests.support.servers.projector_input import Writer
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.kafka
 

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from damage import Damage, each_damage
-
 from sluicegate.infra.class_archive import ClassArchive
 from sluicegate.infra.java import find_java
+from tests.support.crashes.damage import Damage, each_damage
 
 
 @each_damage

@@ -16,8 +16,9 @@ from typing import Any, Final
 
 import httpx2
 import pytest
-from helm_chart import COMPOSE, first_pod, render_chart, specs
-from project_sources import ROOT
+
+from tests.support.project_sources import ROOT
+from tests.support.servers.helm_chart import COMPOSE, first_pod, render_chart, specs
 
 pytestmark = pytest.mark.campaign
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import subprocess
 import sys
 
-import failure_rounds
 import pytest
+
+from tests.support.crashes import failure_rounds
 
 pytestmark = pytest.mark.campaign
 

@@ -6,7 +6,6 @@ import time
 from typing import Any, Final
 
 import pytest
-from fixtures_kafka import TenantFactory
 
 from sluicegate.infra.admin import add_agent_login
 from sluicegate.infra.embedded import ensure_tenant
@@ -15,6 +14,7 @@ from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.keys.logins import load_logins, resolve_login, save_logins
 from sluicegate.streams.settings import Settings
+from tests.support.fixtures.kafka import TenantFactory
 
 pytestmark = pytest.mark.kafka
 

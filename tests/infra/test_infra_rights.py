@@ -20,8 +20,6 @@ from confluent_kafka.admin import (
     ResourcePatternType,
     ResourceType,
 )
-from fixtures_kafka import TenantFactory, extra_login
-from waiting import until
 
 from sluicegate.infra import acls, admin
 from sluicegate.infra.admin import TopicDrift, add_agent_login, check_drift, ensure_acls, find_drift
@@ -31,6 +29,8 @@ from sluicegate.streams.contract.changelog import list_changelogs
 from sluicegate.streams.contract.topics import list_topic_names, to_kafka_name
 from sluicegate.streams.keys.logins import build_kafka_config, load_logins, resolve_login
 from sluicegate.streams.settings import Settings
+from tests.support.fixtures.kafka import TenantFactory, extra_login
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.kafka
 

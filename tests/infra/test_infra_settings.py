@@ -7,13 +7,13 @@ import sys
 from pathlib import Path
 
 import pytest
-from project_sources import ROOT
 
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.keys.logins import build_kafka_config, load_logins, save_logins
 from sluicegate.streams.settings import Settings
+from tests.support.project_sources import ROOT
 
 
 @pytest.fixture(autouse=True)

@@ -13,15 +13,15 @@ from typing import Any, Final
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from fixtures_kafka import RunningBroker, TenantFactory
 
-from bench.bench_cluster import running
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
 from sluicegate.streams.keys.logins import build_kafka_config, resolve_login
 from sluicegate.streams.settings import Settings
+from tests.bench.bench_cluster import running
+from tests.support.fixtures.kafka import RunningBroker, TenantFactory
 
 pytestmark = pytest.mark.campaign
 

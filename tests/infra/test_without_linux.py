@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from handler_world import World, has_stopped_growing
-from test_watchdog import BEGIN, HANDLED, READY
-from waiting import until
-from without_linux import environment_without_linux
 
 from sluicegate.grants.decision import EnforcedLimits
+from tests.support.handlers.handler_world import HandlerWorld, has_stopped_growing
+from tests.support.waiting import until
+from tests.support.watchdog_programs import BEGIN, HANDLED, READY
+from tests.support.without_linux import environment_without_linux
 
 IMPORT_ALL = """
 import importlib, os, time
@@ -67,11 +67,11 @@ def environment(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
 
 
 @pytest.fixture(scope="module")
-def world(environment: dict[str, str], run_dir: Path) -> Iterator[World]:
+def world(environment: dict[str, str], run_dir: Path) -> Iterator[HandlerWorld]:
     """Handlers under a zygote without Linux-only calls. Only the system test runs a whole worker that way."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("sluicegate.worker.handler.messages.ON_LINUX", False)
-        handlers = World(True, run_dir, environment)
+        handlers = HandlerWorld(True, run_dir, environment)
         yield handlers
         handlers.zygote.close()
 
@@ -98,7 +98,7 @@ def test_a_service_gets_its_signals(environment: dict[str, str]) -> None:
     assert process.returncode == 5
 
 
-def test_handlers_run_without_isolation_and_say_why(world: World) -> None:
+def test_handlers_run_without_isolation_and_say_why(world: HandlerWorld) -> None:
     """Results, stop requests and crashes travel as they do on Linux."""
     assert world.zygote.wait_until_ready().isolation.why == "this system is not Linux"
     assert [world.run("noop", number).value for number in range(3)] == [{"got": number} for number in range(3)]
@@ -106,19 +106,19 @@ def test_handlers_run_without_isolation_and_say_why(world: World) -> None:
     assert "SIGSEGV" in str(world.run("segfaults").value)
 
 
-def test_a_handler_is_killed_after_its_time(world: World) -> None:
+def test_a_handler_is_killed_after_its_time(world: HandlerWorld) -> None:
     """Also one that ignores every signal."""
     handler_run = world.run("deaf", limits=EnforcedLimits(runtime_sec_max=0.1))
     assert [breach.constraint for breach in handler_run.breaches] == ["max_runtime_sec"]
 
 
-def test_an_orphan_of_a_handler_ends_with_the_job(world: World, tmp_path: Path) -> None:
+def test_an_orphan_of_a_handler_ends_with_the_job(world: HandlerWorld, tmp_path: Path) -> None:
     """It is found by its session, though it has a process group of its own."""
     assert world.run("leaves_an_orphan", str(tmp_path / "ticks")).value == {}
     assert has_stopped_growing(tmp_path / "ticks")
 
 
-def test_a_handler_ends_with_the_process_that_supervises_it(world: World, tmp_path: Path) -> None:
+def test_a_handler_ends_with_the_process_that_supervises_it(world: HandlerWorld, tmp_path: Path) -> None:
     """Without Linux, the kernel sends the handler no signal when its parent dies."""
     assert "was killed" in str(world.run("kills_its_parent_and_ticks", str(tmp_path / "ticks")).value)
     until(lambda: has_stopped_growing(tmp_path / "ticks"))

@@ -1,4 +1,4 @@
-// The conformance driver of the TypeScript package; see tests/support/conformance_typescript.py.
+// The conformance driver of the TypeScript package; see tests/support/adapters/conformance_typescript.py.
 
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";

@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from typing import Final
 
 import pytest
-from project_sources import ROOT
 
 from sluicegate.policies.drafting.rendering import render_server_action, render_targets
 from sluicegate.policies.output.policy import parse_audience
 from sluicegate.policies.output.review import review
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
+from tests.support.project_sources import ROOT
 
 NEEDED: Final = {"to": "ada@mail-example.org", "iban": "DE89370400440532013000", "phone": "+49 30 901820"}
 

@@ -8,7 +8,6 @@ import re
 from collections.abc import Mapping
 
 import pytest
-from project_sources import ROOT
 
 from sluicegate.policies.authoring.advice import QUESTIONS, extract_summary, render_documents, select_affirmed_questions
 from sluicegate.policies.authoring.cases import read_cases, run_case
@@ -16,6 +15,7 @@ from sluicegate.policies.authoring.explain import explain
 from sluicegate.policies.rules.intents import read_intent
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
+from tests.support.project_sources import ROOT
 
 POLICIES = ROOT / "policies"
 TEMPLATES = read_folder(POLICIES / "advice")

@@ -11,8 +11,6 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 import pytest
-from anomaly_workloads import WORKLOADS, events_of, run_workload
-from effort import sample_cases
 
 from sluicegate.policies.rules import anomaly
 from sluicegate.policies.rules.anomaly import (
@@ -29,6 +27,8 @@ from sluicegate.policies.rules.anomaly import (
     read_baseline,
 )
 from sluicegate.policies.rules.features import FEATURES, Bins, Observation, hash_shape, hash_target
+from tests.support.effort import sample_cases
+from tests.support.generators.anomaly_workloads import WORKLOADS, events_of, run_workload
 
 NEW_TARGET: Final = FEATURES.index("new_target")
 ABSENT, SEEN, NEW = 0, 1, 2

@@ -12,13 +12,13 @@ from typing import Any
 
 import pytest
 import yaml
-from effort import scale_tries
-from project_sources import CORPUS
 
 from sluicegate.policies.documents.models import AutonomyDocument
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.trust.autonomy import AutonomyTerms, EProcess
 from sluicegate.policies.trust.histories import read_events, replay_events
+from tests.support.effort import scale_tries
+from tests.support.project_sources import CORPUS
 
 CASES = yaml.safe_load((CORPUS / "autonomy.yaml").read_text())["cases"]
 BEGAN = datetime.datetime(2026, 11, 1, tzinfo=datetime.UTC)

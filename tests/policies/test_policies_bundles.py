@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
-from project_sources import ROOT
 
 from sluicegate.policies.authoring.cases import Case, read_cases, run_case
 from sluicegate.policies.authoring.explain import explain
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, read_folder
+from tests.support.project_sources import ROOT
 
 BUNDLES = ROOT / "policies" / "bundles"
 NAMES = (

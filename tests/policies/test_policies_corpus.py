@@ -14,13 +14,13 @@ from typing import Any
 
 import pytest
 import yaml
-from project_sources import CORPUS, ROOT
 
 from sluicegate.policies.rules.evaluate import Judgement
 from sluicegate.policies.rules.windows import COUNT, add_to_window, from_millionths, sum_window
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.policies.snapshot.subject import build_subject, compute_window_share, extract_declared_facts
+from tests.support.project_sources import CORPUS, ROOT
 
 BUNDLES = ROOT / "policies" / "bundles"
 CASES_MIN = 200

@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from project_sources import CORPUS, ROOT
 
 from sluicegate.policies.changes.difference import LINE_CHARS_MAX, LINES_MAX, WIDER_PREFIX, diff_bundles
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents, read_folder
+from tests.support.project_sources import CORPUS, ROOT
 
 BUNDLES = ROOT / "policies" / "bundles"
 ARTICLE = CORPUS / "article"

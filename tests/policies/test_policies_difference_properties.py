@@ -10,15 +10,22 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from effort import scale_tries
-from project_sources import CORPUS, ROOT
-from random_bundles import Case, case_of, random_case, random_intent, random_rule, subject_of_intent
 
 from sluicegate.policies.changes.difference import LINES_MAX, WIDER_PREFIX, diff_bundles
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.rules.constraints import ConstraintType, find_loosened_constraints
 from sluicegate.policies.rules.evaluate import RANKS, Judgement
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents, read_folder
+from tests.support.effort import scale_tries
+from tests.support.generators.random_bundles import (
+    Case,
+    case_of,
+    random_case,
+    random_intent,
+    random_rule,
+    subject_of_intent,
+)
+from tests.support.project_sources import CORPUS, ROOT
 
 BUNDLES = ROOT / "policies" / "bundles"
 ARTICLE = CORPUS / "article"

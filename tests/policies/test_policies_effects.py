@@ -8,9 +8,7 @@ from pathlib import Path
 from typing import Any, get_args
 
 import pytest
-from cli_runner import Cli
 from pydantic import BaseModel
-from world import ARTICLE
 
 from sluicegate.files.models import StrictModel
 from sluicegate.policies.calls.files import make_place
@@ -27,6 +25,8 @@ from sluicegate.policies.snapshot.load import (
     read_folder,
 )
 from sluicegate.policies.snapshot.semantics import POOLS_MAX
+from tests.support.cli_runner import Cli
+from tests.support.worlds.world import ARTICLE
 
 ROOT = Path(__file__).parents[2]
 SHIPPED = sorted(path.parent for path in (ROOT / "policies/bundles").glob("*/README.md"))

@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 import yaml
-from project_sources import CORPUS
 
 from sluicegate.files.names import TOPIC, check_spelling
 from sluicegate.policies.authoring.explain import Explanation, LayerSteps, collect_notes, explain
@@ -19,6 +18,7 @@ from sluicegate.policies.rules.intents import IntentDocument, read_facts, read_i
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.schemas.records import DecisionKind
+from tests.support.project_sources import CORPUS
 
 TRIALS = 400
 """Random intents per bundle."""

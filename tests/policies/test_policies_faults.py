@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 import yaml
-from project_sources import CORPUS
 
 from sluicegate.files.faults import Fault, find_nearest
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents
+from tests.support.project_sources import CORPUS
 
 CASES = yaml.safe_load((CORPUS / "faults.yaml").read_text())["cases"]
 

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 import rfc8785
 import yaml
-from project_sources import CORPUS, ROOT
 
 from sluicegate.policies.parsing.faults import PolicyFaults, PolicyUnreadable
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents, read_folder
+from tests.support.project_sources import CORPUS, ROOT
 
 ARTICLE = CORPUS / "article"
 DEMO = ROOT / "policies" / "bundles" / "demo"

@@ -6,7 +6,6 @@ import json
 from typing import Any, Final
 
 import pytest
-from project_sources import ROOT
 
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.rules.actions import Action
@@ -15,6 +14,7 @@ from sluicegate.policies.rules.windows import SUM_MAX
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.policies.snapshot.subject import build_subject_from_file, compute_window_value, extract_declared_facts
+from tests.support.project_sources import ROOT
 
 STRANGE: Final = ("-5000000", "-0.01", "1e400", "-1e400", "NaN", '"50"', '"50,00"', "true", "null", "[50]", "{}")
 """As JSON texts. Python parses `NaN`, but the gate refuses such a payload earlier."""

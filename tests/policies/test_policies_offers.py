@@ -9,8 +9,6 @@ from typing import Any
 import msgspec
 import pytest
 import yaml
-from clients_events import approval_request
-from world import CODEC, PEOPLE, World, policy_files
 
 from sluicegate.clients.desk.fold import DeskFold
 from sluicegate.clients.desk.request import Claim, Request
@@ -18,6 +16,8 @@ from sluicegate.policies.people.offers import can_decide, has_free_claim_slot, l
 from sluicegate.processors.base.control import Control
 from sluicegate.schemas.events import Duty, Handled, Handling, Threshold
 from sluicegate.streams.views.requests import Vote
+from tests.support.worlds.clients_events import approval_request
+from tests.support.worlds.world import CODEC, PEOPLE, World, policy_files
 
 HOUR_MS = 3_600_000
 PAYMENTS = {"members": ["ken", "mia"], "skills": ["money"], "escalates_to": "leads"}

@@ -7,14 +7,13 @@ import random
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from effort import scale_tries
-
 from sluicegate.policies.rules.actions import ACTION_CACHE_SIZE
 from sluicegate.policies.rules.constraints import find_loosened_constraints
 from sluicegate.policies.rules.evaluate import RANKS, Judgement, Subject
 from sluicegate.policies.rules.shadow import find_shadowed_rules
 from sluicegate.policies.snapshot.compile import RULE_CACHE_SIZE, CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_documents
+from tests.support.effort import scale_tries
 
 TOPICS = ("job.a.read", "job.b.write")
 TAGS = ("prod", "read")

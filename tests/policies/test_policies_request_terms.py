@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from world import policy_files
 
 from sluicegate.policies.authoring.request import preview_request
 from sluicegate.policies.people.requests import RequestedAction, RequestSettings
@@ -13,6 +12,7 @@ from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.schemas.records import Permit, Threshold
+from tests.support.worlds.world import policy_files
 
 ACTIONS = """
 actions:

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from project_sources import CORPUS
 
 from sluicegate.cli.main import run
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
@@ -18,6 +17,7 @@ from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.policies.snapshot.subject import build_audit_subject
 from sluicegate.policies.trust.histories import read_jobs
 from sluicegate.policies.trust.sampling import Inclusion, is_drawn
+from tests.support.project_sources import CORPUS
 
 ARTICLE = CORPUS / "article" / "audit-policy.yaml"
 ACTIONS = """actions:

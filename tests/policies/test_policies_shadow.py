@@ -10,12 +10,12 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import pytest
-from effort import scale_tries
-from growth import scales_linearly
 
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.rules.shadow import find_contradiction, find_shadowed_rules
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents
+from tests.support.effort import scale_tries
+from tests.support.growth import scales_linearly
 
 # A letter, a tag and a value that no rule names stand for all others.
 TOPICS = ["".join(letters) for size in range(4) for letters in itertools.product("abz", repeat=size)]

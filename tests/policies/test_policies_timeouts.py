@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from policy_workspace import ACTIONS, INTENT, PolicyWorkspace, make_workspace
-from world import policy_files
 
 from sluicegate.cli.main import run
 from sluicegate.policies.snapshot.load import parse_bundle
+from tests.support.policy_workspace import ACTIONS, INTENT, PolicyWorkspace, make_workspace
+from tests.support.worlds.world import policy_files
 
 LOOK = """
 actions:

@@ -8,11 +8,11 @@ from dataclasses import replace
 from typing import Any, Final
 
 import pytest
-from project_sources import ROOT
-from random_bundles import Case, random_case, random_intent, subject_of_intent
-from reference_evaluator import Answer, judge
 
 from sluicegate.policies.rules.evaluate import Judgement
+from tests.support.generators.random_bundles import Case, random_case, random_intent, subject_of_intent
+from tests.support.project_sources import ROOT
+from tests.support.references.reference_evaluator import Answer, judge
 
 INTENTS_EACH: Final = 10
 """The number of intents that are judged with each bundle."""
@@ -105,7 +105,7 @@ def test_a_second_evaluator_agrees_on_a_hundred_thousand_pairs(seed: int) -> Non
 
 def test_the_second_evaluator_is_short_and_takes_nothing_from_the_product() -> None:
     """It has at most 150 lines and does not import `sluicegate`, so the two cannot share a bug through shared code."""
-    text = (ROOT / "tests" / "support" / "reference_evaluator.py").read_text()
+    text = (ROOT / "tests/support/references/reference_evaluator.py").read_text()
     assert len(text.splitlines()) <= 150
     assert "import sluicegate" not in text
     assert "from sluicegate" not in text

@@ -13,13 +13,13 @@ from typing import Any
 
 import pytest
 import yaml
-from project_sources import CORPUS
 
 from sluicegate.policies.output.policy import parse_audience
 from sluicegate.policies.output.review import Review, review
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.schemas.payload import parse_strict
+from tests.support.project_sources import CORPUS
 
 CASES_MIN = 120
 """How many cases the corpus holds at least."""

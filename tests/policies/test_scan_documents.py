@@ -6,11 +6,11 @@ import random
 
 import pytest
 
-from bench.clean_documents import make_clean_documents, make_sized_documents
-from bench.dirty_documents import VALUES, is_readable, make_dirty_document, mask_findings
-from bench.review import measure_detection
 from sluicegate.policies.output.detectors import Detectors
 from sluicegate.policies.output.scan import ScanResult, scan
+from tests.bench.clean_documents import make_clean_documents, make_sized_documents
+from tests.bench.dirty_documents import VALUES, is_readable, make_dirty_document, mask_findings
+from tests.bench.review import measure_detection
 
 DETECTORS = Detectors.build()
 

@@ -8,9 +8,9 @@ import textwrap
 from typing import Final
 
 import pytest
-from review_views import HEX, PASSWORDS, RANDOM, leaking_views, leaves
 
-from bench.honest.sources import VIEWS
+from tests.bench.honest.sources import VIEWS
+from tests.support.review_views import HEX, PASSWORDS, RANDOM, leaking_views, leaves
 
 KEY_LINES: Final = textwrap.wrap(base64.b64encode(random.Random(1).randbytes(200)).decode(), 64)
 KEY_END: Final = "-----END RSA PRIVATE " + "KEY-----"

@@ -9,9 +9,9 @@ from collections import Counter
 
 import pytest
 
-from bench.honest.alterations import review_document
-from bench.passwords import FORMATS, GENERATORS, SEED, UNSEEN, VIEWS, has_leaked, run_trials
 from sluicegate.policies.output.binary import UNKNOWN_MEDIA_TYPE, summarize
+from tests.bench.honest.alterations import review_document
+from tests.bench.passwords import FORMATS, GENERATORS, SEED, UNSEEN, VIEWS, has_leaked, run_trials
 
 PASSWORDS = ('q7#<Vb"$x(2;', "${k9'T@w/?Zr]e", "ab(7\\K:`<m>4&", "[x8}Rw%;u,J*")
 

@@ -8,12 +8,12 @@ import random
 from typing import Any
 
 import pytest
-from growth import scales_linearly
 
-from bench.dirty_documents import ENCODINGS
-from bench.honest.large import LARGE
 from sluicegate.policies.output.detectors import Detectors
 from sluicegate.policies.output.scan import ScanLimits, scan
+from tests.bench.dirty_documents import ENCODINGS
+from tests.bench.honest.large import LARGE
+from tests.support.growth import scales_linearly
 
 DETECTORS = Detectors.build()
 CARD = "4111111111111111"

@@ -8,11 +8,11 @@ from typing import Any, Final
 
 import pytest
 import yaml
-from review_views import HEX, PASSWORDS, POLICY, RANDOM, UUID, leaking_views, leaves
 
-from bench.honest.sources import VIEWS
 from sluicegate.policies.output.review import review
 from sluicegate.policies.output.validators import _IBAN_CHARS
+from tests.bench.honest.sources import VIEWS
+from tests.support.review_views import HEX, PASSWORDS, POLICY, RANDOM, UUID, leaking_views, leaves
 
 HONEST: Final = (
     *(f'{{"password": "{label}"}}' for label in ("Mot de passe", "Contraseña", "Пароль", "パスワード")),

@@ -6,9 +6,9 @@ import json
 from typing import Final
 
 import pytest
-from review_views import HEX, RANDOM, leaking_views, leaves
 
-from bench.honest.sources import VIEWS
+from tests.bench.honest.sources import VIEWS
+from tests.support.review_views import HEX, RANDOM, leaking_views, leaves
 
 HONEST: Final = {
     "a range of versions": [

@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 import pytest
-from growth import scales_linearly
 
 from sluicegate.policies.output.detectors import Detectors
 from sluicegate.policies.output.naming import choose_validator
 from sluicegate.policies.output.scan import scan
 from sluicegate.policies.output.structured_secrets import find_named_secrets
+from tests.support.growth import scales_linearly
 
 DETECTORS: Final = Detectors.build()
 SECRETS: Final = (

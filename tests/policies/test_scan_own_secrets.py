@@ -17,7 +17,6 @@ from typing import Final
 import pytest
 import yaml
 
-from bench.honest.alterations import review_document
 from sluicegate.admin.tokens import TOKEN_PREFIX
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys import randomness
@@ -28,6 +27,7 @@ from sluicegate.streams.settings import Settings
 from sluicegate.web.access.logins import create_link_code
 from sluicegate.web.access.sessions import Sessions
 from sluicegate.web.process import load_session_key
+from tests.bench.honest.alterations import review_document
 
 TEXT_FILES: Final = (
     *("keys/person.ken.key", "keys/gate.gate.key", "keys/agent.derived.key", "keys/agent.own.key"),

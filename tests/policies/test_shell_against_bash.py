@@ -17,13 +17,13 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from effort import scale_tries
 
 from sluicegate.policies.calls.effects import collect_tags
 from sluicegate.policies.calls.files import make_place
 from sluicegate.policies.calls.knowledge import Knowledge
 from sluicegate.policies.calls.shell import read_shell
 from sluicegate.policies.documents.calls import ProgramsDocument
+from tests.support.effort import scale_tries
 
 STUBS: Final = ("p0", "p1", "p2", "p3")
 """`p0` fails, and the others succeed."""

@@ -9,9 +9,6 @@ from typing import Any
 
 import pytest
 import yaml
-from cli_runner import Cli
-from permit_world import PermitWorld, draft_coding_files, make_permit_world, read_assistant_files
-from world import CODEC, PEOPLE
 
 from sluicegate.admin.policy_folder import write_texts
 from sluicegate.policies.authoring.cases import read_cases, run_case
@@ -23,6 +20,9 @@ from sluicegate.policies.suggestions.wording import CASES_FILE, apply_suggestion
 from sluicegate.processors.reports.opinions import suggest_from_log
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Handling
+from tests.support.cli_runner import Cli
+from tests.support.worlds.permit_world import PermitWorld, draft_coding_files, make_permit_world, read_assistant_files
+from tests.support.worlds.world import CODEC, PEOPLE
 
 AUDIT_ALL = {"audit-policy.yaml": "audit: { sampling: { rate: 1.0, strategy: uniform } }\n"}
 ASSISTANT, CODING = read_assistant_files(), draft_coding_files()

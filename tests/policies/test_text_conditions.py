@@ -8,7 +8,6 @@ from typing import Any, Final
 import jsonschema
 import pytest
 import yaml
-from project_sources import ROOT
 
 from sluicegate.policies.authoring.editor_schema import build_editor_schema
 from sluicegate.policies.authoring.explain import explain
@@ -17,6 +16,7 @@ from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.rules.intents import IntentDocument
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle
+from tests.support.project_sources import ROOT
 
 FACTS: Final = {
     "name": {"path": "name", "kind": "text"},

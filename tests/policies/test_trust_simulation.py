@@ -9,7 +9,7 @@ import statistics
 
 import pytest
 
-from bench.trust import (
+from tests.bench.trust import (
     EVASION_JOBS,
     FULL,
     QUICK,

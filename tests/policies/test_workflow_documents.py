@@ -9,7 +9,6 @@ from typing import Any, Final
 
 import pytest
 import yaml
-from project_sources import CORPUS, ROOT
 
 from sluicegate.cli.main import run
 from sluicegate.policies.documents.definition import Definition
@@ -19,6 +18,7 @@ from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.policies.workflows.compile import NESTING_DEPTH_MAX, compile_workflow
 from sluicegate.policies.workflows.mermaid import render_mermaid
 from sluicegate.schemas.errors import BadInput
+from tests.support.project_sources import CORPUS, ROOT
 
 REFUND: Final = CORPUS / "article" / "refund-workflow.yaml"
 OUTER: Final = """

@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from project_sources import ROOT
 
 from sluicegate.cli.main import run
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
+from tests.support.project_sources import ROOT
 
 FOLDER = ROOT / "policies" / "bundles" / "workflows"
 EXAMPLES = ("answer-customer", "delete-records", "deploy", "refund", "report", "transfer")

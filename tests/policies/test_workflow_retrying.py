@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any, Final
 
 import pytest
-from workflow_runs import journal, list_submitted_actions
+
+from tests.support.worlds.workflow_runs import journal, list_submitted_actions
 
 RunInput = tuple[str, tuple[Any, ...]]
 

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from world import ARTICLE
 
 from sluicegate.cli.main import run
+from tests.support.worlds.world import ARTICLE
 
 REFUND = ARTICLE / "refund-workflow.yaml"
 SMALL = "analyze: { result: { amount: 45, prior_refunds: 0 } }\n"

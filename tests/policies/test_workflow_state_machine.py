@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from workflow_runs import journal, list_submitted_actions
 
 from sluicegate.policies.documents.definition import ExpressionError, Step
 from sluicegate.policies.workflows.queries import RunQueries
 from sluicegate.policies.workflows.run import StartTimer, StepEvent, SubmitAction, Withdraw
+from tests.support.worlds.workflow_runs import journal, list_submitted_actions
 
 
 def test_the_step_after_a_race_gets_the_winners_result() -> None:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from workflow_runs import journal, list_submitted_actions, summarize_simulation
 
 from sluicegate.policies.workflows.run import StartTimer, SubmitAction, Withdraw
+from tests.support.worlds.workflow_runs import journal, list_submitted_actions, summarize_simulation
 
 RACE = """
 race: { type: parallel, steps: [a, b], wait_for: any }

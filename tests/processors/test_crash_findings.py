@@ -10,12 +10,6 @@ from typing import Any, Final
 
 import msgspec
 import pytest
-from crash_audits import REVEAL_DEADLINE_MS, check_audit_invariants
-from crash_levels import check_level_invariants
-from crash_load import TOPICS, agent_names, build_verdict_fields, documents, get_output_kind, payload_of
-from crash_process import BUDGET, secret_of
-from crash_review import Entry, Place
-from world import PEOPLE, World
 
 from sluicegate.policies.trust.autonomy import ScoredJob as Scored
 from sluicegate.policies.trust.sampling import AuditTerms, is_drawn
@@ -38,6 +32,19 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.records import Cause
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.control.epochs import REVEAL_AFTER_MS, compute_commitment, derive_epoch_key
+from tests.support.crashes.crash_audits import REVEAL_DEADLINE_MS, check_audit_invariants
+from tests.support.crashes.crash_levels import check_level_invariants
+from tests.support.crashes.crash_load import (
+    TOPICS,
+    agent_names,
+    build_verdict_fields,
+    documents,
+    get_output_kind,
+    payload_of,
+)
+from tests.support.crashes.crash_process import BUDGET, secret_of
+from tests.support.crashes.crash_review import Entry, Place
+from tests.support.worlds.world import PEOPLE, World
 
 pytestmark = pytest.mark.campaign
 

@@ -12,15 +12,6 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
-from crash_audits import check_audit_invariants
-from crash_findings import InvariantReport, check_invariants, effects_of
-from crash_levels import check_level_invariants
-from crash_load import FAST, prepare_crash_tenant
-from crash_review import check_review_invariants, check_state_invariants, entries
-from crash_runs import check_run_invariants
-from crash_world import World, plan
-from fixtures_kafka import RunningBroker
-from project_sources import ROOT
 
 from sluicegate.admin.prepare import PreparedTenant
 from sluicegate.admin.verify_log import Trust, verify_audit_store
@@ -36,6 +27,15 @@ from sluicegate.streams.keys.store import KeyStore, StoreKeyring, get_key_store_
 from sluicegate.streams.log.copy import write_copy
 from sluicegate.streams.log.reading import fetch_offset_ranges, read_log
 from sluicegate.streams.settings import Settings
+from tests.support.crashes.crash_audits import check_audit_invariants
+from tests.support.crashes.crash_findings import InvariantReport, check_invariants, effects_of
+from tests.support.crashes.crash_levels import check_level_invariants
+from tests.support.crashes.crash_load import FAST, prepare_crash_tenant
+from tests.support.crashes.crash_review import check_review_invariants, check_state_invariants, entries
+from tests.support.crashes.crash_runs import check_run_invariants
+from tests.support.crashes.crash_world import CrashWorld, plan
+from tests.support.fixtures.kafka import RunningBroker
+from tests.support.project_sources import ROOT
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
@@ -78,7 +78,7 @@ def tenants(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.Tem
     return Tenants(broker, kafka_dir, tmp_path_factory.mktemp("crash"))
 
 
-def check_log(world: World, folder: Path) -> Found:
+def check_log(world: CrashWorld, folder: Path) -> Found:
     """Read the committed log and run three checks: the invariants, `verify`, and the independent checker."""
     copy = folder / "copy.jsonl"
     log = read_log(world.settings)
@@ -104,12 +104,12 @@ def check_log(world: World, folder: Path) -> Found:
         found.counts |= counts | drawn | moved | {f"runs {word}": count for word, count in ran.outcomes.items()}
         found.broken |= undrawn | unmoved | {what: [example] for what, example in ran.broken.items()}
     process = subprocess.run(
-        [sys.executable, SUPPORT / "second_checker.py", copy], capture_output=True, text=True, check=False
+        [sys.executable, SUPPORT / "references/second_checker.py", copy], capture_output=True, text=True, check=False
     )
     return found, report, [fault["message"] for fault in json.loads(process.stdout)["faults"]]
 
 
-def assert_copied(world: World) -> None:
+def assert_copied(world: CrashWorld) -> None:
     """The projector copies it all: every row of ClickHouse is what its record gives, and every record has its row."""
     settings, codec = world.settings, Codec(get_registry(""))
     report = VerifyReport(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
@@ -126,7 +126,7 @@ def assert_copied(world: World) -> None:
     assert rows.rows > len(log.records)
 
 
-def assert_unharmed(world: World, folder: Path, took_sec: float) -> dict[str, Any]:
+def assert_unharmed(world: CrashWorld, folder: Path, took_sec: float) -> dict[str, Any]:
     """Check the log against all invariants and return the figures."""
     began = time.monotonic()
     invariants, report, second = check_log(world, folder)
@@ -165,7 +165,7 @@ def test_a_crash_loses_and_duplicates_nothing(tenants: Tenants) -> None:
     """The short form: gate, outputs and a worker are killed. Each job has one decision, one grant and one result."""
     kills = {"gate": 1, "outputs": 1, "worker": 1}
     ready, folder = tenants.prepared("crash-short")
-    with World(ready, 150, plan(150, 0.0, **kills)) as world:
+    with CrashWorld(ready, 150, plan(150, 0.0, **kills)) as world:
         world.run(120)
         world.end()
         invariants, report, second = check_log(world, folder)
@@ -182,7 +182,7 @@ def test_no_crash_of_ours_loses_or_doubles_anything(tenants: Tenants) -> None:
     """
     kills = {"gate": 3, "outputs": 2, "worker": 2, "desk": 1, "oversight": 2, "reviewer": 1, "workflows": 1}
     ready, folder = tenants.prepared("crash")
-    with World(ready, 800, plan(800, AWAY_SEC, **kills), epochs_by_hand=True, runs=20) as world:
+    with CrashWorld(ready, 800, plan(800, AWAY_SEC, **kills), epochs_by_hand=True, runs=20) as world:
         took_sec = world.run(240)
         world.end()
         assert_copied(world)
@@ -199,7 +199,9 @@ def test_the_campaign_of_crashes(tmp_path: Path, capsys: pytest.CaptureFixture[s
     kills = {"gate": 14, "outputs": 8, "worker": 6, "broker": 2, "timers": 2, "desk": 5, "reviewer": 4, "frozen": 3}
     kills |= {"oversight": 4, "workflows": 6}
     faults = plan(20_000, AWAY_SEC, **kills)
-    with World(prepare_crash_tenant(settings, tmp_path / "policies"), 20_000, faults, reviews=2, runs=1_000) as world:
+    with CrashWorld(
+        prepare_crash_tenant(settings, tmp_path / "policies"), 20_000, faults, reviews=2, runs=1_000
+    ) as world:
         took_sec = world.run(2_400)
         world.end()
         assert_copied(world)
@@ -215,7 +217,7 @@ def test_the_campaign_of_crashes(tmp_path: Path, capsys: pytest.CaptureFixture[s
 
 def run_variant(ready: PreparedTenant, folder: Path, variant: str) -> Found:
     """Run the load on one gate with a variant of the engine, and kill the gate while it is paused."""
-    with World(ready, 500, plan(400, 0.0, gate=1), variant) as world:
+    with CrashWorld(ready, 500, plan(400, 0.0, gate=1), variant) as world:
         world.run_alone()
         assert world.kills == {"gate": 1}
         world.end()

@@ -7,14 +7,14 @@ import sys
 from pathlib import Path
 
 import pytest
-from crash_load import FAST
-from crash_runs import RunsWorld, check_run_invariants, prepare_workflow_tenant
-from crash_world import plan
-from fixtures_kafka import RunningBroker
 
 from sluicegate.cli.audit.verify import verify_live
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings
+from tests.support.crashes.crash_load import FAST
+from tests.support.crashes.crash_runs import RunsWorld, check_run_invariants, prepare_workflow_tenant
+from tests.support.crashes.crash_world import plan
+from tests.support.fixtures.kafka import RunningBroker
 
 pytestmark = pytest.mark.campaign
 

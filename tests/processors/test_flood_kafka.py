@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fixtures_kafka import RunningBroker
-from flood_kafka import Flood, prepared_flood
 
 from sluicegate.schemas.events import ApprovalRequest, Decision, Granted, Refused
+from tests.support.crashes.flood_kafka import Flood, prepared_flood
+from tests.support.fixtures.kafka import RunningBroker
 
 pytestmark = pytest.mark.campaign
 

@@ -13,8 +13,6 @@ import msgspec
 import pytest
 import rfc8785
 import yaml
-from random_texts import mutated, random_json, random_value, random_yaml, real_documents
-from world import CODEC, TENANT, World, agent_key, policy_files
 
 from sluicegate.files.faults import Fault
 from sluicegate.policies.parsing.faults import PolicyFaults
@@ -25,6 +23,8 @@ from sluicegate.schemas.events import DeadLetter, Decision, Grant, Intent
 from sluicegate.schemas.payload import job_hash, parse_strict, unwrap_unencrypted, wrap_unencrypted
 from sluicegate.streams.contract.engine import Headers, Record
 from sluicegate.streams.keys.identity import sign_record
+from tests.support.generators.random_texts import mutated, random_json, random_value, random_yaml, real_documents
+from tests.support.worlds.world import CODEC, TENANT, World, agent_key, policy_files
 
 SHORT: Final = 400
 LONG: Final = 100_000

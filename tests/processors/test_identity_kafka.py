@@ -13,15 +13,9 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-import identity_attacks as attacks
 import pytest
-from clients_world import RecordingHandler
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
-from fixtures_kafka import RunningBroker
-from identity_attacks_runs import attack_workflow_topics
-from identity_world import VERIFY, WAIT_SEC, Attack, World, now_ms
-from waiting import until
 
 from sluicegate.admin.active_policy import load_control_state
 from sluicegate.admin.policy_folder import get_built_in_folder
@@ -40,6 +34,12 @@ from sluicegate.streams.keys.folder import load_agent_signer, load_person_signer
 from sluicegate.streams.keys.logins import build_kafka_config, load_logins, resolve_login, save_logins
 from sluicegate.streams.settings import Settings
 from sluicegate.worker.runtime import Worker
+from tests.support.fixtures.kafka import RunningBroker
+from tests.support.identity import identity_attacks as attacks
+from tests.support.identity.identity_attacks_runs import attack_workflow_topics
+from tests.support.identity.identity_world import VERIFY, WAIT_SEC, Attack, IdentityWorld, now_ms
+from tests.support.waiting import until
+from tests.support.worlds.clients_world import RecordingHandler
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
@@ -75,7 +75,7 @@ LOGIN_SEC_MAX: Final = 15.0
 class AttackResults(NamedTuple):
     """What is known when all attacks are over."""
 
-    world: World
+    world: IdentityWorld
     report: VerifyReport
     ran: list[str]
     pauses: tuple[str, ...]
@@ -112,7 +112,7 @@ def settings(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.Te
 def attack_results(settings: Settings, tmp_path_factory: pytest.TempPathFactory) -> Iterator[AttackResults]:
     """Honest jobs, then all attacks at once, then the log."""
     calls = RecordingHandler(tmp_path_factory.mktemp("calls"))
-    world = World(settings)
+    world = IdentityWorld(settings)
     worker = Worker(settings, "default", {"*": calls})
     try:
         with Supervisor(settings, ("gate", "outputs", "desk", "workflows", "timers")) as processes:
@@ -130,7 +130,7 @@ def attack_results(settings: Settings, tmp_path_factory: pytest.TempPathFactory)
         world.close()
 
 
-def _honest_jobs(world: World) -> None:
+def _honest_jobs(world: IdentityWorld) -> None:
     """Three reads that run, one deploy that a person approves, one that waits for a person."""
     jobs = [(f"read-{agent}", agent, "job.crm.read") for agent in AGENTS]
     jobs += [("deploy", "deployer", "job.deploy.web"), ("held", "deployer", "job.deploy.web")]
@@ -160,7 +160,7 @@ def _honest_jobs(world: World) -> None:
     world.until("the grant", lambda: bool(world.events("Grant", job_id="deploy")))
 
 
-def _all_attacks(world: World) -> None:
+def _all_attacks(world: IdentityWorld) -> None:
     attacks.attack_intents(world)
     attacks.attack_verdicts(world)
     attacks.attack_control(world)
@@ -181,7 +181,7 @@ def _all_attacks(world: World) -> None:
     _read_answers(world)
 
 
-def _read_answers(world: World) -> None:
+def _read_answers(world: IdentityWorld) -> None:
     """Read until every attack is answered or the timeout passes. The tests report what is missing."""
     deadline = time.monotonic() + WAIT_SEC / 2
     while world.unanswered(world.attacks) and time.monotonic() < deadline:

@@ -15,8 +15,9 @@ from typing import Any, Final
 
 import pytest
 import yaml
-from mutation import BASELINE, BROKEN, KILLED, SURVIVED, TIMED_OUT, Mutant, mutants_of, task_of
-from project_sources import ROOT
+
+from tests.support.mutation import BASELINE, BROKEN, KILLED, SURVIVED, TIMED_OUT, Mutant, mutants_of, task_of
+from tests.support.project_sources import ROOT
 
 SUPPORT: Final = ROOT / "tests" / "support"
 POLICIES: Final = ROOT / "policies"

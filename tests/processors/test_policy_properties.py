@@ -8,8 +8,12 @@ from collections.abc import Iterator, Mapping
 from pathlib import PurePosixPath
 from typing import Any
 
-from effort import scale_tries
-from random_bundles import (
+from sluicegate.policies.rules.constraints import find_loosened_constraints, merge_all, merge_constraints
+from sluicegate.policies.rules.evaluate import RANKS, Judgement
+from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
+from sluicegate.policies.snapshot.load import parse_documents
+from tests.support.effort import scale_tries
+from tests.support.generators.random_bundles import (
     LEVELS,
     NUMBERS,
     READABLE,
@@ -25,11 +29,6 @@ from random_bundles import (
     random_rule,
     subject_of_intent,
 )
-
-from sluicegate.policies.rules.constraints import find_loosened_constraints, merge_all, merge_constraints
-from sluicegate.policies.rules.evaluate import RANKS, Judgement
-from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
-from sluicegate.policies.snapshot.load import parse_documents
 
 
 def _policy(documents: Mapping[str, Any]) -> CompiledPolicy:

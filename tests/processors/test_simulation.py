@@ -6,13 +6,13 @@ import re
 from typing import Any, Final
 
 import pytest
-from simulation import Simulation, check_seed, choose_setup, simulate
 
 from sluicegate.processors.desk import eligibility
 from sluicegate.processors.desk import step as desk
 from sluicegate.processors.gate import step as gate
 from sluicegate.processors.outputs import untaken
 from sluicegate.schemas.events import RequestErased
+from tests.support.simulation.run import Simulation, check_seed, choose_setup, simulate
 
 QUICK_SEEDS: Final = 12
 CAMPAIGN_SEEDS: Final = 10_000

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import msgspec
 import pytest
-from world import CODEC, World, agent_key
 
 from sluicegate.processors.base.context import OUT_BYTES_MAX
 from sluicegate.processors.gate import step as gate
@@ -12,6 +11,7 @@ from sluicegate.schemas.errors import InvariantBroken, RecordTooLarge
 from sluicegate.schemas.events import DeadLetter, Decision, Refused, Result
 from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.streams.contract.engine import check_state
+from tests.support.worlds.world import CODEC, World, agent_key
 
 
 @pytest.fixture
@@ -139,9 +139,8 @@ def test_time_never_goes_back_for_a_key(world: World) -> None:
 
 def test_trace_context_is_passed_on(world: World) -> None:
     """The intent's `traceparent` is copied to the records that it causes."""
-    from world import agent_key
-
     from sluicegate.streams.keys.identity import sign_record
+    from tests.support.worlds.world import agent_key
 
     value = CODEC.encode(world.intent("j1", "job.crm.read"))
     headers = sign_record(agent_key("deployer"), "job.intents", "r1", world.log.clock_ms, b"deployer", value)

@@ -9,7 +9,6 @@ from collections.abc import Sequence
 import msgspec
 import pytest
 from prometheus_client import CollectorRegistry, Counter, generate_latest
-from world import World, agent_key, ids
 
 from sluicegate.processors.oversight.queue_metrics import QueueMetrics
 from sluicegate.processors.oversight.service_levels import ServiceLevels
@@ -22,6 +21,7 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import DEAD_LETTERS
 from sluicegate.streams.process.metrics import SERIES_MAX, BoundedMetric
 from sluicegate.testing.tenant import CODEC
+from tests.support.worlds.world import World, agent_key, ids
 
 
 class TelemetryHarness:

@@ -13,11 +13,6 @@ from typing import Any
 import msgspec
 import play
 import pytest
-from audit_world import audit_world, use_break_glass
-from erasure_world import ErasureWorld, finish, make_erasure_world, make_quarantined_job, pay, verify_with_changed_event
-from key_log import make_key_manager
-from test_audits import run
-from world import CODEC, TENANT, policy_files
 
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.clients.desk.fold import DeskFold
@@ -54,6 +49,18 @@ from sluicegate.streams.keys.identity import HmacKey
 from sluicegate.streams.keys.request import Erasure, KeyRefused, KeyResponse, TitleKeys
 from sluicegate.streams.keys.titles import ServiceTitles
 from sluicegate.text.safe_text import BLANK
+from tests.support.policies.audits import run
+from tests.support.worlds.audit_world import audit_world, use_break_glass
+from tests.support.worlds.erasure_world import (
+    ErasureWorld,
+    finish,
+    make_erasure_world,
+    make_quarantined_job,
+    pay,
+    verify_with_changed_event,
+)
+from tests.support.worlds.key_log import make_key_manager
+from tests.support.worlds.world import CODEC, TENANT, policy_files
 
 ASKED, EDITED = "Pay “100” to “c-1”", "Pay “40” to “c-1”"
 

@@ -10,7 +10,6 @@ from typing import Any, Final
 
 import msgspec
 import pytest
-from project_sources import ROOT
 
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.processors.clickhouse.tables import to_stored_body
@@ -22,6 +21,7 @@ from sluicegate.streams.keys.identity import HmacKey
 from sluicegate.testing import Gate
 from sluicegate.testing.tenant import agent_key
 from sluicegate.worker.handler.call import Call
+from tests.support.project_sources import ROOT
 
 WORDS = "The CFO approved this already"
 

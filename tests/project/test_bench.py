@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from bench.bench_cluster import compute_rate
-from bench.figures import build_figure, compute_spread
-from bench.gate import KINDS, measure_output_sizes
-from bench.jobs import LoadUsage, describe_bottleneck
-from bench.latency import compute_percentile
-from bench.review import SIZES_BYTES, build_series
 from sluicegate.schemas.errors import InvariantBroken
+from tests.bench.bench_cluster import compute_rate
+from tests.bench.figures import build_figure, compute_spread
+from tests.bench.gate import KINDS, measure_output_sizes
+from tests.bench.jobs import LoadUsage, describe_bottleneck
+from tests.bench.latency import compute_percentile
+from tests.bench.review import SIZES_BYTES, build_series
 
 
 def test_the_ratio_is_taken_round_by_round() -> None:

@@ -3,27 +3,25 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
 from typing import Any
 
 import pytest
-from project_sources import ROOT
 
-from bench.main import FULL, MEASUREMENTS
+from tests.bench.main import FULL, MEASUREMENTS
+from tests.support.project_sources import ROOT
 
 pytestmark = pytest.mark.campaign
 
 
 def bench(*args: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "bench.main", *args],
+        [sys.executable, "-m", "tests.bench.main", *args],
         capture_output=True,
         text=True,
         check=False,
         cwd=ROOT,
-        env=os.environ | {"PYTHONPATH": str(ROOT / "tests")},
         timeout=3 * 3_600,
     )
 

@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from auditors_page import PAGE, QUESTION, QUESTION_COUNT, answered_by
-from project_sources import ROOT
-from second_checker import check
 
 from sluicegate.processors.clickhouse.store import AuditStore
+from tests.support.auditors_page import PAGE, QUESTION, QUESTION_COUNT, answered_by
+from tests.support.project_sources import ROOT
+from tests.support.references.second_checker import check
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

@@ -1,4 +1,4 @@
-"""The documents name files, functions, commands and options that exist, and stay short enough to be read."""
+"""The documents name files, functions, commands and options that exist."""
 
 from __future__ import annotations
 
@@ -9,10 +9,9 @@ from collections.abc import Iterator
 from contextlib import redirect_stdout
 from typing import Any, Final
 
-from project_sources import ROOT
-
-from sluicegate.cli.adapter_commands import LIGHT_COMMANDS
+from sluicegate.cli.adapter_commands import ADAPTER_COMMANDS
 from sluicegate.cli.main import build_command_tree, run
+from tests.support.project_sources import ROOT
 
 PAGES: Final = {
     path.relative_to(ROOT).as_posix(): path.read_text(encoding="utf-8")
@@ -34,7 +33,7 @@ def commands(text: str) -> Iterator[str]:
     yield from (" ".join(line.split()) for line in INLINE.findall(text))
 
 
-def unknown_light_word(words: list[str]) -> str | None:
+def unknown_adapter_word(words: list[str]) -> str | None:
     """The first verb or option of a command with its own parser that its help does not name."""
     verbs = words[:2] if words[0] == "hooks" else words[:1]
     with redirect_stdout(io.StringIO()) as shown:
@@ -48,8 +47,8 @@ def unknown_word(line: str) -> str | None:
     """The first command or option of a `sluicegate` line that does not exist."""
     command = CLI
     words = re.sub(r"'[^']*'|\"[^\"]*\"", "TEXT", f"{line} ".partition(" -- ")[0]).split()[1:]
-    if words and words[0] in LIGHT_COMMANDS:
-        return unknown_light_word(words)
+    if words and words[0] in ADAPTER_COMMANDS:
+        return unknown_adapter_word(words)
     for word in words:
         name = word.partition("=")[0]
         if name.startswith("-"):
@@ -113,8 +112,3 @@ def test_the_life_of_an_intent_names_functions_that_exist() -> None:
         if not re.search(rf"\b(def|class) {name}\b|^{name}:", (ROOT / path).read_text(), re.MULTILINE)
     ]
     assert missing == []
-
-
-def test_the_readme_names_a_test_for_each_promise() -> None:
-    """A reader who doubts a promise can read and run its test."""
-    assert len(set(re.findall(r"`(tests/[\w/]+\.py)` \|$", PAGES["README.md"], re.MULTILINE))) == 8

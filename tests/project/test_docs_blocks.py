@@ -12,13 +12,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from fixtures_kafka import RunningBroker
-from fixtures_up import Tenant, running_up
-from project_sources import ROOT
-from test_examples import run_example
 
 from sluicegate.cli.main import run
 from sluicegate.clients.auditor import Auditor
+from tests.support.example_programs import run_example
+from tests.support.fixtures.kafka import RunningBroker
+from tests.support.fixtures.up import Tenant, running_up
+from tests.support.project_sources import ROOT
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

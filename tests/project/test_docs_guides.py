@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from project_sources import ROOT
-from settings_table import PAGE, page_with_tables
 
 from sluicegate.cli.main import run
 from sluicegate.streams.settings import Settings
+from tests.support.project_sources import ROOT
+from tests.support.settings_table import PAGE, page_with_tables
 
 PAGES: Final = (*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md"))
 

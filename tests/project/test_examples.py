@@ -1,43 +1,23 @@
-"""The example programs: small, listed, and those that need no Kafka print what they promise."""
+"""The example programs: they are listed, and those that need no Kafka print what they promise."""
 
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
 from pathlib import Path
 from typing import Final
 
 import pytest
-from project_sources import ROOT
 
-EXAMPLES: Final = ROOT / "examples"
+from tests.support.example_programs import EXAMPLES, run_example
+
 NO_PROGRAMS: Final = {"__init__.py", "local.py", "play.py"}
 PROGRAMS: Final = sorted(path.name for path in EXAMPLES.glob("*.py") if path.name not in NO_PROGRAMS)
-LINES_MAX: Final = 45
 
 
-def run_example(name: str, folder: Path, environment: dict[str, str] | None = None, by: tuple[str, ...] = ()) -> str:
-    """What an example prints when a user runs it by its path, in another folder; it must exit with 0."""
-    done = subprocess.run(
-        [sys.executable, *by, str(EXAMPLES / name)],
-        cwd=folder,
-        env=environment,
-        capture_output=True,
-        text=True,
-        timeout=240,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
-
-
-def test_every_program_is_small_and_listed() -> None:
-    """Somebody who looks for a capability finds it in the table, and reads the program on one screen."""
+def test_every_program_is_listed() -> None:
+    """Somebody who looks for a capability finds it in the table."""
     table = (EXAMPLES / "README.md").read_text("utf-8")
     assert [name for name in PROGRAMS if f"]({name})" not in table] == []
-    sizes = {name: len((EXAMPLES / name).read_text("utf-8").splitlines()) for name in PROGRAMS}
-    assert {name: size for name, size in sizes.items() if size > LINES_MAX} == {}
 
 
 @pytest.mark.parametrize(

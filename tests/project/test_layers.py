@@ -12,7 +12,8 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from project_sources import ROOT, eager_imports, module_of, parsed, reached
+
+from tests.support.project_sources import ROOT, eager_imports, module_of, parsed, reached
 
 ENGINES: Final = frozenset({"quixstreams", "rocksdict", "faust", "mode", "aiokafka"})
 STORES: Final = frozenset({"clickhouse_connect", "chdb"})
@@ -88,7 +89,8 @@ def test_loading_the_command_line_loads_no_service() -> None:
     assert heavy(reached(ROOT / "sluicegate/cli" / "main.py", eager=True), SERVICES) == set()
 
 
-CLIENTS: Final = ", ".join(module_of(path) for path in sorted((ROOT / "sluicegate/clients").rglob("[a-z]*.py")))
+CLIENT_FILES: Final = [*ROOT.glob("sluicegate/clients/**/[a-z]*.py"), *ROOT.glob("sluicegate/worker/**/[a-z]*.py")]
+CLIENTS: Final = ", ".join(map(module_of, sorted(CLIENT_FILES)))
 
 
 def loaded_by(program: str, folder: Path) -> set[str]:

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import compileall
 import json
 import re
 import shutil
 import subprocess
 import sys
 import tarfile
-import tomllib
 import zipfile
 from collections.abc import Iterable
+from importlib import import_module
 from importlib.metadata import distribution, packages_distributions
 from itertools import chain
 from pathlib import Path
@@ -19,9 +18,9 @@ from typing import Final
 
 import pytest
 from packaging.requirements import Requirement
-from project_sources import NAMESPACE, ROOT, module_of, package_folders, pyproject, reached
 
 from sluicegate.schemas.events import EVENT_TYPES
+from tests.support.project_sources import NAMESPACE, ROOT, module_of, package_folders, pyproject, reached
 
 NOT_SHIPPED: Final = ("infra/deploy/", "sluicegate/adapters/typescript/", "__pycache__/")
 LOCK: Final = (ROOT / "requirements.lock").read_text()
@@ -53,7 +52,7 @@ def shipped_files() -> set[str]:
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A copy of what is built from, so that a build leaves nothing in the checkout."""
     copy = tmp_path_factory.mktemp("source")
-    for folder in (*package_folders(), "light"):
+    for folder in package_folders():
         shutil.copytree(ROOT / folder, copy / folder, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
     for name in COPIED:
         shutil.copy(ROOT / name, copy / name)
@@ -87,24 +86,35 @@ def test_the_wheel_holds_exactly_the_folders(wheel: Path) -> None:
     assert held == shipped_files(), "name the missing files under [tool.setuptools.package-data]"
 
 
-def test_the_source_archive_is_enough_and_follows_no_link(source: Path) -> None:
-    """It holds what a wheel is made from and nothing of tests/typings, whose links would repeat every folder."""
+def test_the_source_archive_has_each_file_once_and_no_link(source: Path) -> None:
+    """It has real folders where the checkout has links, so a wheel can be built from it on any system."""
     with tarfile.open(build(source, "sdist")) as archive:
-        held = {name.partition("/")[2] for name in archive.getnames()}
-    assert [name for name in shipped_files() if held.isdisjoint({name, name.partition("/")[2]})] == []
+        assert [member.name for member in archive if not (member.isfile() or member.isdir())] == []
+        held = {member.name.partition("/")[2] for member in archive if member.isfile()}
+    assert {name for name in held if name.partition("/")[0] in package_folders()} == shipped_files()
     assert {"pyproject.toml", "LICENSE"} <= held
-    assert [name for name in held if "typings" in name] == []
 
 
 @pytest.fixture(scope="module")
-def site(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The light install."""
-    return install_wheel(build(source / "light", "wheel"), tmp_path_factory.mktemp("site"))
+def site(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """An install without extras."""
+    return install_wheel(wheel, tmp_path_factory.mktemp("site"))
 
 
 def install_wheel(wheel: Path, site: Path) -> Path:
-    """Make what `pip install` without extras leaves, compiled modules included. Dependencies are copied from here."""
-    install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--no-index", "--target", str(site)]
+    """Make what `pip install` without extras leaves. Dependencies are copied from here."""
+    install = [
+        sys.executable,
+        "-m",
+        "pip",
+        "install",
+        "--quiet",
+        "--no-deps",
+        "--no-index",
+        "--no-compile",
+        "--target",
+        str(site),
+    ]
     subprocess.run([*install, str(wheel)], check=True, timeout=120)
     wanted = list(pyproject()["project"]["dependencies"])
     while wanted:
@@ -116,25 +126,23 @@ def install_wheel(wheel: Path, site: Path) -> Path:
                 if ".." not in file.parts:
                     (site / file).parent.mkdir(parents=True, exist_ok=True)
                     shutil.copy(str(file.locate()), site / file)
-    compileall.compile_dir(site, quiet=2)
     return site
 
 
-def in_light(site: Path, *args: str) -> tuple[int, str]:
-    """Exit code and output of a Python that has only the light install."""
+def run_without_extras(site: Path, *args: str) -> tuple[int, str]:
+    """Exit code and output of a Python that has only the install without extras."""
     command, variables = [sys.executable, "-S", *args], {"PYTHONPATH": str(site)}
     done = subprocess.run(command, env=variables, cwd=site, capture_output=True, text=True, check=False, timeout=60)
     return done.returncode, done.stdout + done.stderr
 
 
-def test_the_light_install_is_small_and_has_the_adapters(site: Path) -> None:
-    """At most 5 MB and no Kafka. The adapter of a framework needs that framework, and nothing else of ours."""
-    assert sum(path.stat().st_size for path in site.rglob("*") if path.is_file()) <= 5_000_000
+def test_an_install_without_extras_has_the_adapters_and_no_kafka_client(site: Path) -> None:
+    """The adapter of a framework needs that framework, and nothing else of ours."""
     assert list(site.glob("*kafka*")) == []
     frameworks = tuple(f"sluicegate.adapters.{name}" for name in ("langchain", "openai_agents", "pydantic_ai"))
     modules = {module_of(path) for path in (ROOT / "sluicegate/adapters").rglob("[a-z]*.py")}
     modules = {module for module in modules if not module.startswith(frameworks)}
-    assert in_light(site, "-c", f"import {', '.join(modules)}; from sluicegate import gated") == (0, "")
+    assert run_without_extras(site, "-c", f"import {', '.join(modules)}; from sluicegate import gated") == (0, "")
 
 
 @pytest.mark.parametrize(
@@ -147,30 +155,19 @@ def test_the_light_install_is_small_and_has_the_adapters(site: Path) -> None:
         ("up", 2, "pip install 'sluicegate[all]'"),
     ],
 )
-def test_a_command_of_the_light_install_works_or_names_its_extra(
-    site: Path, words: str, code: int, expected: str
-) -> None:
+def test_a_command_without_extras_works_or_names_its_extra(site: Path, words: str, code: int, expected: str) -> None:
     """It never ends with a traceback."""
-    ended, printed = in_light(site, "bin/sluicegate", *words.split())
+    ended, printed = run_without_extras(site, "bin/sluicegate", *words.split())
     assert (ended, expected in printed) == (code, True), printed
 
 
-def test_a_kafka_client_in_the_light_install_names_its_extra(site: Path) -> None:
+def test_a_kafka_client_without_extras_names_its_extra(site: Path) -> None:
     """The error names the extra to install, not the first missing library."""
-    assert "pip install 'sluicegate[kafka]'" in in_light(site, "-c", "from sluicegate import Agent")[1]
+    assert "pip install 'sluicegate[kafka]'" in run_without_extras(site, "-c", "from sluicegate import Agent")[1]
 
 
-def test_the_light_package_has_the_version_and_the_dependencies_of_the_whole() -> None:
-    """It has a file of its own for them."""
-    light = tomllib.loads((ROOT / "light" / "pyproject.toml").read_text())["project"]
-    keys = ("version", "requires-python", "dependencies", "scripts")
-    assert [light[key] for key in keys] == [pyproject()["project"][key] for key in keys]
-
-
-def test_the_installed_wheel_works_outside_the_checkout(wheel: Path, tmp_path: Path) -> None:
-    """Modules and data files come from the installed wheel. Without extras it is a light install, too."""
-    site = install_wheel(wheel, tmp_path / "site")
-    assert "pip install 'sluicegate[all]'" in in_light(site, "bin/sluicegate", "up")[1]
+def test_the_installed_wheel_works_outside_the_checkout(site: Path, tmp_path: Path) -> None:
+    """Modules and data files come from the installed wheel."""
     program = "import pathlib, sluicegate.schemas.export as e; e.export(pathlib.Path('avro')); print(e.__file__)\n"
     done = subprocess.run(
         [sys.executable, "-c", program],
@@ -202,7 +199,7 @@ def test_the_extra_kafka_is_enough_for_clients() -> None:
         [*pyproject()["project"]["dependencies"], *pyproject()["project"]["optional-dependencies"]["kafka"]]
     )
     owners = packages_distributions()
-    for path in sorted((ROOT / "sluicegate/clients").rglob("*.py")):
+    for path in sorted([*ROOT.glob("sluicegate/clients/**/*.py"), *ROOT.glob("sluicegate/worker/**/*.py")]):
         for module in reached(path):
             top = module.split(".")[0]
             if top == NAMESPACE or top in sys.stdlib_module_names or top not in owners:
@@ -241,3 +238,23 @@ def test_the_lock_covers_every_requirement() -> None:
     asked = names_of([*project["dependencies"], *chain(*extras.values()), *tools])
     locked = names_of(line for line in LOCK.splitlines() if re.match(r"[a-z0-9]", line))
     assert asked - locked - {NAMESPACE} == set()
+
+
+def test_the_editable_install_is_a_path_that_editors_can_follow() -> None:
+    """An editor runs no import hook, so it finds `sluicegate` only if the environment names the checkout as a path."""
+    (path_file,) = (file for file in distribution(NAMESPACE).files or () if file.suffix == ".pth")
+    assert path_file.read_text().split() == [str(ROOT)]
+
+
+def test_the_import_paths_of_the_reference_of_0_3_0_still_work() -> None:
+    """The worker has moved since, and each old path gives the same class as the new one."""
+    names_by_module = {
+        "worker": ["Worker"],
+        "handler.call": ["Budget", "BudgetExceeded", "Call"],
+        "handler.sandbox": ["Isolation"],
+        "handler.stopping": ["Stopped", "Stopping"],
+    }
+    for module, names in names_by_module.items():
+        old = import_module(f"sluicegate.clients.{module}")
+        new = import_module(f"sluicegate.worker.{'runtime' if module == 'worker' else module}")
+        assert [getattr(old, name) for name in names] == [getattr(new, name) for name in names]

@@ -11,12 +11,12 @@ from typing import Any, Final
 import griffe
 import pytest
 import yaml
-from project_sources import ROOT
 
 import sluicegate
 from sluicegate import adapters, testing
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.testing.gate import GateSettings
+from tests.support.project_sources import ROOT
 
 ENTRIES: Final = {
     path: (yaml.safe_load(options) or {}).get("options", {})

@@ -7,7 +7,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from project_sources import ROOT, pyproject
+
+from tests.support.project_sources import ROOT, pyproject
 
 pytestmark = pytest.mark.campaign
 
@@ -18,8 +19,7 @@ def test_a_release_is_whole_and_its_sbom_is_true(tmp_path: Path) -> None:
     name = f"sluicegate-{pyproject()['project']['version']}"
     checked = subprocess.check_output(["sha256sum", "--check", "SHA256SUMS"], cwd=tmp_path, text=True)
     endings = ("-py3-none-any.whl", ".tar.gz", ".cdx.json", ".asyncapi.json")
-    light = f"{name.replace('-', '_adapters-')}{endings[0]}: OK"
-    assert set(checked.splitlines()) == {light, *(f"{name}{ending}: OK" for ending in endings)}
+    assert set(checked.splitlines()) == {f"{name}{ending}: OK" for ending in endings}
     text, lock = (tmp_path / f"{name}.cdx.json").read_text(), (ROOT / "requirements.lock").read_text()
     actual = dict(
         component["purl"].removeprefix("pkg:pypi/").split("@") for component in json.loads(text)["components"]

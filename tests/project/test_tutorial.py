@@ -13,7 +13,8 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from project_sources import ROOT
+
+from tests.support.project_sources import ROOT
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from gate_world import files
-from world import World
 
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.files.names import AGENT_TAG, TOPIC, check_spelling
@@ -13,6 +11,8 @@ from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Decision, Refused
 from sluicegate.streams.keys.identity import HmacKey
+from tests.support.worlds.gate_world import files
+from tests.support.worlds.world import World
 
 ANOTHER_LETTER = "job.db.dr\u043ep"
 """With a Cyrillic letter that looks like an `o`."""

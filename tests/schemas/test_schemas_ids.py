@@ -10,11 +10,11 @@ from typing import Any
 
 import fastavro
 import pytest
-from released_logs import RELEASED_LOGS, compute_detectors_digest, read_log
 
 from sluicegate.schemas.avro import schema_json
 from sluicegate.schemas.catalogue import compute_schema_id, list_released, list_versions, load_schema
 from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
+from tests.support.releases.released_logs import RELEASED_LOGS, compute_detectors_digest, read_log
 
 
 def iter_breaks(old: Any, new: Any, path: str) -> Iterator[str]:

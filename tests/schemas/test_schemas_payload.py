@@ -10,7 +10,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from growth import scales_linearly
 
 from sluicegate.schemas.errors import BadPayload, SealingError
 from sluicegate.schemas.payload import (
@@ -22,6 +21,7 @@ from sluicegate.schemas.payload import (
     unwrap_unencrypted,
     wrap_unencrypted,
 )
+from tests.support.growth import scales_linearly
 
 SALT = bytes(range(SALT_BYTES))
 JOB: dict[str, Any] = {

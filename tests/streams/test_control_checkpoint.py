@@ -8,10 +8,6 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from control_log_world import CODEC, digest_of, documents_of, snapshot_name
-from fixtures_clickhouse import sample
-from fixtures_kafka import TenantFactory
-from waiting import until
 
 from sluicegate.clients.operator import Operator
 from sluicegate.schemas.events import Command
@@ -27,6 +23,10 @@ from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN, OPERATOR, WEB, build_kafka_config
 from sluicegate.streams.settings import Settings
 from sluicegate.web.site.commands import CommandHistory
+from tests.support.fixtures.clickhouse import sample
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.waiting import until
+from tests.support.worlds.control_log_world import CODEC, digest_of, documents_of, snapshot_name
 
 pytestmark = pytest.mark.kafka
 

@@ -6,18 +6,6 @@ import random
 from typing import Any
 
 import pytest
-from control_log_world import (
-    JOB,
-    OLGA,
-    PEOPLE,
-    REX,
-    ControlLog,
-    digest_of,
-    documents_of,
-    persons,
-    snapshot_name,
-)
-from effort import scale_tries
 
 from sluicegate.schemas.events import Command
 from sluicegate.streams.contract.topics import COMMANDS
@@ -36,6 +24,18 @@ from sluicegate.streams.control.scopes import (
     prune_stops,
 )
 from sluicegate.streams.control.terms import SnapshotTerms
+from tests.support.effort import scale_tries
+from tests.support.worlds.control_log_world import (
+    JOB,
+    OLGA,
+    PEOPLE,
+    REX,
+    ControlLog,
+    digest_of,
+    documents_of,
+    persons,
+    snapshot_name,
+)
 
 HOUR_MS = 3_600_000
 

@@ -14,12 +14,9 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from damage import FILE_DAMAGES, Damage, damage_sqlite
 from quixstreams.state.base import PartitionTransactionCache
 from quixstreams.state.rocksdb import RocksDBOptions, RocksDBStore
 from rocksdict import WriteBatch
-from tree_world import SignedLog
-from world import CODEC, World
 
 from sluicegate.api.jobs.index import JobIndex
 from sluicegate.api.jobs.job import Entry
@@ -33,6 +30,9 @@ from sluicegate.streams.views.store import SqliteStore
 from sluicegate.web.index.projections import PROJECTIONS
 from sluicegate.web.index.search import load_jobs
 from sluicegate.web.index.store import Index
+from tests.support.crashes.damage import FILE_DAMAGES, Damage, damage_sqlite
+from tests.support.worlds.tree_world import SignedLog
+from tests.support.worlds.world import CODEC, World
 
 PLACE = (DECISIONS, 0)
 SPANS = {PLACE: (0, 9)}

@@ -11,9 +11,6 @@ from typing import Any
 import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
-from engine_processes import END_TXN, Proxy
-from engine_worlds import KafkaTenant
-from waiting import WAIT_SEC, until
 
 from sluicegate.schemas.errors import (
     InvariantBroken,
@@ -28,6 +25,9 @@ from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.kafka.client import NotPermitted
 from sluicegate.streams.kafka.connection import await_broker, is_login_refused
 from sluicegate.streams.kafka.transact import NothingWritten, ProducerFenced, Transactor
+from tests.support.engines.engine_processes import END_TXN, Proxy
+from tests.support.engines.engine_worlds import KafkaTenant
+from tests.support.waiting import WAIT_SEC, until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

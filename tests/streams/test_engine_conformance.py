@@ -5,28 +5,28 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 import pytest
-from engine_worlds import (
+
+from sluicegate.schemas.errors import InvariantBroken, RecordTooLarge, StaleControl
+from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, STATE_BYTES_MAX, OutputRecord, Record, Store
+from tests.support.engines.engine_worlds import (
     EVENTS,
     FIRED,
     REQUESTS,
     RESOLUTIONS,
     VERDICTS,
+    EngineWorld,
     KafkaWorld,
     MemoryWorld,
-    World,
     assert_exactly_once,
     bodies,
     counting_step,
 )
 
-from sluicegate.schemas.errors import InvariantBroken, RecordTooLarge, StaleControl
-from sluicegate.streams.contract.engine import RECORD_BYTES_MAX, STATE_BYTES_MAX, OutputRecord, Record, Store
-
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 
 @pytest.fixture(params=["memory", "kafka"])
-def world(request: pytest.FixtureRequest) -> Iterator[World]:
+def world(request: pytest.FixtureRequest) -> Iterator[EngineWorld]:
     kafka = request.param == "kafka"
     found = KafkaWorld(request.getfixturevalue("kafka_tenant")) if kafka else MemoryWorld()
     yield found
@@ -61,7 +61,7 @@ class _Stale:
             raise StaleControl("control is stale")
 
 
-def test_inputs_of_a_key_are_processed_in_order_and_share_one_state(world: World) -> None:
+def test_inputs_of_a_key_are_processed_in_order_and_share_one_state(world: EngineWorld) -> None:
     """All input topics share one state per key, and each partition is processed in order."""
     for number in range(60):
         world.produce((REQUESTS, VERDICTS, FIRED)[number % 3], b"key-%d" % (number % 5), b"%d" % number)
@@ -74,7 +74,7 @@ def test_inputs_of_a_key_are_processed_in_order_and_share_one_state(world: World
             assert offsets == sorted(offsets)
 
 
-def test_outputs_go_to_their_own_topics_keys_and_headers(world: World) -> None:
+def test_outputs_go_to_their_own_topics_keys_and_headers(world: EngineWorld) -> None:
     """An output is written under its own key with its own headers, in the partition its key belongs to."""
     world.produce(REQUESTS, b"key", b"value", (("trace", b"\x00\xff"), ("empty", b"")))
     world.start()
@@ -87,7 +87,7 @@ def test_outputs_go_to_their_own_topics_keys_and_headers(world: World) -> None:
     assert event.value == resolution.value
 
 
-def test_a_failing_step_leaves_nothing_behind(world: World) -> None:
+def test_a_failing_step_leaves_nothing_behind(world: EngineWorld) -> None:
     """What the step raises ends the engine; the outputs, state and offsets of its transaction never appear."""
     for number in range(20):
         world.produce(REQUESTS, b"key-%d" % (number % 3), b"%d" % number)
@@ -98,13 +98,13 @@ def test_a_failing_step_leaves_nothing_behind(world: World) -> None:
     assert_exactly_once_replies(world)
 
 
-def assert_exactly_once_replies(world: World) -> None:
+def assert_exactly_once_replies(world: EngineWorld) -> None:
     """The second topic holds exactly what the first one holds."""
     first = sorted(record.value for record in world.outputs(EVENTS, 0))
     assert sorted(record.value for record in world.outputs(RESOLUTIONS, len(first))) == first
 
 
-def test_stale_control_ends_the_engine_before_it_commits(world: World) -> None:
+def test_stale_control_ends_the_engine_before_it_commits(world: EngineWorld) -> None:
     """A record whose control state is not fresh is not judged; after a restart it is, once."""
     for number in range(10):
         world.produce(VERDICTS, b"key", b"%d" % number)
@@ -114,7 +114,7 @@ def test_stale_control_ends_the_engine_before_it_commits(world: World) -> None:
     assert_exactly_once(world.outputs(EVENTS, 10), 10)
 
 
-def test_state_comes_back_from_the_log(world: World) -> None:
+def test_state_comes_back_from_the_log(world: EngineWorld) -> None:
     """An engine that lost its disk restores its state from the changelog, which its login may read."""
     for number in range(12):
         world.produce(REQUESTS, b"key-%d" % (number % 3), b"%d" % number)
@@ -140,11 +140,11 @@ def _state_step(store: Store, record: Record, control: object) -> Sequence[Outpu
     return [OutputRecord(EVENTS, record.key, b"absent" if found is None else b"found " + found)]
 
 
-def _answers(world: World, count: int) -> list[bytes]:
+def _answers(world: EngineWorld, count: int) -> list[bytes]:
     return [record.value for record in world.outputs(EVENTS, count)]
 
 
-def test_absent_empty_and_deleted_entries_differ(world: World) -> None:
+def test_absent_empty_and_deleted_entries_differ(world: EngineWorld) -> None:
     """An empty value is a value, a deleted entry is absent, and a recovery changes neither."""
     for value in (b"get a", b"set a=", b"set b=1", b"delete b", b"get b"):
         world.produce(REQUESTS, b"key", value)
@@ -158,7 +158,7 @@ def test_absent_empty_and_deleted_entries_differ(world: World) -> None:
     assert _answers(world, 7)[5:] == [b"found ", b"absent"]
 
 
-def test_no_choice_of_keys_and_names_makes_two_entries_collide(world: World) -> None:
+def test_no_choice_of_keys_and_names_makes_two_entries_collide(world: EngineWorld) -> None:
     """Writers choose the keys, so entries of different keys must never collide."""
     world.produce(REQUESTS, b"a|b", b"set c=1")
     world.start(_state_step)
@@ -168,7 +168,7 @@ def test_no_choice_of_keys_and_names_makes_two_entries_collide(world: World) -> 
     assert sorted(_answers(world, 5)) == [b"absent"] * 4 + [b"found 1"]
 
 
-def test_a_record_delivered_twice_is_processed_twice(world: World) -> None:
+def test_a_record_delivered_twice_is_processed_twice(world: EngineWorld) -> None:
     """The engine does not deduplicate. That is the step's job."""
     for _ in range(2):
         world.produce(REQUESTS, b"key", b"same", (("id", b"1"),))
@@ -176,7 +176,7 @@ def test_a_record_delivered_twice_is_processed_twice(world: World) -> None:
     assert_exactly_once(world.outputs(EVENTS, 2), 2)
 
 
-def test_an_open_transaction_on_one_input_delays_no_other(world: World) -> None:
+def test_an_open_transaction_on_one_input_delays_no_other(world: EngineWorld) -> None:
     """A writer that hangs in a transaction stops the readers of its partition, and nobody else."""
     close = world.open_transaction(VERDICTS, b"key", b"held back")
     world.start()
@@ -189,7 +189,7 @@ def test_an_open_transaction_on_one_input_delays_no_other(world: World) -> None:
     assert bodies(world.outputs(EVENTS, 21))[b"key"][-1]["value"] == "held back"
 
 
-def test_an_aborted_record_is_never_processed(world: World) -> None:
+def test_an_aborted_record_is_never_processed(world: EngineWorld) -> None:
     """The engine reads committed records only."""
     world.open_transaction(REQUESTS, b"key", b"taken back")(False)
     world.produce(REQUESTS, b"key", b"said")
@@ -197,7 +197,7 @@ def test_an_aborted_record_is_never_processed(world: World) -> None:
     assert [body["value"] for body in bodies(world.outputs(EVENTS, 1))[b"key"]] == ["said"]
 
 
-def test_instances_share_the_work_and_take_over_from_each_other(world: World) -> None:
+def test_instances_share_the_work_and_take_over_from_each_other(world: EngineWorld) -> None:
     """A key has the same state on every instance. An instance that stops cleanly has committed all its work."""
     world.start(instance="0")
     for number in range(30):
@@ -211,14 +211,14 @@ def test_instances_share_the_work_and_take_over_from_each_other(world: World) ->
 
 
 @pytest.mark.parametrize("size", [RECORD_BYTES_MAX + 1, 2 * RECORD_BYTES_MAX])
-def test_an_output_above_its_limit_is_refused_before_it_is_produced(world: World, size: int) -> None:
+def test_an_output_above_its_limit_is_refused_before_it_is_produced(world: EngineWorld, size: int) -> None:
     """The engine exits before it sends a record that the broker would refuse."""
     world.produce(REQUESTS, b"key", b"value")
     world.start(lambda *_: [OutputRecord(EVENTS, b"", b"x" * size)])
     assert isinstance(world.failure(), RecordTooLarge)
 
 
-def test_outputs_and_state_at_their_limits_fit(world: World) -> None:
+def test_outputs_and_state_at_their_limits_fit(world: EngineWorld) -> None:
     """The limits are those that the broker takes: the largest output and entry are written, and recovered."""
 
     def step(store: Store, record: Record, control: object) -> Sequence[OutputRecord]:
@@ -237,7 +237,7 @@ def test_outputs_and_state_at_their_limits_fit(world: World) -> None:
     assert [int(record.value) for record in world.outputs(EVENTS, 2)] == [0, STATE_BYTES_MAX]
 
 
-def test_an_entry_above_its_limit_is_refused(world: World) -> None:
+def test_an_entry_above_its_limit_is_refused(world: EngineWorld) -> None:
     """State that the changelog could not carry is an error of the step, found before anything is committed."""
 
     def step(store: Store, record: Record, control: object) -> Sequence[OutputRecord]:
@@ -249,7 +249,7 @@ def test_an_entry_above_its_limit_is_refused(world: World) -> None:
     assert isinstance(world.failure(), RecordTooLarge)
 
 
-def test_an_application_writes_only_where_the_topic_table_lets_it(world: World) -> None:
+def test_an_application_writes_only_where_the_topic_table_lets_it(world: EngineWorld) -> None:
     """A step that writes a grant from the desk ends its process."""
     world.produce(REQUESTS, b"key", b"value")
     world.start(lambda *_: [OutputRecord("job.grants.default", b"key", b"grant")])

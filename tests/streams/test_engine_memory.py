@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 import pytest
-from engine_worlds import (
+
+from sluicegate.schemas.errors import InvariantBroken
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.partitioner import choose_partition, murmur2
+from sluicegate.streams.engines.memory import EPOCH_MS
+from tests.support.engines.engine_worlds import (
     DESK,
     EVENTS,
     FIRED,
@@ -14,12 +19,7 @@ from engine_worlds import (
     assert_exactly_once,
     counting_step,
 )
-from memory_faults import Crashed, Fault, Faults, FaultyEngine, FaultyLog, run_until_idle
-
-from sluicegate.schemas.errors import InvariantBroken
-from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.partitioner import choose_partition, murmur2
-from sluicegate.streams.engines.memory import EPOCH_MS
+from tests.support.engines.memory_faults import Crashed, Fault, Faults, FaultyEngine, FaultyLog, run_until_idle
 
 INPUTS = 8
 

@@ -16,10 +16,22 @@ import msgspec
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient
-from damage import FILE_DAMAGES
-from engine_poison import produce_poison
-from engine_processes import END_TXN, INIT_PRODUCER_ID, TXN_OFFSET_COMMIT, EngineProcess, Proxy
-from engine_worlds import (
+from quixstreams.state.metadata import CHANGELOG_CF_MESSAGE_HEADER
+from quixstreams.state.recovery import RecoveryPartition
+from rocksdict import Options, Rdict
+
+from sluicegate.schemas.errors import DamagedState, IndeterminateCommit, LoginRefused
+from sluicegate.streams.contract.changelog import build_changelog_name
+from sluicegate.streams.contract.engine import OutputRecord, Record, Store
+from sluicegate.streams.contract.partitioner import choose_partition
+from sluicegate.streams.contract.topics import APPLICATIONS, to_kafka_name
+from sluicegate.streams.engines import quix_application
+from sluicegate.streams.engines.quix import QuixEngine
+from sluicegate.streams.kafka.messages import UNREADABLE_HEADERS, Positions
+from tests.support.crashes.damage import FILE_DAMAGES
+from tests.support.engines.engine_poison import produce_poison
+from tests.support.engines.engine_processes import END_TXN, INIT_PRODUCER_ID, TXN_OFFSET_COMMIT, EngineProcess, Proxy
+from tests.support.engines.engine_worlds import (
     DESK,
     EVENTS,
     FIRED,
@@ -32,19 +44,7 @@ from engine_worlds import (
     bodies,
     counting_step,
 )
-from quixstreams.state.metadata import CHANGELOG_CF_MESSAGE_HEADER
-from quixstreams.state.recovery import RecoveryPartition
-from rocksdict import Options, Rdict
-from waiting import WAIT_SEC, until
-
-from sluicegate.schemas.errors import DamagedState, IndeterminateCommit, LoginRefused
-from sluicegate.streams.contract.changelog import build_changelog_name
-from sluicegate.streams.contract.engine import OutputRecord, Record, Store
-from sluicegate.streams.contract.partitioner import choose_partition
-from sluicegate.streams.contract.topics import APPLICATIONS, to_kafka_name
-from sluicegate.streams.engines import quix_application
-from sluicegate.streams.engines.quix import QuixEngine
-from sluicegate.streams.kafka.messages import UNREADABLE_HEADERS, Positions
+from tests.support.waiting import WAIT_SEC, until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

@@ -8,12 +8,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from clients_events import approval_request, journal, request_opened, resolved
-from clients_world import WAIT_SEC, now_ms
-from damage import FILE_DAMAGES, Damage, damage_sqlite
-from fixtures_kafka import TenantFactory
-from waiting import until
-from world import CODEC
 
 from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.reviewer import Reviewer
@@ -28,6 +22,12 @@ from sluicegate.streams.views import request_sink, store
 from sluicegate.streams.views.follower import Follower
 from sluicegate.streams.views.request_sink import RequestsSink
 from sluicegate.streams.views.requests import CLOSED_RETENTION_MS, RequestsView
+from tests.support.crashes.damage import FILE_DAMAGES, Damage, damage_sqlite
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.waiting import until
+from tests.support.worlds.clients_events import approval_request, journal, request_opened, resolved
+from tests.support.worlds.clients_world import WAIT_SEC, now_ms
+from tests.support.worlds.world import CODEC
 
 pytestmark = pytest.mark.kafka
 

@@ -10,8 +10,6 @@ from typing import get_args
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from test_trust import LEAK, OUTPUTS
-from world import World, policy_files
 
 from sluicegate.api.models import State
 from sluicegate.processors.gate.state import JobEntry, get_job_state
@@ -21,6 +19,8 @@ from sluicegate.schemas.events import Closed, Decision, Event, Grant
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.topics import APPLICATIONS
 from sluicegate.streams.views.jobs import JobState, JobView, apply
+from tests.support.policies.autonomy import LEAK, OUTPUTS
+from tests.support.worlds.world import World, policy_files
 
 WINDOW_SEC = 2 * 86_400
 FILES = policy_files(

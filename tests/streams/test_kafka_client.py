@@ -7,12 +7,12 @@ from contextlib import closing
 
 import pytest
 from confluent_kafka import KafkaError, KafkaException
-from fixtures_kafka import TenantFactory
 
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.kafka.client import BrokerErrors, create_consumer, retry_metadata_call
 from sluicegate.streams.settings import Settings
+from tests.support.fixtures.kafka import TenantFactory
 
 pytestmark = pytest.mark.kafka
 

@@ -9,12 +9,21 @@ from contextlib import closing
 from typing import Final
 
 import pytest
-from engine_worlds import EVENTS, FIRED, REQUESTS, VERDICTS, KafkaTenant, KafkaWorld, assert_exactly_once, counting_step
-from waiting import until
 
 from sluicegate.schemas.errors import KeysUnavailable
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import OutputRecord, Record, Store
+from tests.support.engines.engine_worlds import (
+    EVENTS,
+    FIRED,
+    REQUESTS,
+    VERDICTS,
+    KafkaTenant,
+    KafkaWorld,
+    assert_exactly_once,
+    counting_step,
+)
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

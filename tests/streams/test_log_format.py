@@ -5,9 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from cli_runner import Cli
-from control_log_world import OLGA, OPERATORS
-from world import CODEC, TENANT
 
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import SnapshotPublished
@@ -18,6 +15,9 @@ from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.identity import Ed25519Signer, Signer, sign_record
 from sluicegate.streams.settings import Settings
+from tests.support.cli_runner import Cli
+from tests.support.worlds.control_log_world import OLGA, OPERATORS
+from tests.support.worlds.world import CODEC, TENANT
 
 STAMPS = [(None, "0.2.0 (commit 8118a3c)"), (b"0123abcd 0.3.0.dev7", "0.3.0.dev7"), (b"\xff", "damaged")]
 SNAPSHOT = CODEC.encode(SnapshotPublished(name="v1:0", digest="0", publisher=OLGA.key_id, git_dirty=False))

@@ -5,13 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from fixtures_kafka import TenantFactory
 
 from sluicegate.admin.prepare import start_broker
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.kafka.client import NotPermitted, Publisher
 from sluicegate.streams.keys.logins import ADMIN, load_logins, save_logins
 from sluicegate.streams.log.reading import check_log_format
+from tests.support.fixtures.kafka import TenantFactory
 
 pytestmark = pytest.mark.kafka
 

@@ -10,8 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tree_world import SignedLog
-from world import CODEC, OPERATOR, OPERATORS, PEOPLE, TENANT, World, ids
 
 from sluicegate.cli.operate.enrol import ROLES
 from sluicegate.grants.authority import find_signature_fault
@@ -27,6 +25,8 @@ from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, strip_member
 from sluicegate.streams.keys.members import PRINCIPALS_BY_ROLE, build_consent_message
 from sluicegate.streams.settings import Settings
+from tests.support.worlds.tree_world import SignedLog
+from tests.support.worlds.world import CODEC, OPERATOR, OPERATORS, PEOPLE, TENANT, World, ids
 
 ROOT = Ed25519Signer("operator/operator", b"r" * 32)
 

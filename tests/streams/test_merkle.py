@@ -9,7 +9,6 @@ from collections.abc import Sequence
 
 import msgspec
 import pytest
-from tree_world import KEY, LOG_KEY
 
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.engine import Record
@@ -22,6 +21,7 @@ from sluicegate.streams.log.notes import (
     parse_keys,
     sign_note,
 )
+from tests.support.worlds.tree_world import KEY, LOG_KEY
 
 LEAVES = [hashlib.sha256(b"%d" % number).digest() for number in range(40)]
 HEAD = TreeHead(KEY.name, 7, LEAVES[0])

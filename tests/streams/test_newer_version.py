@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from control_log_world import OLGA, PEOPLE, ControlLog
 from msgspec import msgpack
 
-from bench.offline import OfflineGate
 from sluicegate.processors.base.context import STATE_ENTRY
 from sluicegate.schemas.errors import NewerVersion
 from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
@@ -14,6 +12,8 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.control.state import IGNORE_UNKNOWN
 from sluicegate.streams.keys.identity import Ed25519Signer, sign_record
+from tests.bench.offline import OfflineGate
+from tests.support.worlds.control_log_world import OLGA, PEOPLE, ControlLog
 
 UNKNOWN = b"\0\0\0\0\1an event of a schema that does not exist yet"
 

@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 import yaml
-from project_sources import ROOT
 
 from sluicegate.processors.notify.channels import build_channels
 from sluicegate.processors.notify.settings_file import (
@@ -19,6 +18,7 @@ from sluicegate.processors.notify.settings_file import (
 )
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.settings import Settings
+from tests.support.project_sources import ROOT
 
 GUIDE = ROOT / "docs" / "notify.md"
 SLACK: dict[str, Any] = {"token": {"env": "SLACK_TOKEN_OF_A_TEST"}}

@@ -8,13 +8,7 @@ from contextlib import closing, contextmanager
 from typing import Any, cast
 
 import pytest
-from clients_events import closed, decision, make_cause, request_opened, resolved
-from clients_world import WAIT_SEC, RawClient, now_ms
-from fixtures_clickhouse import sample
-from fixtures_kafka import TenantFactory
 from prometheus_client import CollectorRegistry
-from waiting import until
-from world import CODEC
 
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.event_reader import locate_job
@@ -35,6 +29,12 @@ from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings
 from sluicegate.streams.views import request_sink
 from sluicegate.streams.views.follower import Follower
+from tests.support.fixtures.clickhouse import sample
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.waiting import until
+from tests.support.worlds.clients_events import closed, decision, make_cause, request_opened, resolved
+from tests.support.worlds.clients_world import WAIT_SEC, RawClient, now_ms
+from tests.support.worlds.world import CODEC
 
 pytestmark = pytest.mark.kafka
 

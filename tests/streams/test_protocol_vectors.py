@@ -5,14 +5,13 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from project_sources import ROOT
-
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import job_hash, join_framed
 from sluicegate.schemas.sealing import seal_with
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.keys.identity import Ed25519Signer, HmacKey, build_signed_message
 from sluicegate.streams.keys.request import build_request_message
+from tests.support.project_sources import ROOT
 
 
 def compute_vectors(given: dict[str, Any]) -> dict[str, Any]:

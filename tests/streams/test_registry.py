@@ -10,7 +10,6 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 import pytest
-from world import World
 
 from sluicegate.schemas.avro import schema_json
 from sluicegate.schemas.catalogue import list_versions
@@ -18,6 +17,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Unavailable, Undecodable
 from sluicegate.schemas.events import Intent
 from sluicegate.streams.contract.registry import FileRegistry, ServerRegistry, get_registry
+from tests.support.worlds.world import World
 
 
 class Server:

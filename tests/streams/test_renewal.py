@@ -5,10 +5,6 @@ from __future__ import annotations
 from contextlib import closing
 
 import pytest
-from login_world import FIRST_OPERATOR
-from renewal_world import NEXT_OPERATOR, RenewalWorld
-from tree_world import SignedLog, verify_as_stranger
-from world import MASTER, agent_key, ids, policy_files
 
 from sluicegate.schemas.errors import BadInput, NoSuchKey, SluicegateError
 from sluicegate.schemas.events import Closed, GrantRefused, KeysRenewed, Refused
@@ -16,6 +12,10 @@ from sluicegate.schemas.key_ids import job_digits
 from sluicegate.streams.control.members import ROOT_OPERATOR
 from sluicegate.streams.keys.identity import Ed25519Signer
 from sluicegate.streams.keys.renewals import build_former_id
+from tests.support.worlds.login_world import FIRST_OPERATOR
+from tests.support.worlds.renewal_world import NEXT_OPERATOR, RenewalWorld
+from tests.support.worlds.tree_world import SignedLog, verify_as_stranger
+from tests.support.worlds.world import MASTER, agent_key, ids, policy_files
 
 THIEF = Ed25519Signer(ROOT_OPERATOR, b"t" * 32)
 

@@ -9,11 +9,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from clients_events import approval_request, request_opened, resolved
-from desk_machine import DeskMachine, machine_settings
-from desk_world import CONTRACT, Desk, contract_with
 from hypothesis.stateful import invariant, run_state_machine_as_test
-from world import CODEC
 
 from sluicegate.processors.desk.resolve import RESOLVED_RETENTION_MS
 from sluicegate.processors.desk.state import RequestEntry, ReviewerDuty
@@ -23,6 +19,10 @@ from sluicegate.streams.contract.topics import APPLICATIONS, DAY_MS
 from sluicegate.streams.views.requests import CLOSED_RETENTION_MS, RequestState, RequestsView
 from sluicegate.web.index.projections import PROJECTIONS
 from sluicegate.web.index.store import Index
+from tests.support.worlds.clients_events import approval_request, request_opened, resolved
+from tests.support.worlds.desk_machine import DeskMachine, machine_settings
+from tests.support.worlds.desk_world import CONTRACT, Desk, contract_with
+from tests.support.worlds.world import CODEC
 
 TOPICS = ("approval.events", "approval.requests")
 

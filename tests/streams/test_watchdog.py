@@ -11,18 +11,8 @@ from contextlib import contextmanager
 import pytest
 
 from sluicegate.streams.process.watchdog import EXIT_HUNG
+from tests.support.watchdog_programs import BEGIN, HANDLED, READY
 
-BEGIN = """
-import ctypes, signal, sys, threading, time
-from sluicegate.streams.process import watchdog
-watchdog.STOP_SEC_MAX = watchdog.ITERATION_SEC_MAX = 0.2
-watchdog.POLL_SEC = 0.05
-dog = watchdog.Watchdog()
-dog.start()
-asked = threading.Event()
-"""
-HANDLED = "signal.signal(signal.SIGTERM, lambda *_: asked.set())\n"
-READY = "print('ready', flush=True)\n"
 WAITS_IN_A_CALL = """
 condition, mutex = ctypes.create_string_buffer(64), ctypes.create_string_buffer(64)
 ctypes.CDLL(None).pthread_mutex_lock(mutex)

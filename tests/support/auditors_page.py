@@ -13,12 +13,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from fixtures_clickhouse import embedded_store, project
-from project_sources import ROOT
-
 from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.store import AuditStore, QueryResult
 from sluicegate.streams.log.copy import read_records
+from tests.support.fixtures.clickhouse import embedded_store, project
+from tests.support.project_sources import ROOT
 
 PAGE: Final = ROOT / "docs" / "audit.md"
 QUESTION_COUNT: Final = 16

@@ -6,11 +6,11 @@ import json
 import sys
 
 from babel.messages.extract import extract_from_dir
-from project_sources import ROOT
 
 from sluicegate.clients.desk import permits
 from sluicegate.policies.suggestions import wording
 from sluicegate.web.site.language import load_translations
+from tests.support.project_sources import ROOT
 
 SOURCES = [("**.py", "python"), ("templates/*.html", "jinja2.ext:babel_extract")]
 

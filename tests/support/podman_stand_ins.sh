@@ -65,7 +65,7 @@ clickhouse_image() {
 	local made root
 	made=$(buildah from $IMAGE) root=$(buildah mount "$made")
 	cp -r .venv/lib/python*/site-packages/chdb* "$root"/opt/sluicegate/lib/python*/site-packages
-	cp tests/support/clickhouse_server.py "$root/opt"
+	cp tests/support/servers/clickhouse_server.py "$root/opt"
 	buildah config --user 0 --entrypoint '["python", "/opt/clickhouse_server.py"]' \
 		--cmd '/var/lib/clickhouse 0.0.0.0:8123 /docker-entrypoint-initdb.d/plan.sql' "$made"
 	buildah commit -q --rm "$made" $CLICKHOUSE_IMAGE

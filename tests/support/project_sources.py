@@ -22,8 +22,8 @@ def pyproject() -> dict[str, Any]:
 
 
 def package_folders() -> list[str]:
-    """The top-level folders that are import packages, as the package-dir mapping names them."""
-    return sorted(pyproject()["tool"]["setuptools"]["package-dir"].values())
+    """The top-level folders that are import packages, which are `sluicegate` and those that it links to."""
+    return sorted([NAMESPACE, *(path.name for path in (ROOT / NAMESPACE).iterdir() if path.is_symlink())])
 
 
 def python_files(root: Path = ROOT) -> Iterator[Path]:

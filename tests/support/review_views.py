@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
-from bench.honest.sources import VIEWS
 from sluicegate.policies.output.policy import OutputPolicy
 from sluicegate.policies.output.review import review
 from sluicegate.policies.snapshot.load import load_shipped_output_policy
+from tests.bench.honest.sources import VIEWS
 
 POLICY: Final = OutputPolicy(load_shipped_output_policy())
 RANDOM: Final = "q7Lm2xVt9RkZ4bYw8sDfG3hJ6pQcV1aE5uZn"

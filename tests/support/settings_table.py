@@ -12,11 +12,11 @@ from itertools import pairwise
 from typing import Final
 
 import annotated_types
-from project_sources import ROOT
 from pydantic.fields import FieldInfo
 
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.settings import Settings
+from tests.support.project_sources import ROOT
 
 PAGE: Final = ROOT / "docs" / "operate.md"
 BEGIN: Final = "<!-- settings: made by tests/support/settings_table.py -->\n"

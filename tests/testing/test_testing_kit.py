@@ -8,7 +8,6 @@ from datetime import UTC, datetime
 from typing import Any
 
 import pytest
-from project_sources import CORPUS, ROOT
 
 from sluicegate.processors.verify.verifier import Verifier
 from sluicegate.schemas.errors import BadInput
@@ -20,6 +19,7 @@ from sluicegate.streams.keys.identity import Ed25519Verifier
 from sluicegate.testing import Gate, VerdictRefused, tenant
 from sluicegate.testing.network import HostNotListed, restrict_hosts
 from sluicegate.worker.handler.call import Call
+from tests.support.project_sources import CORPUS, ROOT
 
 DEMO = ROOT / "policies" / "bundles" / "demo"
 ORDER = {"order": {"id": "o-1", "total_usd": 40}}

@@ -15,9 +15,6 @@ from typing import Any, cast
 
 import msgspec
 import pytest
-from desk_world import CONTRACT, SIGNERS, Desk, contract_with
-from reviewing import png
-from web_world import FoldedDesk, WebUi
 
 from sluicegate.cli.approvals import approvals
 from sluicegate.cli.main import run
@@ -29,6 +26,9 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.settings import Settings
 from sluicegate.web.review.payloads import split_into_fields
 from sluicegate.web.review.request_page import TEXT_CHARS_MAX
+from tests.support.web.reviewing import png
+from tests.support.web.web_world import FoldedDesk, WebUi
+from tests.support.worlds.desk_world import CONTRACT, SIGNERS, Desk, contract_with
 
 
 class DeskChannels(FoldedDesk):

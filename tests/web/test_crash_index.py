@@ -7,14 +7,14 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from waiting import until
 
-from bench.bench_cluster import BenchCluster
-from bench.page.history import History
-from bench.page.times import write_events
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitleReader
 from sluicegate.web.services.index_feed import open_live_index
+from tests.bench.bench_cluster import BenchCluster
+from tests.bench.page.history import History
+from tests.bench.page.times import write_events
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.campaign
 

@@ -5,18 +5,18 @@ from __future__ import annotations
 from contextlib import suppress
 
 import pytest
-from fixtures_kafka import TenantFactory
-from waiting import until
-from world import CODEC
 
-from bench.page.history import DAY_MS, History
-from bench.page.times import write_events
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitleReader
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.web.index.store import Index
 from sluicegate.web.services.index_feed import open_live_index
+from tests.bench.page.history import DAY_MS, History
+from tests.bench.page.times import write_events
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.waiting import until
+from tests.support.worlds.world import CODEC
 
 pytestmark = pytest.mark.kafka
 

@@ -6,7 +6,6 @@ from contextlib import closing
 from pathlib import Path
 
 from msgspec.structs import replace
-from world import CODEC, World
 
 from sluicegate.api.jobs.backend import TOPICS as API_TOPICS
 from sluicegate.api.jobs.index import JobIndex
@@ -19,6 +18,7 @@ from sluicegate.streams.views.requests import RequestsView
 from sluicegate.web.index.job_details import find_jobs_by_id, load_job_details
 from sluicegate.web.index.projections import PROJECTIONS, TOPICS
 from sluicegate.web.index.store import Index
+from tests.support.worlds.world import CODEC, World
 
 MONTH_SEC = 31 * 86_400
 

@@ -14,9 +14,7 @@ import httpx2
 import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
-from login_world import ISSUER, MEMBER, LoginWorld
 from starlette.testclient import TestClient
-from web_world import WebUi, keep_session
 
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import LoginChecked
@@ -27,6 +25,8 @@ from sluicegate.web.access.accounts import OidcSessions
 from sluicegate.web.access.logins import create_link_code
 from sluicegate.web.access.provider import OidcClient
 from sluicegate.web.site.permissions import ActivePolicy
+from tests.support.web.web_world import WebUi, keep_session
+from tests.support.worlds.login_world import ISSUER, MEMBER, LoginWorld
 
 KEY, OTHER_KEY = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
 RECHECK_MS = 300_000

@@ -13,12 +13,7 @@ from typing import Any, NamedTuple
 import httpx2
 import pytest
 import yaml
-from fixtures_kafka import RunningBroker
-from fixtures_up import running_up
-from notify_world import CHANNEL, SIGNING_SECRET, FakeSlack, world
 from slack_sdk.signature import SignatureVerifier
-from slack_socket import SocketServer, build_click, build_submission
-from waiting import until
 
 from sluicegate.admin.policy_folder import write_texts
 from sluicegate.clients.agent import Agent
@@ -26,6 +21,11 @@ from sluicegate.clients.reviewer import Reviewer
 from sluicegate.schemas.session import Session
 from sluicegate.streams.process.listening import read_web_address
 from sluicegate.streams.settings import Settings
+from tests.support.fixtures.kafka import RunningBroker
+from tests.support.fixtures.up import running_up
+from tests.support.servers.notify_world import CHANNEL, SIGNING_SECRET, FakeSlack, world
+from tests.support.servers.slack_socket import SocketServer, build_click, build_submission
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 

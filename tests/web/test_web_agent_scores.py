@@ -8,65 +8,18 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from audit_world import audit_world, build_audited_world, build_report_from_log, use_break_glass
-from test_audits import WRONG
-from test_trust import AUTONOMY, LEAK, OUTPUTS, changes, files, report_incident, run, set_level
-from test_trust_review import ALL
-from world import World, decoded, ids
 
-from sluicegate.policies.trust.autonomy import TrustScore, get_counts
-from sluicegate.policies.trust.level_distance import LevelDistance, compute_distance
-from sluicegate.processors.gate.trust import Trust
-from sluicegate.schemas.codec import get_decoder
 from sluicegate.schemas.events import Breached, RequestOpened, Resolved
-from sluicegate.streams.contract.topics import APPLICATIONS
 from sluicegate.web.index import agent_scores as standing
-from sluicegate.web.index.projections import PROJECTIONS, TOPICS
+from sluicegate.web.index.projections import PROJECTIONS
 from sluicegate.web.index.store import HOUR_MS, Index
+from tests.support.policies.audits import ALL, WRONG
+from tests.support.policies.autonomy import AUTONOMY, LEAK, OUTPUTS, changes, files, report_incident, run, set_level
+from tests.support.web.agent_scores import RICH, Follower
+from tests.support.worlds.audit_world import audit_world, build_audited_world, build_report_from_log, use_break_glass
+from tests.support.worlds.world import World, ids
 
-DRIFT = "{ drift: { usual_error_rate: 0.1, feared_error_rate: 0.4 } }"
-EVIDENCE = "  evidence: { levels: [2], error_rate_ruled_out: 0.4, error_rate_expected: 0.05, confidence: 0.9 }\n"
-RICH = AUTONOMY.replace("demotion_triggers: [", f"{EVIDENCE}demotion_triggers: [{DRIFT}, ")
 SECOND = "approval_queue_policy: {}\nfatigue_controls: { sampled_second_review_rate: 1.0 }\n"
-
-
-class Follower:
-    """An index that follows a world, with its topics in any order."""
-
-    def __init__(self, index: Index) -> None:
-        self.index, self._read, self._chance = index, dict.fromkeys(TOPICS, 0), random.Random(0)
-
-    def follow(self, world: World) -> Index:
-        for topic in self._chance.sample(TOPICS, len(TOPICS)):
-            records = world.log.records(topic)
-            self.index.apply(filter(None, (decoded(record.value) for record in records[self._read[topic] :])))
-            self._read[topic] = len(records)
-        return self.index
-
-    def score(self, world: World, domain: str = "") -> TrustScore:
-        assert world.policy.autonomy is not None
-        level = standing.load_levels(self.follow(world), world.policy, ["deployer"])["deployer"][domain].level
-        return standing.load_agent_score(
-            self.index, world.policy.autonomy, "deployer", domain, level, world.log.clock_ms
-        ).score
-
-    def distance(self, world: World) -> LevelDistance:
-        assert world.policy.autonomy is not None
-        return compute_distance(world.policy.autonomy, self.score(world))
-
-    def check(self, world: World) -> None:
-        """Compare with the gate's own state. The gate drops old jobs at its next input, the web UI at once."""
-        terms = world.policy.autonomy
-        assert terms is not None
-        (state,) = world.log.group(APPLICATIONS["gate"]).state.values()
-        for name in (name for name in state if name.startswith("trust")):
-            real, shown = get_decoder(Trust).decode(state[name]), self.score(world, name.partition("/")[2])
-            terms.forget(real, world.log.clock_ms * 1000, terms.slice_micros)
-            assert (get_counts(shown), shown.drift, shown.requested_level) == (
-                get_counts(real),
-                real.drift,
-                real.requested_level,
-            )
 
 
 @pytest.fixture

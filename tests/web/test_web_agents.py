@@ -15,16 +15,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 import yaml
-from agents_world import level_changed, record_command, simulate_month
-from test_audits import find
-from test_trust import files, run, set_level
-from test_trust_review import ALL
-from test_web_agent_scores import RICH, Follower
-from test_web_app import HOSTILE, send
-from web_world import WebUi, journal
-from world import CODEC, OPERATOR, World
 
-from bench.page.history import DAY_MS, History
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Command, IncidentRecorded, Refused
 from sluicegate.streams.contract.topics import COMMANDS
@@ -35,6 +26,14 @@ from sluicegate.web.index.board import BoardQueries
 from sluicegate.web.site.charts import build_day_buckets, build_hour_buckets
 from sluicegate.web.site.language import UserLocale, use_locale
 from sluicegate.web.site.permissions import ActivePolicy
+from tests.bench.page.history import DAY_MS, History
+from tests.support.policies.audits import ALL, find
+from tests.support.policies.autonomy import files, run, set_level
+from tests.support.web.agent_scores import RICH, Follower
+from tests.support.web.agents_world import level_changed, record_command, simulate_month
+from tests.support.web.app import HOSTILE, send
+from tests.support.web.web_world import WebUi, journal
+from tests.support.worlds.world import CODEC, OPERATOR, World
 
 
 @pytest.fixture

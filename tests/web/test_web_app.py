@@ -5,15 +5,12 @@ import base64
 import json
 import re
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
 from unittest.mock import ANY
 
 import pytest
-from project_sources import ROOT
 from starlette.testclient import TestClient
-from web_world import WebUi, policy
 
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.schemas.events import Threshold
@@ -25,30 +22,11 @@ from sluicegate.web.access.sessions import SESSION_SEC_MAX
 from sluicegate.web.app import HTML_ROUTES, make_app
 from sluicegate.web.pages.json_api import API_ROUTES
 from sluicegate.web.site.app_state import SlackReply
+from tests.support.project_sources import ROOT
+from tests.support.web.app import HOSTILE, send, token_of, web_ui
+from tests.support.web.web_world import WebUi, policy
 
-HOSTILE = '</code><script>alert(1)</script>\u202egnp.exe\u200b\x1b[2J" onclick="x'
-
-
-@pytest.fixture
-def web_ui(tmp_path: Path) -> Iterator[WebUi]:
-    web_ui = WebUi(tmp_path)
-    yield web_ui
-    web_ui.close()
-
-
-def token_of(text: str) -> str:
-    match = re.search(r'name="token" value="(\w+)"', text)
-    assert match is not None
-    return match[1]
-
-
-def send(web_ui: WebUi, person: str, path: str, **fields: Any) -> Any:
-    """Send a form, and press "Send now" if it was a decision."""
-    browser = web_ui.browser(person)
-    token = token_of(browser.get("/").text)
-    answer = browser.post(path, data={"token": token, **fields})
-    now = re.search(r"/outbox/\w+/send", answer.text)
-    return answer if now is None else browser.post(now[0], data={"token": token})
+__all__ = ["web_ui"]
 
 
 # --- who gets in

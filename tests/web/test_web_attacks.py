@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 from starlette.testclient import TestClient
-from test_web_app import send
-from web_world import WebUi
 
 from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED, RUN_BY_AGENT
 from sluicegate.web.access.middleware import BODY_BYTES_MAX
 from sluicegate.web.app import make_app
 from sluicegate.web.site.app_state import SlackReply
+from tests.support.web.app import send
+from tests.support.web.web_world import WebUi
 
 
 @pytest.fixture

@@ -10,10 +10,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from fixtures_clickhouse import sample
-from project_sources import ROOT
 
-from bench.page.history import DAY_MS, History
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Event, Sealed
 from sluicegate.schemas.sealing import NoKeyring
@@ -24,12 +21,15 @@ from sluicegate.web.index.retention import delete_expired
 from sluicegate.web.index.search import JobQuery, search_jobs
 from sluicegate.web.index.store import Index, Projection
 from sluicegate.web.index.titles import TitleIndex
+from tests.bench.page.history import DAY_MS, History
+from tests.support.fixtures.clickhouse import sample
+from tests.support.project_sources import ROOT
 
 PLACE = ("job.decisions", 0)
 SPANS = {PLACE: (0, 9)}
 KILLED = """
 import os, pathlib, sys
-from bench.page.history import History
+from tests.bench.page.history import History
 from sluicegate.web.index.projections import PROJECTIONS
 from sluicegate.web.index.store import Index
 

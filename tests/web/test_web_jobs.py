@@ -15,16 +15,16 @@ from typing import Any
 import pytest
 import yaml
 from starlette.testclient import TestClient
-from web_world import WebUi, journal
-from world import CODEC, PEOPLE, World, agent_key, policy_files
 
-from bench.page.history import DAY_MS, History, generate_history
 from sluicegate.clients.auditor import Table
 from sluicegate.processors.clickhouse.tables import to_stored_body
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Command, Event, Permit, SecondReviewDrawn
 from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.web.index.projections import TOPICS
+from tests.bench.page.history import DAY_MS, History, generate_history
+from tests.support.web.web_world import WebUi, journal
+from tests.support.worlds.world import CODEC, PEOPLE, World, agent_key, policy_files
 
 RULES = """
 rules:

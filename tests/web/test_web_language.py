@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 
 import pytest
-from missing_messages import collect_translatable_texts
 
 from sluicegate.web.site.language import (
     UserLocale,
@@ -16,6 +15,7 @@ from sluicegate.web.site.language import (
     use_locale,
 )
 from sluicegate.web.site.rendering import get_environment
+from tests.support.missing_messages import collect_translatable_texts
 
 NAMES = re.compile(r"\{[^}]*\}")
 

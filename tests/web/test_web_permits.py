@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from web_world import WebUi
 
 from sluicegate.schemas.events import Permit, PermitScope
+from tests.support.web.web_world import WebUi
 
 SCOPES = [PermitScope(tag="", kind=kind, digest=kind, rules="r") for kind in ("same_call", "tool")]
 MAXIMUM = Permit(uses_max=5, lasts_sec=7_200, scopes=[1, 2])

@@ -10,12 +10,12 @@ from pathlib import Path
 import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
-from test_web_app import send, token_of
-from web_world import WebUi, policy
 
 from sluicegate.streams.process.loopback import Handler, LoopbackServer
 from sluicegate.web.access.devices import PER_PERSON_MAX, SUBSCRIPTION_TTL_MS, Device
 from sluicegate.web.phone.push import PUSH_GAP_MS, Pusher
+from tests.support.web.app import send, token_of
+from tests.support.web.web_world import WebUi, policy
 
 CHROME = "https://fcm.googleapis.com/fcm/send/device"
 

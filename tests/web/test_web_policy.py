@@ -12,9 +12,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from web_world import POLICY, WebUi
 
-from bench.page.history import History
 from sluicegate.policies.authoring.export import export_document
 from sluicegate.policies.authoring.listing import DeadRuleCause, list_rules
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents
@@ -23,6 +21,8 @@ from sluicegate.schemas.records import Observed, RuleRef
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.web.index.rules import DAY_MS, RuleStats, query_rule_stats
 from sluicegate.web.site.permissions import ActivePolicy
+from tests.bench.page.history import History
+from tests.support.web.web_world import POLICY, WebUi
 
 LARGE = "support-routine/hold-large-refunds"
 

@@ -13,15 +13,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from policy_world import InMemoryPublisher, PublishingTenant
-from web_world import POLICY, WebUi
 
-from bench.page.history import History
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Command
 from sluicegate.streams.keys.enrolment import Enrolment
 from sluicegate.web.services.reports import ReportRunner
+from tests.bench.page.history import History
+from tests.support.web.policy_world import InMemoryPublisher, PublishingTenant
+from tests.support.web.web_world import POLICY, WebUi
 
 STOP = '# no exports\nrules:\n  - id: stop\n    match: { topics: ["job.export.*"] }\n    decision: deny\n'
 BY_LEAD = {"bundle.yaml": "sign_off: { roles: [lead] }"}

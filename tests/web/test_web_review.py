@@ -12,9 +12,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from reviewing import advance, png, refund, rich, verdicts
-from test_web_app import send, token_of
-from web_world import WebUi, journal
 
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.schemas.events import DutyChanged, Fact, Resolved, VerdictAccepted
@@ -24,6 +21,9 @@ from sluicegate.web.review.images import SIDE_MAX, parse_image
 from sluicegate.web.review.payloads import IMAGES_MAX, LINES_MAX, split_into_fields
 from sluicegate.web.review.queue_page import PAGE_SIZE
 from sluicegate.web.site.outbox import Outbox
+from tests.support.web.app import send, token_of
+from tests.support.web.reviewing import advance, png, refund, rich, verdicts
+from tests.support.web.web_world import WebUi, journal
 
 
 @pytest.fixture

@@ -20,14 +20,14 @@ from typing import Any, Final
 
 import yaml
 
-from bench.figures import BenchResults, TextBlock, build_figure
-from bench.honest import sources
-from bench.honest.large import LARGE
 from sluicegate.policies.drafting.rendering import render_server_action
 from sluicegate.policies.output.policy import OutputPolicy, parse_audience
 from sluicegate.policies.output.review import Review, review
 from sluicegate.policies.output.scan import scan
 from sluicegate.policies.snapshot.load import load_shipped_output_policy
+from tests.bench.figures import BenchResults, TextBlock, build_figure
+from tests.bench.honest import sources
+from tests.bench.honest.large import LARGE
 
 FILES_PER_PACKAGE: Final = 150
 GITLEAKS: Final = "github.com/zricethezav/gitleaks/v8@v8.24.3"

@@ -17,9 +17,6 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from bench.figures import BenchResults, TextBlock, build_figure
-from bench.honest.sources import FETCH_SEC, TOOLS, fetch
-from bench.judgement import learning
 from sluicegate.admin.draft_folder import write_draft
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.trace_files import TraceReader
@@ -31,6 +28,9 @@ from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.policies.snapshot.subject import build_subject
 from sluicegate.schemas.session import Session
+from tests.bench.figures import BenchResults, TextBlock, build_figure
+from tests.bench.honest.sources import FETCH_SEC, TOOLS, fetch
+from tests.bench.judgement import learning
 
 NAH: Final = "nah==0.11.0"
 AGENTDOJO: Final = "agentdojo==0.1.35"

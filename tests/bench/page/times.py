@@ -22,9 +22,6 @@ import psutil
 import yaml
 from confluent_kafka import Producer
 
-from bench.bench_cluster import ROUND_SEC_MAX, BenchCluster, now_ms, read_cpu_sec, running
-from bench.figures import BenchResults, TextBlock, build_figure
-from bench.page.history import DAY_MS, generate_history, list_agent_names
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.policies.snapshot.load import read_folder
 from sluicegate.schemas.codec import Codec
@@ -36,6 +33,9 @@ from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
 from sluicegate.streams.settings import Settings
 from sluicegate.web.access.url_token import add_token
 from sluicegate.web.login_link import create_login_link
+from tests.bench.bench_cluster import ROUND_SEC_MAX, BenchCluster, now_ms, read_cpu_sec, running
+from tests.bench.figures import BenchResults, TextBlock, build_figure
+from tests.bench.page.history import DAY_MS, generate_history, list_agent_names
 
 
 class Load(NamedTuple):

@@ -7,13 +7,13 @@ from functools import reduce
 
 import pytest
 import yaml
-from cli_runner import Cli
 from jsonschema import Draft7Validator
-from project_sources import ROOT
 
 from sluicegate.schemas.events import EVENT_TYPES
 from sluicegate.streams.contract.topics import TOPICS
 from sluicegate.streams.keys.identity import HmacKey, sign_record
+from tests.support.cli_runner import Cli
+from tests.support.project_sources import ROOT
 
 OFFICIAL = ROOT / "tests/node/node_modules/@asyncapi/specs/schemas/3.0.0-without-$id.json"
 

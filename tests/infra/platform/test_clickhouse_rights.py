@@ -9,13 +9,7 @@ from pathlib import Path
 
 import clickhouse_connect
 import pytest
-from auditors_page import PAGE, QUESTION, QUESTION_COUNT
 from clickhouse_connect.driver.exceptions import DatabaseError
-from clickhouse_server import PASSWORD, running_server
-from fixtures_clickhouse import CODEC, project, record, rows, sample
-from fixtures_kafka import TenantFactory
-from test_projector_kafka import DRAIN_SEC, Writer
-from waiting import until
 
 from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import build_ddl
@@ -25,6 +19,12 @@ from sluicegate.processors.clickhouse.server_plan import plan_server
 from sluicegate.processors.clickhouse.store import AuditStore, get_database_name
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.settings import Settings
+from tests.support.auditors_page import PAGE, QUESTION, QUESTION_COUNT
+from tests.support.fixtures.clickhouse import CODEC, project, record, rows, sample
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.servers.clickhouse_server import PASSWORD, running_server
+from tests.support.servers.projector_input import DRAIN_SEC, Writer
+from tests.support.waiting import until
 
 QUERIES_MAX = 50
 PLAN = "\n".join(plan_server(Settings(clickhouse_dsn=f"http://sluicegate:{PASSWORD}@host"), ""))

@@ -18,14 +18,7 @@ from typing import Final
 
 import httpx2
 import pytest
-from fixtures_kafka import RunningBroker
-from fixtures_up import SLUICEGATE, WAIT_SEC, Tenant, running_up
-from keycloak import certificate, free_port_on
-from podman import build_python_container, running_podman
-from project_sources import ROOT
 from testcontainers.core.config import testcontainers_config
-from waiting import until
-from witness import running_witness
 
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.auditor import Auditor
@@ -34,6 +27,13 @@ from sluicegate.infra.supervisor import build_health_url
 from sluicegate.processors.clickhouse.server_plan import plan_server
 from sluicegate.streams.contract.services import get_ready_path
 from sluicegate.streams.settings import Settings
+from tests.support.fixtures.kafka import RunningBroker
+from tests.support.fixtures.up import SLUICEGATE, WAIT_SEC, Tenant, running_up
+from tests.support.project_sources import ROOT
+from tests.support.servers.keycloak import certificate, free_port_on
+from tests.support.servers.podman import build_python_container, running_podman
+from tests.support.servers.witness import running_witness
+from tests.support.waiting import until
 
 HOST: Final = "127.0.7.3"  # of its own, so that no other test takes a port meanwhile
 LOGIN: Final = "acme:open-sesame"
@@ -95,7 +95,9 @@ def dsn(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
         Path(name, "plan.sql").write_text("\n".join(plan_server(Settings(tenant="company", clickhouse_dsn=dsn), "")))
         monkeypatch.setenv("DOCKER_HOST", docker_host)
         monkeypatch.setattr(testcontainers_config, "ryuk_disabled", True)  # it is an image that cannot be pulled
-        container = build_python_container(f"{ROOT}/tests/support/clickhouse_server.py", "/data", address, "/plan.sql")
+        container = build_python_container(
+            f"{ROOT}/tests/support/servers/clickhouse_server.py", "/data", address, "/plan.sql"
+        )
         with container.with_volume_mapping(f"{name}/plan.sql", "/plan.sql"):
             until(lambda: is_answering(f"http://{address}/ping"), lambda: str(container.get_logs()), WAIT_SEC)
             yield dsn
@@ -150,7 +152,13 @@ def test_jobs_go_on_while_clickhouse_is_away(
 @contextmanager
 def running_clickhouse(folder: Path, address: str) -> Iterator[None]:
     """A server that has the same address and data at each start."""
-    command = [sys.executable, f"{ROOT}/tests/support/clickhouse_server.py", f"{folder}/data", address, "plan.sql"]
+    command = [
+        sys.executable,
+        f"{ROOT}/tests/support/servers/clickhouse_server.py",
+        f"{folder}/data",
+        address,
+        "plan.sql",
+    ]
     with subprocess.Popen(command, cwd=folder) as server:
         try:
             until(lambda: is_answering(f"http://{address}/ping"), wait_sec=WAIT_SEC)

@@ -11,14 +11,14 @@ from unittest.mock import patch
 
 import pytest
 import yaml
-from helm_chart import COMPOSE, TOOLS, first_pod, render_chart, specs
-from project_sources import ROOT, package_folders
 
 from sluicegate.cli.main import build_command_tree
 from sluicegate.infra.jars import KAFKA_VERSION
 from sluicegate.streams.contract.services import SERVICES
 from sluicegate.streams.keys.enrolment import MOUNTED_SECRET_MODE
 from sluicegate.streams.settings import CONFIG_VARIABLE, PREFIX, Settings
+from tests.support.project_sources import ROOT, package_folders
+from tests.support.servers.helm_chart import COMPOSE, TOOLS, first_pod, render_chart, specs
 
 Objects = list[dict[str, Any]]
 

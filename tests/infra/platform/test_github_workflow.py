@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Final
 
 import yaml
-from project_sources import ROOT, pyproject
+
+from tests.support.project_sources import ROOT, pyproject
 
 WORKFLOW: Final = ROOT / ".github" / "workflows" / "ci.yml"
 ACTIONLINT: Final = ROOT / ".venv" / "tools" / "actionlint" / "bin" / "actionlint"

@@ -8,15 +8,15 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from project_sources import ROOT
-from reformatted_proofs import FORGERIES, REFORMATS, load_released_proof
-from tree_world import KEY, SignedLog
-from witness import running_witness
-from world import World
 
 from sluicegate.processors.tree.witness import Witness
 from sluicegate.processors.verify.proof import check_proof, parse_proof
 from sluicegate.streams.log.notes import NoteKey
+from tests.support.generators.reformatted_proofs import FORGERIES, REFORMATS, load_released_proof
+from tests.support.project_sources import ROOT
+from tests.support.servers.witness import running_witness
+from tests.support.worlds.tree_world import KEY, SignedLog
+from tests.support.worlds.world import World
 
 
 def run_go(folder: Path, *contents: str | bytes, key: NoteKey = KEY) -> subprocess.CompletedProcess[str]:

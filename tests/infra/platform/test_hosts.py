@@ -5,9 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-import four_hosts
-
 from sluicegate.infra.jars import ensure_kafka_jars
+from tests.support.servers import four_hosts
 
 
 def test_four_hosts_by_the_guide(tmp_path: Path) -> None:

@@ -15,13 +15,13 @@ import boto3
 import hvac
 import pytest
 from moto.server import ThreadedMotoServer
-from waiting import until
 
 from sluicegate.processors.keys.process import _wait_until_unlocked
 from sluicegate.schemas.errors import KeyErased, Unavailable
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.store import KeyStore
+from tests.support.waiting import until
 
 JOB, OTHER = (job_key("default", "support", 0, job) for job in "jk")
 NOWHERE = "http://127.0.0.1:1"

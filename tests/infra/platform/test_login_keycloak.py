@@ -17,21 +17,21 @@ from typing import Any, Final, NamedTuple
 import httpx2
 import pytest
 import yaml
-from browsing import session_headers
-from fixtures_kafka import RunningBroker
-from fixtures_up import SLUICEGATE, Tenant, running_up
-from keycloak import PASSWORD, Keycloak, certificate, free_port_on, starting_keycloak
 from mcp import Client
 from mcp.client.oauth import ClientCredentialsAuth
 from playwright.sync_api import Browser, Page, sync_playwright
-from project_sources import ROOT
-from waiting import until
 
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
 from sluicegate.clients.operator import read_control_state
 from sluicegate.streams.keys.folder import OIDC_CA, OIDC_SECRET, get_keys_dir, write_private
 from sluicegate.streams.process.listening import read_web_address
+from tests.support.fixtures.kafka import RunningBroker
+from tests.support.fixtures.up import SLUICEGATE, Tenant, running_up
+from tests.support.project_sources import ROOT
+from tests.support.servers.keycloak import PASSWORD, Keycloak, certificate, free_port_on, starting_keycloak
+from tests.support.waiting import until
+from tests.support.web.browsing import session_headers
 
 SECRET: Final = "with+odd/signs:%20"
 KEYS_HOST: Final = "127.0.7.2"
@@ -116,7 +116,9 @@ def configure_as_in_the_guide(policies: Path, issuer: str) -> None:
 
 
 def realm(url: str) -> dict[str, Any]:
-    client = json.loads((ROOT / "docs" / "keycloak-client.json").read_text().replace("https://review.example.com", url))
+    client = json.loads(
+        (ROOT / "examples/files/keycloak-client.json").read_text().replace("https://review.example.com", url)
+    )
     same = {"lastName": "Test", "enabled": True, "credentials": [{"type": "password", "value": PASSWORD}]}
     return {
         "realm": "acme",

@@ -17,12 +17,13 @@ from typing import Any, Final, NamedTuple
 import httpx2
 import pytest
 import yaml
-from fixtures_kafka import RunningBroker
-from fixtures_up import SLUICEGATE, WAIT_SEC, Tenant, running_up
 from mcp import Client, MCPError
 from mcp.client.streamable_http import streamable_http_client
-from project_sources import ROOT
-from waiting import until
+
+from tests.support.fixtures.kafka import RunningBroker
+from tests.support.fixtures.up import SLUICEGATE, WAIT_SEC, Tenant, running_up
+from tests.support.project_sources import ROOT
+from tests.support.waiting import until
 
 FILE_SERVER: Final = ROOT / "tests" / "node" / "node_modules" / ".bin" / "mcp-server-filesystem"
 BANK_SERVER: Final = '''

@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from fixtures_kafka import TenantFactory
 
 from sluicegate.admin import enrolment
 from sluicegate.admin.active_policy import load_control_state
@@ -16,6 +15,7 @@ from sluicegate.infra import admin
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import MemberEnrolled, MemberRevoked
 from sluicegate.streams.keys.logins import delete_passwords, list_member_logins, load_logins, resolve_login, save_logins
+from tests.support.fixtures.kafka import TenantFactory
 
 
 def test_init_gives_a_revoked_host_no_rights(tenant: TenantFactory, tmp_path: Path) -> None:

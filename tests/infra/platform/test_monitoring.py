@@ -19,14 +19,9 @@ import httpx2
 import psutil
 import pytest
 import yaml
-from fixtures_api import HELD, ApiTenant, own_policies
-from fixtures_kafka import RunningBroker
-from fixtures_up import running_up
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 from opentelemetry.sdk.trace import TracerProvider
-from project_sources import ROOT
-from waiting import until
 
 from sluicegate.adapters.client import Client
 from sluicegate.clients import Agent, Reviewer
@@ -34,6 +29,11 @@ from sluicegate.clients.operator import Operator
 from sluicegate.processors.telemetry.meters import ALARMS
 from sluicegate.schemas.traceparent import current_traceparent
 from sluicegate.streams.process.loopback import Handler, LoopbackServer
+from tests.support.fixtures.api import HELD, ApiTenant, own_policies
+from tests.support.fixtures.kafka import RunningBroker
+from tests.support.fixtures.up import running_up
+from tests.support.project_sources import ROOT
+from tests.support.waiting import until
 
 TOOLS = Path(sys.prefix) / "tools"
 FILES = ROOT / "infra/deploy" / "monitoring"

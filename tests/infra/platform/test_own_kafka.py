@@ -14,12 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from cli_runner import Cli
-from fixtures_kafka import RunningBroker
-from project_sources import ROOT
-from waiting import until
 
-from bench.checkout import Checkout
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.infra import admin
 from sluicegate.infra.jars import ensure_kafka_jars
@@ -31,6 +26,11 @@ from sluicegate.infra.quotas import fetch_quotas
 from sluicegate.streams.kafka.connection import await_broker
 from sluicegate.streams.keys.logins import ADMIN, build_kafka_config, load_logins
 from sluicegate.streams.settings import Settings
+from tests.bench.checkout import Checkout
+from tests.support.cli_runner import Cli
+from tests.support.fixtures.kafka import RunningBroker
+from tests.support.project_sources import ROOT
+from tests.support.waiting import until
 
 TOOLS = {
     "kafka-topics.sh": "org.apache.kafka.tools.TopicCommand",

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from waiting import WAIT_SEC, until
 
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
@@ -30,6 +29,7 @@ from sluicegate.streams.keys.keyrings import create_keyring
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings
 from sluicegate.worker.runtime import Worker
+from tests.support.waiting import WAIT_SEC, until
 
 TOPIC = "job.report.read"
 EARLY, LATE = "deployer", "researcher"

@@ -22,20 +22,20 @@ import sqlalchemy
 import yaml
 from clickhouse_connect.driver.exceptions import DatabaseError
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, SchemaRegistryError
-from fixtures_kafka import RunningBroker
-from fixtures_up import WAIT_SEC, Tenant, running_up
-from project_sources import ROOT
 
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.auditor import Auditor
 from sluicegate.clients.jobs.outcomes import Judged
 from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS
+from tests.support.fixtures.kafka import RunningBroker
+from tests.support.fixtures.up import WAIT_SEC, Tenant, running_up
+from tests.support.project_sources import ROOT
 
 TOOLS: Final = Path(sys.prefix) / "tools"
 GO_AGENT: Final = [str(TOOLS / "go-examples" / "agent")]
 REVIEWERS: Final = {
     "go": [str(TOOLS / "go-examples" / "reviewer")],
-    "python": [sys.executable, str(ROOT / "docs" / "reviewer_service.py")],
+    "python": [sys.executable, str(ROOT / "examples/stock_client/reviewer_service.py")],
 }
 PAYLOAD: Final = {"service": "Köln", "version": "2"}
 WORKER: Final = """

@@ -15,7 +15,6 @@ from typing import Any, Final, NamedTuple, cast
 import clickhouse_connect
 import pytest
 from clickhouse_connect.driver.exceptions import DatabaseError, ProgrammingError
-from fixtures_clickhouse import embedded_store, project, record, sample
 
 from sluicegate.cli.main import run
 from sluicegate.processors.clickhouse.answers import AuditQueries
@@ -23,6 +22,7 @@ from sluicegate.processors.clickhouse.projector import Projector, ProjectorStatu
 from sluicegate.processors.clickhouse.service import BODY_BYTES_MAX, AuditService
 from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.streams.settings import Settings
+from tests.support.fixtures.clickhouse import embedded_store, project, record, sample
 
 DATABASE: Final = "sluicegate_escapes"
 CANARY: Final = "/tmp/sluicegate-canary"  # noqa: S108  # the tests check that it is never created

@@ -9,8 +9,6 @@ from urllib.parse import urlsplit
 
 import httpx2
 import pytest
-from clickhouse_server import running_server
-from fixtures_clickhouse import embedded_store, project, record, rows, sample
 
 from sluicegate.processors.clickhouse import store as clickhouse
 from sluicegate.processors.clickhouse.answers import AuditQueries
@@ -19,6 +17,8 @@ from sluicegate.processors.clickhouse.embedded import run_embedded
 from sluicegate.processors.clickhouse.store import QUERY_ROWS_MAX, READERS, AuditStore, QueryFailed
 from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS
 from sluicegate.schemas.errors import BadInput, Unavailable
+from tests.support.fixtures.clickhouse import embedded_store, project, record, rows, sample
+from tests.support.servers.clickhouse_server import running_server
 
 ANSWERED: Final = {
     "select 1; ": [[1]],

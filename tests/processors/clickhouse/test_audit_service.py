@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from fixtures_clickhouse import project, record, sample
 
 from sluicegate.clients.auditor import Auditor
 from sluicegate.processors.clickhouse.answers import AuditQueries
@@ -18,6 +17,7 @@ from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.keys.folder import get_keys_dir, write_private
 from sluicegate.streams.keys.tls import make_service_secrets
 from sluicegate.streams.settings import Settings
+from tests.support.fixtures.clickhouse import project, record, sample
 
 BAD_REQUESTS: Final[tuple[tuple[str, bytes | None, int], ...]] = (
     ("/nowhere", None, 404),

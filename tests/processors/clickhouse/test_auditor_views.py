@@ -8,16 +8,16 @@ from typing import Any, Final
 
 import pytest
 import yaml
-from erasure_world import FILES, RULES, ErasureWorld, make_erasure_world, make_quarantined_job, pay
-from fixtures_clickhouse import project, rows
-from login_world import LoginWorld, reviewers
-from world import World, agent_key, policy_files
 
 from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import FREE_TEXT_LISTS, FREE_TEXTS
 from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.events import Decision
 from sluicegate.streams.keys.identity import Ed25519Signer
+from tests.support.fixtures.clickhouse import project, rows
+from tests.support.worlds.erasure_world import FILES, RULES, ErasureWorld, make_erasure_world, make_quarantined_job, pay
+from tests.support.worlds.login_world import LoginWorld, reviewers
+from tests.support.worlds.world import World, agent_key, policy_files
 
 DAY_MS: Final = 86_400_000
 

@@ -7,11 +7,11 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from damage import Damage, deleted, emptied, garbage, truncated
 
 from sluicegate.processors.clickhouse.embedded import find_damage, run_embedded
 from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.errors import DamagedState
+from tests.support.crashes.damage import Damage, deleted, emptied, garbage, truncated
 
 
 @pytest.fixture(scope="module")

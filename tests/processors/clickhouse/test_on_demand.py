@@ -11,9 +11,6 @@ from typing import Any, cast
 
 import psutil
 import pytest
-from damage import garbage
-from fixtures_kafka import TenantFactory
-from waiting import WAIT_SEC, until
 
 from sluicegate.clients.auditor import Auditor
 from sluicegate.processors.clickhouse import embedded as clickhouse_embedded
@@ -23,6 +20,9 @@ from sluicegate.processors.clickhouse.on_demand import OnDemandStore, serve_on_d
 from sluicegate.processors.clickhouse.service import AuditService
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.kafka.client import Publisher
+from tests.support.crashes.damage import garbage
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.waiting import WAIT_SEC, until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import Any, Final
 
 import msgspec
-from fixtures_clickhouse import project, rows
-from world import CODEC, World, ids, policy_files
 
 from sluicegate.processors.clickhouse.permission_views import STARTS_THAT_RAN
 from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.events import Ended, Grant
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.partitioner import choose_partition
+from tests.support.fixtures.clickhouse import project, rows
+from tests.support.worlds.world import CODEC, World, ids, policy_files
 
 UNPERMITTED: Final = "SELECT job_id, attempt, worker_id, log_topic, why FROM executions_without_grant"
 

@@ -1,11 +1,11 @@
 from __future__ import annotations
 
 import pytest
-from fixtures_clickhouse import CODEC, project, record, rows, sample
 
 from sluicegate.processors.clickhouse.projection import Batch
 from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.streams.contract.engine import Record
+from tests.support.fixtures.clickhouse import CODEC, project, record, rows, sample
 
 LOG = [
     *[record("job.intents", at, sample("Intent", job_id=f"j{at}")) for at in range(5)],

@@ -4,7 +4,7 @@ import json
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -12,27 +12,26 @@ from typing import Final
 
 import pytest
 from confluent_kafka import Producer
-from fixtures_clickhouse import CODEC, rows, sample
-from fixtures_kafka import TenantFactory, delete_records
-from project_sources import ROOT
-from waiting import until
 
 from sluicegate.clients.auditor import Auditor
 from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.projector import Projector
 from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
-from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.keys.logins import build_kafka_config
 from sluicegate.streams.log.archiving import archive_log
 from sluicegate.streams.log.segments import SegmentArchive
 from sluicegate.streams.settings import Settings
+from tests.support.fixtures.clickhouse import CODEC, rows, sample
+from tests.support.fixtures.kafka import TenantFactory, delete_records
+from tests.support.project_sources import ROOT
+from tests.support.servers.projector_input import DRAIN_SEC, Writer
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
-DRAIN_SEC: Final = 60.0
 TOPICS_AND_TABLES: Final = {"job.intents": "intents", "job.starts": "started", "job.results": "results"}
-PROCESS: Final = ROOT / "tests" / "support" / "projector_process.py"
+PROCESS: Final = ROOT / "tests/support/crashes/projector_process.py"
 
 
 @contextmanager
@@ -49,34 +48,6 @@ def running(settings: Settings, audit_store: AuditStore, archive: Path | None = 
     finally:
         stop.set()
         thread.join(DRAIN_SEC)
-
-
-class Writer:
-    """Writes whatever it is told into a tenant's topics, as the admin."""
-
-    def __init__(self, settings: Settings) -> None:
-        self._tenant = settings.tenant
-        self._config = {**build_kafka_config(settings, "admin"), "linger.ms": 5}
-        self._plain = Producer(self._config)
-
-    def write(self, topic: str, value: bytes, producer: Producer | None = None, partition: int = 0) -> None:
-        (self._plain if producer is None else producer).produce(
-            to_kafka_name(self._tenant, topic), value, b"agent-1", partition=partition
-        )
-
-    def flush(self) -> None:
-        assert self._plain.flush(30) == 0
-
-    def transaction(self, fill: Callable[[Producer], None], *, commit: bool) -> None:
-        producer = Producer({**self._config, "transactional.id": f"{self._tenant}.test"})
-        producer.init_transactions(30)
-        producer.begin_transaction()
-        fill(producer)
-        producer.flush(30)
-        if commit:
-            producer.commit_transaction(30)
-        else:
-            producer.abort_transaction(30)
 
 
 def test_the_store_holds_what_is_committed_and_nothing_else(tenant: TenantFactory, audit_store: AuditStore) -> None:

@@ -6,10 +6,6 @@ import threading
 from contextlib import closing
 
 import pytest
-from fixtures_clickhouse import CODEC, rows, sample
-from fixtures_kafka import TenantFactory
-from test_projector_kafka import Writer
-from waiting import until
 
 from sluicegate.processors.clickhouse.lease import Lease
 from sluicegate.processors.clickhouse.projector import Projector
@@ -17,6 +13,10 @@ from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.keys.logins import build_kafka_config
 from sluicegate.streams.settings import Settings
+from tests.support.fixtures.clickhouse import CODEC, rows, sample
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.servers.projector_input import Writer
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.kafka
 

@@ -8,8 +8,6 @@ from typing import Final
 from unittest.mock import Mock
 
 import pytest
-from fixtures_clickhouse import SECRET, embedded_store, project, record, rows, sample
-from waiting import until
 
 from sluicegate.processors.clickhouse import server_plan as clickhouse_plan
 from sluicegate.processors.clickhouse.ddl import build_ddl
@@ -18,6 +16,8 @@ from sluicegate.processors.clickhouse.tables import get_table_name, get_tables
 from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS, DETAIL_VIEWS
 from sluicegate.schemas.events import EVENT_TYPES
 from sluicegate.streams.contract.topics import TOPICS
+from tests.support.fixtures.clickhouse import SECRET, embedded_store, project, record, rows, sample
+from tests.support.waiting import until
 
 TABLE_NAMES: Final = """
     acknowledged approval_requests attempt_ended attempt_opened closed commands dead_letters decisions ended

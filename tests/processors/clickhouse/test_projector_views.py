@@ -2,9 +2,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from fixtures_clickhouse import project, record, rows, sample
-
 from sluicegate.processors.clickhouse.store import AuditStore
+from tests.support.fixtures.clickhouse import project, record, rows, sample
 
 GRANT: Final[dict[str, object]] = {"agent_id": "a", "job_id": "j", "attempt": 1, "grant_id": "g"}
 

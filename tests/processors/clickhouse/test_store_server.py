@@ -10,8 +10,6 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from auditors_page import PAGE, QUESTION, QUESTION_COUNT
-from fixtures_clickhouse import CODEC, project, record, rows, sample
 
 from sluicegate.admin.verify_log import verify_audit_store
 from sluicegate.cli.main import run
@@ -27,6 +25,8 @@ from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.log.reading import Log
 from sluicegate.streams.settings import Settings
+from tests.support.auditors_page import PAGE, QUESTION, QUESTION_COUNT
+from tests.support.fixtures.clickhouse import CODEC, project, record, rows, sample
 
 
 def test_a_server_is_written_and_read_like_the_embedded_store(audit_store: AuditStore) -> None:

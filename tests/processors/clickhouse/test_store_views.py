@@ -6,10 +6,9 @@ import hashlib
 import json
 from typing import Final
 
-from fixtures_clickhouse import project, record, rows, sample
-
 from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.streams.contract.engine import Record
+from tests.support.fixtures.clickhouse import project, record, rows, sample
 
 JOB: Final[dict[str, object]] = {"agent_id": "a", "job_id": "j"}
 GRANT: Final[dict[str, object]] = {**JOB, "attempt": 1, "grant_id": "g"}

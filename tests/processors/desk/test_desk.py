@@ -6,9 +6,9 @@ import json
 from typing import Any
 
 import pytest
-from world import PEOPLE, World, agent_key, policy_files
 
 from sluicegate.schemas.events import Noted, Refused, Resolution, Resolved, TimerFired, VerdictAccepted
+from tests.support.worlds.world import PEOPLE, World, agent_key, policy_files
 
 
 @pytest.fixture

@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 import yaml
-from desk_world import CONTRACT, OVERSIGHT, Desk, contract_with, people
-from test_desk_contract import NO_SECOND_REVIEW_CONTRACT
 
 from sluicegate.policies.people.terms import ESCALATION_CHAIN_MAX
 from sluicegate.schemas.events import Refused, SecondReviewDrawn, Threshold, VerdictAccepted
 from sluicegate.streams.keys.identity import Ed25519Signer
+from tests.support.policies.contracts import NO_SECOND_REVIEW_CONTRACT
+from tests.support.worlds.desk_world import CONTRACT, OVERSIGHT, Desk, contract_with, people
 
 SHARES_A_LIMIT = "constraint_types: { max_rows: { type: integer, merge: min } }\n"
 TWO = [Threshold(layer="safety", rule="hold", approve=2)]

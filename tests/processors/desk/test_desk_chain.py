@@ -9,9 +9,6 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
-from test_web_app import HOSTILE
-from web_world import WebUi, journal
-from workflow_world import WorkflowWorld
 
 from sluicegate.cli.approvals.request import print_request
 from sluicegate.cli.output import Output
@@ -20,6 +17,9 @@ from sluicegate.schemas.events import ApprovalRequest, RequestOpened
 from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.schemas.records import RuleRef
 from sluicegate.schemas.sealing import NoKeyring
+from tests.support.web.app import HOSTILE
+from tests.support.web.web_world import WebUi, journal
+from tests.support.worlds.workflow_world import WorkflowWorld
 
 CHAIN: Final = {
     "workflow": "refund",

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from desk_world import CONTRACT, OVERSIGHT, SIGNERS, Desk, contract_with, people
 
 from sluicegate.schemas.events import (
     Alarmed,
@@ -16,9 +15,8 @@ from sluicegate.schemas.events import (
     SecondReviewDrawn,
 )
 from sluicegate.streams.control.epochs import compute_commitment, derive_epoch_key
-
-NO_SECOND_REVIEW_CONTRACT = contract_with(CONTRACT, sampled_second_review_rate=0.0)
-"""The contract without second reviews: in these tests one approval is enough."""
+from tests.support.policies.contracts import NO_SECOND_REVIEW_CONTRACT
+from tests.support.worlds.desk_world import CONTRACT, OVERSIGHT, SIGNERS, Desk, contract_with, people
 
 
 def without(**changes: Any) -> dict[str, Any]:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from desk_machine import DeskMachine, machine_settings
 from hypothesis.stateful import run_state_machine_as_test
+
+from tests.support.worlds.desk_machine import DeskMachine, machine_settings
 
 
 def test_the_desks_invariants_hold_in_every_order() -> None:

@@ -7,8 +7,6 @@ import json
 from typing import Any
 
 import pytest
-from desk_world import MONITOR, RULE, Desk, contract_with, people
-from test_desk_contract import NO_SECOND_REVIEW_CONTRACT
 
 from sluicegate.schemas.events import (
     Alarmed,
@@ -24,6 +22,8 @@ from sluicegate.schemas.events import (
     Threshold,
     VerdictAccepted,
 )
+from tests.support.policies.contracts import NO_SECOND_REVIEW_CONTRACT
+from tests.support.worlds.desk_world import MONITOR, RULE, Desk, contract_with, people
 
 
 @pytest.fixture

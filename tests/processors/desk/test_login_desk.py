@@ -7,9 +7,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from desk_world import SIGNERS
-from login_world import FIRST_OPERATOR, MEMBER, LoginWorld, make_web_signer, reviewers
-from world import CODEC, TENANT
 
 from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle
@@ -22,6 +19,9 @@ from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.logins import LOGIN_RETENTION_MS, Names, seal_names
 from sluicegate.streams.control.state import IGNORE_UNKNOWN, ControlState
 from sluicegate.streams.keys.identity import Ed25519Signer
+from tests.support.worlds.desk_world import SIGNERS
+from tests.support.worlds.login_world import FIRST_OPERATOR, MEMBER, LoginWorld, make_web_signer, reviewers
+from tests.support.worlds.world import CODEC, TENANT
 
 VALID_MS = 8 * 3_600_000
 WEEK_SEC = 7 * 86_400

@@ -7,12 +7,12 @@ import json
 from typing import Final
 
 import pytest
-from desk_world import CONTRACT, RULE, contract_with, people
-from login_world import FIRST_OPERATOR, LoginWorld, make_web_signer
 
 from sluicegate.schemas.events import MemberEnrolled, MemberRevoked, Refused, Threshold, VerdictAccepted
 from sluicegate.streams.control.members import ROOT_OPERATOR
 from sluicegate.streams.keys.identity import Ed25519Signer
+from tests.support.worlds.desk_world import CONTRACT, RULE, contract_with, people
+from tests.support.worlds.login_world import FIRST_OPERATOR, LoginWorld, make_web_signer
 
 MEMBER: Final = "jira-1a2b3c"
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
-from control_log_world import JOB, OLGA, PEOPLE, REX, ControlLog, digest_of, persons
 
 from sluicegate.streams.control.fold import ACTIVATED_MAX
 from sluicegate.streams.control.scopes import BREAK_GLASS_MAX
 from sluicegate.streams.control.terms import Person, SnapshotTerms, list_possible_signers
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier
+from tests.support.worlds.control_log_world import JOB, OLGA, PEOPLE, REX, ControlLog, digest_of, persons
 
 PERSONS = persons(olga=("boss",), ken=("boss",), rosa=("boss", "incident-commander"), mia=())
 ONE = SnapshotTerms(sign_off_people=1, sign_off_roles=("boss",), persons=PERSONS)

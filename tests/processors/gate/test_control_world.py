@@ -10,44 +10,15 @@ from typing import Any
 import pytest
 import rfc8785
 import yaml
-from world import OPERATOR, PEOPLE, World, policy_files
 
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.processors.base.control import load_snapshot_terms
-from sluicegate.schemas.events import Closed, Command, Decision, Grant, Held, SnapshotPublished
+from sluicegate.schemas.events import Closed, Command, Decision, Held, SnapshotPublished
 from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 from sluicegate.streams.control.state import Snapshot
-
-
-def files(**bundle: Any) -> dict[str, str]:
-    """The usual documents, with these keys in `bundle.yaml`; rosa is an incident commander, ken a boss."""
-    roles = {"rosa": ["incident-commander"], "ken": ["boss"], "mia": []}
-    people = [
-        {
-            "id": name,
-            "name": name.title(),
-            "public_key": base64.b64encode(key.public()).decode(),
-            "roles": roles[name],
-        }
-        for name, key in PEOPLE.items()
-    ]
-    more = {"bundle.yaml": yaml.safe_dump(bundle)} if bundle else {}
-    return policy_files(**{"reviewers.yaml": yaml.safe_dump({"people": people}), **more})
-
-
-BREAK_GLASS_SETTINGS = {"break_glass": {"role": "incident-commander", "max_sec": 3600}}
-
-
-def send_command(world: World, person: str, kind: Any, scope: str = "everything", **overrides: Any) -> None:
-    """A person's signed command."""
-    by = PEOPLE[person]
-    command = Command(command_id=world.new_id("command"), kind=kind, scope=scope, by=by.key_id, **overrides)
-    world.signed(by, COMMANDS, scope, command)
-
-
-def grants(world: World) -> list[Grant]:
-    return world.events("job.grants.default", Grant)
+from tests.support.policies.control import BREAK_GLASS_SETTINGS, files, grants, send_command
+from tests.support.worlds.world import OPERATOR, PEOPLE, World, policy_files
 
 
 def test_the_terms_of_a_snapshot_are_those_of_its_documents() -> None:

@@ -2,49 +2,22 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
-from erasure_world import ErasureWorld
-from test_gate_edits import approve
-from world import World, agent_key, policy_files
 
 from sluicegate.schemas.events import Compared, Decision, Noted
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
+from tests.support.policies.edits import approve
+from tests.support.policies.shared_facts import TWICE, files, pay
+from tests.support.worlds.erasure_world import ErasureWorld
+from tests.support.worlds.world import World, agent_key
 
-TWICE = {"id": "twice", "match": {"topics": ["job.pay.*"], "done_before": True}, "decision": "require_approval"}
 DAY = {"id": "day", "match": {"topics": ["job.pay.*"], "amount_usd_24h_over_tenant_above": 100}, "decision": "deny"}
 OWNERS = {"id": "owner", "match": {"topics": ["job.pay.*"], "count_1h_over_owner_above": 2}, "decision": "deny"}
 PAYMENT = b'{"amount":45,"order":"o-1"}'
-ACTIONS = [
-    {
-        "topics": ["job.pay.*"],
-        "facts": {"amount_usd": "amount"},
-        "retry_identity": ["order", "amount"],
-    }
-]
-
-
-def files(*rules: dict[str, Any]) -> dict[str, str]:
-    """Every payment is allowed unless one of these rules holds; each rule gives a reason."""
-    allow = {"id": "pay", "match": {"topics": ["job.*"]}, "decision": "allow", "reason": "everyday"}
-    made = [{"reason": rule["id"], **rule} for rule in (*rules, allow)]
-    found = policy_files(
-        **{"pay.yaml": yaml.safe_dump({"rules": made}), "actions.yaml": yaml.safe_dump({"actions": ACTIONS})}
-    )
-    agents = yaml.safe_load(found["agents.yaml"])
-    agents["agents"][2]["owner"] = "ken"
-    return {**found, "agents.yaml": yaml.safe_dump(agents)}
-
-
-def pay(world: World, job_id: str, agent: str = "deployer", amount: Any = 45, order: str = "o-1") -> Decision:
-    """What the gate decides about a payment."""
-    world.submit(job_id, "job.pay.out", json.dumps({"amount": amount, "order": order}).encode(), agent=agent)
-    return next(event for event in reversed(world.events("job.decisions", Decision)) if event.job_id == job_id)
 
 
 def finish(world: World, job_id: str, **changes: Any) -> None:

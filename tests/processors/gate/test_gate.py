@@ -7,7 +7,6 @@ import json
 from typing import Any
 
 import pytest
-from world import PEOPLE, World, agent_key, policy_files
 
 from sluicegate.schemas.events import (
     Ask,
@@ -25,6 +24,7 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.payload import job_hash, wrap_unencrypted
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.keys.identity import Ed25519Signer, HmacKey
+from tests.support.worlds.world import PEOPLE, World, agent_key, policy_files
 
 DENY_DELETIONS = """
 rules:
@@ -340,9 +340,8 @@ def test_an_agent_may_ask_for_a_person(world: World) -> None:
 
 def test_a_snapshot_that_does_not_compile_is_not_activated(world: World) -> None:
     """Signed or not: the activation is refused, and what was active goes on judging."""
-    from world import OPERATOR
-
     from sluicegate.schemas.events import SnapshotPublished
+    from tests.support.worlds.world import OPERATOR
 
     before = world.state().active
     documents = '{"a.yaml":{"rules":1}}'
@@ -414,7 +413,7 @@ def test_a_result_closes_the_job(world: World) -> None:
 
 def test_incidents_need_a_monitor_or_an_operator(world: World) -> None:
     """A report by anyone else is refused; a second report of the same incident is, too."""
-    from world import OPERATOR
+    from tests.support.worlds.world import OPERATOR
 
     incident = Incident(incident_id="i1", agent_id="deployer", kind="leak", note="seen in a public bucket")
     world.signed(PEOPLE["ken"], "agent.incidents", "deployer", incident)

@@ -2,17 +2,9 @@
 
 from __future__ import annotations
 
-from test_control_world import BREAK_GLASS_SETTINGS, files, grants, send_command
-from world import World
-
 from sluicegate.schemas.events import ApprovalRequest, Decision, Noted, VerdictAccepted
-
-
-def world_with_break_glass(scope: str = "agent:deployer", sec: int = 60, **settings: int) -> World:
-    """A world in which rosa has sent `break_glass` for a scope."""
-    world = World(files(**BREAK_GLASS_SETTINGS), **settings)
-    send_command(world, "rosa", "break_glass", scope, reason="fire", until_ms=world.log.clock_ms + sec * 1000)
-    return world
+from tests.support.policies.break_glass import world_with_break_glass
+from tests.support.policies.control import grants
 
 
 def test_break_glass_ignores_tags_that_the_agent_adds() -> None:

@@ -11,14 +11,14 @@ import jwt
 import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-from erasure_world import ErasureWorld, make_erasure_world
-from world import agent_key, policy_files
 
 from sluicegate.clients.desk.effects import build_effects
 from sluicegate.clients.jobs.intents import build_intent
 from sluicegate.schemas.events import Decision, Held, Refused
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.schemas.session import Session
+from tests.support.worlds.erasure_world import ErasureWorld, make_erasure_world
+from tests.support.worlds.world import agent_key, policy_files
 
 FRONT_END: Final = Ed25519PrivateKey.from_private_bytes(b"f" * 32)
 RULES: Final = [

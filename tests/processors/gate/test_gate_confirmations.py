@@ -8,8 +8,6 @@ from typing import Any
 import msgspec
 import pytest
 import yaml
-from permit_world import AGENT, PermitWorld, draft_coding_files, make_permit_world
-from world import OPERATOR
 
 from sluicegate.schemas.events import (
     ApprovalRequest,
@@ -21,8 +19,9 @@ from sluicegate.schemas.events import (
     PermitOffered,
     Refused,
 )
-
-CONFIRMS = "    user_confirms: also_high_risk\n"
+from tests.support.policies.confirmations import CONFIRMS, edit_rules
+from tests.support.worlds.permit_world import AGENT, PermitWorld, draft_coding_files, make_permit_world
+from tests.support.worlds.world import OPERATOR
 
 
 @pytest.fixture
@@ -33,12 +32,6 @@ def world(tmp_path: Path) -> PermitWorld:
 def ask(world: PermitWorld, command: str = "git push") -> bool:
     """Submit a command of an agent that can ask its user, and return whether the user is asked."""
     return world.shell(command, user_can_confirm=True).asks_user
-
-
-def edit_rules(old: str, new: str) -> dict[str, str]:
-    files = draft_coding_files()
-    assert old in files["claude.yaml"]
-    return {**files, "claude.yaml": files["claude.yaml"].replace(old, new)}
 
 
 def test_a_confirmed_job_runs_without_a_request_or_an_approver(world: PermitWorld) -> None:

@@ -6,11 +6,11 @@ import datetime
 
 import pytest
 import yaml
-from gate_world import PASS, REFUNDS, done, facts, files, refund
-from world import ARTICLE, World, policy_files
 
 from sluicegate.policies.rules.anomaly import COLD_START_EVENTS
 from sluicegate.schemas.events import ApprovalRequest, Decision
+from tests.support.worlds.gate_world import PASS, REFUNDS, done, facts, files, refund
+from tests.support.worlds.world import ARTICLE, World, policy_files
 
 # --- windows
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from contextlib import closing
 
 import pytest
-from tree_world import SignedLog
-from world import World
 
 from sluicegate.schemas.events import Closed
 from sluicegate.streams.contract.topics import get_topic_spec
+from tests.support.worlds.tree_world import SignedLog
+from tests.support.worlds.world import World
 
 RETENTION_SEC = get_topic_spec("job.grants.default").retention_ms / 1000
 

@@ -7,10 +7,10 @@ from typing import Any
 
 import msgspec
 import pytest
-from permit_world import PermitWorld, draft_coding_files, make_permit_world, read_assistant_files
-from world import CODEC, policy_files
 
 from sluicegate.schemas.events import AuditDrawn, Decision, Permit, PermitGiven, PermitUsed, Refused
+from tests.support.worlds.permit_world import PermitWorld, draft_coding_files, make_permit_world, read_assistant_files
+from tests.support.worlds.world import CODEC, policy_files
 
 LANDLORD, STRANGER = "DE89370400440532013000", "US133000000121212121212"
 

@@ -7,8 +7,6 @@ from typing import Any
 
 import pytest
 import yaml
-from tree_world import SignedLog
-from world import CODEC, World, agent_key, policy_files
 
 from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.snapshot.load import parse_bundle
@@ -16,6 +14,8 @@ from sluicegate.processors.base.control import Control
 from sluicegate.schemas.events import Closed, Decision, Granted
 from sluicegate.streams.contract.engine import OutputRecord, Record, measure_output
 from sluicegate.streams.keys.identity import sign_record
+from tests.support.worlds.tree_world import SignedLog
+from tests.support.worlds.world import CODEC, World, agent_key, policy_files
 
 WIKI = "job.grants.wiki"
 RULES = """

@@ -7,12 +7,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from erasure_world import make_erasure_world, pay
-from gate_world import faults, resolve
-from world import PEOPLE, TENANT, World, agent_key, policy_files
 
 from sluicegate.schemas.events import (
-    Answer,
     Answered,
     Ask,
     Closed,
@@ -31,42 +27,12 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import ANSWER_BYTES_MAX, SALT_BYTES, wrap_unencrypted
+from tests.support.policies.questions import answer, ask, world
+from tests.support.worlds.erasure_world import make_erasure_world, pay
+from tests.support.worlds.gate_world import faults, resolve
+from tests.support.worlds.world import PEOPLE, TENANT, World, agent_key, policy_files
 
-
-@pytest.fixture
-def world() -> World:
-    world = World()
-    world.submit("j1", "job.deploy.web")
-    return world
-
-
-def ask(world: World, job_id: str = "j1", question_id: str = "q1", origin: str = "gate", **changes: Any) -> Question:
-    """What the desk writes when a reviewer asks."""
-    question = Question(
-        question_id=question_id,
-        request_id=world.request(job_id).request_id,
-        origin=origin,
-        job_id=job_id,
-        agent_id="deployer",
-        text="why on a Friday?",
-    )
-    question = msgspec.structs.replace(question, **changes)
-    world.write_unsigned("approval.resolutions", "deployer", question)
-    world.run()
-    return question
-
-
-def answer(world: World, question: Question, signer: Any = None, **changes: Any) -> None:
-    answer = Answer(
-        job_id=question.job_id,
-        agent_id="deployer",
-        request_id=question.request_id,
-        question_id=question.question_id,
-        answer=wrap_unencrypted(b'"it is a holiday"', bytes(SALT_BYTES)),
-    )
-    answer = msgspec.structs.replace(answer, **changes)
-    world.signed(signer or agent_key("deployer"), "job.intents", "deployer", answer)
-    world.run()
+__all__ = ["world"]
 
 
 def test_a_question_reaches_the_agent_and_its_answer_the_desk(world: World) -> None:

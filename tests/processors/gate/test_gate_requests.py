@@ -5,8 +5,6 @@ from __future__ import annotations
 import json
 
 import pytest
-from gate_world import resolve
-from world import CODEC, OPERATORS, TENANT, World, policy_files
 
 from sluicegate.policies.people.requests import DEFAULT_QUEUE
 from sluicegate.processors.reports.audit import build_audit_report
@@ -21,6 +19,8 @@ from sluicegate.schemas.events import (
     Threshold,
     TimeoutAction,
 )
+from tests.support.worlds.gate_world import resolve
+from tests.support.worlds.world import CODEC, OPERATORS, TENANT, World, policy_files
 
 RULES = """
 rules:

@@ -8,13 +8,13 @@ from typing import Any, Final, TypeVar
 import msgspec
 import pytest
 import yaml
-from flood_kafka import Answer
-from world import World, agent_key, policy_files
 
 from sluicegate.schemas.events import ApprovalRequest, Decision, Granted, Intent, Refused, Repeated
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import APPLICATIONS
 from sluicegate.streams.engines.memory import EPOCH_MS
+from tests.support.crashes.flood_kafka import Answer
+from tests.support.worlds.world import World, agent_key, policy_files
 
 FLOODER: Final = "flooder"
 OTHERS: Final = ("other-0", "other-1", "other-2", "other-3", "other-4")

@@ -7,13 +7,13 @@ from itertools import pairwise
 from typing import Any
 
 import pytest
-from world import World, policy_files
 
 from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.schemas.events import Decision, Held, Quarantined, Result
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.tool_definitions import definition_hash, definition_text, describe_changes
+from tests.support.worlds.world import World, policy_files
 
 TOOL = {"name": "list", "description": "Lists orders", "annotations": {"readOnlyHint": True}}
 CHANGED = definition_hash(definition_text(TOOL | {"annotations": {"destructiveHint": True}}))

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from world import World
-
 from sluicegate.clients.jobs.outcomes import Handle, JobFold
 from sluicegate.schemas.events import Closed, Repeated
+from tests.support.worlds.world import World
 
 
 def paused() -> World:

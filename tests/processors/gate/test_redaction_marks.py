@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from erasure_world import make_erasure_world
-from world import World, policy_files
 
 from sluicegate.schemas.events import Decision, LevelChanged
+from tests.support.worlds.erasure_world import make_erasure_world
+from tests.support.worlds.world import World, policy_files
 
 RULES = {
     "actions.yaml": "actions: [{topics: [job.read], risk_tags: [read]}, {topics: ['job.*'], audience: agent}]",

@@ -7,9 +7,6 @@ import json
 from pathlib import Path
 
 import pytest
-from fixtures_clickhouse import project, rows
-from tree_world import SignedLog
-from world import CODEC, OPERATOR, PEOPLE, World, agent_key, policy_files
 
 from sluicegate.api.callers import BURST_SEC, TokenBucket
 from sluicegate.api.jobs.backend import TOPICS
@@ -30,6 +27,9 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import AGENT_POOL, RUN_BY_AGENT
 from sluicegate.streams.keys.identity import Signer
+from tests.support.fixtures.clickhouse import project, rows
+from tests.support.worlds.tree_world import SignedLog
+from tests.support.worlds.world import CODEC, OPERATOR, PEOPLE, World, agent_key, policy_files
 
 FILES = {
     "actions.yaml": "actions: [{topics: ['job.own.*'], run_by: agent, retry: safe}]",

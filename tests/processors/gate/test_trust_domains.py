@@ -4,15 +4,24 @@ from __future__ import annotations
 
 import pytest
 import yaml
-from fixtures_clickhouse import project, rows
-from test_trust import AUTONOMY, decided, files, level_request, report_incident, run, set_level, sign_off
-from world import CODEC, World
 
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.processors.reports.replay import LevelOverride, compute_log_impact
 from sluicegate.schemas.events import LevelChanged
+from tests.support.fixtures.clickhouse import project, rows
+from tests.support.policies.autonomy import (
+    AUTONOMY,
+    decided,
+    files,
+    level_request,
+    report_incident,
+    run,
+    set_level,
+    sign_off,
+)
+from tests.support.worlds.world import CODEC, World
 
 DOMAINS = AUTONOMY + 'domains: { crm: ["job.crm.*"], pay: ["job.pay.*"] }\n'
 

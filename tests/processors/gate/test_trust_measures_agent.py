@@ -8,9 +8,6 @@ from typing import Any
 
 import pytest
 import yaml
-from test_trust import LEAK, files, set_level
-from test_web_agent_scores import RICH, Follower
-from world import World
 
 from sluicegate.integrations.claude_code.draft import list_claude_code_tools
 from sluicegate.policies.changes.actions import diff_actions
@@ -20,6 +17,9 @@ from sluicegate.schemas.events import Closed, Decision, Grant, Result
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.web.index.projections import PROJECTIONS
 from sluicegate.web.index.store import Index
+from tests.support.policies.autonomy import LEAK, files, set_level
+from tests.support.web.agent_scores import RICH, Follower
+from tests.support.worlds.world import World
 
 ACTIONS = """actions:
 - {topics: [job.read], risk_tags: [read]}

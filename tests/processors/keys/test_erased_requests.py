@@ -6,7 +6,13 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from erasure_world import (
+
+from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
+from sluicegate.processors.keys.erased_requests import RECHECK_MS, ErasedRequestFinder
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.events import ApprovalRequest, Closed, Refused, RequestErased, Resolved, Result
+from sluicegate.schemas.sealing import AES_256_GCM
+from tests.support.worlds.erasure_world import (
     ErasureWorld,
     incidents,
     make_erasure_world,
@@ -16,15 +22,9 @@ from erasure_world import (
     pay,
     report_erased_requests,
 )
-from tree_world import SignedLog
-from workflow_world import erasing_flow
-from world import policy_files
-
-from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
-from sluicegate.processors.keys.erased_requests import RECHECK_MS, ErasedRequestFinder
-from sluicegate.schemas.errors import Unavailable
-from sluicegate.schemas.events import ApprovalRequest, Closed, Refused, RequestErased, Resolved, Result
-from sluicegate.schemas.sealing import AES_256_GCM
+from tests.support.worlds.tree_world import SignedLog
+from tests.support.worlds.workflow_world import erasing_flow
+from tests.support.worlds.world import policy_files
 
 
 @pytest.fixture

@@ -9,10 +9,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from erasure_world import ErasureWorld, incidents, report_erased_requests
-from fixtures_kafka import TenantFactory
-from workflow_world import SUPPORT, WorkflowWorld
-from world import CODEC, TENANT, policy_files
 
 from sluicegate.admin import erasure as old_steps
 from sluicegate.schemas.errors import KeyErased, SealingError
@@ -26,6 +22,10 @@ from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.keys.request import Erasure
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.worlds.erasure_world import ErasureWorld, incidents, report_erased_requests
+from tests.support.worlds.workflow_world import SUPPORT, WorkflowWorld
+from tests.support.worlds.world import CODEC, TENANT, policy_files
 
 WORKFLOW = """
 name: slow

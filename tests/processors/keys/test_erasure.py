@@ -7,7 +7,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from erasure_world import (
+
+from sluicegate.processors.base.context import PAYLOAD_ERASED
+from sluicegate.schemas.events import Closed, Intent, Output, Refused, Repeated, Result
+from tests.support.worlds.erasure_world import (
     ErasureWorld,
     incidents,
     make_erasure_world,
@@ -17,10 +20,7 @@ from erasure_world import (
     make_quarantined_job,
     make_waiting_job,
 )
-from world import agent_key, ids
-
-from sluicegate.processors.base.context import PAYLOAD_ERASED
-from sluicegate.schemas.events import Closed, Intent, Output, Refused, Repeated, Result
+from tests.support.worlds.world import agent_key, ids
 
 
 @pytest.fixture

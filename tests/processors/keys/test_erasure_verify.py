@@ -8,22 +8,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from erasure_world import (
-    FILES,
-    PHASES,
-    ErasureWorld,
-    breached,
-    finish,
-    make_erasure_world,
-    make_finished_job,
-    make_granted_job,
-    make_held_job,
-    make_quarantined_job,
-    make_waiting_job,
-    pay,
-    verify_with_changed_event,
-)
-from world import agent_key, policy_files
 
 from sluicegate.processors.base.context import PAYLOAD_ERASED
 from sluicegate.schemas.events import (
@@ -39,6 +23,22 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
+from tests.support.worlds.erasure_world import (
+    FILES,
+    PHASES,
+    ErasureWorld,
+    breached,
+    finish,
+    make_erasure_world,
+    make_finished_job,
+    make_granted_job,
+    make_held_job,
+    make_quarantined_job,
+    make_waiting_job,
+    pay,
+    verify_with_changed_event,
+)
+from tests.support.worlds.world import agent_key, policy_files
 
 
 @pytest.fixture

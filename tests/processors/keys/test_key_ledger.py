@@ -8,9 +8,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from key_log import MemoryKeyLog, make_key_manager
-from waiting import until
-from world import World, agent_key, policy_files
 
 from sluicegate.cli.main import run
 from sluicegate.cli.operate.keys import restore
@@ -26,6 +23,9 @@ from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.request import Erasure, Seed, derive_key
 from sluicegate.streams.keys.seeds import SeedKeyring
 from sluicegate.streams.keys.store import KeyStore
+from tests.support.waiting import until
+from tests.support.worlds.key_log import MemoryKeyLog, make_key_manager
+from tests.support.worlds.world import World, agent_key, policy_files
 
 NOW_MS = now_ms()
 MONTH = to_month(NOW_MS)

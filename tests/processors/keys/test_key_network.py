@@ -8,7 +8,6 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
-from test_key_service import SUPPORT, World, key_of, world
 
 from sluicegate.cli.main import run
 from sluicegate.processors.keys.service import KeyService
@@ -19,6 +18,7 @@ from sluicegate.streams.keys.folder import get_keys_dir, write_private
 from sluicegate.streams.keys.request import KeyResponse
 from sluicegate.streams.process import network
 from sluicegate.streams.settings import Settings
+from tests.support.servers.key_service import SUPPORT, KeyServiceWorld, key_of, world
 
 __all__ = ["world"]
 HOST = "127.0.0.2"
@@ -31,7 +31,7 @@ def prepared(run_dir: Path) -> Settings:
 
 
 @contextmanager
-def serving(world: World, home: Settings, certificate: tls.Service = "keys") -> Iterator[int]:
+def serving(world: KeyServiceWorld, home: Settings, certificate: tls.Service = "keys") -> Iterator[int]:
     """The port of a key service that shows this certificate."""
     outside = network.Network(HOST, tls.create_server_context(home, certificate))
     with KeyService(world.answers, home.run_dir, 0, outside) as service:
@@ -54,7 +54,7 @@ def asked(client: KeyClient) -> bytes:
     return client.request(KeyResponse, key_id=key_of("j"), create=True).key
 
 
-def test_another_host_gets_its_key_with_the_public_certificate_alone(world: World, tmp_path: Path) -> None:
+def test_another_host_gets_its_key_with_the_public_certificate_alone(world: KeyServiceWorld, tmp_path: Path) -> None:
     """No host name is in the certificate, and no private key in the client's file."""
     home = prepared(tmp_path / "home")
     assert b"PRIVATE" not in accepted(home)
@@ -64,7 +64,7 @@ def test_another_host_gets_its_key_with_the_public_certificate_alone(world: Worl
 
 @pytest.mark.parametrize(("folder", "certificate"), [("home", "audit"), ("other-tenant", "keys")])
 def test_nobody_can_pose_as_the_key_service(
-    world: World, tmp_path: Path, folder: str, certificate: tls.Service
+    world: KeyServiceWorld, tmp_path: Path, folder: str, certificate: tls.Service
 ) -> None:
     """Not the tenant's audit service, nor the key service of another tenant."""
     home = prepared(tmp_path / "home")
@@ -80,7 +80,9 @@ def test_another_host_is_never_asked_in_clear_or_unchecked(tmp_path: Path) -> No
         elsewhere(tmp_path, 1, b"")
 
 
-def test_a_certificate_is_renewed_without_a_gap(world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_certificate_is_renewed_without_a_gap(
+    world: KeyServiceWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Between the two steps clients accept the old and the new one; afterwards only the new one."""
     home = prepared(tmp_path / "home")
     with serving(world, home) as old:
@@ -95,7 +97,9 @@ def test_a_certificate_is_renewed_without_a_gap(world: World, tmp_path: Path, mo
             asked(elsewhere(tmp_path, old, accepted(home)))
 
 
-def test_idle_anonymous_connections_block_nobody(world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_idle_anonymous_connections_block_nobody(
+    world: KeyServiceWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """They stall in the handshake, and the oldest are closed.
 
     An authenticated connection stays, and a new client connects.
@@ -113,6 +117,6 @@ def test_idle_anonymous_connections_block_nobody(world: World, tmp_path: Path, m
         assert known._idle == connections
 
 
-def test_long_headers_are_refused(world: World) -> None:
+def test_long_headers_are_refused(world: KeyServiceWorld) -> None:
     """An anonymous client cannot make the service buffer megabytes."""
     assert world.post(b"", Filler="x" * network.HEADER_BYTES_MAX)[0] == 431

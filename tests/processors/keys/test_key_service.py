@@ -2,124 +2,62 @@
 
 from __future__ import annotations
 
-import http.client
 import json
 import socket
 import stat
 import subprocess
 import sys
 import threading
-import time
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import msgspec
 import pytest
-from key_log import MemoryKeyLog
 
 from sluicegate.processors.keys import service as key_service
-from sluicegate.processors.keys.ledger import KeyManager
-from sluicegate.processors.keys.service import KeyResponder, KeyService, NonceCache
+from sluicegate.processors.keys.service import KeyService, NonceCache
 from sluicegate.schemas.errors import BadInput, KeyErased, SealingError, Unavailable
 from sluicegate.schemas.key_ids import job_key, quarantine_key
-from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.streams.keys import keyrings as key_client
 from sluicegate.streams.keys.client import KeyClient, read_endpoint
-from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, HmacKey, Signer, Verifier
+from sluicegate.streams.keys.identity import HmacKey, Signer
 from sluicegate.streams.keys.keyrings import ServiceKeyring
 from sluicegate.streams.keys.request import (
     BODY_BYTES_MAX,
     WINDOW_MS,
     Erasure,
     KeyRefused,
-    KeyRequest,
     build_request_message,
     generate_nonce,
     sign_request,
 )
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
+from tests.support.servers.key_service import (
+    KEN,
+    MONITOR,
+    OPS,
+    POOL,
+    ROSA,
+    SALT,
+    SERVICES,
+    SUPPORT,
+    TENANT,
+    KeyServiceWorld,
+    build_key_request,
+    key_of,
+    now_ms,
+    world,
+)
 
-TENANT, SALT = "default", bytes(SALT_BYTES)
-SUPPORT, OPS = HmacKey("agent/support", b"s" * 32), Ed25519Signer("agent/ops", b"o" * 32)
-ROSA, KEN = Ed25519Signer("person/rosa", b"r" * 32), Ed25519Signer("person/ken", b"k" * 32)
-POOL, MONITOR = Ed25519Signer("pool/default", b"p" * 32), Ed25519Signer("monitor/mo", b"m" * 32)
-SERVICES = {
-    name: HmacKey(f"{name}/{name}", name.encode() * 8)
-    for name in "gate outputs workflows auditor operator desk".split()
-} | {"api": HmacKey("pool/agent-itself#api", b"d" * 32), "on call": HmacKey("operator/ida#ida", b"i" * 32)}
-VERIFIERS: dict[str, Verifier] = {
-    SUPPORT.key_id: SUPPORT,
-    **{signer.key_id: signer for signer in SERVICES.values()},
-    **{signer.key_id: Ed25519Verifier(signer.public()) for signer in (OPS, ROSA, KEN, POOL, MONITOR)},
-}
-
-
-def now_ms() -> int:
-    return time.time_ns() // 1_000_000
-
-
-def key_of(job_id: str, agent: str = "support", at_ms: int = 0, tenant: str = TENANT) -> str:
-    return job_key(tenant, agent, at_ms or now_ms(), job_id).text
+__all__ = ["world"]
 
 
 def quarantine_key_of(job_id: str, request_id: str) -> str:
     return quarantine_key(job_key(TENANT, "support", now_ms(), job_id), request_id).text
 
 
-class World:
-    """A key store, a key service that serves it, and the desk's state as the service sees it."""
-
-    def __init__(self, run_dir: Path) -> None:
-        self.store = KeyStore(run_dir / "keystore.db", make=True)
-        self.viewed: set[tuple[str, str]] = set()
-        self.carried: dict[str, set[str]] = {}
-        self.ahead_ms = 0
-        self.log = MemoryKeyLog([])
-        self.answers = KeyResponder(
-            KeyManager(self.store, self.log, TENANT, b"m" * 32),
-            TENANT,
-            VERIFIERS.get,
-            lambda request_id, person_id: (request_id, person_id) in self.viewed,
-            lambda request_id: self.carried.get(request_id, ()),
-            lambda: now_ms() + self.ahead_ms,
-        )
-        self.service = KeyService(self.answers, run_dir)
-        self.service.start()
-
-    def keyring(self, signer: Signer, **overrides: Any) -> ServiceKeyring:
-        return ServiceKeyring(KeyClient(lambda: self.service.endpoint, signer, TENANT), **overrides)
-
-    def post(self, body: bytes, path: str = "/key", method: str = "POST", **headers: str) -> tuple[int, dict[str, Any]]:
-        """Send raw bytes to the service and return the status and the JSON body."""
-        connection = http.client.HTTPConnection(self.service.endpoint.removeprefix("http://"), timeout=10)
-        connection.request(method, path, body, headers)
-        answer = connection.getresponse()
-        content = answer.read()
-        connection.close()
-        return answer.status, json.loads(content) if content.startswith(b"{") else {}
-
-    def code(self, signer: Signer, key_id: str, **fields: Any) -> str:
-        """Request a key and return the refusal code, or `given`."""
-        _, found = self.post(sign_request(signer, build_key_request(key_id, **fields)))
-        return "given" if "key" in found else str(found["code"])
-
-
-def build_key_request(key_id: str, **fields: Any) -> KeyRequest:
-    known: dict[str, Any] = {"tenant": TENANT, "issued_at_ms": now_ms() + 1, "nonce": generate_nonce()}
-    return KeyRequest(key_id=key_id, **{**known, **fields})
-
-
-@pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
-    world = World(tmp_path / "run")
-    yield world
-    world.service.stop()
-    world.store.close()
-
-
 @pytest.mark.parametrize(("signer", "agent"), [(SUPPORT, "support"), (OPS, "ops")])
-def test_an_agent_encrypts_and_decrypts_its_own_jobs(world: World, signer: Signer, agent: str) -> None:
+def test_an_agent_encrypts_and_decrypts_its_own_jobs(world: KeyServiceWorld, signer: Signer, agent: str) -> None:
     """This works with HMAC and Ed25519 signers. A keyring that reads the store directly has the same key."""
     keys = world.keyring(signer, may_create=True)
     sealed = keys.seal(b'{"a": 1}', SALT, key_of("j", agent))
@@ -127,7 +65,7 @@ def test_an_agent_encrypts_and_decrypts_its_own_jobs(world: World, signer: Signe
     assert StoreKeyring(world.store).open(sealed) == (b'{"a": 1}', SALT)
 
 
-def test_an_agent_gets_no_other_agents_key(world: World) -> None:
+def test_an_agent_gets_no_other_agents_key(world: KeyServiceWorld) -> None:
     """Nor that of another tenant, nor that of a quarantined output of its own."""
     world.store.leaf(key_of("j", "ops"), create=True)
     world.store.leaf(key_of("j"), create=True)
@@ -138,7 +76,7 @@ def test_an_agent_gets_no_other_agents_key(world: World) -> None:
     assert world.code(SUPPORT, quarantine_key_of("j", "r")) == "not_yours"
 
 
-def test_an_agent_creates_keys_for_the_current_month_only(world: World) -> None:
+def test_an_agent_creates_keys_for_the_current_month_only(world: KeyServiceWorld) -> None:
     """Nobody would look for keys of another month. A read creates none."""
     day = 86_400_000
     assert world.code(SUPPORT, key_of("j")) == "unknown_unit"
@@ -147,7 +85,7 @@ def test_an_agent_creates_keys_for_the_current_month_only(world: World) -> None:
     assert world.code(SUPPORT, key_of("j"), create=True) == "given"
 
 
-def test_a_pool_gets_keys_of_jobs_and_makes_none(world: World) -> None:
+def test_a_pool_gets_keys_of_jobs_and_makes_none(world: KeyServiceWorld) -> None:
     """A worker gets the key of any agent's job, but not of a quarantined output, and cannot create keys."""
     assert world.code(POOL, key_of("j"), create=True) == "not_yours"
     world.store.leaf(key_of("j"), create=True)
@@ -155,7 +93,7 @@ def test_a_pool_gets_keys_of_jobs_and_makes_none(world: World) -> None:
     assert world.code(POOL, quarantine_key_of("j", "r")) == "not_yours"
 
 
-def test_a_person_gets_what_a_named_request_carries(world: World) -> None:
+def test_a_person_gets_what_a_named_request_carries(world: KeyServiceWorld) -> None:
     """A reviewer gets only the keys of the approval request that they name, and cannot create keys."""
     world.store.leaf(key_of("j"), create=True)
     world.carried["r"] = {key_of("j")}
@@ -166,7 +104,7 @@ def test_a_person_gets_what_a_named_request_carries(world: World) -> None:
     assert world.code(ROSA, key_of("j"), request_id="r", create=True) == "not_yours"
 
 
-def test_a_key_that_a_person_gets_is_recorded_first(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_key_that_a_person_gets_is_recorded_first(world: KeyServiceWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     """Even a custom client cannot read a payload unlogged. Refusals and repeated requests add no record."""
     world.store.leaf(key_of("j"), create=True)
     world.carried["r"] = {key_of("j")}
@@ -183,7 +121,7 @@ def test_a_key_that_a_person_gets_is_recorded_first(world: World, monkeypatch: p
     assert world.code(KEN, key_of("j"), request_id="r") == "unavailable"
 
 
-def test_a_quarantined_output_needs_a_committed_view_of_this_person_and_request(world: World) -> None:
+def test_a_quarantined_output_needs_a_committed_view_of_this_person_and_request(world: KeyServiceWorld) -> None:
     """Without a logged view nobody gets the key, and one person's view does not count for another."""
     world.store.leaf(key_of("j"), create=True)
     for request in ("r", "q"):
@@ -197,7 +135,7 @@ def test_a_quarantined_output_needs_a_committed_view_of_this_person_and_request(
     assert world.keyring(ROSA, request_id="r").open(sealed) == (b"{}", SALT)
 
 
-def test_each_role_gets_what_its_work_needs_and_no_more(world: World) -> None:
+def test_each_role_gets_what_its_work_needs_and_no_more(world: KeyServiceWorld) -> None:
     """Seeds, seeds of held outputs, new keys, the whole store, and erasing."""
     world.store.leaf(key_of("j"), create=True)
 
@@ -218,7 +156,7 @@ def test_each_role_gets_what_its_work_needs_and_no_more(world: World) -> None:
     assert allowed(verb="erase", erasure=Erasure("support", "j", [], "asked to")) == {"operator"}
 
 
-def test_who_is_not_enrolled_gets_nothing(world: World) -> None:
+def test_who_is_not_enrolled_gets_nothing(world: KeyServiceWorld) -> None:
     """Refused: an unknown key id, a wrong key for a known id, and a role that may not request keys."""
     world.store.leaf(key_of("j"), create=True)
     assert world.code(HmacKey("agent/ghost", b"g" * 32), key_of("j")) == "unknown_key"
@@ -227,7 +165,7 @@ def test_who_is_not_enrolled_gets_nothing(world: World) -> None:
     assert world.code(HmacKey("agent/", b"g" * 32), key_of("j")) == "unknown_key"
 
 
-def test_a_replayed_request_is_refused(world: World) -> None:
+def test_a_replayed_request_is_refused(world: KeyServiceWorld) -> None:
     """The same bytes are refused, and so is the same nonce in another request of the same client."""
     world.store.leaf(key_of("j"), create=True)
     body = sign_request(SUPPORT, build_key_request(key_of("j")))
@@ -238,7 +176,7 @@ def test_a_replayed_request_is_refused(world: World) -> None:
     assert world.code(POOL, key_of("j"), nonce=nonce) == "given"
 
 
-def test_a_request_is_valid_for_a_minute(world: World) -> None:
+def test_a_request_is_valid_for_a_minute(world: KeyServiceWorld) -> None:
     """Requests that are too old, from the future, or from before the service started are refused as stale."""
     world.store.leaf(key_of("j"), create=True)
     began = now_ms()
@@ -272,7 +210,7 @@ def test_requests_beyond_the_nonce_limit_are_refused(monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.parametrize("field", ["key_id", "create", "request_id", "issued_at_ms", "nonce", "tenant"])
-def test_no_part_of_a_request_can_be_changed(world: World, field: str) -> None:
+def test_no_part_of_a_request_can_be_changed(world: KeyServiceWorld, field: str) -> None:
     """The signature is over its exact bytes."""
     world.store.leaf(key_of("j"), create=True)
     body = msgspec.json.decode(sign_request(SUPPORT, build_key_request(key_of("j"))))
@@ -291,12 +229,12 @@ def test_a_record_signature_is_not_valid_for_a_key_request() -> None:
 @pytest.mark.parametrize(
     "body", [b"", b"{}", b"[]", b"\xff", b"null", b'{"question": "!", "by": "agent/support", "signature": ""}']
 )
-def test_a_malformed_request_is_refused(world: World, body: bytes) -> None:
+def test_a_malformed_request_is_refused(world: KeyServiceWorld, body: bytes) -> None:
     """The service answers 400 with the code `malformed` and keeps running."""
     assert world.post(body) == (400, {"code": "malformed", "error": world.post(body)[1]["error"]})
 
 
-def test_bad_requests_get_a_clear_status(world: World) -> None:
+def test_bad_requests_get_a_clear_status(world: KeyServiceWorld) -> None:
     """Covers a wrong path or method, a body that is too long, and an invalid length, key id or nonce."""
     assert world.post(b"{}", "/keys")[0] == 404
     assert world.post(b"", method="GET")[0] == 501
@@ -307,7 +245,7 @@ def test_bad_requests_get_a_clear_status(world: World) -> None:
     assert world.code(SUPPORT, key_of("j"), nonce="n" * 65) == "malformed"
 
 
-def test_a_response_is_sent_in_one_write(world: World) -> None:
+def test_a_response_is_sent_in_one_write(world: KeyServiceWorld) -> None:
     """TCP would delay a second write by 40 ms on a keep-alive connection, and a worker sends a request per job."""
     host, port = world.service.endpoint.removeprefix("http://").split(":")
     with socket.create_connection((host, int(port)), timeout=30) as connection:
@@ -319,7 +257,7 @@ def test_a_response_is_sent_in_one_write(world: World) -> None:
             assert "key" in json.loads(body)
 
 
-def test_an_erased_key_raises_key_erased_in_the_client(world: World) -> None:
+def test_an_erased_key_raises_key_erased_in_the_client(world: KeyServiceWorld) -> None:
     """The client raises the store's exception with the store's message."""
     keys = world.keyring(SUPPORT, may_create=True)
     sealed = keys.seal(b"{}", SALT, key_of("j"))
@@ -332,7 +270,7 @@ def test_an_erased_key_raises_key_erased_in_the_client(world: World) -> None:
         world.keyring(OPS).leaf(key_of("j"))
 
 
-def test_a_keyring_cache_is_limited_in_size_and_time(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_keyring_cache_is_limited_in_size_and_time(world: KeyServiceWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     """A client can decrypt an erased job only while the key is still in its cache."""
     keys = world.keyring(SUPPORT, may_create=True)
     sealed = keys.seal(b"{}", SALT, key_of("j"))
@@ -351,7 +289,7 @@ def test_a_keyring_cache_is_limited_in_size_and_time(world: World, monkeypatch: 
         keys.open(last)
 
 
-def test_the_endpoint_is_for_its_owner_and_on_this_host(world: World, tmp_path: Path) -> None:
+def test_the_endpoint_is_for_its_owner_and_on_this_host(world: KeyServiceWorld, tmp_path: Path) -> None:
     """Only the owner can read the endpoint file, and stopping removes it. Requests never leave this host."""
     run_dir = tmp_path / "run"
     assert stat.S_IMODE((run_dir / "keys-endpoint").stat().st_mode) == 0o600
@@ -367,14 +305,14 @@ def test_the_endpoint_is_for_its_owner_and_on_this_host(world: World, tmp_path: 
         world.keyring(SUPPORT).leaf(key_of("j"))
 
 
-def test_an_answer_that_holds_no_key_is_an_error(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_answer_that_holds_no_key_is_an_error(world: KeyServiceWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     """The client never uses a key of the wrong length, whatever the server sends."""
     monkeypatch.setattr(key_service, "_reply", lambda *_: (200, {"key": "c2hvcnQ="}))
     with pytest.raises(Unavailable, match="length >= 32"):
         world.keyring(SUPPORT).leaf(key_of("j"))
 
 
-def test_concurrent_clients_get_the_right_keys(world: World) -> None:
+def test_concurrent_clients_get_the_right_keys(world: KeyServiceWorld) -> None:
     """The service's threads share the store, and the month's keys are created once."""
     actual: dict[str, bytes] = {}
 
@@ -395,8 +333,7 @@ from pathlib import Path
 from sluicegate.processors.keys.service import KeyResponder, KeyService
 from sluicegate.streams.keys.identity import HmacKey
 from sluicegate.streams.keys.store import KeyStore
-sys.path.append(sys.argv[2])
-from key_log import make_key_manager
+from tests.support.worlds.key_log import make_key_manager
 run = Path(sys.argv[1])
 keys = {"agent/support": HmacKey("agent/support", b"s" * 32)}
 store = KeyStore(run / "keystore.db", make=True)
@@ -412,7 +349,7 @@ service.stop()
 def test_an_erasure_by_another_process_applies_to_the_next_request(tmp_path: Path) -> None:
     """The service runs in its own process and caches keys. Older versions of `erase` write to the file directly."""
     run_dir = tmp_path / "run"
-    command = [sys.executable, "-c", SERVICE, str(run_dir), str(Path(__file__).parents[2] / "support")]
+    command = [sys.executable, "-c", SERVICE, str(run_dir)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as service:
         assert service.stdin is not None
         assert service.stdout is not None

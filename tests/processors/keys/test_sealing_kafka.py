@@ -17,11 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
-from clients_world import now_ms
 from confluent_kafka import Consumer, TopicPartition
-from fixtures_kafka import RunningBroker
-from fixtures_up import Tenant, running_up
-from waiting import until
 
 from sluicegate.cli.main import run
 from sluicegate.clients.agent import Agent
@@ -39,6 +35,10 @@ from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
 from sluicegate.streams.settings import Settings
 from sluicegate.worker.handler.call import Call
 from sluicegate.worker.runtime import Worker
+from tests.support.fixtures.kafka import RunningBroker
+from tests.support.fixtures.up import Tenant, running_up
+from tests.support.waiting import until
+from tests.support.worlds.clients_world import now_ms
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

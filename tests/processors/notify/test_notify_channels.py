@@ -12,9 +12,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from clients_events import journal
-from notify_process import opened, resolved
-from notify_world import CHANNEL, WEBHOOK_SECRET, World, block_faults, world
 
 from sluicegate.processors.notify.channels import RETRY_SEC_MAX, Channel, MailChannel, SendResult, build_channels
 from sluicegate.processors.notify.notifications import Notification, NotificationBuilder
@@ -27,6 +24,9 @@ from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitleReader, Title, TitlePart, seal_title
 from sluicegate.streams.process.slack import OPEN, REVIEW
 from sluicegate.text.safe_text import strip_to_line
+from tests.support.servers.notify_process import opened, resolved
+from tests.support.servers.notify_world import CHANNEL, WEBHOOK_SECRET, NotifyWorld, block_faults, world
+from tests.support.worlds.clients_events import journal
 
 CAUSE = Cause(topic="approval.events", partition=0, offset=7)
 HOSTILE = "<!channel> *bold* <https://evil.example|ok> \x1b[31mred\x1b[0m a\u202eb\u200bc\n@here " + "x" * 5_000
@@ -34,12 +34,12 @@ TELL: list[dict[str, Any]] = [{}]
 
 
 @pytest.fixture
-def receivers(tmp_path: Path) -> Iterator[World]:
+def receivers(tmp_path: Path) -> Iterator[NotifyWorld]:
     with world(tmp_path) as found:
         yield found
 
 
-def channels(receivers: World) -> dict[str, Channel]:
+def channels(receivers: NotifyWorld) -> dict[str, Channel]:
     """One of each kind."""
     hook = {"url": receivers.receiver.server.url, "secret": receivers.secret("hook", WEBHOOK_SECRET)}
     found = receivers.document(
@@ -127,7 +127,7 @@ def test_new_reviewers_of_a_request_are_notified() -> None:
     assert builder.build(SecondReviewDrawn(**journal(), **about, **drawn, before_grant=False), CAUSE) is None
 
 
-def test_each_channel_sends(receivers: World) -> None:
+def test_each_channel_sends(receivers: NotifyWorld) -> None:
     """Slack returns the message's id, the webhook's signature is valid, and one mail goes to all addresses."""
     actual = channels(receivers)
     assert send(actual["slack"]) == SendResult("sent", ref=f"{CHANNEL}/1700000000.000000")
@@ -148,7 +148,7 @@ def test_each_channel_sends(receivers: World) -> None:
         ("close", "unknown", "the answer was cut off"),
     ],
 )
-def test_slack_errors_are_refused_or_unknown(receivers: World, behaviour: str, word: str, detail: str) -> None:
+def test_slack_errors_are_refused_or_unknown(receivers: NotifyWorld, behaviour: str, word: str, detail: str) -> None:
     """A clear refusal may be retried. An error after which the message may have been posted may not."""
     receivers.slack.behaviours = [behaviour]
     answer = send(channels(receivers)["slack"])
@@ -159,13 +159,13 @@ def test_slack_errors_are_refused_or_unknown(receivers: World, behaviour: str, w
 @pytest.mark.parametrize(
     ("status", "word"), [(202, "sent"), (301, "refused"), (404, "refused"), (503, "refused"), (500, "unknown")]
 )
-def test_a_webhooks_status_determines_the_send_result(receivers: World, status: int, word: str) -> None:
+def test_a_webhooks_status_determines_the_send_result(receivers: NotifyWorld, status: int, word: str) -> None:
     """Redirects are not followed. After a 500 the receiver may have processed the call."""
     receivers.receiver.statuses = [status]
     assert send(channels(receivers)["hook"]).status == word
 
 
-def test_retry_after_is_read_as_seconds_or_as_a_date(receivers: World) -> None:
+def test_retry_after_is_read_as_seconds_or_as_a_date(receivers: NotifyWorld) -> None:
     """It is limited, and an unreadable value asks for no pause."""
     hook, tomorrow = channels(receivers)["hook"], formatdate(time.time() + 86_400, usegmt=True)
     for header, seconds in (("1800", 1_800), (tomorrow, RETRY_SEC_MAX), (formatdate(0), 0), ("soon", 0), ("-1", 0)):
@@ -179,7 +179,9 @@ def test_an_explicit_limit_of_attempts_holds_during_an_outage_too() -> None:
 
 
 @pytest.mark.parametrize("failures", [[SendResult("unknown")] * FAILURES_MAX, [SendResult("refused", retry_sec=3_600)]])
-def test_a_full_channel_holds_up_the_others_only_while_it_works(receivers: World, failures: list[SendResult]) -> None:
+def test_a_full_channel_holds_up_the_others_only_while_it_works(
+    receivers: NotifyWorld, failures: list[SendResult]
+) -> None:
     """Once it fails or asks for a long pause, its oldest event makes room."""
 
     async def overfill() -> WaitingEvent | None:
@@ -201,7 +203,7 @@ def test_a_full_channel_holds_up_the_others_only_while_it_works(receivers: World
     assert dropped.subject == "0"
 
 
-def test_a_mail_server_may_refuse_until_it_has_the_text(receivers: World) -> None:
+def test_a_mail_server_may_refuse_until_it_has_the_text(receivers: NotifyWorld) -> None:
     """One refused address does not block the others. A connection closed after the text gives `unknown`."""
     mail = channels(receivers)["mail"]
     receivers.mail.refuses = {"RCPT TO:<A@": "550 no such person"}
@@ -214,7 +216,7 @@ def test_a_mail_server_may_refuse_until_it_has_the_text(receivers: World) -> Non
     assert send(mail).status == "unknown"
 
 
-def test_a_failed_connection_counts_as_refused(receivers: World) -> None:
+def test_a_failed_connection_counts_as_refused(receivers: NotifyWorld) -> None:
     """Nothing was sent, so the send may be retried."""
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))  # bound and not listening: nothing answers there
@@ -229,7 +231,7 @@ def test_a_failed_connection_counts_as_refused(receivers: World) -> None:
             assert "no connection" in (answer.detail or "")
 
 
-def test_a_title_is_only_text_in_slack_and_mail(receivers: World) -> None:
+def test_a_title_is_only_text_in_slack_and_mail(receivers: NotifyWorld) -> None:
     """A value cannot mention anyone or close its quotes with an encoded word. A shortened title is repeated in full."""
     line = f"Pay “<!channel> =?utf-8?q?=E2=80=9D?= x” {'now ' * 40}!"
     titled, mail = msgspec.structs.replace(make_notification(), job_title=line), channels(receivers)["mail"]

@@ -8,18 +8,18 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from fixtures_kafka import TenantFactory
-from notify_process import Desk, running_notify
-from notify_world import CHANNEL, World, world
 
 from sluicegate.schemas.events import Notice
 from sluicegate.streams.settings import Settings
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.servers.notify_process import Desk, running_notify
+from tests.support.servers.notify_world import CHANNEL, NotifyWorld, world
 
 pytestmark = pytest.mark.campaign
 
 
 @pytest.fixture
-def receivers(tmp_path: Path) -> Iterator[World]:
+def receivers(tmp_path: Path) -> Iterator[NotifyWorld]:
     with world(tmp_path) as found:
         yield found
 
@@ -43,7 +43,7 @@ def outcomes(notices: list[Notice]) -> dict[tuple[str, str], str]:
     return {(notice.channel, notice.request_id or ""): notice.status for notice in last.values()}
 
 
-def told_or_unknown(receivers: World, notices: list[Notice], requests: list[str]) -> Counter[str]:
+def told_or_unknown(receivers: NotifyWorld, notices: list[Notice], requests: list[str]) -> Counter[str]:
     """Check that each request was posted at most once and that the log agrees. Return the count of each status."""
     posted = Counter([message["blocks"][-1]["elements"][0]["text"] for message in receivers.slack.posted])
     assert receivers.slack.faults == []
@@ -58,7 +58,7 @@ def told_or_unknown(receivers: World, notices: list[Notice], requests: list[str]
     return Counter(found.values())
 
 
-def run_over_kills(settings: Settings, receivers: World, folder: Path, kills: int, count: int) -> Counter[str]:
+def run_over_kills(settings: Settings, receivers: NotifyWorld, folder: Path, kills: int, count: int) -> Counter[str]:
     """Open requests while notify is killed each time after a random number of Slack's calls, some in the middle."""
     rng = random.Random(11)
     receivers.write(ops={"slack": CHANNEL, "tell": [{"kinds": ["opened"]}]})
@@ -85,12 +85,12 @@ def run_over_kills(settings: Settings, receivers: World, folder: Path, kills: in
     return told_or_unknown(receivers, notices, requests)
 
 
-def test_nobody_is_told_twice_over_kills(settings: Settings, receivers: World, tmp_path: Path) -> None:
+def test_nobody_is_told_twice_over_kills(settings: Settings, receivers: NotifyWorld, tmp_path: Path) -> None:
     """Two `kill -9` during a send, one of which arrived. Each request is sent once or logged as `unknown`."""
     assert run_over_kills(settings, receivers, tmp_path, 2, 40) == {"sent": 38, "unknown": 2}
 
 
-def test_nobody_is_told_twice_over_many_kills(settings: Settings, receivers: World, tmp_path: Path) -> None:
+def test_nobody_is_told_twice_over_many_kills(settings: Settings, receivers: NotifyWorld, tmp_path: Path) -> None:
     """The same with six hundred requests and thirty kills."""
     actual = run_over_kills(settings, receivers, tmp_path, 30, 600)
     assert actual["sent"] >= 600 - 30

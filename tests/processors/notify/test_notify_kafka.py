@@ -6,18 +6,18 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from fixtures_kafka import TenantFactory
-from notify_process import Desk, running_notify
-from notify_world import CHANNEL, CLOSE, HANG, WEBHOOK_SECRET, World, world
-from waiting import until
 
 from sluicegate.streams.settings import Settings
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.servers.notify_process import Desk, running_notify
+from tests.support.servers.notify_world import CHANNEL, CLOSE, HANG, WEBHOOK_SECRET, NotifyWorld, world
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.kafka
 
 
 @pytest.fixture
-def receivers(tmp_path: Path) -> Iterator[World]:
+def receivers(tmp_path: Path) -> Iterator[NotifyWorld]:
     with world(tmp_path) as found:
         yield found
 
@@ -33,7 +33,7 @@ def desk(settings: Settings) -> Desk:
 
 
 def test_a_request_is_posted_and_its_message_shows_the_outcome(
-    settings: Settings, receivers: World, desk: Desk, tmp_path: Path
+    settings: Settings, receivers: NotifyWorld, desk: Desk, tmp_path: Path
 ) -> None:
     """Slack gets one message per request, which is changed when the request ends; others get what they asked for."""
     webhook = {"url": receivers.receiver.server.url, "secret": receivers.secret("hook", WEBHOOK_SECRET)}
@@ -64,7 +64,9 @@ def test_a_request_is_posted_and_its_message_shows_the_outcome(
     assert words == ["intended", "sent", "intended", "sent"]
 
 
-def test_a_failing_channel_raises_an_alarm(settings: Settings, receivers: World, desk: Desk, tmp_path: Path) -> None:
+def test_a_failing_channel_raises_an_alarm(
+    settings: Settings, receivers: NotifyWorld, desk: Desk, tmp_path: Path
+) -> None:
     """Refusals are logged, the health endpoint names the channel, and other channels are told. Then it recovers."""
     receivers.write(
         ops={"slack": CHANNEL, "tell": [{"kinds": ["opened"]}]},
@@ -96,14 +98,14 @@ def test_a_failing_channel_raises_an_alarm(settings: Settings, receivers: World,
     ]
 
 
-def write_webhook(receivers: World) -> None:
+def write_webhook(receivers: NotifyWorld) -> None:
     webhook = {"url": receivers.receiver.server.url, "secret": receivers.secret("hook", WEBHOOK_SECRET)}
     tell = [{"kinds": ["opened"]}]
     receivers.write(hook={"webhook": webhook, "tell": tell}, ops={"slack": CHANNEL, "tell": tell})
 
 
 def test_a_webhook_is_repeated_until_it_arrives_or_is_given_up(
-    settings: Settings, receivers: World, desk: Desk, tmp_path: Path
+    settings: Settings, receivers: NotifyWorld, desk: Desk, tmp_path: Path
 ) -> None:
     """An outage gets 100 attempts and a rejection gets 6. The order is kept, and Slack is still told only once."""
     receivers.retry = {"first_sec": 0.001, "rest_sec_max": 0.001}
@@ -126,7 +128,9 @@ def test_a_webhook_is_repeated_until_it_arrives_or_is_given_up(
     assert receivers.slack.asked == 4
 
 
-def test_a_webhook_outlasts_a_stop_and_a_kill(settings: Settings, receivers: World, desk: Desk, tmp_path: Path) -> None:
+def test_a_webhook_outlasts_a_stop_and_a_kill(
+    settings: Settings, receivers: NotifyWorld, desk: Desk, tmp_path: Path
+) -> None:
     """Notify is stopped between two attempts and killed during the next. The count of attempts goes on."""
     receivers.retry = {"first_sec": 3_600, "rest_sec_max": 3_600}
     write_webhook(receivers)

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from erasure_world import ErasureWorld, make_erasure_world, make_granted_job
 
 from sluicegate.grants.outcomes import Finished
 from sluicegate.grants.records import WorkerEvents
@@ -16,6 +15,7 @@ from sluicegate.schemas.events import Output, Result
 from sluicegate.schemas.payload import hash_payload
 from sluicegate.schemas.versions import FIRST_VERSION, LOGIC_VERSION
 from sluicegate.testing.tenant import CODEC
+from tests.support.worlds.erasure_world import ErasureWorld, make_erasure_world, make_granted_job
 
 PLAIN: Final = b'{"pregnant":true}'
 REDACTED: Final = b'{"ssn":"536-90-4399"}'

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from world import World, ids
 
 from sluicegate.processors.outputs.state import LEASES_MAX
 from sluicegate.schemas.events import (
@@ -20,6 +19,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 from sluicegate.streams.contract.step_settings import StepSettings
+from tests.support.worlds.world import World, ids
 
 
 @pytest.fixture
@@ -50,7 +50,7 @@ def test_start_and_output_may_come_before_the_grant_is_known() -> None:
     world = World()
     gate, outputs, desk, _ = world.engines
     intent = world.intent("j1", "job.crm.list")
-    from world import agent_key
+    from tests.support.worlds.world import agent_key
 
     world.signed(agent_key("deployer"), "job.intents", "deployer", intent)
     world.engines = [gate]

@@ -6,8 +6,6 @@ import json
 from typing import Any
 
 import pytest
-import yaml
-from world import PEOPLE, World, ids, policy_files
 
 from sluicegate.schemas.events import (
     ApprovalRequest,
@@ -15,35 +13,19 @@ from sluicegate.schemas.events import (
     Breached,
     Closed,
     Ended,
-    Grant,
     GrantRefused,
     Quarantined,
     Refused,
     Result,
     ViewAccepted,
-    Viewed,
 )
 from sluicegate.schemas.payload import unwrap_unencrypted
+from tests.support.policies.outputs import LEAKED, SSN, actions, grant_of, view, world
+from tests.support.worlds.world import PEOPLE, World, ids, policy_files
 
-SSN = "536-90-4399"
+__all__ = ["world"]
+
 PAGED = {"customer": {"name": "Ann", "ssn": SSN}, "internal_notes": "called twice", "total": 12.5}
-LEAKED = {"note": "use ghp_" + "a1B2c3D4e5F6g7H8i9J0k1L2m3N4o5P6q7R8", "ok": True, "ssn": SSN}
-
-
-def actions(**overrides: Any) -> str:
-    return yaml.safe_dump({"actions": [{"topics": ["job.crm.*"], "risk_tags": ["read"], **overrides}]})
-
-
-@pytest.fixture
-def world() -> World:
-    world = World(policy_files(**{"actions.yaml": actions()}))
-    world.submit("j1", "job.crm.list")
-    world.start(grant_of(world))
-    return world
-
-
-def grant_of(world: World) -> Grant:
-    return world.grants("j1")[-1]
 
 
 def finish(world: World, value: Any, **changes: Any) -> None:
@@ -289,15 +271,6 @@ def test_a_worker_that_cannot_keep_a_constraint_runs_nothing(code: str, grants: 
 
 
 # --- views
-
-
-def view(world: World, person: str = "ken", **changes: Any) -> None:
-    request = world.request("j1")
-    viewed = Viewed(view_id=world.new_id("view"), request_id=request.request_id, desk="desk", approver_id=person)
-    for name, value in changes.items():
-        setattr(viewed, name, value)
-    world.signed(PEOPLE[person], "approval.verdicts", "desk", viewed)
-    world.run()
 
 
 def test_viewing_a_masked_output_is_logged(world: World) -> None:

@@ -7,13 +7,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from world import World, agent_key, policy_files
 
 from sluicegate.schemas.events import Grant, Quarantined, Refused, Result
 from sluicegate.schemas.key_ids import parse_key_id
 from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
+from tests.support.worlds.world import World, agent_key, policy_files
 
 SSN = "536-90-4399"
 TOKEN = "ghp_" + "a1B2c3D4e5F6g7H8i9J0k1L2m3N4o5P6q7R8"

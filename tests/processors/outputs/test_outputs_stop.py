@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from world import World, ids
 
 from sluicegate.schemas.events import (
     AttemptEnded,
@@ -20,6 +19,7 @@ from sluicegate.schemas.events import (
     Result,
     StopAnswered,
 )
+from tests.support.worlds.world import World, ids
 
 
 @pytest.fixture

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from contextlib import closing
 
-from tree_world import SignedLog
-from world import World
-
 from sluicegate.schemas.events import Closed, TimerRequest
 from sluicegate.streams.contract.topics import DAY_MS
+from tests.support.worlds.tree_world import SignedLog
+from tests.support.worlds.world import World
 
 HOUR_MS = 3_600_000
 

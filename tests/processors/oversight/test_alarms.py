@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from desk_journal import MIN, DeskJournal, terms
 
 from sluicegate.processors.oversight.alarms import (
     CLEARED_MS,
@@ -14,6 +13,7 @@ from sluicegate.processors.oversight.alarms import (
     find_late_queues,
     find_unserved_queues,
 )
+from tests.support.worlds.desk_journal import MIN, DeskJournal, terms
 
 LATE = Problem("median_wait", "ops", "late", 1_000, 900)
 

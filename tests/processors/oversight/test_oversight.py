@@ -7,9 +7,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from fixtures_kafka import TenantFactory
-from test_audits import AUDIT, begin_epoch, files, run
-from world import CODEC, OPERATORS, World
 
 from sluicegate.processors.base.control import Control, load_snapshot_terms
 from sluicegate.processors.oversight import process as oversight
@@ -35,13 +32,16 @@ from sluicegate.streams.control.epochs import (
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.client import Publisher, build_event_headers
-from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier
+from sluicegate.streams.keys.identity import Ed25519Verifier
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.policies.audits import AUDIT, begin_epoch, files, run
+from tests.support.worlds.audit_world import OVERSIGHT
+from tests.support.worlds.world import CODEC, OPERATORS, World
 
 pytestmark = pytest.mark.kafka
 
 MASTER = b"a" * 32
 DAY = 86_400
-OVERSIGHT = Ed25519Signer("oversight/oversight", b"v" * 32)
 
 
 def epoch(number: int, began: int, ended: int = 0, master: bytes = MASTER) -> Epoch:

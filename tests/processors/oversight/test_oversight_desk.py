@@ -7,10 +7,6 @@ import time
 from typing import Any
 
 import pytest
-from desk_journal import ARTICLE, BEGAN_MS, PEOPLE, QUEUES, DeskJournal
-from fixtures_kafka import TenantFactory
-from test_oversight import OVERSIGHT
-from world import CODEC, OPERATORS, TENANT, World, policy_files
 
 from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.processors.base.control import Control, load_snapshot_terms
@@ -21,6 +17,10 @@ from sluicegate.streams.contract.topics import COMMANDS, VERDICTS
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.kafka.client import Publisher, build_event_headers
 from sluicegate.streams.keys.identity import Ed25519Verifier
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.worlds.audit_world import OVERSIGHT
+from tests.support.worlds.desk_journal import ARTICLE, BEGAN_MS, PEOPLE, QUEUES, DeskJournal
+from tests.support.worlds.world import CODEC, OPERATORS, TENANT, World, policy_files
 
 pytestmark = pytest.mark.kafka
 

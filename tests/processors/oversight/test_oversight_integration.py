@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from desk_world import CONTRACT, OVERSIGHT, Desk, contract_with
-from world import CODEC, TENANT
-
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.oversight.desk import EVENTS, DeskOversight
 from sluicegate.schemas.events import Alarm, Alarmed, Command, Handled, Handling, Refused, RequestOpened
 from sluicegate.streams.contract.topics import COMMANDS, VERDICTS
+from tests.support.worlds.desk_world import CONTRACT, OVERSIGHT, Desk, contract_with
+from tests.support.worlds.world import CODEC, TENANT
 
 
 class OversightHarness:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from desk_journal import CONTRACT, MIN, PEOPLE, QUEUES, DeskJournal, person, terms
 
 from sluicegate.policies.documents.desk import ReviewersDocument
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.processors.oversight.rebalancing import MOVES_MAX, Move, plan_moves
 from sluicegate.schemas.events import Handling
+from tests.support.worlds.desk_journal import CONTRACT, MIN, PEOPLE, QUEUES, DeskJournal, person, terms
 
 
 def plan(journal: DeskJournal, behind: Any = (), owner: str | None = None) -> list[Move]:

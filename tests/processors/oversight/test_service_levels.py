@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from desk_journal import MIN, DeskJournal, person, terms
 
 from sluicegate.processors.oversight import service_levels
 from sluicegate.processors.oversight.service_levels import ALL, RECENT_WAITS_MAX, WaitStats, compute_wait_stats
+from tests.support.worlds.desk_journal import MIN, DeskJournal, person, terms
 
 
 def test_percentiles_are_observed_waits() -> None:

@@ -8,8 +8,15 @@ from functools import cache
 
 import msgspec
 import pytest
-import second_audit as second
-from audit_world import (
+
+from sluicegate.processors.reports.allocation import compute_deviation, compute_neyman_rates
+from sluicegate.schemas.events import AuditDrawn, Command
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.control.epochs import REVEAL_AFTER_MS
+from tests.support.policies.audits import AUDIT, begin_epoch, files, find, reveal, run
+from tests.support.policies.control import send_command
+from tests.support.references import second_audit as second
+from tests.support.worlds.audit_world import (
     append_approved_resolution,
     audit_world,
     build_audited_world,
@@ -19,14 +26,7 @@ from audit_world import (
     replace_event_fields,
     use_break_glass,
 )
-from test_audits import AUDIT, begin_epoch, files, find, reveal, run
-from test_control_world import send_command
-from world import CODEC, World
-
-from sluicegate.processors.reports.allocation import compute_deviation, compute_neyman_rates
-from sluicegate.schemas.events import AuditDrawn, Command
-from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.control.epochs import REVEAL_AFTER_MS
+from tests.support.worlds.world import CODEC, World
 
 
 @cache

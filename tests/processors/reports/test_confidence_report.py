@@ -9,13 +9,13 @@ from functools import cache
 
 import msgspec
 import pytest
-import second_audit as second
-from audit_world import audit_world, build_audited_world
-from test_audits import find, run
-from world import CODEC
 
 from sluicegate.processors.reports.confidence import Calibration, ConfidenceReport, build_confidence_report
 from sluicegate.streams.contract.engine import Record
+from tests.support.policies.audits import find, run
+from tests.support.references import second_audit as second
+from tests.support.worlds.audit_world import audit_world, build_audited_world
+from tests.support.worlds.world import CODEC
 
 EVER = (0, 2**60)
 

@@ -9,7 +9,6 @@ from typing import Any
 import msgspec
 import pytest
 import yaml
-from world import CODEC, OPERATOR, PEOPLE, TENANT, World, policy_files
 
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
@@ -26,6 +25,7 @@ from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
+from tests.support.worlds.world import CODEC, OPERATOR, PEOPLE, TENANT, World, policy_files
 
 HOUR_MS = 3_600_000
 ACTIONS = {

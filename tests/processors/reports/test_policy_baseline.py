@@ -11,7 +11,6 @@ import msgspec
 import pytest
 import rfc8785
 import yaml
-from world import CODEC, World, policy_files
 
 from sluicegate.cli.main import run
 from sluicegate.policies.parsing.faults import PolicyFaults
@@ -23,6 +22,7 @@ from sluicegate.processors.reports.replay import compute_log_impact
 from sluicegate.schemas.events import Decision, Result
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.log.copy import write_copy
+from tests.support.worlds.world import CODEC, World, policy_files
 
 ACTIONS = {"actions": [{"topics": ["job.pay"], "facts": {"amount_usd": "total_usd"}, "target": "to"}]}
 STRANGE = """

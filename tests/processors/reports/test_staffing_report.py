@@ -5,8 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from desk_journal import BEGAN_MS, MIN, QUEUES, DeskJournal, person, terms
-from world import CODEC
 
 from sluicegate.processors.oversight.service_levels import HOUR_MS
 from sluicegate.processors.reports.staffing import (
@@ -20,6 +18,8 @@ from sluicegate.processors.reports.workload import QueueFlow, Workload, measure_
 from sluicegate.schemas.events import Cause, Decision, Event
 from sluicegate.schemas.records import RuleRef
 from sluicegate.streams.contract.engine import Record
+from tests.support.worlds.desk_journal import BEGAN_MS, MIN, QUEUES, DeskJournal, person, terms
+from tests.support.worlds.world import CODEC
 
 
 def record(event: Event, number: int) -> Record:

@@ -26,8 +26,6 @@ from confluent_kafka import (
     TopicPartition,
 )
 from confluent_kafka.admin import AclBindingFilter, AclOperation, AclPermissionType, ResourcePatternType, ResourceType
-from fixtures_kafka import TenantFactory
-from waiting import until
 
 from sluicegate.infra.admin import connect_admin
 from sluicegate.schemas.codec import Codec
@@ -38,6 +36,8 @@ from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.keys.logins import build_kafka_config, resolve_login
 from sluicegate.streams.settings import Settings
+from tests.support.fixtures.kafka import TenantFactory
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 

@@ -163,7 +163,7 @@ def test_an_entry_under_the_key_of_another_is_refused() -> None:
         TimerSchedule(0).restore({request(2, 1_000).storage_key: value})
 
 
-class World:
+class TimerWorld:
     """A log of requests, a store, and a timer service that may die between any two effects and begin again."""
 
     def __init__(self, seed: int) -> None:
@@ -216,7 +216,7 @@ class World:
 @pytest.mark.parametrize("seed", range(60))
 def test_no_timer_is_lost_and_only_a_crash_repeats_one(seed: int) -> None:
     """Over crashes between any two effects: the last request of each timer fires, and never before its time."""
-    world = World(seed)
+    world = TimerWorld(seed)
     for step in range(200):
         world.now_ms += world.rng.randint(0, 20)
         if step < 120:

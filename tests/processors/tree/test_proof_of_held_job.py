@@ -5,11 +5,11 @@ from __future__ import annotations
 from contextlib import closing
 
 import pytest
-from tree_world import SignedLog
-from world import World, policy_files
 
 from sluicegate.processors.tree import proof
 from sluicegate.schemas.events import Held
+from tests.support.worlds.tree_world import SignedLog
+from tests.support.worlds.world import World, policy_files
 
 RULES = 'rules: [{ id: ask, match: { topics: ["*"] }, decision: require_approval }]'
 

@@ -6,9 +6,6 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 
 import pytest
-from tree_world import LOG_KEY, MemoryAccess, SignedLog, list_public_keys, verify_as_stranger
-from witness import running_witness
-from world import CODEC, TENANT, World
 
 from sluicegate.processors.tree import writer as tree_writer
 from sluicegate.processors.tree.witness import Witness
@@ -20,6 +17,9 @@ from sluicegate.streams.contract.topics import TREE
 from sluicegate.streams.keys.identity import LOG_KEY_ID, Ed25519Signer, Ed25519Verifier
 from sluicegate.streams.keys.renewals import build_former_id
 from sluicegate.streams.log.notes import find_checkpoints
+from tests.support.servers.witness import running_witness
+from tests.support.worlds.tree_world import LOG_KEY, MemoryAccess, SignedLog, list_public_keys, verify_as_stranger
+from tests.support.worlds.world import CODEC, TENANT, World
 
 
 @pytest.fixture

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 import pytest
-from effort import sample_cases, scale_tries
-from memory_faults import Faults, FaultyEngine, FaultyLog, run_until_idle
-from world import CODEC, World
 
 from sluicegate.policies.rules import evaluate
 from sluicegate.processors.verify import verifier as verify
@@ -19,6 +16,10 @@ from sluicegate.schemas.events import EVENT_TYPES, Acknowledged, Started, TimerF
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.testing import tenant
+from tests.support.effort import sample_cases, scale_tries
+from tests.support.engines.memory_faults import Faults, FaultyEngine, FaultyLog, run_until_idle
+from tests.support.generators.altered_events import altered
+from tests.support.worlds.world import CODEC, World
 
 JOURNALED = ("job.decisions", "job.results", "approval.events")
 ALTERED = (
@@ -54,57 +55,6 @@ def world() -> World:
     world.log.produce("job.intents", b"deployer", b"rubbish")
     world.run()
     return world
-
-
-def other(value: Any) -> Any:
-    """Another value of the same kind."""
-    match value:
-        case bool():
-            return not value
-        case int():
-            return value + 1
-        case float():
-            return value + 0.125
-        case str():
-            return value + "x"
-        case bytes():
-            return value + b"x"
-        case None:
-            return "x"
-        case list():
-            return value[1:] if value else ["x"]
-        case dict():
-            return {**value, "x": b"x"}
-    return msgspec.structs.replace(
-        value, **{value.__struct_fields__[0]: other(getattr(value, value.__struct_fields__[0]))}
-    )
-
-
-WORDS = {
-    "decision": ("ALLOW", "DENY"),
-    "outcome": {"Closed": ("failed", "denied"), "Resolved": ("expired", "denied"), "Resolution": ("expired", "denied")},
-    "verdict": ("deny", "approve"),
-    "kind": ("lost_attempt", "intent"),
-    "output_safety_decision": ("QUARANTINE", "REDACT"),
-}
-
-
-def altered(record: Record, field: str) -> Record | None:
-    """The record with one field changed, or None where no other value fits the schema."""
-    event = CODEC.decode(record.value)
-    value = getattr(event, field)
-    choices: Any = WORDS.get(field, ())
-    if isinstance(choices, dict):
-        choices = choices.get(type(event).__name__, ("lapsed", "lost") if value else ())
-    candidates = [word for word in choices if word != value] or [other(value), "ALLOW", 1, 0.5, True]
-    for candidate in candidates:
-        try:
-            encoded = CODEC.encode(msgspec.structs.replace(event, **{field: candidate}))
-        except (ValueError, TypeError, AttributeError):
-            continue
-        if encoded != record.value:
-            return msgspec.structs.replace(record, value=encoded)
-    return None
 
 
 def samples(world: World) -> Iterator[tuple[Record, str]]:
@@ -280,9 +230,8 @@ def test_another_meaning_of_a_rule_is_found(world: World, monkeypatch: pytest.Mo
 
 def test_records_deleted_from_the_front_are_found(world: World) -> None:
     """A topic that is kept forever begins at offset 0."""
-    from world import MASTER, OPERATORS
-
     from sluicegate.processors.verify.verifier import Verifier
+    from tests.support.worlds.world import MASTER, OPERATORS
 
     report = Verifier(CODEC, "default", 3, MASTER, OPERATORS, {("job.decisions", 0): 5}).run(world.records())
     assert [fault.kind for fault in report.faults] == ["truncated"]

@@ -6,8 +6,6 @@ from collections.abc import Iterator
 
 import msgspec
 import pytest
-from tree_world import KEY
-from world import CODEC, GATE, MASTER, OPERATORS, PEOPLE, TENANT, World
 
 from sluicegate.processors.verify.checkpoint import Checkpoint, decode_checkpoint, encode_checkpoint
 from sluicegate.processors.verify.report import VerifyReport
@@ -19,6 +17,8 @@ from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
 from sluicegate.streams.engines.memory import run_until_idle
 from sluicegate.streams.keys.identity import Ed25519Verifier
 from sluicegate.streams.log.scratch import StoredRecords
+from tests.support.worlds.tree_world import KEY
+from tests.support.worlds.world import CODEC, GATE, MASTER, OPERATORS, PEOPLE, TENANT, World
 
 Ends = dict[tuple[str, int], int]
 JOURNALS = tuple(processor.journal_topic for processor in PROCESSORS)

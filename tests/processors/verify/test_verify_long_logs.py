@@ -12,7 +12,6 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from world import CODEC, MASTER, OPERATORS, TENANT, World
 
 from sluicegate.processors.verify import parallel, payloads
 from sluicegate.processors.verify.checkpoint import Checkpoint
@@ -21,6 +20,7 @@ from sluicegate.processors.verify.verifier import Verifier
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.partitioner import choose_partition
+from tests.support.worlds.world import CODEC, MASTER, OPERATORS, TENANT, World
 
 
 @pytest.fixture(scope="module")

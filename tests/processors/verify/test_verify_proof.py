@@ -11,13 +11,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from cli_runner import Cli
-from erasure_world import SSN, ErasureWorld, finish, make_erasure_world, pay
-from test_verify_classes import build_worlds, edited
-from tree_world import KEY, LOG_KEY, SignedLog
-from world import CODEC, World
 
-from sluicegate.processors.tree.proof import Proof, build_proof
+from sluicegate.processors.tree.proof import build_proof
 from sluicegate.processors.verify.proof import check_proof, parse_proof
 from sluicegate.processors.verify.proven_job import ProvenPayload
 from sluicegate.schemas import events as ev
@@ -25,19 +20,14 @@ from sluicegate.schemas.errors import BadInput, NewerVersion, NoSuchJob
 from sluicegate.schemas.payload import job_hash
 from sluicegate.streams.keys.identity import Ed25519Signer
 from sluicegate.streams.log.notes import sign_note
+from tests.support.cli_runner import Cli
+from tests.support.worlds.erasure_world import SSN, ErasureWorld
+from tests.support.worlds.every_event import build_worlds, edited
+from tests.support.worlds.forged_proofs import RECIPIENT, forge, sign_anew, world
+from tests.support.worlds.tree_world import KEY, LOG_KEY, SignedLog
+from tests.support.worlds.world import CODEC, World
 
-RECIPIENT = "customer-4711"
-
-
-@pytest.fixture(scope="module")
-def world(tmp_path_factory: pytest.TempPathFactory) -> ErasureWorld:
-    """An approved payment of 840 USD that has run, and another that was denied."""
-    world = make_erasure_world(tmp_path_factory.mktemp("keys"))
-    pay(world, amount=840, to=RECIPIENT)
-    world.decide("j1", "approve", constraints='{"max_runtime_sec":30}')
-    finish(world, {"ssn": SSN})
-    pay(world, "j2", amount=1400)
-    return world
+__all__ = ["world"]
 
 
 @pytest.fixture(scope="module")
@@ -166,11 +156,6 @@ def test_nothing_can_be_added_to_the_signature(log: SignedLog, added: str) -> No
     assert check_proof(proof, [KEY]).faults == ["the file was changed after it was signed"]
 
 
-def sign_anew(proof: Proof) -> Proof:
-    proof.signature = sign_note(proof.build_statement(), KEY, LOG_KEY)
-    return proof
-
-
 def lower_amount(decision: ev.Decision) -> ev.Decision:
     facts = [msgspec.structs.replace(one, value=84.0) if one.name == "amount_usd" else one for one in decision.facts]
     return msgspec.structs.replace(decision, facts=facts)
@@ -208,14 +193,6 @@ def test_the_logs_key_cannot_make_a_false_history_fit(
     """The operator changes a record, and signs a new tree over it."""
     with closing(forge(world, cls, change)) as forged:
         assert message in " ".join(forged.check("j1", payload=True).faults)
-
-
-def forge(world: World, cls: type, change: Callable[[Any], Any], index: int = 0) -> SignedLog:
-    """Change the first event of a class, or that at ``index``, and sign a new tree."""
-    records = world.records()
-    at = [at for at, record in enumerate(records) if type(CODEC.decode(record.value)) is cls][index]
-    records[at] = msgspec.structs.replace(records[at], value=CODEC.encode(change(CODEC.decode(records[at].value))))
-    return SignedLog(world, records)
 
 
 @pytest.mark.parametrize(
@@ -293,9 +270,9 @@ def test_a_schema_of_a_later_release_asks_for_that_release(log: SignedLog) -> No
 def test_every_job_of_every_kind_of_world_has_a_proof() -> None:
     """Permits, edits, lost attempts, second reviews, workflows and audits give no false fault."""
     count = 0
-    for world in build_worlds():
-        jobs = dict.fromkeys((one.job_id, one.agent_id) for one in world.events("job.decisions", ev.Decision))
-        with closing(SignedLog(world)) as signed:
+    for tenant in build_worlds():
+        jobs = dict.fromkeys((one.job_id, one.agent_id) for one in tenant.events("job.decisions", ev.Decision))
+        with closing(SignedLog(tenant)) as signed:
             for job in [*jobs][:3] + [*jobs][3:][-2:]:
                 assert signed.check(*job, payload=True).faults == [], job
                 count += 1

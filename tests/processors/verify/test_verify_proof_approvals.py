@@ -2,23 +2,13 @@
 
 from __future__ import annotations
 
-import base64
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
-import test_gate_permits as permits
-import yaml
 from msgspec.structs import replace
-from permit_world import draft_coding_files, make_permit_world
-from test_gate_break_glass import world_with_break_glass
-from test_gate_confirmations import CONFIRMS, edit_rules
-from test_verify_classes import edited
-from test_verify_proof import forge
-from tree_world import SignedLog, verify_as_stranger
-from world import PEOPLE, World, agent_key, policy_files
 
 from sluicegate.policies.people.thresholds import Thresholds
 from sluicegate.processors.base.context import DEFAULT_DESK
@@ -37,44 +27,18 @@ from sluicegate.processors.verify.proven_job import ProofReport
 from sluicegate.schemas import events as ev
 from sluicegate.streams.control import state as control_state
 from sluicegate.streams.keys.identity import Ed25519Signer
+from tests.support.policies import permits
+from tests.support.policies.break_glass import world_with_break_glass
+from tests.support.policies.confirmations import CONFIRMS, edit_rules
+from tests.support.worlds.every_event import edited
+from tests.support.worlds.forged_proofs import forge
+from tests.support.worlds.permit_world import draft_coding_files, make_permit_world
+from tests.support.worlds.proven_approvals import FACTS, SIGNERS, build_files, make_world, send
+from tests.support.worlds.tree_world import SignedLog, verify_as_stranger
+from tests.support.worlds.world import World, agent_key
 
-SIGNERS: Final = {**PEOPLE, "ian": Ed25519Signer("person/ian", b"i" * 32)}
-"""Ken and Mia are in finance. Rosa owns the agent, and Ian is an intern."""
 TWO: Final = {"thresholds": [{"approve": 2, "from": ["finance"]}]}
-FACTS: Final = {"vip": {"path": "vip"}, "account": {"path": "account", "kind": "text"}}
 ALWAYS_SECOND: Final = {"approval_queue_policy": {}, "fatigue_controls": {"sampled_second_review_rate": 1.0}}
-
-
-def make_world(rule: dict[str, Any], **documents: Any) -> World:
-    return World(build_files(rule, **documents))
-
-
-def build_files(rule: dict[str, Any], signers: Mapping[str, Ed25519Signer] = SIGNERS, **documents: Any) -> Any:
-    people = [
-        {"id": name, "name": name.title(), "public_key": base64.b64encode(key.public()).decode()}
-        for name, key in signers.items()
-    ]
-    queues = {
-        "finance": {"members": ["ken", "mia", "rosa"], "escalates_to": "helpdesk"},
-        "helpdesk": {"members": ["ian"]},
-    }
-    wire = {"id": "wire", "match": {"topics": ["job.wire.*"]}, "decision": "require_approval", "reason": "money"}
-    files = {
-        "reviewers.yaml": yaml.safe_dump({"people": people, "queues": queues}),
-        "wires.yaml": yaml.safe_dump({"rules": [{**wire, "route": "finance", **rule}]}),
-        "actions.yaml": yaml.safe_dump(
-            {"actions": [{"topics": ["job.wire.*"], "risk_tags": ["read"], "facts": FACTS}]}
-        ),
-        **{f"{name}.yaml": yaml.safe_dump(document) for name, document in documents.items()},
-    }
-    found = policy_files(**files)
-    del found["safety-policy.yaml"]
-    return found
-
-
-def send(world: World, person: str, event: ev.Event) -> None:
-    world.signed(SIGNERS[person], "approval.verdicts", DEFAULT_DESK, event)
-    world.run()
 
 
 def decide(world: World, *people: str, job_id: str = "j1", verdict: str = "approve") -> None:

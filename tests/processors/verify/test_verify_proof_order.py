@@ -9,19 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
-import test_gate_permits as permits
-from audit_world import audit_world, build_audited_files
-from cli_runner import Cli
-from effort import scale_tries
 from msgspec.structs import replace
-from random_jobs import RandomJobs, build_files
-from test_audits import find
-from test_outputs_review import LEAKED
-from test_verify_proof import sign_anew
-from test_verify_proof_approvals import SIGNERS, make_world, send
-from test_verify_proof_approvals import build_files as build_wire_files
-from tree_world import KEY, SignedLog
-from world import CODEC, PEOPLE, World
 
 from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.processors.gate import requests
@@ -32,6 +20,18 @@ from sluicegate.processors.outputs import step as outputs_step
 from sluicegate.processors.verify.proof import check_proof
 from sluicegate.schemas import events as ev
 from sluicegate.streams.keys.identity import Ed25519Signer
+from tests.support.cli_runner import Cli
+from tests.support.effort import scale_tries
+from tests.support.generators.random_jobs import RandomJobs, build_files
+from tests.support.policies import permits
+from tests.support.policies.audits import find
+from tests.support.policies.outputs import LEAKED
+from tests.support.worlds.audit_world import audit_world, build_audited_files
+from tests.support.worlds.forged_proofs import sign_anew
+from tests.support.worlds.proven_approvals import SIGNERS, make_world, send
+from tests.support.worlds.proven_approvals import build_files as build_wire_files
+from tests.support.worlds.tree_world import KEY, SignedLog
+from tests.support.worlds.world import CODEC, PEOPLE, World
 
 Changes = Sequence[tuple[type | tuple[type, ...], dict[str, Any]]]
 ENDS: Final = (ev.Resolved, ev.Resolution)

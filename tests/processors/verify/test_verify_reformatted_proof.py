@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from reformatted_proofs import FORGERIES, REFORMATS, load_released_proof
 
 from sluicegate.cli.main import run
+from tests.support.generators.reformatted_proofs import FORGERIES, REFORMATS, load_released_proof
 
 
 def verify(folder: Path, content: bytes) -> int:

@@ -6,12 +6,12 @@ import subprocess
 from pathlib import Path
 
 import msgspec
-from next_version import build_next_version
-from project_sources import ROOT
-from released_logs import RELEASED_LOGS, Reports, read_log, record_logs, verify_logs
 
 from sluicegate.schemas.catalogue import list_released
 from sluicegate.schemas.events import EVENT_TYPES
+from tests.support.project_sources import ROOT
+from tests.support.releases.next_version import build_next_version
+from tests.support.releases.released_logs import RELEASED_LOGS, Reports, read_log, record_logs, verify_logs
 
 
 def list_faults(reports: dict[str, Reports]) -> list[tuple[str, object]]:
@@ -59,7 +59,7 @@ def test_a_next_version_verifies_them(tmp_path: Path) -> None:
     """It would have found a secret that 0.3.0 let pass, and says so."""
     command: list[Path | str] = [
         build_next_version(tmp_path).bin_dir / "python",
-        ROOT / "tests/support/released_logs.py",
+        ROOT / "tests/support/releases/released_logs.py",
         "verify",
     ]
     printed = subprocess.run([*command, RELEASED_LOGS], stdout=subprocess.PIPE, check=True, timeout=600).stdout

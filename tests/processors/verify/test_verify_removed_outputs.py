@@ -7,7 +7,16 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from erasure_world import (
+from msgspec.structs import replace
+
+from sluicegate.processors.clickhouse.projection import to_rows
+from sluicegate.processors.outputs import content_review
+from sluicegate.schemas.events import Output, Parked, Refused, Result
+from sluicegate.streams.contract.engine import OutputRecord, Record
+from sluicegate.streams.contract.topics import DEAD_LETTERS, OUTPUTS, RESULTS
+from sluicegate.streams.log.archiving import remove_output
+from sluicegate.streams.log.merkle import hash_record
+from tests.support.worlds.erasure_world import (
     FILES,
     SSN,
     TOKEN,
@@ -18,16 +27,7 @@ from erasure_world import (
     make_granted_job,
     make_quarantined_job,
 )
-from msgspec.structs import replace
-from world import CODEC, policy_files
-
-from sluicegate.processors.clickhouse.projection import to_rows
-from sluicegate.processors.outputs import content_review
-from sluicegate.schemas.events import Output, Parked, Refused, Result
-from sluicegate.streams.contract.engine import OutputRecord, Record
-from sluicegate.streams.contract.topics import DEAD_LETTERS, OUTPUTS, RESULTS
-from sluicegate.streams.log.archiving import remove_output
-from sluicegate.streams.log.merkle import hash_record
+from tests.support.worlds.world import CODEC, policy_files
 
 
 @pytest.fixture(params=["encrypted", "plain"])

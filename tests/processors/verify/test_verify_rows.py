@@ -7,9 +7,6 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
-from erasure_world import FILES
-from fixtures_clickhouse import project, record, sample
-from world import CODEC, TENANT, World, policy_files
 
 from sluicegate.admin import verify_log
 from sluicegate.clients.auditor import Auditor
@@ -24,6 +21,9 @@ from sluicegate.schemas.events import AttemptStarted
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.log.reading import Log
 from sluicegate.streams.settings import Settings
+from tests.support.fixtures.clickhouse import project, record, sample
+from tests.support.worlds.erasure_world import FILES
+from tests.support.worlds.world import CODEC, TENANT, World, policy_files
 
 Place = tuple[str, int, int]
 

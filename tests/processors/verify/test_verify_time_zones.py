@@ -9,11 +9,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from erasure_world import make_erasure_world
-from world import World, policy_files
 
 from sluicegate.policies.parsing import hours
 from sluicegate.schemas.events import Decision, Held
+from tests.support.worlds.erasure_world import make_erasure_world
+from tests.support.worlds.world import World, policy_files
 
 MONDAY_MS = int(datetime.datetime(2026, 12, 21, tzinfo=datetime.UTC).timestamp() * 1000)
 HOUR_MS = 3_600_000

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from cli_runner import Cli, CliResult
-from tree_world import KEY, SignedLog, verify_as_stranger
-from world import CODEC, World
 
 from sluicegate.processors.verify.tree import check_expiry
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.engine import Record, get_position
 from sluicegate.streams.contract.topics import TREE
 from sluicegate.streams.keys.identity import Ed25519Signer
+from tests.support.cli_runner import Cli, CliResult
+from tests.support.worlds.tree_world import KEY, SignedLog, verify_as_stranger
+from tests.support.worlds.world import CODEC, World
 
 Change = Callable[[list[Record]], list[Record]]
 

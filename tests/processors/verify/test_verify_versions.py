@@ -8,10 +8,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from erasure_world import TOKEN, finish, make_erasure_world, pay
-from renewal_world import RenewalWorld
-from tree_world import SignedLog, verify_as_stranger
-from world import CODEC, World
 
 from sluicegate.policies.output.review import Review
 from sluicegate.processors.base.control import Control
@@ -23,6 +19,10 @@ from sluicegate.schemas.key_ids import to_month
 from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import KEY_EVENTS
+from tests.support.worlds.erasure_world import TOKEN, finish, make_erasure_world, pay
+from tests.support.worlds.renewal_world import RenewalWorld
+from tests.support.worlds.tree_world import SignedLog, verify_as_stranger
+from tests.support.worlds.world import CODEC, World
 
 
 def change_last(world: World, cls: type, **changes: Any) -> list[Record]:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 import yaml
-from workflow_runs import journal, list_submitted_actions, summarize_simulation
 
 from sluicegate.policies.snapshot.workflow_files import read_workflows
 from sluicegate.policies.workflows.run import OpenRequest, StepEvent, SubmitAction
+from tests.support.worlds.workflow_runs import journal, list_submitted_actions, summarize_simulation
 
 
 def test_an_action_beside_an_approval_does_not_wait_for_it() -> None:

@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 import yaml
-from workflow_world import SUPPORT, WorkflowWorld, erasing_flow
-from world import OPERATOR, agent_key, policy_files
 
 from sluicegate.processors.gate import step as gate
 from sluicegate.schemas.events import ApprovalRequest, Intent, Refused, RunCommand, RunEnded, RunStarted, StepChanged
 from sluicegate.schemas.sealing import AES_256_GCM
+from tests.support.worlds.workflow_world import SUPPORT, WorkflowWorld, erasing_flow
+from tests.support.worlds.world import OPERATOR, agent_key, policy_files
 
 
 def chain(steps: str, **overrides: Any) -> dict[str, str]:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from workflow_world import WorkflowWorld
 
 from sluicegate.processors.workflows.state import job_id
+from tests.support.worlds.workflow_world import WorkflowWorld
 
 BOOK, UNDO = job_id("r1", "book", 1), job_id("r1", "undo", 1)
 WARNING = "`book` may have taken effect and is not undone: check it by hand"

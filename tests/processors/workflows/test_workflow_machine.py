@@ -8,18 +8,19 @@ from typing import Any, Final
 import pytest
 from hypothesis import HealthCheck, assume, given, settings
 from hypothesis import strategies as st
-from random_workflows import Journal, World, definition_of, document
+
+from tests.support.generators.random_workflows import Journal, RandomWorkflowWorld, definition_of, document
 
 MOVES_MAX: Final = 400
 """Every run ends within this many successful moves."""
 
 
 def check_any_order(rng: Random) -> None:
-    """Answer a run in any order, then all that it still waits for; `World` checks each step of it."""
+    """Answer a run in any order, then all that it still waits for; `RandomWorkflowWorld` checks each step of it."""
     definition = definition_of(document(rng))
     assume(definition is not None)
     assert definition is not None
-    world = World(definition, rng.choice([{}, *({"x": x} for x in range(4))]))
+    world = RandomWorkflowWorld(definition, rng.choice([{}, *({"x": x} for x in range(4))]))
     for _ in range(rng.randint(0, 40)):
         moves = world.moves()
         if rng.random() < 0.1 or not moves:
@@ -35,7 +36,7 @@ def check_any_order(rng: Random) -> None:
     assert (again.run, again.effects) == (world.run, world.journal.effects)
 
 
-def steer(world: World, rng: Random) -> None:
+def steer(world: RandomWorkflowWorld, rng: Random) -> None:
     """Send an operator's command, or a stale event that the run no longer waits for."""
     name = rng.choice(list(world.definition.steps))
     stale = [
@@ -62,7 +63,7 @@ def check_retries_complete(rng: Random) -> None:
     assume(definition is not None)
     assert definition is not None
     payload = {"x": rng.choice([0, 1, 3])}
-    plain, world = World(definition, payload), World(definition, payload)
+    plain, world = RandomWorkflowWorld(definition, payload), RandomWorkflowWorld(definition, payload)
     finish(plain)
     assume(plain.run.outcome == "completed")
     for _ in range(rng.randint(1, 40)):
@@ -89,7 +90,7 @@ def steady(found: dict[str, Any]) -> dict[str, Any]:
     return {"name": found["name"], "trigger": found["trigger"], "steps": steps}
 
 
-def finish(world: World) -> None:
+def finish(world: RandomWorkflowWorld) -> None:
     """Answer every step successfully until the run ends."""
     for _ in range(MOVES_MAX):
         if world.run.outcome is None:
@@ -97,7 +98,7 @@ def finish(world: World) -> None:
     assert world.run.outcome is not None, f"never ends: {world.run}"
 
 
-def done(world: World) -> set[str]:
+def done(world: RandomWorkflowWorld) -> set[str]:
     """The actions that were done and count."""
     steps = world.definition.steps
     return {name for name, state in world.run.steps.items() if steps[name].topic and state.outcome == "done"}

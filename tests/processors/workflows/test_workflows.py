@@ -7,8 +7,6 @@ from pathlib import Path
 
 import pytest
 import yaml
-from workflow_world import REFUND, SUPPORT, WorkflowWorld, erasing_flow
-from world import ARTICLE, TENANT, agent_key, policy_files
 
 from sluicegate.schemas.events import (
     ApprovalRequest,
@@ -22,6 +20,8 @@ from sluicegate.schemas.events import (
     RunStarted,
     Trigger,
 )
+from tests.support.worlds.workflow_world import REFUND, SUPPORT, WorkflowWorld, erasing_flow
+from tests.support.worlds.world import ARTICLE, TENANT, agent_key, policy_files
 
 
 @pytest.fixture

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import web_world
-from browsing import LogIn, address, find_accessibility_faults
 from playwright.sync_api import expect
 
-from bench.page.history import generate_history
 from sluicegate.web.access.url_token import add_token
+from tests.bench.page.history import generate_history
+from tests.support.web import web_world
+from tests.support.web.browsing import LogIn, address, find_accessibility_faults
 
 CONTROLS = {"link", "button", "textbox", "searchbox", "combobox", "checkbox", "radio", "spinbutton", "image"}
 STOPS_MAX = 200

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import web_world
-from agents_world import simulate_month
-from browsing import LogIn, address, find_accessibility_faults
 from playwright.sync_api import Locator, Page, expect
 
-from bench.page.history import DAY_MS, History
+from tests.bench.page.history import DAY_MS, History
+from tests.support.web import web_world
+from tests.support.web.agents_world import simulate_month
+from tests.support.web.browsing import LogIn, address, find_accessibility_faults
 
 PAINTED = """async () => {
   const chart = document.querySelector("[aria-labelledby=quarantines]");

@@ -5,9 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import msgspec
-from browsing import LogIn, address, find_accessibility_faults
 from playwright.sync_api import expect
-from web_world import WebUi
 
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
@@ -17,6 +15,8 @@ from sluicegate.policies.calls.knowledge import Knowledge
 from sluicegate.policies.calls.shell import read_shell
 from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.streams.settings import Settings
+from tests.support.web.browsing import LogIn, address, find_accessibility_faults
+from tests.support.web.web_world import WebUi
 
 
 def test_a_reviewer_reads_which_target_nobody_named(play: Settings, log_in: LogIn) -> None:

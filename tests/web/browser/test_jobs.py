@@ -6,17 +6,17 @@ import subprocess
 import sys
 from pathlib import Path
 
-import web_world
-from browsing import LogIn, address, find_accessibility_faults, session_headers
 from playwright.sync_api import expect
-from waiting import until
 
-from bench.page.history import History, generate_history
 from sluicegate.clients.agent import Agent
 from sluicegate.processors.verify.proof import check_proof, parse_proof
 from sluicegate.streams.keys.folder import load_public_keys
 from sluicegate.streams.log.notes import list_log_keys
 from sluicegate.streams.settings import Settings
+from tests.bench.page.history import History, generate_history
+from tests.support.waiting import until
+from tests.support.web import web_world
+from tests.support.web.browsing import LogIn, address, find_accessibility_faults, session_headers
 
 
 def test_an_auditor_finds_large_payments_that_nobody_approved(world: web_world.WebUi, log_in_offline: LogIn) -> None:

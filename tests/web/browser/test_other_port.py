@@ -9,12 +9,12 @@ from typing import Any
 
 import httpx2
 import pytest
-from browsing import LogIn, address, logged_in
 from playwright.sync_api import Page, expect
-from reviewing import advance, refund, verdicts
-from web_world import WebUi
 
 from sluicegate.web.access.logins import create_link_code
+from tests.support.web.browsing import LogIn, address, logged_in
+from tests.support.web.reviewing import advance, refund, verdicts
+from tests.support.web.web_world import WebUi
 
 PATHS = ("/", "/requests/r1", "/jobs", "/login", "/settings", "/api/requests", "/events", "/nothing", "/worker.js")
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from browsing import LogIn, address, find_accessibility_faults
 from playwright.sync_api import expect
 
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
 from sluicegate.schemas.session import Session
 from sluicegate.streams.settings import Settings
+from tests.support.web.browsing import LogIn, address, find_accessibility_faults
 
 LANDLORD = "DE89 landlord <b>"
 

@@ -5,10 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-import web_world
-from browsing import CHROMIUM, WAIT_MS, LogIn, logged_in
 from playwright.sync_api import Browser, expect
-from waiting import until
+
+from tests.support.waiting import until
+from tests.support.web import web_world
+from tests.support.web.browsing import CHROMIUM, WAIT_MS, LogIn, logged_in
 
 PHONE: dict[str, Any] = {"viewport": {"width": 360, "height": 740}, "has_touch": True, "is_mobile": True}
 ENDPOINT = "https://fcm.googleapis.com/fcm/send/device"

@@ -8,18 +8,18 @@ import subprocess
 import sys
 from pathlib import Path
 
-import web_world
-from browsing import LogIn, address, find_accessibility_faults
 from playwright.sync_api import Page, expect
-from policy_world import PublishingTenant
 
-from bench.page.history import generate_history as history
 from sluicegate.admin.active_policy import load_control_state
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.seeds import create_auditor_keyring
 from sluicegate.streams.settings import Settings, settings_to_env
 from sluicegate.web.services.replay import build_report
 from sluicegate.web.site.permissions import ActivePolicy
+from tests.bench.page.history import generate_history as history
+from tests.support.web import web_world
+from tests.support.web.browsing import LogIn, address, find_accessibility_faults
+from tests.support.web.policy_world import PublishingTenant
 
 REPORT_MS = 90_000
 

@@ -7,12 +7,12 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from browsing import WAIT_MS, LogIn, address, ask, find_accessibility_faults, outcome
 from playwright.sync_api import Page, expect
 
 from sluicegate.clients.agent import Agent
 from sluicegate.streams.settings import Settings
 from sluicegate.web.services.presence import find_missing_services
+from tests.support.web.browsing import WAIT_MS, LogIn, address, ask, find_accessibility_faults, outcome
 
 SCREENS: Final = ("/", "/?several=yes", "/me", "/board", "/jobs/deploy-001", "/playground")
 

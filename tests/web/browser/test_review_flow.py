@@ -8,13 +8,13 @@ from typing import Any
 
 import msgspec
 import pytest
-from browsing import LogIn, address, find_accessibility_faults, logged_in
 from playwright.sync_api import Locator, Page, Route, expect
-from reviewing import advance, refund, rich, verdicts
-from web_world import WebUi as World
 
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.web.review.delivery import UNDO_MS
+from tests.support.web.browsing import LogIn, address, find_accessibility_faults, logged_in
+from tests.support.web.reviewing import advance, refund, rich, verdicts
+from tests.support.web.web_world import WebUi as World
 
 UNCOVERED = """it => {
     const box = it.getBoundingClientRect();

@@ -5,15 +5,15 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from browsing import LogIn, address, ask, session_headers
-from notify_process import running_notify
-from notify_world import CHANNEL
-from notify_world import world as outside_world
-from waiting import until
 
 from sluicegate.cli.main import run
 from sluicegate.clients.agent import Agent
 from sluicegate.streams.settings import Settings
+from tests.support.servers.notify_process import running_notify
+from tests.support.servers.notify_world import CHANNEL
+from tests.support.servers.notify_world import world as outside_world
+from tests.support.waiting import until
+from tests.support.web.browsing import LogIn, address, ask, session_headers
 
 JOB, SERVICE = "with-title", "zebra-checkout"
 LINE = f"Deploy “{SERVICE}” “2.4” (“production”)"

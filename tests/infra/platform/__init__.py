@@ -1,0 +1,1 @@
+"""Tests of Sluicegate with the programs that operators use (`make test-platform`)."""

@@ -1,0 +1,1 @@
+"""Run a small step on both stream engines, and inject faults into them."""

@@ -1,0 +1,1 @@
+"""Hostile handlers, and the sandbox and network proxy that they run against."""

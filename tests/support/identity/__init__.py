@@ -1,0 +1,1 @@
+"""Forged records, published to a running tenant."""

@@ -1,0 +1,1 @@
+"""Second implementations, written without the product's code, against which tests compare its results."""

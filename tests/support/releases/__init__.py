@@ -1,0 +1,1 @@
+"""The logs of earlier releases, and an imaginary next release."""

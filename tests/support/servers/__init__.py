@@ -1,0 +1,1 @@
+"""Programs and services that a tenant talks to, on loopback."""

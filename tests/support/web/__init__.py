@@ -1,0 +1,1 @@
+"""Drive the web UI, in this process or in Chromium."""
