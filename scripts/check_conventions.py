@@ -92,7 +92,7 @@ def check_file(path: Path, source: str) -> Iterator[str]:
     if is_test_file:
         checks.append((find_undocumented_tests, "state the rule that the test checks"))
         checks.append((find_sleeps_and_skips, "a test waits for an event (tests/support/waiting.py), and always runs"))
-    if path.parts[0] != "tests":
+    if path.parts[0] not in ("scripts", "tests"):  # only what users run
         checks.append((find_possessive_groups, "write `(?>ab)*+` instead of `(?:ab)*+`"))
     for check, advice in checks:
         for problem in check(source):

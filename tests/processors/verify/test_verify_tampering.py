@@ -1,4 +1,4 @@
-"""`verify` finds a journal that was moved, a pause that was ignored, a stalled partition and a false acknowledgement."""
+"""`verify` finds a moved journal, an ignored pause, a stalled partition and a false acknowledgement."""
 
 from __future__ import annotations
 
