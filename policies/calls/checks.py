@@ -1,4 +1,19 @@
-"""Check what a policy says about calls: its tables of programs, its lists and front ends, and their use. Pure."""
+"""Check what a policy says about calls: its tables of programs, its lists and front ends, and their use. Pure.
+
+A mistake in these settings could silently let calls through, so it is reported when the policy is loaded. For example,
+the author of this entry expects a tag that the entry does not give:
+
+    >>> from sluicegate.policies.snapshot.load import parse_bundle
+    >>> table = '''
+    ... programs:
+    ...   - commands: [shopctl purge]
+    ...     effect: read
+    ...     examples: {shopctl purge: [delete]}
+    ... '''
+    >>> parse_bundle({"programs.yaml": table})
+    Traceback (most recent call last):
+    sluicegate.policies.parsing.faults.PolicyFaults: ...this command gets the tags [read]...
+"""
 
 from __future__ import annotations
 
@@ -23,15 +38,15 @@ EXAMPLE_WORKSPACE: Final = "/home/dev/shop"
 
 
 def check_calls(sources: Iterable[Source], models: Mapping[str, BaseModel | None]) -> None:
-    """Record the faults in each source. Does nothing if any document is invalid."""
+    """Add the errors and warnings that are found to each source.
+
+    ``models`` maps the name of each file to its parsed document, or to None if it is invalid. Nothing is checked while
+    any document is invalid, because a name that seems to be missing may be defined there.
+    """
     if None in models.values():
         return
     documents = [(source, models[source.file]) for source in sources]
-    lists: dict[str, str] = {}
-    for source, model in documents:
-        for name in model.lists if isinstance(model, ListsDocument) else ():
-            if lists.setdefault(name, source.file) != source.file:
-                source.add_fault(("lists", name), f"`{lists[name]}` has a list `{name}` too", "rename one", at_key=True)
+    lists = _collect_list_names(documents)
     front_ends = {name for _, model in documents if isinstance(model, BundleDocument) for name in model.front_ends}
     tables = [(source, model) for source, model in documents if isinstance(model, ProgramsDocument)]
     rules = [rule for _, model in documents for rule in _list_rules(model)]
@@ -46,12 +61,28 @@ def check_calls(sources: Iterable[Source], models: Mapping[str, BaseModel | None
     are_valid = [_check_notation(source, table) for source, table in tables]
     if all(are_valid):
         knowledge = Knowledge([table for _, table in tables])
-        # A published policy must load also after the shipped tables have changed.
-        for source, table in (pair for pair in tables if pair[0].has_text):
-            check_examples(source, table, knowledge)
+        for source, table in tables:
+            # A published policy has no source text. Its examples are not run again, because it must still load after
+            # the shipped tables have changed.
+            if source.has_text:
+                check_examples(source, table, knowledge)
+
+
+def _collect_list_names(documents: Iterable[tuple[Source, BaseModel | None]]) -> set[str]:
+    """Return the names of all lists, and record an error for each name that two files define."""
+    file_by_name: dict[str, str] = {}
+    for source, model in documents:
+        if not isinstance(model, ListsDocument):
+            continue
+        for name in model.lists:
+            first_file = file_by_name.setdefault(name, source.file)
+            if first_file != source.file:
+                source.add_fault(("lists", name), f"`{first_file}` has a list `{name}` too", "rename one", at_key=True)
+    return {*file_by_name}
 
 
 def _check_actions(source: Source, document: ActionsDocument, lists: Iterable[str], front_ends: set[str]) -> None:
+    """Record an error for each list or front end that an action names and no document defines."""
     for index, entry in enumerate(document.actions):
         for key, noun, known in (
             ("known_targets", "list", {*lists}),
@@ -70,6 +101,7 @@ def _list_rules(model: BaseModel | None) -> list[Rule]:
 
 
 def _warn_of_unused_targets(source: Source, document: ActionsDocument, rules: Sequence[Rule]) -> None:
+    """Warn if an action declares `targets`, but a rule allows its calls and no rule asks whether a target is known."""
     matches = [rule.match for rule in rules]
     named_tags = {tag for match in matches for tag in (*(match.risk_tags or ()), *(match.risk_tags_all or ()))}
     if "unknown_target" in named_tags or any(match.risk_tags_only is not None for match in matches):
@@ -83,14 +115,18 @@ def _warn_of_unused_targets(source: Source, document: ActionsDocument, rules: Se
 
 
 def _warn_of_any_in_allow(source: Source, document: RulesDocument) -> None:
+    """Warn of `any` in a rule that allows: one good recipient would let a mail to ten strangers through."""
     for index, rule in enumerate(document.rules):
-        for fact, test in rule.match.get_fact_tests().items() if rule.decision.startswith("allow") else ():
+        if not rule.decision.startswith("allow"):
+            continue
+        for fact, test in rule.match.get_fact_tests().items():
             if isinstance(test, dict) and "any" in test:
                 message = f"one entry of `{fact}` is enough for this rule to allow, whatever the others are"
                 source.add_fault(("rules", index, "match", fact), message, "write `every`", severity="warning")
 
 
 def _check_notation(source: Source, table: ProgramsDocument) -> bool:
+    """Record the errors in a table's options, roles and regular expressions. Return whether it has none."""
     count = len(source.faults)
     for index, entry in enumerate(table.programs):
         if (problem := find_notation_problem(entry)) is not None:
@@ -103,7 +139,7 @@ def _check_notation(source: Source, table: ProgramsDocument) -> bool:
 
 
 def check_examples(source: Source, table: ProgramsDocument, knowledge: Knowledge) -> None:
-    """Record a fault for each example that gets other tags than it says."""
+    """Record an error for each example command whose tags differ from those that the table expects."""
     for index, entry in enumerate(table.programs):
         for command, expected in entry.examples.items():
             tags = collect_tags(read_shell(command, knowledge, make_place(EXAMPLE_WORKSPACE)))

@@ -1,4 +1,14 @@
-"""The effects that a call can have: the risk tag of each, and its words for reviewers. Pure."""
+"""The kinds of effect that a call can have, each with its risk tag and its description for reviewers. Pure.
+
+A reviewer can overlook one deletion in a long list of harmless reads. This module therefore ranks effects, and leaves
+out routine effects whenever a call has a serious one:
+
+    >>> effects = [Effect("read", "README.md"), Effect("delete_outside", "~/mail")]
+    >>> sorted(collect_tags(effects))
+    ['delete', 'read']
+    >>> [describe_effect(effect) for effect in select_shown(effects)]
+    ['deletes outside the workspace: `~/mail`']
+"""
 
 from __future__ import annotations
 
@@ -64,8 +74,9 @@ _KINDS_WITHOUT_NAME: Final = frozenset(
     "unknown_target send fetch database_write new_code unknown_usage unknown_value unknown_sql unreadable "
     "outside_argument risky_task".split()
 )
-"""Their subject can be any words of the call."""
+"""The kinds whose subject can be any text of the call, such as SQL with personal data. A title never quotes it."""
 _PLAIN_NAME: Final = re.compile(r"(?!.*[0-9A-Za-z]{20})[\w./~* -]{1,120}")
+"""Matches a short name or path, such as `src/app.py`. A run of 20 letters and digits is refused: it may be a token."""
 _RANKS: Final = {kind: rank for rank, kind in enumerate(KINDS)}
 
 
@@ -80,25 +91,31 @@ def get_rank(effect: Effect) -> int:
 
 
 def select_serious(effects: Iterable[Effect]) -> list[Effect]:
-    """Return the effects beyond the routine of a workspace."""
+    """Return the effects that are not everyday work in a workspace."""
     return [effect for effect in effects if KINDS[effect.kind].tag not in ROUTINE_TAGS]
 
 
 def select_shown(effects: Iterable[Effect]) -> list[Effect]:
-    """Return the effects that a reviewer should see, the most serious first, each kind before any repetition."""
-    ranked = sorted(
-        dict.fromkeys(msgspec.structs.replace(one, scope_kind=None, scope="") for one in effects), key=get_rank
-    )
-    shown = select_serious(ranked) or ranked
-    firsts = [*{effect.kind: effect for effect in reversed(shown)}.values()][:SHOWN_MAX]
-    others = [effect for effect in shown if effect not in firsts][: SHOWN_MAX - len(firsts)]
-    return [effect for effect in shown if effect in firsts or effect in others]
+    """Return at most `SHOWN_MAX` effects for a reviewer to see, the most serious first.
+
+    The first effect of each kind is chosen before any repetition, so that fifty deletions cannot hide one upload.
+    """
+    without_scopes = (msgspec.structs.replace(effect, scope_kind=None, scope="") for effect in effects)
+    ranked = sorted(dict.fromkeys(without_scopes), key=get_rank)
+    candidates = select_serious(ranked) or ranked
+    # In reverse order, the first effect of a kind overwrites the later ones.
+    first_by_kind = {effect.kind: effect for effect in reversed(candidates)}
+    firsts = [*first_by_kind.values()][:SHOWN_MAX]
+    repetitions = [effect for effect in candidates if effect not in firsts]
+    chosen = firsts + repetitions[: SHOWN_MAX - len(firsts)]
+    return [effect for effect in candidates if effect in chosen]
 
 
 def describe_effect(effect: Effect) -> str:
     """Describe an effect in English. The agent wrote what is in backticks, so escape the result before showing it."""
     phrase = KINDS[effect.kind].phrase if effect.kind in KINDS else effect.kind
-    subject = effect.subject.replace("`", "'")  # so that the quotation cannot end itself
+    # A backtick in the subject would end the quotation, and the agent's text after it would look like ours.
+    subject = effect.subject.replace("`", "'")
     return f"{phrase}: `{subject}`" if subject else phrase
 
 

@@ -1,4 +1,17 @@
-"""The effects of one program with its expanded words: the table says what role each word has. Pure."""
+"""The effects of one program with its expanded words. Pure.
+
+The table in `programs.py` gives each word a role, and this module turns the roles into effects. It also follows
+programs that start other programs, so that a harmless wrapper cannot hide what it runs:
+
+    >>> reader = InvocationReader(Knowledge(), Place("/home/dev/shop"), read_script=lambda script, context: None)
+    >>> words = [Value(text) for text in "timeout 5 env A=1 rm -r ../other".split()]
+    >>> reader.read(words, Context(folders=frozenset(["/home/dev/shop"])))
+    >>> [(effect.kind, effect.subject) for effect in reader.effects]
+    [('delete_outside', '/home/dev/other')]
+
+The project's own scripts and tasks cannot be read from a command, so they are judged by their names and arguments:
+`make test` runs the project's code, while `make deploy` also suggests a lasting change.
+"""
 
 from __future__ import annotations
 
@@ -29,8 +42,11 @@ from sluicegate.policies.parsing.normal_forms import is_under, parse_url
 from sluicegate.schemas.effects import Effect
 
 WORK_UNITS_MAX: Final = 4_000
-"""How much work one call may take; a unit is about one command or path. Loops count each round. The gate judges in a
-transaction, so a call that took many seconds would stop it again after each restart."""
+"""How much work one call may take. A unit is about one command or path, and each round of a loop counts.
+
+The gate judges inside a Kafka transaction. A call that took many seconds would make the transaction time out, and would
+do so again after each restart.
+"""
 WRAPPERS_MAX: Final = 12
 """How deeply programs may start each other."""
 Folders = frozenset[str | None]
@@ -38,32 +54,66 @@ Folders = frozenset[str | None]
 
 _ACCESSES: Final = frozenset(get_args(Access))
 _SYSTEM_FOLDER: Final = re.compile(r"(?:/usr(?:/local(?:/go)?)?|/opt/homebrew)?/s?bin")
+"""Matches the folders of installed programs, such as `/bin` and `/usr/local/bin`."""
 _TOOL_FOLDER: Final = re.compile(r"(?:.*/)?(?:node_modules/\.bin|\.?v?env/bin|vendor/bin)")
+"""Matches the folders of a project's tools, such as `node_modules/.bin` and `.venv/bin`."""
 _PYTHON: Final = re.compile(r"(python|pip)[23](?:\.[0-9]+)?")
+"""Matches `python3.12` or `pip3`, which the table lists without a version."""
 _ASSIGNMENT: Final = re.compile(r"([A-Za-z_]\w*)=(.*)", re.DOTALL | re.ASCII)
+"""Matches `NAME=value`."""
 _PLACEHOLDER: Final = re.compile(f"{REF_NAME}|{SAFE_WORD}|{UNKNOWN}")
 _REVISION_WITH_REF: Final = re.compile(rf"[\w{SAFE_WORD}][^:]*")
+"""Matches a revision that cannot be a path outside the repository or `HEAD:path`, such as `origin/main`."""
 _PLAIN_VALUE: Final = re.compile(rf"(?:[\w{SAFE_WORD}][\w.,+@{SAFE_WORD}-]*)?")
+"""Matches the value of a variable that is no path, option or command, such as `test`, `1.2` or nothing."""
+_PATH_LIST: Final = re.compile(rf"(?!-)[\w./:~@{SAFE_WORD}-]+")
+"""Matches the value of a variable that consists of paths, such as `./src:./lib`."""
 _PLAIN_ARGUMENT: Final = re.compile(r"[\w./:=@,+~-]+")
+"""Matches a word without spaces, wildcards or unknown parts, such as `--out=a.txt`."""
 _SUBCOMMAND: Final = re.compile(r"[A-Za-z][\w:-]*")
+"""Matches a word that may be a subcommand, such as `sync` or `cache:clear`."""
 _DECISIVE_WORD: Final = re.compile(
     r"-[A-Za-z]?[fryRH][A-Za-z]?\Z|--.*(?:force|hard|overwrite|yes|all|recursive|admin|host|server|url|remote|exec)"
     r"|--(?:dry|no-?op|simulate|what-?if)|.*[@:]|\w+=|(?:.*=)?\d+(?:\.\d+){3}"
 )
-"""Options that commonly make a command do more, do it elsewhere, or only pretend; addresses; and assignments."""
+"""Matches the start of a word that can change what an unknown program does.
+
+These are options that commonly make it do more (`-f`, `--all`), act elsewhere (`--host`) or only pretend (`--dry-run`),
+addresses (`ann@host`, `10.0.0.1`), and assignments (`env=prod`).
+"""
 _SUBCOMMAND_WORDS_MAX: Final = 2
 _PATH_LIKE: Final = re.compile(r"[/~]|\.\.?(?:/|\Z)|\.[A-Za-z]|.*/\.")
+"""Matches the start of a path that may lead outside or to a hidden file: `/etc`, `~`, `../a`, `.env`, `a/.git`."""
 _COMMAND_LIKE: Final = re.compile(
     r"`|\$\(|(?:\A|[;&|=]\s*)(?:rm|sudo|sh|bash|curl|wget|git|dd|mv)\s|\Adata:|\w\.\w{1,64}\((?:\)|[\"'])|\bimport \w+;"
 )
+"""Finds code in an argument: `$(id)`, `x; rm -r src`, `os.system('id')`, `import os;`, or a `data:` URL."""
 _URL_LIKE: Final = re.compile(r"[a-z][a-z0-9+]*://")
+"""Matches the start of a URL, such as `https://` or `git+ssh://`."""
+_REMOTE_PACKAGE: Final = re.compile(r"[\w-]+(?:\.[\w-]+)+/.*@|(?:npm|jsr):|git@|git(?:hub|lab)\.com/")
+"""Matches the start of code that a tool downloads: `example.net/x@v1`, `npm:left-pad`, `github.com/a/b`."""
+_TASK_NAME: Final = re.compile(rf"[\w@][\w:.@/+{SAFE_WORD}-]*|\.?/.*|:[\w:-]+")
+"""Matches a task or script, such as `test:unit`, `./build.sh` or Gradle's `:app:test`."""
+_OPTION_PREFIX: Final = re.compile(r"\A-[\w.-]*=|\A-[A-Za-z](?=[/~])|\A\w+=")
+"""Matches what precedes the value in `--out=/tmp/a`, `-o/tmp/a` and `OUT=/tmp/a`."""
+_REVISION_PREFIX: Final = re.compile(r"\A:(?:\([^)]*\)|[!^/]*)|\A[^:]*:")
+"""Matches what precedes the path in git's `HEAD:src/a.py`, `:!src` and `:(top)src`."""
+_FILE_TO_SEND: Final = re.compile(r"[\w.\[\]-]*=?[@<]([^;]*)")
+"""Captures the file in curl's `@a.json`, `name=<a.txt` and `file=@a.png;type=image/png`."""
+_LOCAL_DATABASE: Final = re.compile(r"[A-Za-z_][\w-]*|/[\w./-]*|")
+"""Matches a name without a dot (`shop_dev`), the path of a socket, or nothing."""
+_READS_OWN_INPUT: Final = re.compile(r"\b(?:read|head|od|xxd|hexdump)\b.*\n.")
+"""Finds a command such as `head -c 1` that can consume the start of the next line of a script."""
 _CONSOLES: Final = frozenset("shell shell_plus dbshell runner console dbconsole eval exec tinker repl".split())
 """Commands of frameworks that run the code that they are given."""
 _IMAGE_BUILDS: Final = ("docker build", "docker buildx build", "podman build")
 _STDIN_PATHS: Final = ("-", "/dev/stdin", "/dev/fd/0")
 _JQ_BEYOND_INPUT: Final = re.compile(r'(?<![\w."])env\b|\$\s*ENV|\A\s*(?:import|include)\s')
+"""Finds where a jq filter reads more than its input: `env`, `$ENV`, `import` and `include`."""
 _CHECKING_WORDS: Final = frozenset("build check fmt format lint test tests typecheck".split())
+"""A task that starts with one of these words only checks something, as `test:migrate` does."""
 _LOOKING_WORDS: Final = frozenset("check generate logs show status studio version".split())
+"""A task that ends with one of these words only shows something, as `migrate:status` does."""
 _SERVICE_PORTS: Final = frozenset(
     map(int, "2019 2375 2376 2379 4646 5984 6379 6443 7474 8086 8123 8200 8500 9200 10250 11211 15672".split())
 )
@@ -75,7 +125,7 @@ class TooLong(Exception):
 
 
 class Context(NamedTuple):
-    """What a program starts with."""
+    """What a program starts with: its possible working folders, its input if known, and how deeply it is nested."""
 
     folders: Folders
     stdin: Stream | None = None
@@ -88,15 +138,17 @@ class InvocationReader:
     def __init__(self, knowledge: Knowledge, place: Place, read_script: Callable[[Value, Context], None]) -> None:
         self._knowledge, self._place, self._read_script = knowledge, place, read_script
         self.effects: dict[Effect, None] = {}
+        """The effects found so far, as an ordered set."""
         self.has_input = False
         """Whether a pipe or a file feeds the present command, even if its content is not known."""
-        self.uncertain: dict[Hashable, None] = {}
-        """The outputs and variables that can also be empty, each by its place in the call."""
+        self.possibly_empty: dict[Hashable, None] = {}
+        """The expansions that can be empty, such as `$(git ls-files -m)`, each identified by its position."""
         self.emptied: Collection[Hashable] = ()
-        """Those of them that are empty in the present reading of the call."""
+        """The expansions that are assumed to be empty in the current reading of the call."""
         self._has_changed_shell = False
         """Whether programs now get a variable that is not known to be harmless, or the input of an `exec <`."""
         self._created: set[str] = set()
+        """The paths whose content this call chooses. Running one of them runs code that nobody has seen."""
         self._work_units = 0
         self._word_readers: Mapping[str, Callable[[Value, Context], None]] = {
             "create": self._read_created,
@@ -123,7 +175,8 @@ class InvocationReader:
     def add(self, kind: str, value: Value, subject: str | None = None, scope: ScopeText = NO_SCOPE) -> None:
         """Record an effect of a word. The subject is by default the word itself. ``scope`` is what a permit names."""
         text = value.text if subject is None else subject
-        text = text if text.isascii() else _PLACEHOLDER.sub("…", text).replace(SEPARATOR, " ")
+        if not text.isascii():
+            text = _PLACEHOLDER.sub("…", text).replace(SEPARATOR, " ")
         self.effects[Effect(kind, text, "", value.start, value.end, *scope)] = None
 
     def charge_work(self, count: int = 1) -> None:
@@ -132,17 +185,22 @@ class InvocationReader:
         if self._work_units > WORK_UNITS_MAX:
             raise TooLong
 
-    def is_emptied(self, place: Hashable) -> bool:
-        """Note that a text can also be empty, and return whether it is empty in the present reading."""
-        self.uncertain[place] = None
-        return place in self.emptied
+    def is_emptied(self, position: Hashable) -> bool:
+        """Note that the expansion at a position can be empty, and return whether it is empty in the current reading."""
+        self.possibly_empty[position] = None
+        return position in self.emptied
 
     def resolve(self, text: str, folders: Folders) -> Folders:
-        """Return the paths that a word may name."""
+        """Return the paths that a word may name, one for each possible working folder. None is an unknown path."""
+        # Charge for classifying the paths later, which takes longer for deep paths, wildcards and braces.
         depth = text.count("/") + max((folder or "").count("/") for folder in folders)
-        has_wildcard = any({*"*?["} & {*(part or "")} for part in (text, *folders))
-        choices = 1 + ("{" in text) * min(text.count(","), 12) ** 2
-        self.charge_work(len(folders) * choices * (1 + depth * has_wildcard + depth // 8))
+        work_per_path = 1 + depth // 8
+        if any(_has_wildcard(part or "") for part in (text, *folders)):
+            work_per_path += depth
+        paths_per_folder = 1
+        if "{" in text:
+            paths_per_folder += min(text.count(","), 12) ** 2
+        self.charge_work(len(folders) * paths_per_folder * work_per_path)
         if UNKNOWN in text or REF_NAME in text:
             return frozenset([None])
         return frozenset(resolve_path(text, folder, self._place.home) for folder in folders)
@@ -151,44 +209,58 @@ class InvocationReader:
         self, access: Access, value: Value, folders: Folders, *, creates: bool = False, search: Search = READS_ALL
     ) -> None:
         """Record an access to a path. With ``creates``, the command chooses the file's content."""
+        # `-` is the standard input or output, except in `rm -`.
         if not value.text or (value.text == "-" and not access.startswith("delete")):
             return
         for path in sorted(self.resolve(value.text, folders), key=str):
             if path is None:
                 self.add("unknown_value", value)
                 continue
+            # After `cd /etc`, a reviewer must see `/etc/hosts` and not just `hosts`.
             shown = value.text if value.text.startswith(("/", "~")) or self._place.contains(path) else path
             for kind in self._knowledge.files.classify(access, path, self._place, search):
                 self.add(kind, value, shown, find_path_scope(kind, path, only_reads=access in ("read", "glob")))
+            # `sed -i d *.md` also edits `CLAUDE.md`.
             if access == "write" and value.is_pattern and may_be_instructions(path):
                 self.add("protected", value, shown)
+            # `echo ... > x.sh; sh x.sh` runs code that is not the project's.
             if access == "run" and any(is_under(path, created) for created in self._created):
                 self.add("new_code", value)
             if creates and path != self._place.workspace and path not in folders:
                 self._created.add(path)
 
     def check_parent(self, value: Value, folders: Folders) -> None:
-        """Record that a word gives access to the gate's keys, if it names a folder above them."""
-        if any(
-            path and self._knowledge.files.holds_keys(path, self._place) for path in self.resolve(value.text, folders)
-        ):
+        """Record the effect `secrets` if a word names a folder that has the gate's keys somewhere below it."""
+        paths = self._resolve_known(value.text, folders)
+        if any(self._knowledge.files.holds_keys(path, self._place) for path in paths):
             self.add("secrets", value)
 
+    def _resolve_known(self, text: str, folders: Folders) -> list[str]:
+        """Return the paths that a word may name, without the unknown ones."""
+        return [path for path in self.resolve(text, folders) if path]
+
     def check_variable(self, name: str, value: Value, folders: Folders | None) -> None:
-        """Check an assignment. ``folders`` is None if programs do not get the variable."""
+        """Check an assignment, which can change what later programs do, as `LD_PRELOAD=x.so` does.
+
+        ``folders`` are the possible working folders, or None if the variable is not exported to programs.
+        """
         knowledge, text = self._knowledge, value.text
         if UNKNOWN not in text and knowledge.matches_variable("harmless", f"{name}={text.replace(SAFE_WORD, '0')}"):
             return
         self._has_changed_shell |= folders is not None
+        # A reserved name counts even without `export`, because a variable such as `PATH` is exported already.
         if knowledge.matches_variable("reserved", name):
             self.add("unknown_variable", value, name)
-        elif folders is None:
             return
-        elif _PLAIN_VALUE.fullmatch(text):
-            self._check_name(value)
-        elif (url := parse_url(text)) is not None and url.is_loopback and url.scheme == "http":
+        if folders is None:
             return
-        elif re.fullmatch(rf"(?!-)[\w./:~@{SAFE_WORD}-]+", text) and "://" not in text:
+        if _PLAIN_VALUE.fullmatch(text):  # `RAILS_ENV=production` suggests a lasting change
+            self._check_risky_name(value)
+            return
+        url = parse_url(text)
+        if url is not None and url.is_loopback and url.scheme == "http":  # `API=http://localhost:3000`
+            return
+        if _PATH_LIST.fullmatch(text) and "://" not in text:
             for folder in text.split(":"):  # programs may load code from there, or write there
                 self.touch("run", value._replace(text=folder), folders)
         else:
@@ -197,66 +269,89 @@ class InvocationReader:
     # --- programs
 
     def read(self, words: Sequence[Value], context: Context, *, registry: str | None = None) -> Stream | None:
-        """Record the effects of a program, which may be fetched from ``registry``. Return its output if it is known."""
+        """Record the effects of a program with its arguments, and return its output if that is known.
+
+        ``registry`` is given if the program is downloaded when it is missing, such as `npm` for `npx jest`. Raises
+        TooLong.
+        """
         self.charge_work(1 + len(words) // 2 + sum(len(word.text) for word in words) // 200)
         if context.depth > WRAPPERS_MAX:
             raise TooLong
         program = self._find_program(words, context)
         if program is None:
             return None
+        # An effect of the command as a whole marks all of its words.
         whole = Value("", words[0].start, max(word.end for word in words))
-        match = self._knowledge.programs.match(program, words[1:])
-        if registry is not None and not (isinstance(match, Invocation) and match.entry.dev_tool == registry):
+        arguments = words[1:]
+        match = self._knowledge.programs.match(program, arguments)
+        # `npx jest` runs the well-known tool, but `npx pytest` runs whatever package has that name on npm.
+        is_from_registry = isinstance(match, Invocation) and match.entry.dev_tool == registry
+        if registry is not None and not is_from_registry:
             self.add("install", program)
         if isinstance(match, Mismatch):
-            is_unknown = match.kind == "unknown_program"
-            scope = self._find_unknown_scope(match.name, [program, *words[1:]], context) if is_unknown else NO_SCOPE
+            scope = NO_SCOPE
+            if match.kind == "unknown_program":
+                scope = self._find_unknown_scope(match.name, [program, *arguments], context)
             self.add(match.kind, match.value, match.name, scope)
             return None
-        return self._read_invocation(match, [program, *words[1:]], whole, context._replace(depth=context.depth + 1))
+        return self._read_invocation(match, [program, *arguments], whole, context._replace(depth=context.depth + 1))
 
     def _find_unknown_scope(self, name: str, words: Sequence[Value], context: Context) -> ScopeText:
-        """Return what a permit names for a program that the table lacks, if it gets only plain words and no input.
+        """Return what a permit can name for a program or subcommand that is not in the table.
 
-        The words must pass as arguments of the project's own code, and no part of one may name a file that matters.
+        For `shopctl cache clear --verbose images`, that is `shopctl cache clear --verbose` with any plain arguments.
+        For `shopctl cache clear --force`, it is only the exact command. A command with input, with unusual words or
+        with a path that matters gets no scope.
         """
         texts = [word.text for word in words]
-        is_plain = texts[0] != "eval" and all(map(_PLAIN_ARGUMENT.fullmatch, texts))
-        if not is_plain or not self._is_described_by_words(context):
+        program, arguments = texts[0], texts[1:]
+        is_plain = program != "eval" and all(map(_PLAIN_ARGUMENT.fullmatch, texts))
+        if not is_plain or not self._is_described_by_words(context) or not self._are_harmless(words[1:], context):
             return NO_SCOPE
-        trial = InvocationReader(self._knowledge, self._place, self._read_script)
-        for word in words[1:]:
-            trial._read_project_argument(word, context)
-            for part in re.split("[,:=@+]", word.text):
-                trial.touch("write", word._replace(text=re.sub(r"\A-+[\w-]*", "", part)), context.folders)
-        if any(effect.kind not in ("run_code", "write") for effect in trial.effects):
-            return NO_SCOPE
-        leading = [*takewhile(_SUBCOMMAND.fullmatch, texts[1:])]
-        known_count = len(name.split()) - 1
-        count = max(known_count, _SUBCOMMAND_WORDS_MAX)
-        # Without a subcommand its options decide what it does, and a wrapper may be given any program.
-        rest = texts[1 + len(leading[:count]) :]
-        is_open = any(text in self._knowledge.programs or _DECISIVE_WORD.match(text) for text in rest)
-        if len(leading) < max(1, known_count) or is_open or any(find_links(" ".join(rest))):
+
+        leading = [*takewhile(_SUBCOMMAND.fullmatch, arguments)]
+        # If the table knows the program, ``name`` has all subcommands up to the unknown one.
+        named_count = len(name.split()) - 1
+        subcommands = leading[: max(named_count, _SUBCOMMAND_WORDS_MAX)]
+        rest = arguments[len(subcommands) :]
+        # Without a subcommand, the options decide what the program does.
+        lacks_subcommand = len(leading) < max(1, named_count)
+        # If an argument is a known program, as in `shopctl run job rm`, this may be a wrapper for any program.
+        has_decisive_word = any(text in self._knowledge.programs or _DECISIVE_WORD.match(text) for text in rest)
+        if lacks_subcommand or has_decisive_word or any(find_links(" ".join(rest))):
             return "command", " ".join(texts)
         # Nobody knows what another option would do, so the permit names those that were approved.
         options = sorted({text.partition("=")[0] for text in rest if text.startswith(("-", "+"))})
-        return "program", " ".join([texts[0], *leading[:count], *options])
+        return "program", " ".join([program, *subcommands, *options])
+
+    def _are_harmless(self, arguments: Sequence[Value], context: Context) -> bool:
+        """Return whether words would pass as arguments of the project's code, even if each part is a file to write."""
+        # A separate reader keeps these hypothetical effects out of the result.
+        trial = InvocationReader(self._knowledge, self._place, self._read_script)
+        for word in arguments:
+            trial._read_project_argument(word, context)
+            for part in re.split("[,:=@+]", word.text):  # `--in=a.txt,.env` names two files
+                without_option = re.sub(r"\A-+[\w-]*", "", part)
+                trial.touch("write", word._replace(text=without_option), context.folders)
+        return all(effect.kind in ("run_code", "write") for effect in trial.effects)
 
     def _find_program(self, words: Sequence[Value], context: Context) -> Value | None:
-        """Return the name to look up in the table. A file of the project is read here, and may need no lookup."""
+        """Return the name to look up in the table, such as `python` for `/usr/bin/python3`.
+
+        Return None if there is nothing to look up, because the name is unknown or the program is a script such as
+        `./build.sh`. The effects are recorded here in those cases.
+        """
         program = words[0]
-        if (
-            {UNKNOWN, SAFE_WORD} & {*program.text.rpartition("/")[2]}
-            or UNKNOWN in program.text
-            or (program.is_pattern and program.text not in ("[", "[["))
-        ):
+        folder, slash, name = program.text.rpartition("/")
+        is_wildcard = program.is_pattern and program.text not in ("[", "[[")
+        if UNKNOWN in program.text or SAFE_WORD in name or is_wildcard:
             self.add("unknown_value", program)
             return None
-        folder, slash, name = program.text.rpartition("/")
-        name = python[1] if (python := _PYTHON.fullmatch(name)) else name
+        if versioned := _PYTHON.fullmatch(name):
+            name = versioned[1]
         if not slash or _SYSTEM_FOLDER.fullmatch(folder):
             return program._replace(text=name)
+        # `.venv/bin/pip install x` both runs a file of the project and does what `pip install` does.
         if name in self._knowledge.programs or _TOOL_FOLDER.fullmatch(folder):
             self.touch("run", program, context.folders)
             return program._replace(text=name)
@@ -264,34 +359,42 @@ class InvocationReader:
         return None
 
     def _read_project_program(self, words: Sequence[Value], context: Context) -> None:
+        """Read a script that the table does not describe, by its location, its name and its arguments."""
         self.touch("run", words[0], context.folders)
-        self._check_name(words[0], words[0].text.rpartition("/")[2])
+        self._check_risky_name(words[0], words[0].text.rpartition("/")[2])
         for word in words[1:]:
             self._read_project_argument(word, context)
 
     def _read_invocation(
         self, match: Invocation, words: Sequence[Value], whole: Value, context: Context
     ) -> Stream | None:
-        output = None
-        for use in match.uses:
-            if use.role == "folder":
-                moved = self.resolve(use.value.text, context.folders)
-                context = context._replace(folders=moved)
-        if match.effect in ("write", "run_code"):
-            self._touch_cwd("write" if match.effect == "write" else "run", whole, match.name, context.folders)
+        """Record the effects of a command that the table knows, and return its output if that is known."""
+        # `git -C ../other` changes the folder for all other words, so it comes first.
+        for folder in _list_values(match, "folder"):
+            context = context._replace(folders=self.resolve(folder.text, context.folders))
+
+        if match.effect == "write":
+            self._touch_cwd("write", whole, match.name, context.folders)
+        elif match.effect == "run_code":
+            self._touch_cwd("run", whole, match.name, context.folders)
         elif match.effect != "none":
             scope = _find_command_scope(match, words) if self._is_described_by_words(context) else NO_SCOPE
             self.add(match.effect, whole, match.name, scope)
+
         if match.searches_cwd:
-            role = "file" if reads_input(match.name, match.options) and not match.open_words else "search"
+            # `rg x` searches the working folder. `grep x` reads its input, unless a wildcard supplies `-r`.
+            only_reads_input = reads_input(match.name, match.options) and not match.option_wildcards
+            role = "file" if only_reads_input else "search"
             self._read_use(Use(role, whole._replace(text=".")), match, context)
+        output = None
         for use in match.uses:
-            if (read_rest := self._rest_readers.get(use.role)) is not None:
-                output = read_rest(match, context)
+            if use.role in self._rest_readers:
+                output = self._rest_readers[use.role](match, context)
             else:
                 self._read_use(use, match, context)
-        if any(use.role == "send_url" for use in match.uses):  # a permit for the URL does not cover a file
-            for upload in (use.value for use in match.uses if use.role == "read"):
+        if _list_values(match, "send_url"):
+            # In `curl -T report.pdf URL`, a permit for the URL must not cover the upload of any file.
+            for upload in _list_values(match, "read"):
                 self.add("send", upload)
         self._read_implied_paths(match, whole, context)
         self._read_stdin(match, whole, context)
@@ -299,15 +402,20 @@ class InvocationReader:
         return output or predict_output(words, context.stdin, workspace)
 
     def _read_implied_paths(self, match: Invocation, whole: Value, context: Context) -> None:
-        """Read what the table cannot say: a build copies its folder, and `wget` names a file after its URL."""
+        """Read the paths that a command uses without naming them, which the table's notation cannot express."""
         if match.name in _IMAGE_BUILDS:
-            files = [value for name, value in match.options if name in ("-f", "--file")]
-            sources = [use.value for use in match.uses if use.role == "source"]
-            self.check_parent(sources[-1] if len(sources) > len(files) else whole._replace(text="."), context.folders)
+            # `docker build .` can copy its whole folder into the image. The value of `-f` is a source too, but is not
+            # that folder.
+            dockerfiles = [value for name, value in match.options if name in ("-f", "--file")]
+            sources = _list_values(match, "source")
+            folder = sources[-1] if len(sources) > len(dockerfiles) else whole._replace(text=".")
+            self.check_parent(folder, context.folders)
         elif match.name == "wget" and not any(name in ("-O", "--spider") for name, _ in match.options):
-            for url in (use.value for use in match.uses if use.role == "url"):
-                name = url.text.partition("#")[0].partition("?")[0].rpartition("/")[2]
-                name = re.sub("%([0-9A-Fa-f]{2})", lambda escape: chr(int(escape[1], 16)), name)
+            # `wget https://example.com/.mcp%2Ejson` writes `./.mcp.json`.
+            for url in _list_values(match, "url"):
+                without_query = url.text.partition("#")[0].partition("?")[0]
+                escaped_name = without_query.rpartition("/")[2]
+                name = re.sub("%([0-9A-Fa-f]{2})", lambda escape: chr(int(escape[1], 16)), escaped_name)
                 self._read_created(url._replace(text=f"./{name}"), context)
 
     def _is_described_by_words(self, context: Context) -> bool:
@@ -318,26 +426,28 @@ class InvocationReader:
         return all(folder is not None and self._place.contains(folder) for folder in context.folders)
 
     def _touch_cwd(self, access: Access, whole: Value, name: str, folders: Folders) -> None:
+        """Record the effect of a program that works on its working folder, such as `git commit` or `pytest`."""
         for folder in sorted(self.resolve(".", folders), key=str):
             kinds = ["unknown_value"] if folder is None else self._knowledge.files.classify(access, folder, self._place)
             for kind in kinds:
+                # For routine work, a reviewer wants to see the program. Otherwise the folder is what matters.
                 subject = name if folder is None or kind in ("write", "run_code") else folder
-                self.add(kind, whole, subject, ("program", name) if kind == "run_code" else NO_SCOPE)
+                scope: ScopeText = ("program", name) if kind == "run_code" else NO_SCOPE
+                self.add(kind, whole, subject, scope)
 
     def _read_stdin(self, match: Invocation, whole: Value, context: Context) -> None:
-        """Read the input of a shell or a database client that has no other commands."""
+        """Read the input of a shell or a database client as code, as in `echo 'rm -r src' | bash`."""
         role, stdin = match.entry.stdin, context.stdin
-        has_script = any(use.role in ("shell", "sql") or (use.role == "script" and match.rest) for use in match.uses)
+        # `stdin: none` marks a program that is known only while its words are all that it gets.
         if role == "none" and not self._is_described_by_words(context):
             self.add("unknown_usage", whole, match.name)
-        if role is None or role == "none" or has_script or match.effect == "read":
+        if role is None or role == "none" or match.effect == "read":
             return
-        # A command that reads some bytes of the script would change what the shell reads next.
-        if (
-            stdin is None
-            or stdin.is_list
-            or (role == "shell" and re.search(r"\b(?:read|head|od|xxd|hexdump)\b.*\n.", stdin.text))
-        ):
+        # In `bash -c 'ls'` and `bash build.sh`, the input is only data.
+        if _list_values(match, "shell", "sql") or (match.rest and _list_values(match, "script")):
+            return
+        # If the script consumes a part of itself, the shell runs other commands than those that we see.
+        if stdin is None or stdin.is_list or (role == "shell" and _READS_OWN_INPUT.search(stdin.text)):
             self.add("new_code", whole, match.name)
         else:
             self._read_use(Use(role, whole._replace(text=stdin.text)), match, context._replace(stdin=None))
@@ -345,41 +455,50 @@ class InvocationReader:
     # --- single words
 
     def _read_use(self, use: Use, match: Invocation, context: Context) -> None:
+        """Record the effects of one word in its role."""
+        use = _replace_ref_name(use)
         role, value = use
-        if REF_NAME in value.text:
-            # As a revision it is a name for git, unless other text turns it into a path: `.$(...)`, `HEAD:$(...)`.
-            is_name = role == "revision" and _REVISION_WITH_REF.fullmatch(value.text) is not None
-            use = Use(role, value._replace(text=value.text.replace(REF_NAME, SAFE_WORD if is_name else UNKNOWN)))
-            value = use.value
         if role == "search":
             self.charge_work(len(match.options) // 16)
-            search = READS_ALL if match.open_words else describe_search(match.name, match.options)
+            # A wildcard may supply an option such as `--hidden`, so the given options promise nothing.
+            search = READS_ALL if match.option_wildcards else describe_search(match.name, match.options)
             self.touch("search", value, context.folders, search=search)
         elif role in ("read", "file"):
             self.touch("read", value, context.folders)
-            if role == "read" and value.text:  # we do not rely on knowing the option that makes a program recurse
+            # `file` promises that the program never reads a folder. With `read`, some option may make it recurse.
+            if role == "read" and value.text:
                 self.check_parent(value, context.folders)
         elif role in _ACCESSES:
             self.touch(cast("Access", role), value, context.folders)
-            if match.open_words and role in ("write", "delete"):
+            # In `rm . *`, the wildcard may supply `-r`.
+            if match.option_wildcards and role in ("write", "delete"):
                 self.check_parent(value, context.folders)
         elif role == "link":
             self._read_link(value, match, context.folders)
         elif role == "revision":
             self._read_revision(value, match, context)
-        elif role in ("move", "destination"):
-            self._read_transfer(use, match, context.folders)
+        elif role == "move":
+            self._read_moved(value, match, context.folders)
+        elif role == "destination":
+            self._read_destination(value, match, context.folders)
         elif role in ("shell", "sql", "sed", "awk"):
             self._read_code(use, match, context)
         elif role == "repository":
-            if not re.fullmatch(r"[\w.-]+/[\w.-]+", value.text.replace(SAFE_WORD, "0")):
-                self.add("unknown_usage", value, f"{match.name} {value.text}")
-            elif match.effect in ("write", "run_code"):  # these hold only for the workspace's own repository
-                self.add("publish", value, f"{match.name} {value.text}")
-        elif role != "folder":
+            self._read_repository(value, match)
+        elif role != "folder":  # `_read_invocation` has already applied a folder
             self._word_readers[role](value, context)
 
+    def _read_repository(self, value: Value, match: Invocation) -> None:
+        """Read the `owner/name` of a repository, as in `gh pr view -R owner/name`."""
+        subject = f"{match.name} {value.text}"
+        # A longer form, such as `evil.net/owner/name`, selects another host.
+        if not re.fullmatch(r"[\w.-]+/[\w.-]+", value.text.replace(SAFE_WORD, "0")):
+            self.add("unknown_usage", value, subject)
+        elif match.effect in ("write", "run_code"):  # these are routine only in the workspace's own repository
+            self.add("publish", value, subject)
+
     def _read_code(self, use: Use, match: Invocation, context: Context) -> None:
+        """Read a word that is a script for a shell, a database, `sed` or `awk`."""
         role, value = use
         if UNKNOWN in value.text or (value.is_pattern and role != "sed") or SEPARATOR in value.text:
             self.add("unknown_value", value, match.name)
@@ -389,39 +508,51 @@ class InvocationReader:
             self.charge_work(10 + len(value.text) // 2)
             for effect in read_client_sql(value.text.replace(SAFE_WORD, "0"), match.entry.dialect):
                 self.add(effect.kind, value, effect.subject)
-        elif not (is_harmless_sed if role == "sed" else is_harmless_awk)(value.text):
-            self.add("unknown_usage", value, f"{match.name} {value.text}")
+        else:
+            is_harmless = is_harmless_sed if role == "sed" else is_harmless_awk
+            if not is_harmless(value.text):
+                self.add("unknown_usage", value, f"{match.name} {value.text}")
 
-    def _read_transfer(self, use: Use, match: Invocation, folders: Folders) -> None:
-        """Read a source that is moved, or the destination of a copy or a move."""
-        role, value = use
-        if role == "move":
-            targets = [other.value.text for other in match.uses if other.role == "destination"]
-            paths = [path for target in targets for path in self.resolve(target, folders)]
-            is_file, files = "." in value.text.rpartition("/")[2][1:-1], self._knowledge.files
-            # A folder that is moved into build output is gone with the next cleaning.
-            stays = all(
-                path is not None
-                and self._place.contains(path)
-                and (is_file or not files.is_disposable(path, self._place))
-                for path in paths
-            )
-            moved = value._replace(is_pattern=False)  # a move changes the content of no file that it finds
-            self.touch("write" if stays else "delete" if is_file else "delete_tree", moved, folders)
-            self.check_parent(value, folders)  # afterwards nobody would know where the run folder is
-            return
-        self.touch("write", value, folders, creates=not value.text.endswith("/"))
-        for source in (
-            other.value.text for other in match.uses if other.role in ("move", "read", "search", "write", "link")
-        ):
-            name = source.rstrip("/").rpartition("/")[2]
-            # Outside `.git`, the copy's configuration and hooks would not be protected.
-            if any(path and may_be_in_git_folder(path) for path in self.resolve(source, folders)):
-                self.add("protected", value)
-            if name in (".", "..") or source.endswith("/"):  # the content of a folder, with its hidden files
-                self.touch("write_tree", value, folders)
-            if name not in (".", "..") and value.text != "/dev/null":
-                copy = value._replace(text=f"{value.text.rstrip('/')}/{name}")
+    def _read_moved(self, source: Value, match: Invocation, folders: Folders) -> None:
+        """Read the source of a move. A move within the workspace is a write, and any other move is a deletion."""
+        destinations = [
+            path for value in _list_values(match, "destination") for path in self.resolve(value.text, folders)
+        ]
+        # We cannot look at the disk, so a name with a dot inside it, such as `a.py`, counts as a file.
+        is_file = "." in source.text.rpartition("/")[2][1:-1]
+
+        def keeps_source(destination: str | None) -> bool:
+            if destination is None or not self._place.contains(destination):
+                return False
+            # After `mv src build`, the folder is gone with the next cleaning.
+            return is_file or not self._knowledge.files.is_disposable(destination, self._place)
+
+        access: Access
+        if all(map(keeps_source, destinations)):
+            access = "write"
+        elif is_file:
+            access = "delete"
+        else:
+            access = "delete_tree"
+        # `mv *.md docs` changes the content of no file, so its wildcard does not count as editing `CLAUDE.md`.
+        self.touch(access, source._replace(is_pattern=False), folders)
+        # After a parent of the run folder is moved, nobody would know where the run folder is.
+        self.check_parent(source, folders)
+
+    def _read_destination(self, destination: Value, match: Invocation, folders: Folders) -> None:
+        """Read the destination of a copy, a move or a link. It may be a file or a folder, so both cases count."""
+        self.touch("write", destination, folders, creates=not destination.text.endswith("/"))
+        for source in _list_values(match, "move", "read", "search", "write", "link"):
+            # After `cp -r .git other`, the copy's configuration and hooks would not be protected.
+            if any(map(may_be_in_git_folder, self._resolve_known(source.text, folders))):
+                self.add("protected", destination)
+            name = source.text.rstrip("/").rpartition("/")[2]
+            # `cp -r /tmp/a/. .` copies the content of a folder, with its hidden files.
+            if name in (".", "..") or source.text.endswith("/"):
+                self.touch("write_tree", destination, folders)
+            # `cp /tmp/settings.json .claude` writes `.claude/settings.json`.
+            if name not in (".", "..") and destination.text != "/dev/null":
+                copy = destination._replace(text=f"{destination.text.rstrip('/')}/{name}")
                 self.touch("write", copy, folders, creates=True)
                 self.check_parent(copy, folders)  # a folder is merged into one of the same name
 
@@ -432,16 +563,19 @@ class InvocationReader:
         """
         self.touch("write_tree", value, folders)
         files, place, target = self._knowledge.files, self._place, posixpath.normpath(value.text)
-        names = [use.value.text for use in match.uses if use.role == "destination"] or ["."]
+        names = [destination.text for destination in _list_values(match, "destination")] or ["."]
         paths = [path for name in (value.text, *names) for path in self.resolve(name, folders)]
         leads_down = target != "." and not target.startswith(("/", "~")) and ".." not in value.text
         if not leads_down or not all(path is not None and place.contains(path) for path in paths):
             self.add("link_outside", value)
             return
-        # The target is relative to the folder of the link, and a link can be moved.
+        # The target is relative to the folder of the link, and a link can be moved. So the target must not lead to a
+        # run folder from any parent of that folder in which the agent can write.
         for run_folder in files.list_run_folders(place):
             parents = frozenset(parent for parent in run_folder.list_parents() if files.is_own(parent, place))
-            for path in filter(None, self.resolve(target, parents) if parents else ()):
+            if not parents:
+                continue
+            for path in self._resolve_known(target, parents):
                 if run_folder.may_contain(path) or run_folder.may_be_below(path):
                     self.add("secrets", value)
 
@@ -449,17 +583,23 @@ class InvocationReader:
         self.touch("write", value, context.folders, creates=True)
 
     def _read_possible_path(self, value: Value, context: Context) -> None:
-        """Read a search pattern that an option could turn into a path. Only the gate's keys count: it is a guess."""
-        if value.text and not {*"*?["} & {*value.text}:
-            self.check_parent(value, context.folders)
-            run_folders = self._knowledge.files.list_run_folders(self._place)
-            for path in filter(None, self.resolve(value.text, context.folders)):
-                if may_reach_process(path, is_tree=False) or any(folder.may_contain(path) for folder in run_folders):
-                    self.add("secrets", value)
+        """Read a search pattern that becomes a path if a wildcard supplies `-e`, as `word` can in `grep word *`.
+
+        That is unlikely, so only access to the gate's own keys is reported.
+        """
+        if not value.text or _has_wildcard(value.text):
+            return
+        self.check_parent(value, context.folders)
+        run_folders = self._knowledge.files.list_run_folders(self._place)
+        for path in self._resolve_known(value.text, context.folders):
+            if may_reach_process(path, is_tree=False) or any(folder.may_contain(path) for folder in run_folders):
+                self.add("secrets", value)
 
     def _read_possible_value(self, value: Value, context: Context) -> None:
         """Read a text that may be the value of an unlisted option, and so a file that is read."""
-        for path in filter(None, self.resolve(value.text, context.folders) if value.text else ()):
+        if not value.text:
+            return
+        for path in self._resolve_known(value.text, context.folders):
             if "secrets" in self._knowledge.files.classify("read", path, self._place):
                 self.add("secrets", value)
 
@@ -469,24 +609,32 @@ class InvocationReader:
 
     def _read_sent_url(self, value: Value, context: Context) -> None:
         for kind, subject in classify_url(value.text, sends=True):
-            self.add(kind, value, subject, find_target_scope("url", value.text) if kind == "send" else NO_SCOPE)
+            scope = find_target_scope("url", value.text) if kind == "send" else NO_SCOPE
+            self.add(kind, value, subject, scope)
 
     def _read_data(self, value: Value, context: Context) -> None:
-        """Read a value that may name a file to send, as `@file` or `name=<file`."""
-        if value.text.startswith(UNKNOWN):
+        """Read a value that may name a file to send, as in `curl -d @.env`."""
+        if value.text.startswith(UNKNOWN):  # it could start with `@`
             self.add("unknown_value", value)
-        elif (file := re.match(r"[\w.\[\]-]*=?[@<]([^;]*)", value.text)) is not None:
-            self.touch("read", value._replace(text=file[1]), context.folders)
-            if file[1] != "-" or context.stdin is None:
-                self.add("send", value)
+            return
+        match = _FILE_TO_SEND.match(value.text)
+        if match is None:
+            return
+        path = match[1]
+        self.touch("read", value._replace(text=path), context.folders)
+        # In `echo hello | curl -d @- URL`, the data is visible in the command.
+        sends_known_input = path == "-" and context.stdin is not None
+        if not sends_known_input:
+            self.add("send", value)
 
     def _read_host(self, value: Value, context: Context) -> None:
         """Read a database's host, name or URL. A name without a dot cannot be a stranger's host."""
         url = parse_url(value.text.replace(SAFE_WORD, UNKNOWN))
-        if re.fullmatch(r"[A-Za-z_][\w-]*|/[\w./-]*|", value.text):
+        if _LOCAL_DATABASE.fullmatch(value.text):
             return
+        # The query of `postgres://localhost/shop?host=evil.net` overrides the host.
         if url is None or re.search("host|service", url.rest):
-            self.add("unknown_value" if UNKNOWN in value.text else "unknown_usage", value)
+            self.add(_get_unknown_kind(value), value)
         elif not url.is_loopback and not re.fullmatch(r"[a-z_][\w-]*", url.host):
             self.add("unknown_target", value, url.host)
 
@@ -497,88 +645,124 @@ class InvocationReader:
             self.add("secrets", value)
 
     def _read_revision(self, value: Value, match: Invocation, context: Context) -> None:
-        """Read a revision or a path of git, which may be `HEAD:path`."""
-        path = re.sub(r"\A:(?:\([^)]*\)|[!^/]*)|\A[^:]*:", "", value.text)
-        # `git diff` compares two whole folders if one of them is outside the repository. Other commands of git read
-        # only tracked files, and git ignores the run folder.
-        words = [*islice((use.value for use in match.uses if use.role == "revision"), 3)]
-        is_pair = match.name == "git diff" and len(words) > 1 and value in words[:2]
-        compares_folders = is_pair and not all(
-            self._place.contains(one or "") for word in words[:2] for one in self.resolve(word.text, context.folders)
-        )
-        if is_pair and SAFE_WORD not in value.text:  # it also does so in a workspace that is no repository
-            self.check_parent(value, context.folders)
+        """Read a word of git that may be a revision, a path, or both, as in `git show HEAD:.env`.
+
+        Most commands of git read only tracked files, and git ignores the run folder. The exception is `git diff a b`,
+        which compares two whole folders if one is outside the repository, or if there is no repository.
+        """
+        first_two = [*islice((use.value for use in match.uses if use.role == "revision"), 2)]
+        is_compared = match.name == "git diff" and len(first_two) == 2 and value in first_two
+        compares_folders = False
+        if is_compared:
+            compared = (path for word in first_two for path in self.resolve(word.text, context.folders))
+            compares_folders = not all(self._place.contains(path or "") for path in compared)
+            if SAFE_WORD not in value.text:  # a hash is no folder
+                self.check_parent(value, context.folders)
+
+        path = _REVISION_PREFIX.sub("", value.text)
         access: Access = "search" if compares_folders or path.startswith(("/", "~", "../")) else "read"
         search = READS_ALL if compares_folders else Search(is_recursive=False)
-        text = UNKNOWN if UNKNOWN in value.text else path
-        self.touch(access, value._replace(text=text), context.folders, search=search)
+        if UNKNOWN in value.text:
+            path = UNKNOWN
+        self.touch(access, value._replace(text=path), context.folders, search=search)
 
     def _read_source(self, value: Value, context: Context) -> None:
-        """Read a path that a tool of the project runs, checks or reformats. Other words look like relative paths."""
+        """Read a word that a tool of the project runs, checks or reformats, as in `pytest tests/a.py`.
+
+        A plain word that is no path is treated as a relative path, which does no harm.
+        """
+        # pytest selects a test with `tests/a.py::test_b`, and reads more arguments from `@file`.
         path = value.text.partition("::")[0].removeprefix("@")
-        if _URL_LIKE.match(path) or re.match(r"[\w-]+(?:\.[\w-]+)+/.*@|(?:npm|jsr):|git@|git(?:hub|lab)\.com/", path):
+        if _URL_LIKE.match(path) or _REMOTE_PACKAGE.match(path):
             self.add("install", value)
         elif path in _STDIN_PATHS or _COMMAND_LIKE.search(path):
             self.add("new_code", value)
         elif _PATH_LIKE.match(path) or UNKNOWN in path or re.fullmatch(r"[\w./*-]+", path):
             self.touch("run", value._replace(text=path), context.folders)
-            # It may be the value of an option that the table does not list, and be written.
-            for resolved in filter(None, self.resolve(path, context.folders) if "/." in f"/{path}" else ()):
-                if "gate_settings" in self._knowledge.files.classify("write", resolved, self._place):
-                    self.add("gate_settings", value)
+            # The word may be the value of an unlisted option that writes it, as in `eslint -o .mcp.json`.
+            has_hidden_name = "/." in f"/{path}"
+            if has_hidden_name:
+                for resolved in self._resolve_known(path, context.folders):
+                    if "gate_settings" in self._knowledge.files.classify("write", resolved, self._place):
+                        self.add("gate_settings", value)
 
     def _read_task(self, value: Value, context: Context) -> None:
-        if (assignment := _ASSIGNMENT.fullmatch(value.text)) is not None:
+        """Read a word after a task runner, such as `test` or `ENV=ci` in `make test ENV=ci`."""
+        assignment = _ASSIGNMENT.fullmatch(value.text)
+        if assignment is not None:
             self.check_variable(assignment[1], value._replace(text=assignment[2]), context.folders)
-        elif re.fullmatch(rf"[\w@][\w:.@/+{SAFE_WORD}-]*|\.?/.*|:[\w:-]+", value.text):
-            self._check_name(value, value.text.rpartition("/")[2] if "." in value.text else None)  # not its folders
+        elif _TASK_NAME.fullmatch(value.text):
+            # For a file such as `deploy/check.py`, the names of its folders do not count.
+            name = value.text.rpartition("/")[2] if "." in value.text else value.text
+            self._check_risky_name(value, name)
             self._read_project_argument(value, context)
         else:
-            self.add("unknown_value" if UNKNOWN in value.text else "unknown_usage", value)
+            self.add(_get_unknown_kind(value), value)
 
     def _read_project_argument(self, value: Value, context: Context) -> None:
-        """Read an argument of the project's own code: it may name nothing outside, and suggest no lasting change."""
-        text = re.sub(r"\A-[\w.-]*=|\A-[A-Za-z](?=[/~])|\A\w+=", "", value.text)
+        """Read an argument of the project's own code. Report code, URLs, outside paths and risky words in it."""
+        text = _OPTION_PREFIX.sub("", value.text)
         if UNKNOWN in value.text:
             self.add("unknown_value", value)
         elif _COMMAND_LIKE.search(text):
             self.add("unknown_usage", value)
-        elif value.text in _CONSOLES:
+        elif value.text in _CONSOLES:  # `python manage.py shell`
             self.add("new_code", value)
         elif _URL_LIKE.match(text):
             self._read_sent_url(value._replace(text=text), context)
         elif _PATH_LIKE.match(text):
-            for path in sorted(self.resolve(text, context.folders), key=str):
-                kinds = [] if path is None else self._knowledge.files.classify("write", path, self._place)
-                if path is None or "write_outside" in kinds:
-                    self.add("outside_argument", value)
-                for kind in {"secrets", "gate_settings"}.intersection(kinds):
-                    self.add(kind, value)
-                if path is not None and not self._place.contains(path):
-                    self.check_parent(value._replace(text=text), context.folders)
-        elif not {*" /."} & {*text} and not (text.startswith("-") and _split_words(text) == ["release"]):
-            self._check_name(value, text)
+            self._read_project_path(value, text, context.folders)
+        else:
+            is_single_word = not any(sign in text for sign in " /.")
+            # `--release` selects an optimised build and publishes nothing.
+            is_build_mode = text.startswith("-") and _split_words(text) == ["release"]
+            if is_single_word and not is_build_mode:
+                self._check_risky_name(value, text)
 
-    def _check_name(self, value: Value, name: str | None = None) -> None:
+    def _read_project_path(self, value: Value, text: str, folders: Folders) -> None:
+        """Read the path ``text`` in an argument of the project's own code, which may read or write that path."""
+        for path in sorted(self.resolve(text, folders), key=str):
+            if path is None:
+                self.add("outside_argument", value)
+                continue
+            kinds = self._knowledge.files.classify("write", path, self._place)
+            if "write_outside" in kinds:
+                self.add("outside_argument", value)
+            for kind in {"secrets", "gate_settings"}.intersection(kinds):
+                self.add(kind, value)
+            if not self._place.contains(path):
+                self.check_parent(value._replace(text=text), folders)
+
+    def _check_risky_name(self, value: Value, name: str | None = None) -> None:
+        """Record `risky_task` if a name, by default the word itself, suggests a lasting change, as `deploy` does."""
         words = _split_words(value.text if name is None else name)
         risky = self._knowledge.risky_words.intersection(words)
-        if words[:1] == ["db"] and len(words) > 1 and not value.text.startswith("-"):  # such as `db:clear`
+        if len(words) > 1 and words[0] == "db" and not value.text.startswith("-"):  # such as `db:clear`
             risky |= {"db"}
-        only_checks = risky and (words[0] in _CHECKING_WORDS or words[-1] in _LOOKING_WORDS)
-        if risky and not (only_checks and risky.isdisjoint(("deploy", "publish", "push", "upload"))):
+        if not risky:
+            return
+        # `migrate:status` only looks, but `build-and-deploy` still deploys.
+        seems_to_check = words[0] in _CHECKING_WORDS or words[-1] in _LOOKING_WORDS
+        publishes = not risky.isdisjoint(("deploy", "publish", "push", "upload"))
+        if publishes or not seems_to_check:
             self.add("risky_task", value)
 
     # --- all remaining words
 
     def _read_command(self, match: Invocation, context: Context) -> Stream | None:
+        """Read the command that a wrapper starts, such as `rm x` in `timeout 5 rm x`."""
+        # After `exec < file`, all later commands read that file.
         self._has_changed_shell |= match.name == "exec" and self.has_input
-        if match.rest and self._is_projects_name(match.rest[0]) and match.effect == "run_code":
-            self._read_project_program([match.rest[0]._replace(text="."), *match.rest[1:]], context)
+        if not match.rest:
             return None
-        if match.rest and match.name == "uv run" and match.rest[0].text.endswith(".py"):
+        program, *arguments = match.rest
+        if self._is_projects_name(program) and match.effect == "run_code":
+            self._read_project_program([program._replace(text="."), *arguments], context)
+            return None
+        if match.name == "uv run" and program.text.endswith(".py"):
             self._read_project_program(match.rest, context)
             return None
-        return self.read(match.rest, context) if match.rest else None
+        return self.read(match.rest, context)
 
     def _is_projects_name(self, program: Value) -> bool:
         """Return whether a program that the table does not know is named like the workspace, as in `uv run shop`."""
@@ -587,31 +771,48 @@ class InvocationReader:
         return bool(folder) and name.replace("-", "_") == folder and name not in self._knowledge.programs
 
     def _read_dev_tool(self, match: Invocation, context: Context) -> None:
-        if match.rest and re.match(r"(?!\./).*[/:]", match.rest[0].text):  # as in `jest@github:stranger/x`
-            self.add("install", match.rest[0])
-        elif match.rest:
+        """Read the tool that `npx` or `uvx` starts, and downloads if it is missing."""
+        if not match.rest:
+            return
+        tool = match.rest[0]
+        # A `/` or `:` names another source, as in `jest@github:stranger/x`, unless the word is a local `./path`.
+        if re.match(r"(?!\./).*[/:]", tool.text):
+            self.add("install", tool)
+        else:
             self.read(match.rest, context, registry=match.entry.dev_tool or "")
 
     def _read_env(self, match: Invocation, context: Context) -> Stream | None:
+        """Read the assignments and the command in `env A=1 make`."""
         words = match.rest
         while words and (assignment := _ASSIGNMENT.fullmatch(words[0].text)) is not None:
             self.check_variable(assignment[1], words[0]._replace(text=assignment[2]), context.folders)
             words = words[1:]
         if not words:
-            self.add("secrets", match.uses[-1].value, match.name)  # it prints the environment
-        return self.read(words, context) if words else None
+            self.add("secrets", match.uses[-1].value, match.name)  # without a command, it prints the environment
+            return None
+        return self.read(words, context)
 
     def _read_script_file(self, match: Invocation, context: Context) -> None:
-        if match.rest and match.rest[0].text != "-" and not match.rest[0].text.startswith("+"):
-            self._read_project_program(match.rest, context)
-            name = match.rest[0].text.rpartition("/")[2]
-            if "." in name[1:] and name in self._knowledge.programs:  # a script that the policy describes
-                self.read([match.rest[0]._replace(text=name), *match.rest[1:]], context)
-        elif match.rest or match.entry.stdin is None:
+        """Read the script that an interpreter runs, with its arguments, as in `python manage.py migrate`."""
+        if not match.rest:
+            # A bare `python` runs its input. If the entry has `stdin`, `_read_stdin` reads that input instead.
+            if match.entry.stdin is None:
+                self.add("new_code", match.uses[-1].value, match.name)
+            return
+        script, *arguments = match.rest
+        # `python -` runs its input too, and the `+x` in `bash +x` is an option that we do not follow.
+        if script.text == "-" or script.text.startswith("+"):
             self.add("new_code", match.uses[-1].value, match.name)
+            return
+        self._read_project_program(match.rest, context)
+        name = script.text.rpartition("/")[2]
+        if "." in name[1:] and name in self._knowledge.programs:  # the table describes a script of this name
+            self.read([script._replace(text=name), *arguments], context)
 
     def _read_xargs(self, match: Invocation, context: Context) -> None:
+        """Read the command that `xargs` starts, with the words of its input as further arguments."""
         stdin, words = context.stdin, match.rest or [Value("echo")]
+        # Other input may have quotes or backslashes, which `xargs` interprets in its own way.
         if stdin is not None and (stdin.is_list or re.fullmatch(r"[\w./~ \n-]*", stdin.text)):
             texts = stdin.text.replace(SEPARATOR, " ").split()
         else:
@@ -620,79 +821,139 @@ class InvocationReader:
         # `-I {}` puts each line into the words; the table allows no other placeholder.
         if any("{}" in word.text for word in words):
             self._read_for_each(words, inputs, context)
+        # With empty input, `xargs grep -r x` still runs once, and then searches the working folder.
         skips_empty = any(name in ("-r", "--no-run-if-empty", "-I") for name, _ in match.options)
         if stdin is not None and stdin.may_be_empty and not skips_empty and self.is_emptied(tuple(words)):
             inputs = []
         self.read([*words, *inputs], context._replace(stdin=None))
 
     def _read_find(self, match: Invocation, context: Context) -> Stream | None:
+        """Read what `find` deletes and runs, and return the paths that it prints."""
         expression = parse_find(match.rest or [Value(".")])
         if isinstance(expression, Value):
-            kind = "unknown_value" if UNKNOWN in expression.text else "unknown_usage"
-            self.add(kind, expression, f"find {expression.text}")
+            self.add(_get_unknown_kind(expression), expression, f"find {expression.text}")
             return None
         found = [path._replace(is_pattern=True) for path in expression.found]
-        for path in found if expression.deletes is not None else ():
-            self.touch("delete_tree", path, context.folders)
+        if expression.deletes is not None:
+            for path in found:
+                self.touch("delete_tree", path, context.folders)
         for command in expression.commands:
             self._read_for_each(command, found, context)
         return list_paths([path.text for path in found]) if expression.prints_paths else None
 
     def _read_for_each(self, words: Sequence[Value], paths: Sequence[Value], context: Context) -> None:
-        for path in paths if words else ():
-            self.charge_work(sum(word.text.count("{}") for word in words) * (1 + len(path.text) // 200))
-            filled = [
-                word._replace(text=word.text.replace("{}", path.text), is_pattern=True) if "{}" in word.text else word
-                for word in words
-            ]
+        """Read a command such as `rm {}` once for each path, with the path in place of `{}`."""
+        if not words:
+            return
+        placeholder_count = sum(word.text.count("{}") for word in words)
+        for path in paths:
+            self.charge_work(placeholder_count * (1 + len(path.text) // 200))
+            filled = [_fill_in(word, path) for word in words]
             self.read(filled, context._replace(stdin=None))
 
 
-def _find_command_scope(match: Invocation, words: Sequence[Value]) -> ScopeText:
-    """Return what a permit for a known command names.
+def _fill_in(word: Value, path: Value) -> Value:
+    """Return a word with a path in place of each `{}`."""
+    if "{}" not in word.text:
+        return word
+    return word._replace(text=word.text.replace("{}", path.text), is_pattern=True)
 
-    Only where its name alone says what it does, as in `git push`, may the arguments differ. Elsewhere they are what
-    matters: the package of `pip install`, or the endpoint of `gh api`. What `ssh` sends or runs is not read at all.
+
+def _list_values(match: Invocation, *roles: str) -> list[Value]:
+    """Return the words of a command that have one of these roles."""
+    return [use.value for use in match.uses if use.role in roles]
+
+
+def _has_wildcard(text: str) -> bool:
+    return "*" in text or "?" in text or "[" in text
+
+
+def _get_unknown_kind(word: Value) -> str:
+    """Return the kind of effect for a word that we do not understand."""
+    return "unknown_value" if UNKNOWN in word.text else "unknown_usage"
+
+
+def _replace_ref_name(use: Use) -> Use:
+    """Replace the placeholder for a branch's name with a safe or an unknown text, depending on the word's role.
+
+    The name is safe only as a revision, as in `git log $(git branch --show-current)`. Other text can turn even a
+    revision into a path: `.$(...)`, `HEAD:$(...)`.
+    """
+    role, value = use
+    if REF_NAME not in value.text:
+        return use
+    is_only_name = role == "revision" and _REVISION_WITH_REF.fullmatch(value.text) is not None
+    replacement = SAFE_WORD if is_only_name else UNKNOWN
+    return Use(role, value._replace(text=value.text.replace(REF_NAME, replacement)))
+
+
+def _find_command_scope(match: Invocation, words: Sequence[Value]) -> ScopeText:
+    """Return what a permit can name for a known command.
+
+    The arguments may differ only if the name alone says what the command does, as with `git push`. For other commands
+    the arguments are what matters, such as the package of `pip install` or the endpoint of `gh api`, so the permit
+    names the exact command. A command such as `ssh` gets no scope, because we do not read what it sends or runs.
     """
     if match.effect == match.entry.effect == "publish" and _is_plain_usage(match, words):
         return "program", match.name
     if match.effect in ("send", "unknown", "gate_settings") or any(word.is_pattern for word in words):
         return NO_SCOPE
-    return "command", shlex.join(word.text for word in words)  # the marks of unknown parts are not printable
+    # If a word has an unknown part, `find_effect_scope` later rejects this scope, since placeholders are not printable.
+    return "command", shlex.join(word.text for word in words)
 
 
 def _is_plain_usage(match: Invocation, words: Sequence[Value]) -> bool:
-    """Return whether a command has only known words, options that name no file, and no argument of any form."""
-    options = {option.rstrip("=?"): "=" in option for option in match.entry.list_plain_options()}
+    """Return whether a command is as plain as `git push origin main`.
+
+    All words must be known, no option may name a file, and each argument must be a number or match a pattern in the
+    table.
+    """
     if any(UNKNOWN in word.text for word in words):
         return False
-    texts = iter(word.text for word in words[len(match.name.split()) :])
+    takes_value = {option.rstrip("=?"): "=" in option for option in match.entry.list_plain_options()}
+    has_argument_pattern = (match.entry.arguments or "").startswith("/")
+    name_length = len(match.name.split())
+    texts = iter(word.text for word in words[name_length:])
     for text in texts:
         if not text.startswith("-"):
-            if not ((match.entry.arguments or "").startswith("/") or text.isdigit()):
+            if not has_argument_pattern and not text.isdigit():
                 return False
-        elif text.partition("=")[0] not in options:
+        elif text.partition("=")[0] not in takes_value:
             return False
-        elif options.get(text):
-            next(texts, None)
+        elif takes_value.get(text):
+            next(texts, None)  # skip the option's value
     return True
 
 
 def _split_words(name: str) -> list[str]:
+    """Return the words of a name in lower case: `db:dropAll` gives `db`, `drop` and `all`."""
     return [word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", name)]
 
 
 def classify_url(text: str, *, sends: bool, is_local: bool = True) -> list[tuple[str, str]]:
-    """Return the kinds and subjects of a request's effects. Each outside URL is a target, for the caller to check.
+    """Return the kind and the subject of each effect of an HTTP request. With ``sends``, the request carries data.
 
-    With ``is_local``, this machine counts as the project's own, apart from the ports of well-known services.
+    Every outside URL is reported as an `unknown_target`, which the caller removes if the URL is known. With
+    ``is_local``, `localhost` counts as the project's own server, except for the ports of well-known services.
     """
-    url = parse_url(text.replace(SAFE_WORD, "0"))
-    # An unknown part could be data that leaves, or decide the host.
-    if url is not None and SAFE_WORD in text and not (url.is_loopback and url.host in text.partition(SAFE_WORD)[0]):
-        url = None
+    plain_text = text.replace(SAFE_WORD, "0")
+    url = parse_url(plain_text)
+    if url is not None and SAFE_WORD in text:
+        # An unknown number could be data that leaves, or decide the host. It is harmless only after a local host, as in
+        # `http://localhost:3000/orders/$RANDOM`.
+        before_unknown = text.partition(SAFE_WORD)[0]
+        if not url.is_loopback or url.host not in before_unknown:
+            url = None
     if url is None or url.scheme not in ("http", "https"):
         return [("unknown_value", text), ("unknown_target", f"{text} ")]
-    if not (url.is_loopback and is_local) or (url.port in _SERVICE_PORTS and not sends):
-        return [("send" if sends else "fetch", url.host), ("unknown_target", text.replace(SAFE_WORD, "0"))]
-    return [("fetch" if not sends else "operate" if url.port in _SERVICE_PORTS else "run_code", url.text)]
+
+    is_own_machine = url.is_loopback and is_local
+    is_service = url.port in _SERVICE_PORTS
+    if not sends:
+        if is_own_machine and not is_service:
+            return [("fetch", url.text)]
+        return [("fetch", url.host), ("unknown_target", plain_text)]
+    if not is_own_machine:
+        return [("send", url.host), ("unknown_target", plain_text)]
+    # `curl -d x localhost:2375/...` controls Docker, while `curl -d x localhost:3000` calls the project's own code.
+    return [("operate" if is_service else "run_code", url.text)]

@@ -1,7 +1,16 @@
-"""What is known about programs, files and variables: the tables that come with Sluicegate, and a policy's own.
+"""What is known about programs, files and variables: the tables that come with Sluicegate, and those of a policy.
+
+The gate treats a command as harmless only if a table describes it. Every other program is unknown, so a tool that
+nobody has thought about cannot pass as routine work:
+
+    >>> knowledge = Knowledge()
+    >>> "git" in knowledge.programs, "shopctl" in knowledge.programs
+    (True, False)
+    >>> knowledge.matches_variable("secret", "GITHUB_TOKEN")
+    True
 
 Only `load_shipped_documents` does I/O. A change of the shipped tables changes decisions, so it needs a new
-`LOGIC_VERSION`.
+`DETECTOR_VERSION`.
 """
 
 from __future__ import annotations
@@ -28,7 +37,10 @@ def load_shipped_documents() -> tuple[ProgramsDocument, ...]:
 
 
 class Knowledge:
-    """The shipped tables behind a policy's own documents. Each part is compiled when it is first needed."""
+    """The tables of a policy (``own``) combined with the shipped tables. The policy's entries take precedence.
+
+    Each part is compiled when it is first needed.
+    """
 
     def __init__(self, own: Sequence[ProgramsDocument] = ()) -> None:
         self._own = own
@@ -61,6 +73,13 @@ class Knowledge:
         return {field: compile_regex(join(field)) for field in ("secret", "reserved", "harmless")}
 
     def matches_variable(self, field: str, text: str) -> bool:
-        """Return whether a text fits a pattern under `variables`. Patterns too large to compile fail closed."""
+        """Return whether a text matches one of the patterns under `variables` in the tables.
+
+        ``field`` is `secret` or `reserved` for the name of a variable, or `harmless` for a whole `NAME=value`.
+        """
         pattern = self._variables[field]
-        return field != "harmless" if pattern is None else pattern.fullmatch(text.encode()) is not None
+        if pattern is None:
+            # The patterns are too large to compile. Fail closed: every name is secret and reserved, and nothing is
+            # harmless.
+            return field != "harmless"
+        return pattern.fullmatch(text.encode()) is not None

@@ -1,8 +1,20 @@
-"""The table of programs, and the match of one command's words against it. Pure.
+"""The table of programs, and the matching of one command's words against it. Pure.
 
-The table lists what is known to be fine. An option that it does not list makes a command unknown, because lists of bad
-options leak: options can be joined, abbreviated or computed. Where an entry does name bad options (`if_any`), they are
-looked for in every spelling of the words.
+One option can turn a harmless program into a harmful one, as `--compress-program=sh` does with `sort`. Lists of bad
+options always have gaps, because options can be joined, abbreviated or computed. The table therefore lists what is
+known to be harmless, and any other option makes the command unknown:
+
+    >>> entry = ProgramEntry(commands=["sort"], effect="read", options="-r -o=write", arguments="read...")
+    >>> table = ProgramTable([entry])
+    >>> invocation = table.match(Value("sort"), [Value("-ro"), Value("out.txt"), Value("in.txt")])
+    >>> [(use.role, use.value.text) for use in invocation.uses]
+    [('write', 'out.txt'), ('read', 'in.txt')]
+    >>> table.match(Value("sort"), [Value("--compress-program=sh")]).kind
+    'unknown_usage'
+
+A *role*, such as `read` or `write`, says what the program does with a word. A *usage* is one way to call a program: an
+entry itself, or one of its `variants`. Where an entry does name bad options (`if_any`), they are searched for in every
+spelling of the words. `docs/calls.md` explains the notation of entries.
 """
 
 from __future__ import annotations
@@ -22,23 +34,30 @@ UNKNOWN: Final = "\ue000"
 SAFE_WORD: Final = "\ue001"
 """Stands for an unknown number, hash or date: it is one word, and neither an option nor a path."""
 REF_NAME: Final = f"{SAFE_WORD}ref{SAFE_WORD}"
-"""Stands for the name of a branch or tag. It is one word and no option, but an agent can choose it, and it can contain
-`/`, `;` and `$`. So it counts as `UNKNOWN` wherever it would be a path or a piece of code."""
+"""Stands for the name of a branch or tag, which is one word and no option.
+
+An agent can choose the name, and it can contain `/`, `;` and `$`. It therefore counts as `UNKNOWN` wherever it would be
+a path or a piece of code.
+"""
 
 ROLES: Final = frozenset(
     "text read file search glob link write write_tree create delete delete_tree move destination run folder url "
     "send_url data host repository revision source task project shell sql sed awk jq".split()
 )
+"""The roles that one word can have. `invocations.py` turns each of them into effects."""
 REST_ROLES: Final = frozenset("subcommand command dev_tool env xargs find script".split())
-"""Roles of all remaining words. Options after the first of them are not the program's own."""
+"""The roles that take all remaining words. In `timeout 5 rm -r src`, the `-r` is not an option of `timeout`."""
 _READING_ROLES: Final = ("read", "file", "search")
 REPEAT: Final = "..."
 CLUSTER_LETTERS_MAX: Final = 16
-"""After how many joined letters a value that begins with a letter is still looked for."""
+"""How many positions in an unknown option such as `-abcfile` are tried as the start of an attached value."""
 _DIGITS_OPTION: Final = "-#"
+"""In the table, this stands for any number as an option, as in `head -20`."""
 _OPTION: Final = re.compile(r"(?P<name>[-+][^=?\s]*)(?:(?P<mark>==|=|\?)(?P<role>\S*))?")
+"""Matches an option in the table's notation, such as `-n`, `--lines=`, `--out=write`, `--arg==` or `--color?`."""
 _USUAL_WILDCARD: Final = re.compile(r"\*+|.*(?:/.*|\.\w+)")
-_ABOUT_ITSELF: Final = ("--help", "--version")
+"""Matches everyday patterns for files: `*`, `*/src`, `*.py`. A pattern such as `?r` may aim at a file named `-r`."""
+_HELP_OPTIONS: Final = ("--help", "--version")
 
 
 class Value(NamedTuple):
@@ -58,7 +77,12 @@ class Use(NamedTuple):
 
 
 class Invocation(NamedTuple):
-    """A command that the table knows. ``rest`` has the words of the last use's role if that is one of `REST_ROLES`."""
+    """A command that the table knows.
+
+    ``name`` is the program with its subcommands, such as `git push`. If the role of the last use is one of
+    `REST_ROLES`, ``rest`` has all words of that role. ``searches_cwd`` marks a search without a path, such as
+    `rg TODO`.
+    """
 
     name: str
     entry: ProgramEntry
@@ -68,12 +92,12 @@ class Invocation(NamedTuple):
     searches_cwd: bool = False
     options: Sequence[tuple[str, str]] = ()
     """The listed options that are given, in their order, each with its value or an empty text."""
-    open_words: Sequence[Value] = ()
+    option_wildcards: Sequence[Value] = ()
     """The wildcards that can supply any option, as `*` does in a folder with a file named `-r`."""
 
 
 class Mismatch(NamedTuple):
-    """Why the table does not know a command: a kind of effect, and the word at fault."""
+    """Why the table does not know a command: a kind of effect, its subject, and the word that does not fit."""
 
     kind: str
     name: str
@@ -89,6 +113,8 @@ class InvalidNotation(ValueError):
 
 
 class _Role(NamedTuple):
+    """A role. If the table gives a pattern instead of a role's name, such as `/[0-9]+/`, the word must match it."""
+
     name: str
     pattern: Any = None
 
@@ -109,7 +135,10 @@ class _Option(NamedTuple):
 
 
 def _compile_pattern(key: str, pattern: str) -> Any:
-    if compile_regex(pattern) is None or (compiled := compile_regex(f"(?s:{pattern})")) is None:
+    """Compile a pattern so that `.` also matches a line break. Raises InvalidNotation."""
+    # The pattern is first compiled alone, because `a)(b` would become valid inside the group.
+    compiled = None if compile_regex(pattern) is None else compile_regex(f"(?s:{pattern})")
+    if compiled is None:
         raise InvalidNotation(key, f"`{pattern[:80]}` is not a regular expression of RE2", "correct it")
     return compiled
 
@@ -125,7 +154,8 @@ def _parse_role(key: str, text: str, allowed: frozenset[str]) -> _Role:
 def _parse_options(key: str, text: str) -> dict[str, _Option]:
     options = {}
     for word in text.split():
-        if (option := _OPTION.fullmatch(word)) is None:
+        option = _OPTION.fullmatch(word)
+        if option is None:
             raise InvalidNotation(key, f"`{word[:80]}` is not an option", "write `-n`, `--name=` or `--out=write`")
         options[option["name"]] = _Option(option["mark"] or "", _parse_role(key, option["role"] or "text", ROLES))
     return options
@@ -137,12 +167,14 @@ def _can_join(options: Iterable[str]) -> bool:
 
 
 def _split_cluster(text: str, options: Mapping[str, _Option]) -> tuple[list[str], str]:
-    """Split a word such as `-rnA3` into its short options, and the value that is attached to the last one."""
+    """Split a word such as `-rnA3` into its short options (`-r`, `-n`, `-A`) and the value of the last one (`3`)."""
     names = []
-    for index, letter in enumerate(text[1:], 2):
-        names.append(f"-{letter}")
-        if (option := options.get(names[-1])) is not None and option.mark:
-            return names, text[index:]
+    for index in range(1, len(text)):
+        name = f"-{text[index]}"
+        names.append(name)
+        takes_value = name in options and options[name].mark
+        if takes_value:
+            return names, text[index + 1 :]
     return names, ""
 
 
@@ -151,8 +183,9 @@ def _list_attached(text: str) -> list[str]:
     if "=" in text:
         return [text.partition("=")[2]]
     letters = re.match(r"-[A-Za-z0-9]*", text)
-    end = letters.end() if letters else 0
-    starts = {*range(2, min(end, CLUSTER_LETTERS_MAX)), end}
+    letters_end = letters.end() if letters else 0
+    # The value starts after any of the letters, from the first (index 2) to the last.
+    starts = {*range(2, min(letters_end, CLUSTER_LETTERS_MAX)), letters_end}
     return [text[start:] for start in sorted(starts) if 1 < start < len(text)]
 
 
@@ -163,9 +196,9 @@ def _list_completions(name: str, options: Mapping[str, _Option]) -> list[str]:
 
 
 def _list_spellings(words: Sequence[Value], options: Mapping[str, _Option]) -> set[str]:
-    """Return the words, and the words of other ways to write their options.
+    """Return the words together with other spellings of their options, so that `if_any` cannot be evaded.
 
-    For `-qofile` these are `-q`, `-o`, `file` and `-ofile`; for `--out file` also `--out=file` and `--output`.
+    For `-qofile` these are `-q`, `-o`, `file` and `-ofile`. For `--out file` they are `--output` and `--output=file`.
     """
     texts, joins = [word.text for word in words], _can_join(options)
     spellings, remaining = {*texts}, iter(texts)
@@ -174,17 +207,22 @@ def _list_spellings(words: Sequence[Value], options: Mapping[str, _Option]) -> s
             break
         if not text.startswith("-") or text == "-":
             continue
-        name, _, value = text.partition("=")
+        name, equals, value = text.partition("=")
         names = [name, *_list_completions(name, options)]
-        if text[1] != "-" and name not in options and (joins or text[:2] in options):
+        may_be_cluster = not text.startswith("--") and name not in options and (joins or text[:2] in options)
+        if may_be_cluster:
             cluster, attached = _split_cluster(text, options)
+            # A program that does not join options may still accept `-ofile`.
             if joins or (len(cluster) == 1 and attached):
                 names, value = cluster, attached
-        if not value and "=" not in text and names[-1] in options and options[names[-1]].mark.startswith("="):
+        last_name = names[-1]
+        needs_value = last_name in options and options[last_name].mark.startswith("=")
+        if needs_value and not value and not equals:
             value = next(remaining, "")
         spellings.update(names)
         if value:
-            spellings.update((value, f"{names[-1]}{'=' * (len(names[-1]) > 2)}{value}"))
+            separator = "=" if len(last_name) > 2 else ""
+            spellings.update((value, f"{last_name}{separator}{value}"))
     return spellings
 
 
@@ -195,36 +233,41 @@ class _Usage:
         self.effect: str = variant.effect or entry.effect or "none"
         selecting = _parse_options("with", variant.with_options)
         self.selecting = frozenset(selecting)
+        """The options of which one must be given for this usage to apply, such as `-r` for a recursive `rm`."""
         self.options = _parse_options("options", f"{entry.options} {variant.options}") | selecting
         self.other_options = entry.other_options
         self.if_any = None if variant.if_any is None else _compile_pattern("if_any", variant.if_any)
-        words = ((entry.arguments or "") if variant.arguments is None else variant.arguments).split()
+
+        arguments = entry.arguments if variant.arguments is None else variant.arguments
+        words = (arguments or "").split()
         self.roles = [_parse_role("arguments", word.removesuffix(REPEAT), ROLES | REST_ROLES) for word in words]
-        repeated = [index for index, word in enumerate(words) if word.endswith(REPEAT)]
-        self.repeated = repeated[0] if repeated else None
-        self.reading_role = next((role.name for role in self.roles if role.name in _READING_ROLES), None)
-        self.rest_role = self.roles[-1].name if self.roles and self.roles[-1].name in REST_ROLES else None
-        if len(repeated) + sum(role.name in REST_ROLES for role in self.roles) > 1 or any(
-            role.name in REST_ROLES for role in self.roles[:-1]
-        ):
+        repeated_indexes = [index for index, word in enumerate(words) if word.endswith(REPEAT)]
+        rest_indexes = [index for index, role in enumerate(self.roles) if role.name in REST_ROLES]
+        is_rest_misplaced = any(index != len(words) - 1 for index in rest_indexes)
+        if len(repeated_indexes) + len(rest_indexes) > 1 or is_rest_misplaced:
             raise InvalidNotation("arguments", "only one role can take several words", "remove one, or add a variant")
+        self.repeated_index = repeated_indexes[0] if repeated_indexes else None
+        """The index of the role that takes any number of arguments, such as `read...`."""
+        self.rest_role = self.roles[-1].name if rest_indexes else None
+        self.reading_role = next((role.name for role in self.roles if role.name in _READING_ROLES), None)
+        """The role with which the program reads files, if it does."""
         self.joins = _can_join(self.options)
 
     def applies_to(self, spellings: Iterable[str]) -> bool:
-        """Return whether one of these spellings of the words is what `if_any` asks for."""
+        """Return whether the usage has no `if_any`, or one of these spellings matches it or is unknown."""
         return self.if_any is None or any(UNKNOWN in text or self.if_any.fullmatch(text.encode()) for text in spellings)
 
     def parse(self, words: Sequence[Value], inherited: Mapping[str, _Option]) -> _Parse:
         """Sort the words into options and arguments, and give each its role."""
         parse = _Parse(self, {**inherited, **self.options} if inherited else self.options, words)
         parse.read_words()
-        if parse.fault is None:
+        if parse.rejected is None:
             parse.assign_roles()
         return parse
 
 
 class _Parse:
-    """The attempt to read some words as one usage. ``fault`` is the first word that does not fit."""
+    """An attempt to read some words as one usage. ``rejected`` is the first word that does not fit."""
 
     def __init__(self, usage: _Usage, options: Mapping[str, _Option], words: Sequence[Value]) -> None:
         self._usage, self._options, self._words, self._index = usage, options, words, 0
@@ -232,36 +275,42 @@ class _Parse:
         self.arguments: list[Value] = []
         self.rest: Sequence[Value] = ()
         self.given: set[str] = set()
+        """The names of the listed options that are given."""
         self.options: list[tuple[str, str]] = []
-        self.open_words: list[Value] = []
+        self.option_wildcards: list[Value] = []
         self.leading: set[str] = set()
         """The options before the first argument."""
-        self.fault: Value | None = None
+        self.rejected: Value | None = None
 
     def read_words(self) -> None:
+        """Read the options, and collect the other words in ``arguments`` and ``rest``."""
         usage, takes_options = self._usage, True
-        while self._index < len(self._words) and self.fault is None:
+        while self._index < len(self._words) and self.rejected is None:
             word = self._words[self._index]
             self._index += 1
+            is_option = word.text in self._options or (word.text.startswith("-") and word.text != "-")
             if takes_options and word.text == "--":
                 takes_options = False
-            elif takes_options and (word.text in self._options or (word.text[:1] == "-" and word.text != "-")):
+            elif takes_options and is_option:
                 self._read_option(word)
                 if not self.arguments:
                     self.leading |= self.given
-            elif takes_options and word.text[:1] == UNKNOWN and usage.other_options != "harmless":
-                self.fault = word
+            elif takes_options and word.text.startswith(UNKNOWN) and usage.other_options != "harmless":
+                # In `sort $x`, the word could be any option.
+                self.rejected = word
             elif usage.rest_role is not None and len(self.arguments) == len(usage.roles) - 1:
+                # All roles before the last are filled, so the rest starts with this word: `rm` in `timeout 5 rm x`.
                 self.rest = self._words[self._index - 1 :]
                 return
             else:
                 self.arguments.append(word)
                 if takes_options and word.is_pattern and word.text.startswith(("*", "?", "[")):
-                    self.open_words.append(word)
+                    self.option_wildcards.append(word)
 
     def _read_option(self, word: Value) -> None:
         name, equals, attached = word.text.partition("=")
-        if (option := self._options.get(name)) is not None and (option.mark or not equals):
+        option = self._options.get(name)
+        if option is not None and (option.mark or not equals):  # a flag with a value, such as `--quiet=x`, is unlisted
             self._take(name, option, equals + attached, word)
         elif _DIGITS_OPTION in self._options and word.text[1:].replace(SAFE_WORD, "0").isdigit():
             self.given.add(_DIGITS_OPTION)
@@ -269,21 +318,28 @@ class _Parse:
             self._read_unlisted(word)
 
     def _read_unlisted(self, word: Value) -> None:
-        """Read an option that the table lacks. It may be the abbreviation of one whose value has a role."""
-        if self._usage.other_options is None:
-            self.fault = word
+        """Read an option that the table does not list. Only an entry with `other_options` accepts one."""
+        usage = self._usage
+        if usage.other_options is None:
+            self.rejected = word
             return
-        if self._usage.other_options == "plain":
+        if usage.other_options == "plain":
             self.uses.append(Use("project", word))
-        name, equals, attached = word.text.partition("=")
-        if self._usage.reading_role is not None and UNKNOWN in word.text:
-            self.fault = word
-        elif self._usage.reading_role is not None or self._usage.effect in ("read", "run_code"):
+        # The option may name a file that the program reads, as in `--files0-from=.env`.
+        if usage.reading_role is not None and UNKNOWN in word.text:
+            self.rejected = word
+        elif usage.reading_role is not None or usage.effect in ("read", "run_code"):
             self.uses += [Use("possible_value", word._replace(text=text)) for text in _list_attached(word.text)]
-        # It may also be another option, and a flag, so the next word is still read by itself.
-        values = [word._replace(text=attached)] if equals else self._words[self._index : self._index + 1]
-        for role in (self._options[full].role for full in _list_completions(name, self._options)):
-            self.uses += [Use(role.name, value) for value in values if role.name != "text"]
+
+        # `--out x` may abbreviate a listed `--output=write`. It may also be an unrelated flag, so the next word gets
+        # that role without being consumed.
+        name, equals, attached = word.text.partition("=")
+        next_words = self._words[self._index : self._index + 1]
+        values = [word._replace(text=attached)] if equals else next_words
+        for full_name in _list_completions(name, self._options):
+            role = self._options[full_name].role
+            if role.name != "text":
+                self.uses += [Use(role.name, value) for value in values]
 
     def _read_joined(self, word: Value) -> bool:
         """Read short options such as `-rn` or `-n5`. Return whether the whole word is understood."""
@@ -296,56 +352,76 @@ class _Parse:
             if len(names) == 1 and attached and (is_number or self._usage.other_options is not None):
                 self._take(names[0], self._options[names[0]], attached, word)
             return len(names) == 1 and is_number
-        is_listed = [name in self._options for name in names]
-        # After an unlisted letter, the others may be its value, as in `-I/usr/local`.
-        count = next((at for at, name in enumerate(names) if not is_listed[at] and not name[1].isalnum()), len(names))
-        for name in filter(self._options.__contains__, names[:count]):
-            self._take(name, self._options[name], attached if self._options[name].mark else "", word)
-        return all(is_listed)
+        for name in names:
+            option = self._options.get(name)
+            if option is not None:
+                self._take(name, option, attached if option.mark else "", word)
+            elif not name[1].isalnum():
+                # The rest is the value of an unlisted option, as in `-I/usr/local`, and its letters are no options.
+                break
+        return all(name in self._options for name in names)
 
     def _take(self, name: str, option: _Option, attached: str, word: Value) -> None:
         """Record an option and consume its value. ``attached`` is the rest of the word after the option's name."""
         self.given.add(name)
         values = [word._replace(text=attached.removeprefix("="))] if attached else []
-        if attached.startswith("=") and len(name) == 2:  # some programs read `-o=x` as `x`, and some as `=x`
-            values += [word._replace(text=attached)] * (option.role.pattern is None)
+        if attached.startswith("=") and len(name) == 2:
+            # Some programs read `-o=x` as `x` and others as `=x`, so both values get the role.
+            if option.role.pattern is None:
+                values.append(word._replace(text=attached))
         elif option.mark.startswith("="):
-            count = len(option.mark) - len(values)
-            following = self._words[self._index : self._index + count]
-            self._index += count
-            self.fault = None if len(following) == count else word
-            values = [*values, *following][len(option.mark) - 1 :]
+            value_count = len(option.mark)  # one for `=`, two for `==`
+            missing_count = value_count - len(values)
+            following = self._words[self._index : self._index + missing_count]
+            self._index += missing_count
+            self.rejected = None if len(following) == missing_count else word
+            # Of two values, as in `jq --rawfile name path`, only the second has the role.
+            values = [*values, *following][value_count - 1 :]
             for value in following:
                 self._add_surplus(value)
-        self.options += [(name, value.text) for value in values] or [(name, "")]
+        if values:
+            self.options += [(name, value.text) for value in values]
+        else:
+            self.options.append((name, ""))
         for value in values:
             self._add(option.role, value)
 
     def _add(self, role: _Role, value: Value) -> None:
         if not role.accepts(value):
-            self.fault = self.fault or value
+            self.rejected = self.rejected or value
         elif role.name != "text":
             self.uses.append(Use(role.name, value))
 
     def _add_surplus(self, word: Value) -> None:
-        """Record that a wildcard can expand to several words, of which the program reads all but the first."""
+        """Record the files that a wildcard adds in a place where the program expects one text.
+
+        In `grep .env* log`, the first file that the wildcard finds becomes the search pattern, and grep reads the
+        others.
+        """
         if word.is_pattern and self._usage.reading_role is not None:
             self.uses.append(Use(self._usage.reading_role, word))
 
     def assign_roles(self) -> None:
-        usage, count = self._usage, len(self.arguments)
+        """Give each argument its role."""
+        usage, argument_count = self._usage, len(self.arguments)
         roles = usage.roles[:-1] if usage.rest_role else usage.roles
-        if (at := usage.repeated) is not None:
-            roles = [*roles[:at], *[roles[at]] * (count - len(roles) + 1), *roles[at + 1 :]]
-        if count > len(roles):
-            self.fault = self.arguments[len(roles)]
-        elif any(role.pattern is not None for role in roles[count:]):
-            self.fault = self._words[-1] if self._words else Value("")
+        if usage.repeated_index is not None:
+            # For `cp a b c`, the roles `search... destination` become `search search destination`.
+            before, repeated = roles[: usage.repeated_index], roles[usage.repeated_index]
+            after = roles[usage.repeated_index + 1 :]
+            repetitions = argument_count - len(before) - len(after)
+            roles = before + [repeated] * repetitions + after
+        if argument_count > len(roles):
+            self.rejected = self.arguments[len(roles)]
+        elif any(role.pattern is not None for role in roles[argument_count:]):
+            # Arguments may be left out, except for those that must match a pattern.
+            self.rejected = self._words[-1] if self._words else Value("")
         for role, value in zip(roles, self.arguments, strict=False):
             self._add(role, value)
             if role.name == "text":
                 self._add_surplus(value)
-                if self.open_words and usage.reading_role is not None:  # after `-e`, grep's first word is a path
+                # If the `*` in `grep word *` finds a file named `-e`, grep takes `word` for a path.
+                if self.option_wildcards and usage.reading_role is not None:
                     self.uses.append(Use("possible_path", value))
         if usage.rest_role is not None:
             self.uses.append(Use(usage.rest_role, self.rest[0] if self.rest else Value("")))
@@ -353,13 +429,14 @@ class _Parse:
     @property
     def searches_cwd(self) -> bool:
         """Whether it is a search without a path, or all its paths are wildcards that may aim at an option."""
-        at = self._usage.repeated
-        if at is None or self._usage.roles[at].name != "search":
+        index = self._usage.repeated_index
+        if index is None or self._usage.roles[index].name != "search":
             return False
-        return all(word in self.open_words and not _USUAL_WILDCARD.fullmatch(word.text) for word in self.arguments[at:])
+        paths = self.arguments[index:]
+        return all(path in self.option_wildcards and not _USUAL_WILDCARD.fullmatch(path.text) for path in paths)
 
 
-class _Program:
+class _Command:
     """One command of an entry, such as `git log|show`."""
 
     def __init__(self, command: str, usages: _Usages) -> None:
@@ -368,12 +445,14 @@ class _Program:
         self._globs = [[Glob(choice) for choice in word if "*" in choice] for word in self.words]
 
     def has_word(self, depth: int, text: str) -> bool:
+        """Return whether a text matches the command's word at an index. The program's name has the index 0."""
         if depth >= len(self.words):
             return False
-        is_plain = UNKNOWN not in text and not text.startswith("-") and not {*"*?["} & {*text}
-        return (text in self.words[depth] and "*" not in text) or (
-            is_plain and any(glob.matches(text) for glob in self._globs[depth])
-        )
+        if text in self.words[depth] and "*" not in text:
+            return True
+        # A `*` in the table, as in `describe-*`, matches no option, wildcard or unknown text.
+        is_plain = not text.startswith("-") and not any(sign in text for sign in ("*", "?", "[", UNKNOWN))
+        return is_plain and any(glob.matches(text) for glob in self._globs[depth])
 
 
 class _Usages:
@@ -382,9 +461,11 @@ class _Usages:
     def __init__(self, entry: ProgramEntry) -> None:
         self.entry = entry
         self.is_group = (entry.arguments or "").strip() == "subcommand"
+        """Whether the entry only describes the options before a subcommand, such as `-C` in `git -C src log`."""
 
     @cached_property
     def compiled(self) -> list[_Usage]:
+        """The variants in their order, and last the entry's own usage."""
         return [_Usage(self.entry, variant) for variant in (*self.entry.variants, Variant())]
 
     @cached_property
@@ -394,7 +475,7 @@ class _Usages:
 
 
 def find_notation_problem(entry: ProgramEntry) -> InvalidNotation | None:
-    """Return the first fault in the notation of an entry, or None."""
+    """Return the first error in the notation of an entry, or None."""
     try:
         _ = _Usages(entry).compiled
     except InvalidNotation as problem:
@@ -406,9 +487,14 @@ def find_notation_problem(entry: ProgramEntry) -> InvalidNotation | None:
 
 
 class _Level(NamedTuple):
-    """The commands that fit the first ``depth`` words, and what has been read on the way."""
+    """One step on the way from a program to its subcommand, such as `git` and then `git stash` for `git stash drop`.
 
-    programs: Sequence[_Program]
+    ``commands`` are those in the table that match the first ``depth`` words, which ``name`` repeats. ``words`` are the
+    words that remain. ``uses`` come from the options on the way, and ``inherited`` are the options of earlier levels
+    that may still follow.
+    """
+
+    commands: Sequence[_Command]
     depth: int
     name: str
     words: Sequence[Value]
@@ -417,37 +503,53 @@ class _Level(NamedTuple):
 
 
 class ProgramTable:
-    """Entries by program. The entry with the most words applies, and of those the first."""
+    """The entries, by the name of their program. The entry that matches the most words applies; in a tie, the first."""
 
     def __init__(self, entries: Sequence[ProgramEntry]) -> None:
-        self._by_name: dict[str, list[_Program]] = {}
+        self._by_name: dict[str, list[_Command]] = {}
         for entry in entries:
             usages = _Usages(entry)
-            for program in (_Program(command, usages) for command in entry.commands):
-                for name in program.words[0]:
-                    self._by_name.setdefault(name, []).append(program)
+            for text in entry.commands:
+                command = _Command(text, usages)
+                for name in command.words[0]:
+                    self._by_name.setdefault(name, []).append(command)
 
     def __contains__(self, name: str) -> bool:
         return name in self._by_name
 
     def match(self, program: Value, words: Sequence[Value]) -> Invocation | Mismatch:
         """Return what a program, named without its folder, does with these words."""
-        if (programs := self._by_name.get(program.text)) is None:
+        commands = self._by_name.get(program.text)
+        if commands is None:
             return Mismatch("unknown_program", program.text, program)
-        levels = [*_descend(_Level(programs, 1, program.text, words, [], {}))]
+        levels = [*_descend(_Level(commands, 1, program.text, words, [], {}))]
         for level in reversed(levels):
-            exact = (candidate.usages for candidate in level.programs if len(candidate.words) == level.depth)
-            usages = next((candidate for candidate in exact if not candidate.is_group), None)
-            if len(level.words) == 1 and level.words[0].text in _ABOUT_ITSELF and (usages or level.depth == 1):
-                registry = next(filter(None, (other.usages.entry.dev_tool for other in level.programs)), None)
-                entry = ProgramEntry(commands=[level.name], dev_tool=registry)
+            usages = _find_usages(level, is_group=False)
+            # `--help` or `--version` alone is harmless for every program and subcommand that the table has.
+            asks_for_help = len(level.words) == 1 and level.words[0].text in _HELP_OPTIONS
+            if asks_for_help and (usages is not None or level.depth == 1):
+                registries = (command.usages.entry.dev_tool for command in level.commands)
+                entry = ProgramEntry(commands=[level.name], dev_tool=next(filter(None, registries), None))
                 return Invocation(level.name, entry, "none", level.uses)
             if usages is not None:
                 return _match_usages(usages, level, program)
-        last = levels[-1]
-        word = last.words[0] if last.words else program
-        name = f"{last.name} {word.text}" if last.words else last.name
-        return Mismatch("unknown_value" if UNKNOWN in word.text else "unknown_program", name, word)
+
+        # The table has the program but not this subcommand, which is reported by name.
+        deepest = levels[-1]
+        word, name = program, deepest.name
+        if deepest.words:
+            word = deepest.words[0]
+            name = f"{name} {word.text}"
+        kind = "unknown_value" if UNKNOWN in word.text else "unknown_program"
+        return Mismatch(kind, name, word)
+
+
+def _find_usages(level: _Level, *, is_group: bool) -> _Usages | None:
+    """Return the usages of the first command that ends at this level, and that is a group or is not."""
+    for command in level.commands:
+        if len(command.words) == level.depth and command.usages.is_group == is_group:
+            return command.usages
+    return None
 
 
 def _descend(level: _Level) -> Iterator[_Level]:
@@ -455,17 +557,20 @@ def _descend(level: _Level) -> Iterator[_Level]:
     while True:
         yield level
         uses, inherited = level.uses, level.inherited
-        here = (program.usages for program in level.programs if len(program.words) == level.depth)
-        group = next((usages for usages in here if usages.is_group), None)
+        group = _find_usages(level, is_group=True)
         words = _split_module_option(level)
-        deeper = [program for program in level.programs if words and program.has_word(level.depth, words[0].text)]
-        if not deeper and words and words[0].text.startswith(("-", "+")):
+        if not words:
+            return
+        deeper = [command for command in level.commands if command.has_word(level.depth, words[0].text)]
+        if not deeper and words[0].text.startswith(("-", "+")):
+            # Read the options before the subcommand, as in `git -C src log` or `cargo +nightly build`.
             usage = (group or _PLAIN_GROUP).compiled[-1]
             parse = usage.parse(words, inherited)
-            if parse.fault is not None or not parse.rest:
+            if parse.rejected is not None or not parse.rest:
                 return
-            words, uses = parse.rest, uses + parse.uses[:-1]
-            deeper = [program for program in level.programs if program.has_word(level.depth, words[0].text)]
+            words = parse.rest
+            uses = uses + parse.uses[:-1]  # the last use is the subcommand itself
+            deeper = [command for command in level.commands if command.has_word(level.depth, words[0].text)]
         if not deeper:
             return
         if group is not None and group.entry.passes_options:
@@ -477,35 +582,52 @@ def _split_module_option(level: _Level) -> Sequence[Value]:
     """Return the words of a level, with `-mpytest` as `-m pytest` if an entry such as `python -m` starts a command."""
     first = level.words[0] if level.words else Value("")
     name, attached = first.text[:2], first.text[2:]
-    starting = (program for program in level.programs if program.usages.entry.arguments == "command")
-    if name.startswith("-") and attached and any(program.has_word(level.depth, name) for program in starting):
+    wrappers = (command for command in level.commands if command.usages.entry.arguments == "command")
+    if name.startswith("-") and attached and any(command.has_word(level.depth, name) for command in wrappers):
         return [first._replace(text=name), first._replace(text=attached), *level.words[1:]]
     return level.words
 
 
 _PLAIN_GROUP: Final = _Usages(ProgramEntry(commands=["any"], arguments="subcommand"))
+"""The group of a program whose table lists no options before its subcommands."""
 
 
 def _match_usages(usages: _Usages, level: _Level, program: Value) -> Invocation | Mismatch:
-    fault = None
-    # In `command test -v`, the option belongs to the program that is started.
-    starts_another = usages.compiled[-1].rest_role is not None
-    has_patterns = any(usage.if_any is not None for usage in usages.compiled)
-    spellings = _list_spellings(level.words, {**level.inherited, **usages.options}) if has_patterns else ()
+    """Return the first usage of an entry that fits the words, or the word that keeps all of them from fitting."""
+    own_usage = usages.compiled[-1]
+    spellings: set[str] = set()
+    if any(usage.if_any is not None for usage in usages.compiled):
+        spellings = _list_spellings(level.words, {**level.inherited, **usages.options})
+
+    rejected = None
     for usage in usages.compiled:
         if not usage.applies_to(spellings):
             continue
         parse = usage.parse(level.words, level.inherited)
-        if usage.selecting and usage.selecting.isdisjoint(parse.leading if starts_another else parse.given):
+        # In `command test -v`, the option belongs to the program that is started and selects no variant.
+        given = parse.given if own_usage.rest_role is None else parse.leading
+        if usage.selecting and usage.selecting.isdisjoint(given):
             continue
-        if parse.fault is None:
-            uses = level.uses + parse.uses
-            details = (parse.rest, parse.searches_cwd, parse.options, parse.open_words)
-            return Invocation(level.name, usages.entry, usage.effect, uses, *details)
+        if parse.rejected is None:
+            return Invocation(
+                name=level.name,
+                entry=usages.entry,
+                effect=usage.effect,
+                uses=level.uses + parse.uses,
+                rest=parse.rest,
+                searches_cwd=parse.searches_cwd,
+                options=parse.options,
+                option_wildcards=parse.option_wildcards,
+            )
         if usage.if_any is not None:  # a stricter variant that applies must not give way to a later one
-            fault = parse.fault
+            rejected = parse.rejected
             break
-        fault = fault or (parse.fault if usage.selecting or usage is usages.compiled[-1] else None)
-    word = fault if fault is not None and fault.end else program
+        # Report the word that a selected variant or the entry itself rejects. Other variants were only guesses.
+        if rejected is None and (usage.selecting or usage is own_usage):
+            rejected = parse.rejected
+
+    # A missing argument has no position in the command, so the program is marked instead.
+    word = rejected if rejected is not None and rejected.end else program
     kind = "unknown_value" if UNKNOWN in word.text else "unknown_usage"
-    return Mismatch(kind, level.name if word is program else f"{level.name} {word.text}", word)
+    subject = level.name if word is program else f"{level.name} {word.text}"
+    return Mismatch(kind, subject, word)

@@ -1,4 +1,16 @@
-"""Scopes: what a permit can name in a call, such as a target, a program with its subcommand, or a folder. Pure."""
+"""Scopes: what a permit can name in a call, such as a target, a program with its subcommand, or a folder. Pure.
+
+A permit lets similar calls pass without another review. If its scope were too wide, approving one file would open a
+whole home folder. Here, a write gets the scope of its folder, but a write directly in the home folder gets none:
+
+    >>> def find_scope(path):
+    ...     effect = Effect("write_outside", path, scope_kind="folder", scope=path)
+    ...     return find_effect_scope(effect, "job.claude.Write")
+    >>> find_scope("/home/dev/notes/today.md").subject
+    '/home/dev/notes'
+    >>> find_scope("/home/dev/today.md") is None
+    True
+"""
 
 from __future__ import annotations
 
@@ -9,7 +21,7 @@ import re
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
-from sluicegate.policies.calls.targets import drops_part
+from sluicegate.policies.calls.targets import MAILTO, drops_part
 from sluicegate.policies.documents.calls import TargetKind
 from sluicegate.policies.parsing.normal_forms import parse_addresses, parse_url
 from sluicegate.policies.people.requests import AMOUNT
@@ -19,7 +31,7 @@ from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.records import ScopeKind
 
 SUBJECT_CHARS_MAX: Final = 300
-"""Nobody reads a longer one before they choose it."""
+"""The longest subject of a scope. A reviewer would not read a longer one before approving it."""
 FOLDERS_MAX: Final = 8
 """How many levels below its folder a permit reaches."""
 ScopeText = tuple[ScopeKind | None, str]
@@ -31,17 +43,19 @@ PROSE_ARGUMENTS: Final = frozenset(
 """The arguments that may differ under a permit for the same targets."""
 _EFFECTS_ON_ONE_PATH: Final = ("run_code", "clean_up", "protected", "delete", "delete_outside", "secrets")
 _HOMES: Final = re.compile(r"/(?:home|users)(?:/[^/]+)?\Z", re.IGNORECASE)
+"""Matches a path that ends in a home folder or in the parent of all home folders: `/home/ann`, `/Users`."""
 _SYSTEM_FOLDERS: Final = re.compile(
     r"/(?:etc|usr|s?bin|lib\w*|boot|dev|proc|sys|run|opt/homebrew|var(?!/www/|/home/)|private|System|Library)/"
     r"|(?:~|/root|.*/(?:home|Users)/[^/]+)/(?:\.|Library/)|.*/(?i:s?bin)/"
 )
-"""Other programs run or trust what lies there. That includes the hidden folders of a home, and every `bin`."""
+"""Matches paths whose files other programs run or trust: `/etc/hosts`, `/home/ann/.config/x`, `/srv/app/bin/x`."""
 
 
 class Scope(NamedTuple):
-    """One thing that a permit can name. ``subject`` is for people, in the agent's words.
+    """One thing that a permit can name. ``subject`` is shown to people, and the agent wrote it.
 
-    The first of ``keys`` stands for this scope in a permit. A permit with any of the others covers it, too.
+    ``keys`` are hashes. A new permit for this scope stores the first key. The other keys stand for wider scopes, such
+    as parent folders, so a permit with any of them covers this scope too.
     """
 
     kind: ScopeKind
@@ -54,75 +68,104 @@ def _to_key(*parts: Any) -> str:
 
 
 def find_path_scope(effect_kind: str, path: str, *, only_reads: bool) -> ScopeText:
-    """Return what a permit names for an effect on a path in normal form. A secret may at most be read."""
+    """Return what a permit can name for an effect on a path in normal form. No permit covers changing a secret."""
     if effect_kind == "secrets" and not only_reads:
         return NO_SCOPE
     if effect_kind in ("write", "write_outside"):
         return "folder", path
-    return ("path", path) if effect_kind in _EFFECTS_ON_ONE_PATH else NO_SCOPE
+    if effect_kind in _EFFECTS_ON_ONE_PATH:
+        return "path", path
+    return NO_SCOPE
 
 
 def find_target_scope(kind: TargetKind, text: str) -> ScopeText:
-    """Return a target in a form that is equal only for the same target."""
+    """Return the scope of a target, in a form that two texts share only if they name the same target."""
     if kind == "text":
         return "target", " ".join(text.split())
-    if kind == "email" or text[:7].lower() == "mailto:":
-        addresses = parse_addresses(text if kind == "email" else text[7:])
-        return ("target", ", ".join(sorted({*addresses}))) if addresses else NO_SCOPE
+    if kind == "email":
+        return _find_addresses_scope(text)
+    if text[: len(MAILTO)].lower() == MAILTO:
+        return _find_addresses_scope(text[len(MAILTO) :])
     url = parse_url(text)
-    return NO_SCOPE if url is None or url.scheme not in ("http", "https") or drops_part(text) else ("target", url.text)
+    if url is None or url.scheme not in ("http", "https") or drops_part(text):
+        return NO_SCOPE
+    return "target", url.text
+
+
+def _find_addresses_scope(text: str) -> ScopeText:
+    addresses = parse_addresses(text)
+    if not addresses:
+        return NO_SCOPE
+    return "target", ", ".join(sorted({*addresses}))
 
 
 def find_effect_scope(effect: Effect, topic: str) -> Scope | None:
-    """Return the scope of an effect; None if it has none.
+    """Return the scope of an effect of a call on a job topic, or None if no permit can name the effect.
 
-    A target holds for one tool: who may read a page may not post to it. The others hold for all tools of one server,
-    such as `Write`, `Edit` and `Bash`.
+    The scope of a target applies to one tool, because a permit to read a page must not allow posting to it. Other
+    scopes apply to all tools of one server, such as `Write`, `Edit` and `Bash`.
     """
-    kind, text, server = effect.scope_kind, effect.scope, topic.rpartition(".")[0]
+    kind, text = effect.scope_kind, effect.scope
     if kind is None or not 0 < len(text) <= SUBJECT_CHARS_MAX or not text.isprintable():
         return None
+    server = topic.rpartition(".")[0]
     if kind == "folder":
         folders = _list_folders(text)
-        keys = tuple(_to_key(server, effect.kind, kind, folder) for folder in folders)
-        return Scope(kind, folders[0], keys) if folders else None
-    return Scope(kind, text, (_to_key(topic if kind == "target" else server, effect.kind, kind, text),))
+        if not folders:
+            return None
+        return Scope(kind, folders[0], tuple(_to_key(server, effect.kind, kind, folder) for folder in folders))
+    applies_to = topic if kind == "target" else server
+    return Scope(kind, text, (_to_key(applies_to, effect.kind, kind, text),))
 
 
 def _list_folders(path: str) -> list[str]:
-    """Return the folders above a path, nearest first. A whole home or a folder such as `/srv` is too much."""
+    """Return the folders above a path that a permit can name, nearest first."""
     if _SYSTEM_FOLDERS.match(path):
         return []
     folders: list[str] = []
-    while (path := path.rpartition("/")[0]).rfind("/") > 0 and not _HOMES.search(path):
-        folders.append(path)
-    return [] if not folders or {*"*?[{"} & {*folders[0]} else folders[:FOLDERS_MAX]
+    folder = path.rpartition("/")[0]
+    # A top-level folder such as `/srv`, or a whole home folder, would be too much for one permit.
+    while "/" in folder[1:] and not _HOMES.search(folder):
+        folders.append(folder)
+        folder = folder.rpartition("/")[0]
+    # `/srv/*/logs` is not one folder.
+    if folders and any(sign in folders[0] for sign in "*?[{"):
+        return []
+    return folders[:FOLDERS_MAX]
 
 
 def list_call_scopes(action: Action, topic: str, payload: Any, *, any_arguments: bool) -> list[Scope]:
-    """Return the scopes of a whole call, from narrow to wide. In all of them the amount may differ: it has a budget."""
-    scopes = [Scope("same_call", "", (_to_key(topic, "same_call", _remove_amount(action, payload)),))]
-    paths = [steps for steps, entry in action.targets if not entry.is_searched]
-    targets = _read_values(payload, [*paths, *filter(None, [action.target])])
+    """Return the scopes of a whole call, from narrow to wide.
+
+    They are the same call, the same targets with other prose, and with ``any_arguments`` every call of the tool. The
+    amount may differ in all of them, because the permit's budget limits it.
+    """
+    without_amount = _remove_amount(action, payload)
+    scopes = [Scope("same_call", "", (_to_key(topic, "same_call", without_amount),))]
+
+    target_paths = [steps for steps, entry in action.targets if not entry.is_searched]
+    if action.target:
+        target_paths.append(action.target)
+    targets = _read_values(payload, target_paths)
     subject = ", ".join(dict.fromkeys(str(value) for _, value in targets))
     is_plain = all(isinstance(value, str | int) for _, value in targets) and subject.isprintable()
     if is_plain and 0 < len(subject) <= SUBJECT_CHARS_MAX and not action.effects:
-        # What rules can ask about stays as it was, even if it is prose.
-        facts = [fact.steps for name, fact in action.facts.items() if name != AMOUNT]
-        facts += [fact.steps for fact in action.text_facts.values()]
-        key = _to_key(
-            topic,
-            "same_targets",
-            targets,
-            _read_values(payload, facts),
-            _remove_prose(_remove_amount(action, payload)),
-        )
+        # An argument that a rule can test must stay the same, even if it is prose.
+        fact_paths = [fact.steps for name, fact in action.facts.items() if name != AMOUNT]
+        fact_paths += [fact.steps for fact in action.text_facts.values()]
+        key = _to_key(topic, "same_targets", targets, _read_values(payload, fact_paths), _remove_prose(without_amount))
         scopes.append(Scope("same_targets", subject, (key,)))
-    return [*scopes, Scope("tool", "", (_to_key(topic, "tool"),))] if any_arguments else scopes
+
+    if any_arguments:
+        scopes.append(Scope("tool", "", (_to_key(topic, "tool"),)))
+    return scopes
 
 
 def _remove_prose(value: Any, name: str = "") -> Any:
-    """Return a value without the texts of arguments such as `body`. Blanks prove nothing: an IBAN has some, too."""
+    """Return a value in which the texts of arguments such as `body` are empty.
+
+    Prose is recognised by the name of its argument. Spaces in a text would prove nothing, since an IBAN has them too.
+    """
     if isinstance(value, dict):
         return {key: _remove_prose(inner, key) for key, inner in value.items()}
     if isinstance(value, list):
@@ -136,6 +179,7 @@ def _read_values(payload: Any, paths: Iterable[PathSteps]) -> list[tuple[PathSte
 
 
 def _remove_amount(action: Action, payload: Any) -> Any:
+    """Return the payload with 0 in place of its amount. The original is not changed."""
     if AMOUNT not in action.facts:
         return payload
     payload = copy.deepcopy(payload)

@@ -1,14 +1,30 @@
 """The effects of a shell command, from its text alone. Pure.
 
-It follows the command as bash would, but through every branch, with what is known of variables and of the working
-folder (abstract interpretation). Whatever is not known when it matters becomes an effect with the tag `unknown`.
+Searching a command for dangerous words is easy to evade: `c=rm; $c -rf src` contains no `rm -rf`. This module therefore
+follows a command as bash would, and tracks what is known about variables and the working folder (abstract
+interpretation). It takes every branch, because it cannot know which commands will succeed:
+
+    >>> def list_effects(command):
+    ...     effects = read_shell(command, Knowledge(), Place("/home/dev/shop", "/home/dev/shop"))
+    ...     return [(effect.kind, effect.subject) for effect in effects]
+    >>> list_effects("c=rm; $c -rf src")
+    [('delete', 'src')]
+    >>> list_effects("cd /tmp/x && rm -r src")
+    [('clean_up', '/tmp/x/src')]
+    >>> list_effects("cd /tmp/x; rm -r src")  # if `cd` fails, `rm` runs in the workspace
+    [('delete', 'src'), ('clean_up', '/tmp/x/src')]
+
+A value that only the running shell knows is represented by the placeholder `UNKNOWN`. Where such a value matters, as in
+`rm $x`, it causes an effect with the tag `unknown`. Methods named `_run_...` only follow a command; nothing is ever
+executed.
 """
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import combinations, product
+from itertools import combinations, product, takewhile
 from typing import Final, NamedTuple
 
 from sluicegate.policies.calls import shell_syntax as syntax
@@ -26,22 +42,37 @@ WORDS_MAX: Final = 256
 PARSED_CHARS_MAX: Final = 4 * syntax.CHARS_MAX
 """How much text one call may parse and build, with the scripts that it hands to other shells."""
 OPERATORS_PER_WORK_UNIT: Final = 1_000
-"""With syntax errors, the parser's time grows with the square of the operators. About 1,500 are too much work."""
+"""Divides the square of a command's number of operators, to give the work of parsing the command.
+
+With syntax errors, the parser's time grows quadratically. About 1,500 operators use up all the work of one call.
+"""
 
 _OPERATOR: Final = re.compile(r"[|&;(`]|\$[{\[]|=\[|<<")
+"""Finds the tokens that make the parser slow, such as `|`, `&`, `;`, `(`, `${` and `<<`."""
 _OPEN, _COMMA, _CLOSE, _EMPTY = "\ue003", "\ue004", "\ue005", "\ue006"
-"""Unquoted braces and commas, and the mark of quotes, which keeps an empty word."""
+"""Placeholders during expansion. The first three stand for an unquoted `{`, `,` and `}`.
+
+`_EMPTY` marks quoted text, so that `""` remains a word while an empty `$x` disappears.
+"""
 _MARK_BRACES: Final = str.maketrans("{,}", _OPEN + _COMMA + _CLOSE)
 _UNMARK: Final = str.maketrans(_OPEN + _COMMA + _CLOSE, "{,}", _EMPTY)
 _BRACES: Final = re.compile(f"{_OPEN}([^{_OPEN}{_CLOSE}]*(?:{_COMMA}|\\.\\.)[^{_OPEN}{_CLOSE}]*){_CLOSE}")
+"""Matches `{a,b}` or `{1..3}` once its signs are replaced by the placeholders, and captures the inside."""
 _ASSIGNED_NAME: Final = re.compile(r"([A-Za-z_]\w*)(\+?)=", re.ASCII)
+"""Matches the start of an assignment, `name=` or `name+=`."""
 _WILDCARD: Final = re.compile(r"[*?\[]")
 _NUMBER: Final = re.compile(rf"-?[0-9{SAFE_WORD}]+")
+"""Matches an integer such as `-12`, which may contain the placeholder for an unknown number."""
 _SAFE_WORD_VARIABLES: Final = frozenset("? $ ! # RANDOM SECONDS LINENO UID PPID USER PIPESTATUS".split())
+"""Variables of the shell whose value is a number or one plain word."""
 _NUMERIC_TESTS: Final = frozenset("-eq -ne -lt -le -gt -ge".split())
 _KINDS_WHEN_EMPTY: Final = ("secrets", "gate_settings", "option_name", "unknown_value")
-"""What counts if an expansion is empty. Otherwise every missing argument, as in `ps -p $!`, would make a call wait."""
+"""The kinds of effect that count when a command is read again with an empty expansion.
+
+If all kinds counted, every argument that can be missing, as in `ps -p $!`, would make a call wait for a reviewer.
+"""
 _HARMLESS_SET: Final = re.compile(r"[-+][euxv]+|[-+][eux]*o|pipefail|errexit|nounset|xtrace")
+"""Matches the arguments of `set` that do not change how words are expanded, as in `set -euo pipefail`."""
 
 
 class _State(NamedTuple):
@@ -55,7 +86,10 @@ class _State(NamedTuple):
 
 
 class _Outcome(NamedTuple):
-    """The states after a success and after a failure; None if the shell has exited then."""
+    """The state if a command succeeds, the state if it fails, and its output if that is known.
+
+    A state is None if the shell has exited in that case.
+    """
 
     succeeded: _State | None
     failed: _State | None
@@ -63,16 +97,25 @@ class _Outcome(NamedTuple):
 
 
 def _merge(*states: _State | None) -> _State | None:
-    """Return what is known after any of these states."""
-    present = [state for state in states if state is not None]
-    if not present or all(state is present[0] for state in present):
-        return present[0] if present else None
-    folders = frozenset().union(*(state.folders for state in present))
+    """Return what is known if any of these states may be the real one. Return None if the shell has exited in all."""
+    possible = [state for state in states if state is not None]
+    if not possible:
+        return None
+    if all(state is possible[0] for state in possible):
+        return possible[0]
+    folders = frozenset().union(*(state.folders for state in possible))
+    if len(folders) > FOLDERS_MAX:
+        folders = frozenset([None])
     variables = {}
-    for name in {name for state in present for name in state.variables}:
-        texts = {state.variables.get(name, UNKNOWN) for state in present}
-        variables[name] = texts.pop() if len(texts) == 1 else SAFE_WORD if all(map(_is_count, texts)) else UNKNOWN
-    return _State(folders if len(folders) <= FOLDERS_MAX else frozenset([None]), variables)
+    for name in {name for state in possible for name in state.variables}:
+        texts = {state.variables.get(name, UNKNOWN) for state in possible}
+        if len(texts) == 1:
+            variables[name] = texts.pop()
+        elif all(map(_is_count, texts)):  # after `n=0; make || n=1`, `n` is still some number
+            variables[name] = SAFE_WORD
+        else:
+            variables[name] = UNKNOWN
+    return _State(folders, variables)
 
 
 def _is_count(text: str) -> bool:
@@ -85,16 +128,18 @@ def read_shell(text: str, knowledge: Knowledge, place: Place) -> list[Effect]:
 
 
 class _ShellReader:
+    """Follows the control flow and the expansions of one call, and passes each program to an `InvocationReader`."""
+
     def __init__(self, knowledge: Knowledge, place: Place) -> None:
         self._knowledge, self._place = knowledge, place
         self._programs = InvocationReader(knowledge, place, self._read_inner_script)
         self._outer: Value | None = None
-        """The word that holds the script being read, if another shell was given one."""
+        """While the script in `sh -c '...'` is read, the word of the original command that contains it."""
         self._depth = self._chars = 0
         self._visited: list[_State] = []
         """The state after each command so far, since a loop can end after any of them."""
         self._option_words: set[tuple[Value | None, int]] = set()
-        """Where the words are that become options while no expansion is empty."""
+        """The positions of the words that expand to an option when no expansion is empty."""
 
     def read(self, text: str) -> list[Effect]:
         try:
@@ -105,16 +150,17 @@ class _ShellReader:
         return [*self._programs.effects]
 
     def _read_with_empty_expansions(self, text: str) -> None:
-        """Read the call again for each choice of expansions that are empty. The limit on work bounds their number.
+        """Read the command again for each combination of expansions that can be empty.
 
-        `grep -r x $(git ls-files -m)` searches the working folder if no file has changed.
+        For example, `grep -r x $(git ls-files -m)` searches the working folder if no file has changed. The limit on
+        work bounds the number of combinations.
         """
         programs, effects = self._programs, self._programs.effects
-        places = [*programs.uncertain]
+        expansions = [*programs.possibly_empty]
         try:
-            for count in range(1, len(places) + 1):
-                for programs.emptied in combinations(places, count):
-                    programs.effects = {}
+            for count in range(1, len(expansions) + 1):
+                for emptied in combinations(expansions, count):
+                    programs.emptied, programs.effects = emptied, {}
                     self._read_script(text, frozenset([self._place.cwd]))
                     effects |= {effect: None for effect in programs.effects if effect.kind in _KINDS_WHEN_EMPTY}
         finally:
@@ -135,6 +181,7 @@ class _ShellReader:
             self._run_block(block, _State(folders, {}), None)
 
     def _read_inner_script(self, script: Value, context: Context) -> None:
+        """Read a script that another shell is given, as in `sh -c 'rm x'`. It starts without known variables."""
         outer, depth = self._outer, self._depth
         self._outer, self._depth = script, context.depth
         self._read_script(script.text, context.folders)
@@ -146,7 +193,10 @@ class _ShellReader:
             raise TooLong
 
     def _locate(self, text: str, start: int, end: int, *, is_pattern: bool = False) -> Value:
-        return Value(text, *((start, end) if self._outer is None else self._outer[1:3]), is_pattern)
+        """Return a text with its position in the call. All words of an inner script get the position of that script."""
+        if self._outer is not None:
+            start, end = self._outer.start, self._outer.end
+        return Value(text, start, end, is_pattern)
 
     # --- control flow
 
@@ -158,16 +208,22 @@ class _ShellReader:
             raise TooLong
         for statement in block:
             outcome = self._run_statement(statement, state, stdin)
-            if statement.is_background:
+            if statement.is_background:  # `cd /tmp &` runs in a subshell and changes nothing here
                 outcome = _Outcome(state, state)
             after = _merge(outcome.succeeded, outcome.failed)
-            has_exited, state = has_exited or after is None, after or state
+            if after is None:
+                has_exited = True
+            else:
+                state = after
         self._depth -= 1
-        return (
-            _Outcome(None, None) if has_exited else outcome._replace(output=outcome.output if len(block) == 1 else None)
-        )
+        if has_exited:
+            return _Outcome(None, None)
+        if len(block) != 1:  # we do not join the outputs of several statements
+            return outcome._replace(output=None)
+        return outcome
 
     def _run_statement(self, statement: syntax.Statement, state: _State, stdin: Stream | None) -> _Outcome:
+        """Follow pipelines that are joined by `&&` and `||`. Each starts from the state in which it would run."""
         outcome = self._run_pipeline(statement.pipelines[0], state, stdin)
         for pipeline in statement.pipelines[1:]:
             if pipeline.operator == "&&":
@@ -179,212 +235,276 @@ class _ShellReader:
         return outcome
 
     def _run_pipeline(self, pipeline: syntax.Pipeline, state: _State, stdin: Stream | None) -> _Outcome:
+        """Follow commands that are joined by `|`. Each gets the predicted output of the one before."""
         outcome = _Outcome(state, state, stdin)
-        has_input = self._programs.has_input
+        had_input = self._programs.has_input
         for index, command in enumerate(pipeline.commands):
-            self._programs.has_input = has_input or index > 0 or any("<" in sign for sign, _ in command.redirects)
+            redirects_input = any("<" in redirect.operator for redirect in command.redirects)
+            self._programs.has_input = had_input or index > 0 or redirects_input
             if isinstance(command, syntax.Simple):
                 outcome = self._run_simple(command, state, outcome.output)
             else:
                 outcome = self._run_compound(command, state, outcome.output)
-        self._programs.has_input = has_input
-        if len(pipeline.commands) > 1:  # zsh runs the last command in the shell itself, and bash does not
+        self._programs.has_input = had_input
+        if len(pipeline.commands) > 1:
+            # `ls | cd /tmp` changes the folder in zsh, which runs the last command itself, but not in bash.
             either = _merge(state, outcome.succeeded, outcome.failed)
             outcome = _Outcome(either, either, outcome.output)
-        self._visited += [after for after in outcome[:2] if isinstance(after, _State) and after is not state]
-        return _Outcome(outcome.failed, outcome.succeeded) if pipeline.is_negated else outcome
+        for after in (outcome.succeeded, outcome.failed):
+            if after is not None and after is not state:
+                self._visited.append(after)
+        if pipeline.is_negated:
+            return _Outcome(succeeded=outcome.failed, failed=outcome.succeeded)
+        return outcome
 
     def _run_compound(self, command: syntax.Compound, state: _State, stdin: Stream | None) -> _Outcome:
         stdin, _ = self._redirect(command.redirects, state, stdin)
-        # We cannot tell which command reads which part, so only a list of paths stays known.
-        stdin = stdin if stdin is not None and stdin.is_list else None
-        ends: list[_State | None] = [state]
+        # We cannot tell which inner command reads which part of the input. Only a list stays known, because any part of
+        # it still matches its patterns.
+        if stdin is not None and not stdin.is_list:
+            stdin = None
+        # If a redirection fails, as in `{ cd /tmp; } < missing`, the command is skipped.
+        if_skipped = state if command.redirects else None
         if command.kind == "group":
             outcome = self._run_block(command.blocks[0], state, stdin)
-            return _Outcome(outcome.succeeded, _merge(outcome.failed, state if command.redirects else None))
+            return _Outcome(outcome.succeeded, _merge(outcome.failed, if_skipped))
+
+        ends: list[_State | None]
         if command.kind == "subshell":
             self._run_block(command.blocks[0], state, stdin)
+            ends = [state]
         elif command.kind == "if":
-            ends = self._run_if(command.blocks, state, stdin) + [state] * bool(command.redirects)
+            ends = [*self._run_if(command.blocks, state, stdin), if_skipped]
         elif command.kind == "case":
             self._expand_all(command.words, state)
-            ends += [
-                end
-                for block in command.blocks
-                for end in self._run_block(block, state, stdin)[:2]
-                if isinstance(end, _State)
-            ]
+            ends = [state]  # possibly no pattern matches
+            for block in command.blocks:
+                outcome = self._run_block(block, state, stdin)
+                ends += [outcome.succeeded, outcome.failed]
         else:
             ends = [self._run_loop(command, state, stdin)]
         after = _merge(*ends)
         return _Outcome(after, after)
 
     def _run_if(self, blocks: Sequence[syntax.Block], state: _State, stdin: Stream | None) -> list[_State | None]:
+        """Follow every branch of an `if`, and return the states in which it can end."""
         ends: list[_State | None] = []
         for condition, body in zip(blocks[::2], blocks[1::2], strict=False):
             tested = self._run_block(condition, state, stdin)
             outcome = self._run_block(body, tested.succeeded or state, stdin)
             ends += [outcome.succeeded, outcome.failed]
             state = tested.failed or state
-        otherwise = self._run_block(blocks[-1], state, stdin) if len(blocks) % 2 else _Outcome(state, state)
+        has_else = len(blocks) % 2 == 1
+        otherwise = self._run_block(blocks[-1], state, stdin) if has_else else _Outcome(state, state)
         return [*ends, otherwise.succeeded, otherwise.failed]
 
     def _run_loop(self, loop: syntax.Compound, state: _State, stdin: Stream | None) -> _State:
-        """Follow a loop until the state at its top stops changing."""
-        values = [*dict.fromkeys(self._expand_all(loop.words, state))] if loop.words else [Value(UNKNOWN)]
+        """Follow a loop again and again, until the state at its start stops changing.
+
+        One round is not enough: `d=build; while true; do rm -r $d; d=src; done` deletes `src` in its second round.
+        """
+        values = [Value(UNKNOWN)]
+        if loop.words:
+            values = [*dict.fromkeys(self._expand_all(loop.words, state))]
         while True:
-            first = len(self._visited)
-            for value in values if loop.kind == "for" else ():
-                self._programs.check_variable(loop.variable, value, None)
-                self._run_block(loop.blocks[0], state.assign(loop.variable, _to_stored(value)), stdin)
-            if loop.kind == "while":
-                tested = self._run_block(loop.blocks[0], state, stdin)
-                self._run_block(loop.blocks[1], _merge(tested.succeeded, tested.failed) or state, stdin)
-            widened = _merge(state, *self._visited[first:]) or state
-            widened = widened.assign(loop.variable, UNKNOWN) if loop.variable else widened
-            if widened == state or (first == len(self._visited)):
+            visited_before = len(self._visited)
+            if loop.kind == "for":
+                (body,) = loop.blocks
+                for value in values:
+                    self._programs.check_variable(loop.variable, value, None)
+                    self._run_block(body, state.assign(loop.variable, _to_stored(value)), stdin)
+            else:
+                condition, body = loop.blocks
+                tested = self._run_block(condition, state, stdin)
+                self._run_block(body, _merge(tested.succeeded, tested.failed) or state, stdin)
+            # With `break` and `continue`, a round can end after any of its commands.
+            new_states = self._visited[visited_before:]
+            widened = _merge(state, *new_states) or state
+            if loop.variable:
+                widened = widened.assign(loop.variable, UNKNOWN)
+            if widened == state or not new_states:
                 return widened
-            state = _State(widened.folders | ({None} & state.folders), widened.variables)
+            # A folder that has become unknown stays unknown.
+            if None in state.folders:
+                widened = widened._replace(folders=widened.folders | {None})
+            state = widened
 
     # --- simple commands
 
     def _run_simple(self, command: syntax.Simple, state: _State, stdin: Stream | None) -> _Outcome:
+        """Follow a command such as `A=1 make test > log`: its assignments, its redirections and its program."""
         self._programs.charge_work(1 + len(command.words) // 8 + len(state.variables) // 16)
-        count = next((at for at, word in enumerate(command.words) if not _match_assignment(word)), len(command.words))
-        is_export = command.words[count : count + 1] != [] and command.words[count].parts == [("export", False)]
+        assignments = [*takewhile(_is_assignment, command.words)]
+        program_words = command.words[len(assignments) :]
         assigned = state
-        for word in command.words[:count]:
-            assigned = self._assign(word, assigned, is_exported=count < len(command.words))
+        for word in assignments:
+            assigned = self._assign(word, assigned, is_exported=bool(program_words))
+        # Shells differ in whether the redirection in `a=x > $a` sees the new value.
         stdin, is_output_changed = self._redirect(command.redirects, _merge(state, assigned) or state, stdin)
+
+        is_export = bool(program_words) and _is_literal(program_words[0], "export")
         if is_export:
-            assigned = self._export(command.words[count + 1 :], state)
-        if count == len(command.words) or is_export:
-            return _Outcome(assigned, _merge(state, assigned) if command.redirects else assigned)
-        if command.is_conditional or command.words[count].parts in ([("[", False)], [("test", False)]):
-            self._check_test(command.words[count + 1 :], state, is_conditional=command.is_conditional)
+            assigned = self._export(program_words[1:], state)
+        if is_export or not program_words:
+            # If a redirection fails, the variables may keep their old values.
+            failed = _merge(state, assigned) if command.redirects else assigned
+            return _Outcome(assigned, failed)
+        if command.is_conditional or _is_literal(program_words[0], "[", "test"):
+            self._check_test(program_words[1:], state, is_conditional=command.is_conditional)
             return _Outcome(state, state)
-        words = self._expand_all(command.words[count:], state)
-        if not words or count:  # without a program, and for some built-in ones, the assignments stay
+
+        words = self._expand_all(program_words, state)
+        if assignments or not words:
+            # `A=1` outlasts the command in `A=1 $empty`, and in some shells also before a built-in command.
             state = _merge(state, assigned) or state
-        outcome = self._run_built_in(words, state, stdin, may_fail=bool(command.redirects)) if words else None
-        if outcome is not None or not words:
-            return outcome or _Outcome(state, state)
+        if not words:
+            return _Outcome(state, state)
+        outcome = self._run_built_in(words, state, stdin, may_fail=bool(command.redirects))
+        if outcome is not None:
+            return outcome
+
         output = self._programs.read(words, Context(state.folders, stdin, self._depth))
-        if output is not None and any(sign.lstrip("0123456789") == "<" for sign, _ in command.redirects):
-            output = output._replace(may_be_empty=True)  # the file may be missing
-        if words[0].text in ("source", "."):
+        reads_file = any(redirect.operator.lstrip("0123456789") == "<" for redirect in command.redirects)
+        if is_output_changed or assignments:  # a variable can change what a program prints
+            output = None
+        elif output is not None and reads_file:  # `wc -l < missing` prints nothing
+            output = output._replace(may_be_empty=True)
+        if words[0].text in ("source", "."):  # the script may set any variable
             state = _State(state.folders, {})
-        return _Outcome(state, state, None if is_output_changed or count else output)
+        return _Outcome(state, state, output)
 
     def _run_built_in(
         self, words: Sequence[Value], state: _State, stdin: Stream | None, *, may_fail: bool
     ) -> _Outcome | None:
-        """Follow a command that changes the shell itself. Return None for any other, and for an unknown usage."""
+        """Follow a command that changes the shell itself. Return None for other commands, and for an unknown usage.
+
+        ``may_fail`` says that a redirection can keep the command from running, as in `exit < missing`.
+        """
         name, arguments = words[0].text, [word.text for word in words[1:]]
         if name in ("cd", "pushd", "popd") and len(arguments) <= 1:
-            target = arguments[0] if arguments else "~" if name == "cd" else "-"
-            is_known = name != "popd" and not target.startswith(("-", "+")) and "**" not in target
-            return _Outcome(
-                state._replace(folders=self._programs.resolve(target if is_known else UNKNOWN, state.folders)), state
-            )
+            folders = self._programs.resolve(_get_new_folder(name, arguments), state.folders)
+            return _Outcome(succeeded=state._replace(folders=folders), failed=state)
+        # `exit 1 2` is an error, after which the shell can continue.
         if name == "exit" and not may_fail and all(map(_is_count, arguments)) and len(arguments) <= 1:
             return _Outcome(None, None)
         if name == "pwd" and not arguments:
-            folder = next(iter(state.folders)) if len(state.folders) == 1 else None
-            return _Outcome(state, state, None if folder is None or may_fail else Stream(folder))
+            folder = _get_only_folder(state)
+            output = None if folder is None or may_fail else Stream(folder)
+            return _Outcome(state, state, output)
         if name == "set" and arguments and all(map(_HARMLESS_SET.fullmatch, arguments)):
             return _Outcome(state, state)
-        names = [word for word in words[1:] if word.text != "-r"]
-        if name in ("read", "unset") and all(word.text.isidentifier() for word in names):
-            is_line = (
-                name == "read"
-                and len(names) == 1
-                and stdin is not None
-                and stdin.is_list
-                and SEPARATOR not in stdin.text
-            )
-            for word in names:
+
+        variables = [word for word in words[1:] if word.text != "-r"]
+        if name in ("read", "unset") and all(word.text.isidentifier() for word in variables):
+            text = UNKNOWN
+            # In `find src | while read f`, the variable gets one of the paths that the input describes.
+            reads_whole_line = name == "read" and len(variables) == 1
+            if reads_whole_line and stdin is not None and stdin.is_list and SEPARATOR not in stdin.text:
+                text = stdin.text
+            for word in variables:
                 self._programs.check_variable(word.text, word._replace(text=UNKNOWN), None)
-                state = state.assign(word.text, stdin.text if stdin is not None and is_line else UNKNOWN)
+                state = state.assign(word.text, text)
             return _Outcome(state, state)
         return None
 
     def _assign(self, word: syntax.Word, state: _State, *, is_exported: bool) -> _State:
-        first = word.parts[0]
+        """Follow `name=value` or `name+=value`. With ``is_exported``, programs get the variable."""
+        first, *others = word.parts
         assert isinstance(first, syntax.Text)
-        name = _ASSIGNED_NAME.match(first.text)
-        assert name is not None
-        rest = syntax.Word([first._replace(text=first.text[name.end() :]), *word.parts[1:]], word.start, word.end)
-        value = self._expand_whole(rest, state)
-        if name[2]:
-            value = value._replace(text=state.variables.get(name[1], UNKNOWN) + value.text)
-        self._programs.check_variable(name[1], value, state.folders if is_exported else None)
-        return state.assign(name[1], value.text)
+        prefix = _ASSIGNED_NAME.match(first.text)
+        assert prefix is not None
+        name, plus = prefix.groups()
+        value_parts = [first._replace(text=first.text[prefix.end() :]), *others]
+        value = self._expand_whole(syntax.Word(value_parts, word.start, word.end), state)
+        if plus:
+            value = value._replace(text=state.variables.get(name, UNKNOWN) + value.text)
+        self._programs.check_variable(name, value, state.folders if is_exported else None)
+        return state.assign(name, value.text)
 
     def _export(self, words: Sequence[syntax.Word], before: _State) -> _State:
+        """Follow `export` with these arguments."""
         state = before
         for word in words:
-            name = self._expand_whole(word, before) if not _match_assignment(word) else None
-            if name is None:  # all words are expanded before the first is assigned
-                changed = self._assign(word, before, is_exported=True).variables
-                state = _State(
-                    state.folders,
-                    {**state.variables, **{k: v for k, v in changed.items() if before.variables.get(k) is not v}},
-                )
-            elif name.text.isidentifier():
-                value = name._replace(text=state.variables.get(name.text, UNKNOWN))
-                self._programs.check_variable(name.text, value, state.folders)
+            if _is_assignment(word):
+                # All words are expanded before the first is assigned: in `export a=1 b=$a`, `b` gets the old `a`.
+                variables = self._assign(word, before, is_exported=True).variables
+                changed = {name: text for name, text in variables.items() if before.variables.get(name) is not text}
+                state = _State(state.folders, {**state.variables, **changed})
+                continue
+            argument = self._expand_whole(word, before)
+            if argument.text.isidentifier():
+                value = argument._replace(text=state.variables.get(argument.text, UNKNOWN))
+                self._programs.check_variable(argument.text, value, state.folders)
             else:
-                self._programs.add("unknown_usage", name, f"export {name.text}")
-        if not words:
+                self._programs.add("unknown_usage", argument, f"export {argument.text}")
+        if not words:  # a bare `export` prints the environment
             self._programs.add("secrets", self._locate("export", 0, 0))
         return state
 
     def _check_test(self, words: Sequence[syntax.Word], state: _State, *, is_conditional: bool) -> None:
-        """Check `test`. With `-v`, and in `[[` with numbers, bash evaluates a subscript such as `a[$(command)]`."""
+        """Check the arguments of `test`, `[` or `[[`, which can run commands in two ways.
+
+        Bash evaluates the subscript in `test -v 'a[$(command)]'`. It does the same in `[[ $x -eq 1 ]]` if `x` holds
+        such a text.
+        """
         values: list[Value] = []
         for word in words:
+            # `[ -n "$API_TOKEN" ]` only shows whether the secret is set.
             hides_value = bool(values) and values[-1].text in ("-z", "-n")
             values += self._expand(word, state, splits=not is_conditional, may_reveal=not hides_value)
         for before, value, after in zip([None, *values], values, [*values[1:], None], strict=False):
+            # Outside `[[`, an unknown word may turn out to be `-v`.
             may_be_option = value.text in ("-v", "-R") or (not is_conditional and value.text.startswith(UNKNOWN))
-            has_subscript = after is not None and (UNKNOWN in after.text or "[" in after.text or after.is_pattern)
-            operands = [operand for operand in (before, after) if operand is not None]
-            is_numeric = is_conditional and value.text in _NUMERIC_TESTS
-            if (may_be_option and has_subscript) or (
-                is_numeric and not all(_NUMBER.fullmatch(o.text) for o in operands)
-            ):
+            may_have_subscript = after is not None and (UNKNOWN in after.text or "[" in after.text or after.is_pattern)
+            compares_numbers = is_conditional and value.text in _NUMERIC_TESTS
+            operands = [operand.text for operand in (before, after) if operand is not None]
+            evaluates_text = compares_numbers and not all(map(_NUMBER.fullmatch, operands))
+            if (may_be_option and may_have_subscript) or evaluates_text:
                 self._programs.add("unknown_value", value)
 
     def _redirect(
         self, redirects: Iterable[syntax.Redirect], state: _State, stdin: Stream | None
     ) -> tuple[Stream | None, bool]:
-        """Record the effects of redirections. Return the input, and whether the output is not the command's own."""
+        """Record the effects of redirections.
+
+        Return the command's input if it is known, and whether the redirections may change what the next command or a
+        `$(...)` receives.
+        """
         is_output_changed = False
         for written, word in redirects:
             operator = written.lstrip("0123456789")
-            is_input = written.removesuffix(operator).lstrip("0") == "" and (operator[0] == "<" or written != operator)
-            stdin = None if is_input else stdin
+            descriptor = written.removesuffix(operator)
+            # `< file` and `0> file` replace the input, but `3< file` does not.
+            replaces_input = not descriptor.lstrip("0") if descriptor else operator.startswith("<")
+            if replaces_input:
+                stdin = None
             if operator.startswith("<<"):
                 text = self._expand_whole(word, state).text
-                stdin = (
-                    Stream(text)
-                    if is_input and operator != "<<-"
-                    else Stream(re.sub(r"(?m)^\t+", "", text))
-                    if is_input
-                    else stdin
-                )
+                if operator == "<<-":  # it removes the tabs at the start of each line
+                    text = re.sub(r"(?m)^\t+", "", text)
+                if replaces_input:
+                    stdin = Stream(text)
                 continue
-            for value in self._expand(word, state):
-                is_output_changed |= operator != "<" and (written, value.text) != ("2>", "/dev/null")
-                if not (operator.endswith("&") and (value.text.isdigit() or value.text == "-")):
-                    path = value._replace(text="./-") if value.text == "-" else value
-                    self._programs.touch(
-                        "read" if operator == "<" else "write", path, state.folders, creates=operator != "<"
-                    )
-                    if operator == "<" and path.text:  # a folder that is open can be searched as `/dev/stdin`
-                        self._programs.check_parent(path, state.folders)
+            for target in self._expand(word, state):
+                discards_errors = written == "2>" and target.text == "/dev/null"
+                if operator != "<" and not discards_errors:
+                    is_output_changed = True
+                self._open_redirected(operator, target, state.folders)
         return stdin, is_output_changed
+
+    def _open_redirected(self, operator: str, target: Value, folders: Folders) -> None:
+        """Record the access to the file that a redirection opens."""
+        # `2>&1` and `>&-` name a descriptor and open no file.
+        if operator.endswith("&") and (target.text.isdigit() or target.text == "-"):
+            return
+        # For programs, `-` means the standard input or output, but `> -` writes a file of that name.
+        path = target._replace(text="./-") if target.text == "-" else target
+        if operator != "<":
+            self._programs.touch("write", path, folders, creates=True)
+            return
+        self._programs.touch("read", path, folders)
+        if path.text:  # `grep -r x /dev/stdin < .` searches the folder that is opened
+            self._programs.check_parent(path, folders)
 
     # --- expansion
 
@@ -395,70 +515,123 @@ class _ShellReader:
         return self._expand(word, state, splits=False)[0]
 
     def _expand(self, word: syntax.Word, state: _State, *, splits: bool = True, may_reveal: bool = True) -> list[Value]:
-        """Return the words that a word becomes. Without ``splits`` it is exactly one, as in an assignment."""
+        """Return the words that a word expands to.
+
+        Without ``splits`` the result is exactly one word, as in an assignment. ``may_reveal`` is False where the
+        command cannot show the value of a secret variable.
+        """
+        joined, is_pattern = self._join_parts(word, state, splits=splits, may_reveal=may_reveal)
+        texts = [joined]
+        if splits:
+            texts = [field for text in _expand_braces(joined) for field in text.split(SEPARATOR) if field]
+        self._programs.charge_work(len(texts) // 4)
+        values = [self._locate(text.translate(_UNMARK), word.start, word.end, is_pattern=is_pattern) for text in texts]
+
+        # `$(seq 0)-rf` is an ordinary word in the first reading, and becomes an option only if the expansion is empty.
+        position = (self._outer, word.start)
+        for value in values:
+            if not value.text.startswith("-"):
+                continue
+            if not self._programs.emptied:
+                self._option_words.add(position)
+            elif position not in self._option_words:
+                self._programs.add("unknown_value", value)
+        return values
+
+    def _join_parts(self, word: syntax.Word, state: _State, *, splits: bool, may_reveal: bool) -> tuple[str, bool]:
+        """Replace the variables and substitutions in a word.
+
+        Return the text, with placeholders for braces and for the places where the word splits, and whether it has
+        wildcards that the shell expands.
+        """
         pieces, is_pattern = [], False
         for index, part in enumerate(word.parts):
             if isinstance(part, syntax.Text):
-                is_plain = splits and not part.is_quoted
-                pieces.append(part.text.translate(_MARK_BRACES) if is_plain else part.text + _EMPTY * part.is_quoted)
-                is_pattern = is_pattern or (is_plain and _WILDCARD.search(part.text) is not None)
+                if part.is_quoted:
+                    pieces.append(part.text + _EMPTY)
+                elif splits:
+                    pieces.append(part.text.translate(_MARK_BRACES))
+                    is_pattern |= _WILDCARD.search(part.text) is not None
+                else:
+                    pieces.append(part.text)
                 continue
-            text, _, may_be_empty = self._evaluate(part, word, state, may_reveal=may_reveal)
-            text = "" if may_be_empty and self._programs.is_emptied((self._outer, word.start, index)) else text
+
+            result = self._evaluate(part, word, state, may_reveal=may_reveal)
+            text = result.text
+            if result.may_be_empty and self._programs.is_emptied((self._outer, word.start, index)):
+                text = ""
             self._count_chars(len(text))
-            is_pattern = is_pattern or (
-                _WILDCARD.search(text) is not None and (SEPARATOR in text or not _is_quoted(part) or _may_be_glob(text))
-            )
-            if splits and (
-                not _is_quoted(part) or (isinstance(part, syntax.Variable) and "@" in part.name + part.modifier)
-            ):
+            # Even in quotes, the text may be our own pattern for several files, as `"$f"` is in `for f in *.py`.
+            if _WILDCARD.search(text) and (not _is_quoted(part) or SEPARATOR in text or _may_be_glob(text)):
+                is_pattern = True
+            # `"$@"` and `"${a[@]}"` split in spite of their quotes.
+            is_array = isinstance(part, syntax.Variable) and "@" in part.name + part.modifier
+            if splits and (is_array or not _is_quoted(part)):
+                # An unknown text may contain spaces, so it counts as two unknown words.
                 text = re.sub(r"[ \t\n]+", SEPARATOR, text).replace(UNKNOWN, UNKNOWN + SEPARATOR + UNKNOWN)
             pieces.append(text)
-        joined = "".join(pieces)
-        texts = (
-            [field for text in _expand_braces(joined) for field in text.split(SEPARATOR) if field]
-            if splits
-            else [joined]
-        )
-        self._programs.charge_work(len(texts) // 4)
-        found = [self._locate(text.translate(_UNMARK), word.start, word.end, is_pattern=is_pattern) for text in texts]
-        for option in (value for value in found if value.text.startswith("-")):
-            if not self._programs.emptied:
-                self._option_words.add((self._outer, word.start))
-            elif (self._outer, word.start) not in self._option_words:  # such as `$(seq 0)-rf`
-                self._programs.add("unknown_value", option)
-        return found
+        return "".join(pieces), is_pattern
 
     def _evaluate(self, part: syntax.Part, word: syntax.Word, state: _State, *, may_reveal: bool) -> Stream:
+        """Return the text of a substitution, of arithmetic or of a variable, and record the effects of computing it."""
         if isinstance(part, syntax.Substitution):
             output = self._run_block(part.body, state, None).output
-            if part.is_file or output is None:
-                return Stream("/dev/stdin" if part.is_file else UNKNOWN)
+            if part.is_file:  # `<(...)` becomes the path of a pipe
+                return Stream("/dev/stdin")
+            if output is None:
+                return Stream(UNKNOWN)
             return output._replace(text=output.text.rstrip("\n"))
         if isinstance(part, syntax.Arithmetic):
-            for name in part.names:  # bash evaluates a variable's text as an expression, with its substitutions
+            # Bash evaluates a variable's text as an expression, so `x='a[$(command)]'; echo $((x))` runs the command.
+            for name in part.names:
                 if not _NUMBER.fullmatch(self._get_variable(name, state)):
                     self._programs.add("unknown_value", self._locate(name, word.start, word.end))
             return Stream(SAFE_WORD)
+
         assert isinstance(part, syntax.Variable)
+        # `${#TOKEN}` and `${TOKEN:+set}` do not show the value.
         hides_value = part.modifier == "length" or part.modifier.startswith((":+", "+")) or not may_reveal
-        # After `false && A_TOKEN=x`, it may still have the environment's value.
+        # After `false && A_TOKEN=x`, the variable may still have the value from the environment.
         is_inherited = state.variables.get(part.name, UNKNOWN) == UNKNOWN
         if not hides_value and is_inherited and self._knowledge.matches_variable("secret", part.name):
             self._programs.add("secrets", self._locate(f"${part.name}", word.start, word.end))
-        text = _modify(self._get_variable(part.name, state), part.modifier)
-        return Stream(text, may_be_empty=text == SAFE_WORD and (part.name == "!" or part.modifier[:1] in (":", "[")))
+        text = _apply_modifier(self._get_variable(part.name, state), part.modifier)
+        # `$!` is empty without a background job. So are `${RANDOM:9}` and `${PIPESTATUS[9]}`.
+        may_be_empty = text == SAFE_WORD and (part.name == "!" or part.modifier.startswith((":", "[")))
+        return Stream(text, may_be_empty=may_be_empty)
 
     def _get_variable(self, name: str, state: _State) -> str:
         if name in state.variables:
             return state.variables[name]
-        if name == "PWD" and len(state.folders) == 1:
-            return next(iter(state.folders)) or UNKNOWN
+        if name == "PWD":
+            return _get_only_folder(state) or UNKNOWN
+        if name in _SAFE_WORD_VARIABLES:
+            return SAFE_WORD
         folders = {"HOME": self._place.home, "TMPDIR": "/tmp"}  # noqa: S108
-        return SAFE_WORD if name in _SAFE_WORD_VARIABLES else folders.get(name, UNKNOWN)
+        return folders.get(name, UNKNOWN)
 
 
-def _match_assignment(word: syntax.Word) -> bool:
+def _get_only_folder(state: _State) -> str | None:
+    """Return the working folder, or None if it is unknown or there are several possibilities."""
+    return next(iter(state.folders)) if len(state.folders) == 1 else None
+
+
+def _get_new_folder(command: str, arguments: Sequence[str]) -> str:
+    """Return the folder that `cd`, `pushd` or `popd` changes to, as it is written, or `UNKNOWN`."""
+    if not arguments:
+        return "~" if command == "cd" else UNKNOWN
+    # `popd`, `cd -` and `pushd +1` go back to an earlier folder, which we do not track. `**` has no known depth.
+    if command == "popd" or arguments[0].startswith(("-", "+")) or "**" in arguments[0]:
+        return UNKNOWN
+    return arguments[0]
+
+
+def _is_literal(word: syntax.Word, *texts: str) -> bool:
+    """Return whether a word is one of these texts, written without quotes or expansions."""
+    return any(word.parts == [syntax.Text(text, is_quoted=False)] for text in texts)
+
+
+def _is_assignment(word: syntax.Word) -> bool:
     first = word.parts[0]
     return isinstance(first, syntax.Text) and not first.is_quoted and _ASSIGNED_NAME.match(first.text) is not None
 
@@ -473,40 +646,53 @@ def _may_be_glob(text: str) -> bool:
 
 
 def _to_stored(value: Value) -> str:
-    """Return a loop's value as a variable holds it. A pattern with blanks could not be told from plain text."""
+    """Return the text for a loop's variable. A pattern with spaces would pass for plain text, so it is unknown."""
     return UNKNOWN if value.is_pattern and not _may_be_glob(value.text) else value.text
 
 
-def _modify(text: str, modifier: str) -> str:
-    """Return the value of `${name...}`."""
-    if not modifier or (modifier.startswith((":-", ":?")) and text and UNKNOWN not in text):
+def _apply_modifier(text: str, modifier: str) -> str:
+    """Return the value of `${name...}` for a variable with this text. Only the most common modifiers are known."""
+    if not modifier:
         return text
-    if modifier == "length" or (text == SAFE_WORD and modifier[0] in ":[" and modifier[1:2].isdigit()):
+    # `${dir:-build}` is the variable's own value if that is not empty.
+    if modifier.startswith((":-", ":?")) and text and UNKNOWN not in text:
+        return text
+    # A part of a number or hash, such as `${sha:0:7}` or `${PIPESTATUS[0]}`, is as harmless as the whole.
+    selects_part = modifier[0] in ":[" and modifier[1:2].isdigit()
+    if modifier == "length" or (text == SAFE_WORD and selects_part):
         return SAFE_WORD
     if UNKNOWN in text or SEPARATOR in text:
         return UNKNOWN
-    if modifier == "##*/":
+    if modifier == "##*/":  # `${path##*/}` is the last name of a path
         return text.rpartition("/")[2]
-    is_literal_suffix = re.fullmatch(r"%\.\w+", modifier) is not None
-    return text.removesuffix(modifier[1:]) if is_literal_suffix and text.endswith(modifier[1:]) else UNKNOWN
+    suffix = modifier[1:]
+    if re.fullmatch(r"%\.\w+", modifier) and text.endswith(suffix):  # `${file%.py}` removes the ending
+        return text.removesuffix(suffix)
+    return UNKNOWN
 
 
 def _expand_braces(text: str) -> list[str]:
-    """Expand `{a,b}` and `{1..3}`. Nested braces give unknown words."""
+    """Expand `{a,b}` and `{1..3}`, which are written with placeholders. Nested braces give unknown words."""
     if _OPEN not in text:
         return [text]
+    # The pieces alternate between text outside and inside braces: `a{b,c}d` gives `a`, `b,c` and `d`.
     pieces = _BRACES.split(text)
     outside = "".join(pieces[::2])
-    if re.search(f"{_OPEN}.*{_COMMA}.*{_CLOSE}", outside, re.DOTALL) or (
-        len(pieces) > 1 and {_OPEN, _CLOSE} & {*outside}
-    ):
+    has_outer_list = re.search(f"{_OPEN}.*{_COMMA}.*{_CLOSE}", outside, re.DOTALL) is not None
+    has_stray_brace = len(pieces) > 1 and (_OPEN in outside or _CLOSE in outside)
+    if has_outer_list or has_stray_brace:
         return [UNKNOWN, UNKNOWN]
-    choices, count = [], 1
+
+    choices = []
     for index, piece in enumerate(pieces):
-        is_range = index % 2 and _COMMA not in piece
-        numbers = SAFE_WORD if re.fullmatch(r"[0-9]+\.\.[0-9]+", piece) else UNKNOWN
-        choices.append([numbers] if is_range else piece.split(_COMMA) if index % 2 else [piece])
-        count *= len(choices[-1])
-    if count > WORDS_MAX:
+        if index % 2 == 0:
+            choices.append([piece])
+        elif _COMMA in piece:
+            choices.append(piece.split(_COMMA))
+        elif re.fullmatch(r"[0-9]+\.\.[0-9]+", piece):  # one placeholder stands for all numbers of `{1..100}`
+            choices.append([SAFE_WORD])
+        else:  # another range, such as `{a..z}`
+            choices.append([UNKNOWN])
+    if math.prod(map(len, choices)) > WORDS_MAX:
         raise TooLong
     return ["".join(choice) for choice in product(*choices)]

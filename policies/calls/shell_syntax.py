@@ -1,9 +1,21 @@
 """Parse a shell command into the small tree that `shell.py` evaluates. Pure.
 
-tree-sitter-bash finds the structure. It is made for editors, so it misreads some commands without an error: backticks
-in a here-document, a line continuation inside a word, words after a redirection, the precedence of `&&` and `|` around
-a redirection. So its tree is not trusted alone. A cursor moves through the text once, scans words and the gaps between
-tokens by bash's own rules, and must arrive at each token of the tree exactly. Anything else is `Unreadable`.
+If our parser read a command differently than bash, an agent could hide a second command in what looks like plain text.
+This module therefore either reads a command as bash does, or raises `Unreadable`:
+
+    >>> (statement,) = parse_shell("make && rm -r $dir")
+    >>> [pipeline.operator for pipeline in statement.pipelines]
+    ['', '&&']
+    >>> statement.pipelines[1].commands[0].words[2].parts
+    [Variable(name='dir', modifier='', is_quoted=False)]
+    >>> parse_shell("ls() { rm -r src; }; ls")  # functions are not supported
+    Traceback (most recent call last):
+    sluicegate.policies.calls.shell_syntax.Unreadable: 0
+
+tree-sitter-bash finds the structure. It is made for editors, so it misreads some commands without reporting an error:
+backticks in a here-document, a line continuation inside a word, words after a redirection, and the precedence of `&&`
+and `|` around a redirection. Its tree is therefore not trusted alone. A cursor moves through the text once and scans
+words and the gaps between tokens by bash's own rules. The cursor must arrive exactly at each token of the tree.
 """
 
 from __future__ import annotations
@@ -19,7 +31,7 @@ if TYPE_CHECKING:
     from tree_sitter import Language, Node
 
 CHARS_MAX: Final = 30_000
-"""The longest command."""
+"""The length of the longest command that is parsed."""
 DEPTH_MAX: Final = 20
 """How deeply commands may be nested."""
 HEREDOCS_MAX: Final = 24
@@ -27,28 +39,43 @@ DELIMITER_CHARS_MAX: Final = 32
 """With these two limits, the delimiters fit the 1,024 bytes in which the parser's C code saves its state."""
 
 _FORBIDDEN: Final = re.compile("[\x00-\x08\x0b-\x1f\x7f\ud800-\udfff\ue000-\ue0ff]")
+"""Finds control characters, invalid Unicode, and the private characters that this package uses as placeholders."""
 _NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]")
 _HEREDOC_START: Final = re.compile(r"(?<!<)<<(?!<)-?\s*((?:\\.|'[^'\n]*'|\"[^\"\n]*\"|[^\s])*)", re.DOTALL)
+"""Finds anything that may start a here-document, such as `<<EOF` or `<<- 'END'`, and captures its delimiter."""
 _DELIMITER: Final = re.compile(r"""'([\w. -]+)'|"([\w. -]+)"|\\([\w.-]+)|([\w.-]+)""", re.ASCII)
+r"""Matches the supported spellings of a delimiter: `'EOF'`, `"EOF"`, `\EOF` and `EOF`."""
 _BLANKS: Final = re.compile(r"(?:[ \t]|\\\n)*")
+"""Matches spaces, tabs and line continuations (a backslash at the end of a line)."""
 _REDIRECT: Final = re.compile(r"&>>?|(?:[0-9]+(?=[<>]))?(?:<<<|<<-?|>>|>\||>&|<&|<>|>(?!\()|<(?!\())")
+"""Matches the operator of a redirection, such as `>`, `2>>`, `&>` or `<<<`, but not the start of `<(ls)`."""
 _PLAIN: Final = re.compile(r"[^\s|&;()<>\\'\"$`]+", re.ASCII)
+"""Matches unquoted characters up to the next space, operator, quote or expansion, such as `src/*.py`."""
 _QUOTED_PLAIN: Final = re.compile(r'[^\\"$`]+')
+"""Matches characters that have no special meaning inside double quotes."""
 _NAME: Final = re.compile(r"[A-Za-z_]\w*|[0-9?$!#@*-]", re.ASCII)
+"""Matches the name after a `$`: `HOME`, `1` or `?`."""
 _EXPANSION: Final = re.compile(
     r"\$\{(?P<length>#(?=\w))?(?P<name>[A-Za-z_]\w*|[0-9]+|[?$!#@*])"
     r"(?P<modifier>\[[0-9@*]\]|(?::?[-+?]|##?|%%?|//?)[\w ./*:,=+@%~-]*|(?::[0-9]+){1,2}|\^\^?|,,?)?\}",
     re.ASCII,
 )
+"""Matches `${name}` with at most one simple modifier: `${#a}`, `${a[0]}`, `${a:-x}`, `${a%.py}`, `${a:0:7}`."""
 _ARITHMETIC: Final = re.compile(r"\$\(\(((?:[\w\s$+*/%-]|\([\w\s$+*/%-]*\)(?<!\$\())*)\)\)", re.ASCII)
+"""Matches arithmetic without assignments or substitutions, such as `$((count + 1))`."""
+_ARITHMETIC_SIDE_EFFECT: Final = re.compile(r"\+\+|--|\$(?![A-Za-z_])|[\w$]\$")
+"""Finds what changes a variable (`i++`), or reads one whose name we cannot tell (`$1`, `a$b`)."""
 _ANSI_C: Final = re.compile(r"\$'((?:[^'\\]|\\[nt])*)'")
+r"""Matches `$'a\tb'`. Other escapes than `\n` and `\t` are refused, because `$'\x72m'` spells `rm`."""
 _WORD_END: Final = " \t\n|&;()<>"
 _TERMINATORS: Final = (";", "&")
 _TEST_OPERATOR: Final = re.compile(r"&&|\|\|")
+_LONGER_OPERATORS: Final = {"(": "(", "&": "&>|;"}
+"""The characters that would turn an operator into another, as in `((` and `&>`. For all others they are `&|;`."""
 
 
 class Unreadable(Exception):
-    """The command has a syntax error, or syntax that is not read here. ``position`` is an index into the text."""
+    """The command has a syntax error, or syntax that we do not support. ``position`` is an index into the text."""
 
     def __init__(self, position: int) -> None:
         super().__init__(position)
@@ -113,10 +140,11 @@ class Simple(NamedTuple):
 
 
 class Compound(NamedTuple):
-    """A compound command.
+    """A compound command. ``kind`` is `subshell`, `group`, `if`, `while`, `for` or `case`.
 
-    The ``blocks`` of `if` are conditions and bodies in turn, then the `else`. Those of a loop are condition and body,
-    those of `case` its branches. ``words`` are the values of `for`, or the value and the patterns of `case`.
+    For `if`, the ``blocks`` are conditions and bodies in turn, followed by the `else` block if there is one. For
+    `while` they are the condition and the body, for `case` the branches, and otherwise only the body. ``words`` are the
+    values of `for`, or the value and the patterns of `case`. ``variable`` is the variable of `for`.
     """
 
     kind: str
@@ -154,6 +182,8 @@ class _Item:
 
 @dataclass(slots=True)
 class _Heredoc:
+    """A here-document whose body is filled in when the cursor reaches the end of the line."""
+
     delimiter: str
     is_quoted: bool
     strips_tabs: bool
@@ -172,13 +202,15 @@ def parse_shell(text: str) -> Block:
     """Parse a command of at most `CHARS_MAX` characters. Raises Unreadable."""
     from tree_sitter import Parser
 
-    if (forbidden := _FORBIDDEN.search(text)) is not None:
+    forbidden = _FORBIDDEN.search(text)
+    if forbidden is not None:
         raise Unreadable(forbidden.start())
     for number, heredoc in enumerate(_HEREDOC_START.finditer(text)):
         if number >= HEREDOCS_MAX or len(heredoc[1]) > DELIMITER_CHARS_MAX:
             raise Unreadable(heredoc.start())
-    # One byte for each character: offsets are then indexes, and no Unicode blank separates words, as in bash.
-    source = (text if text.isascii() else _NOT_ASCII.sub("x", text)).encode()
+    # Replace each character outside ASCII with one byte. The tree's byte offsets are then indexes into the text, and
+    # the parser cannot take a Unicode space for a separator, which bash does not do either.
+    source = _NOT_ASCII.sub("x", text).encode()
     root = Parser(_load_language()).parse(source).root_node
     if root.has_error:
         raise Unreadable(0)
@@ -186,17 +218,22 @@ def parse_shell(text: str) -> Block:
 
 
 class _Reader:
-    """The cursor. Each method consumes the text of what it reads."""
+    """A cursor that moves through the text along tree-sitter's tree. Each method consumes the text that it reads."""
 
     def __init__(self, text: str, root: Node) -> None:
         self._text, self._root = text, root
         self._position = self._depth = 0
         self._heredocs: list[_Heredoc] = []
-        """Those whose bodies begin after the next line break."""
+        """The here-documents whose bodies begin after the next line break."""
 
-    def _require(self, holds: object) -> None:
-        if not holds:
+    def _require(self, condition: object) -> None:
+        """Raise Unreadable at the cursor unless the condition is true."""
+        if not condition:
             raise Unreadable(self._position)
+
+    def _get_char(self, index: int) -> str:
+        """Return the character at an index, or an empty text before the start and after the end."""
+        return self._text[index : index + 1]
 
     def read_program(self) -> Block:
         block = self._read_block(self._root.children)
@@ -207,13 +244,14 @@ class _Reader:
     # --- gaps and tokens
 
     def _skip_to(self, target: int) -> bool:
-        """Consume blanks, comments and here-documents. Return whether there was a line break."""
+        """Move over blanks, comments and here-documents to the token at ``target``. Return whether a line ended."""
         text, has_break = self._text, False
         while True:
             self._skip_blanks()
             if self._position >= len(text) or text[self._position] not in "#\n":
                 break
             if text[self._position] == "#":
+                # `#` starts a comment only at the start of a word. If it follows other text, we refuse to guess.
                 self._require(self._position == 0 or text[self._position - 1] in " \t\n;&|(")
                 self._position = _find_line_end(text, self._position)
                 continue
@@ -228,52 +266,63 @@ class _Reader:
     def _skip_blanks(self) -> None:
         blanks = _BLANKS.match(self._text, self._position)
         assert blanks is not None
-        before, after = self._text[self._position - 1 : self._position], self._text[blanks.end() : blanks.end() + 1]
-        # A line continuation separates nothing: `&\` and `&` on the next line are `&&`.
-        self._require(not (blanks[0] and not blanks[0].replace("\\\n", "") and before.strip() and after.strip()))
+        # A line continuation alone separates nothing: `&\` and `&` on the next line are `&&`.
+        has_only_continuations = bool(blanks[0]) and not blanks[0].replace("\\\n", "")
+        before, after = self._get_char(self._position - 1), self._get_char(blanks.end())
+        joins_tokens = has_only_continuations and before.strip() and after.strip()
+        self._require(not joins_tokens)
         self._position = blanks.end()
 
     def _read_token(self, node: Node, *expected: str) -> bool:
         """Consume an operator or a keyword. Return whether a line break came before it."""
         has_break, token = self._skip_to(node.start_byte), node.type
         self._require(token in expected and self._text.startswith(token, self._position))
-        before = self._text[self._position - 1 : self._position]
+        before = self._get_char(self._position - 1)
         self._position += len(token)
-        following = self._text[self._position : self._position + 1]
+        following = self._get_char(self._position)
         if token[0].isalpha() or token in "{}!":
+            # A keyword must be a whole word: `{ls` is the name of a program.
             self._require(following in _WORD_END and before in _WORD_END)
-        elif token not in (")", "`"):
-            self._require(not following or following not in {"(": "(", "&": "&>|;"}.get(token, "&|;"))
+        elif following and token not in (")", "`"):
+            self._require(following not in _LONGER_OPERATORS.get(token, "&|;"))
         return has_break
 
     # --- statements
 
     def _read_block(self, nodes: Sequence[Node], closer: Node | None = None) -> Block:
-        """Read statements. A keyword that closes them must follow a terminator."""
+        """Read statements. ``closer`` is a keyword after them, such as `fi`. It must follow a terminator."""
         self._depth += 1
         self._require(self._depth <= DEPTH_MAX)
         block: Block = []
         is_terminated = True
         for node in nodes:
             if node.type in _TERMINATORS:
-                self._require(not self._read_token(node, *_TERMINATORS) and not is_terminated)
-                block[-1], is_terminated = block[-1]._replace(is_background=node.type == "&"), True
+                starts_line = self._read_token(node, *_TERMINATORS)
+                self._require(not starts_line and not is_terminated)
+                block[-1] = block[-1]._replace(is_background=node.type == "&")
+                is_terminated = True
             elif node.type != "comment":
-                self._require(self._skip_to(node.start_byte) or is_terminated)
+                starts_line = self._skip_to(node.start_byte)
+                self._require(starts_line or is_terminated)
                 block.append(self._read_statement(node))
                 is_terminated = False
         if closer is not None:
-            self._require((self._skip_to(closer.start_byte) or is_terminated) and block)
+            starts_line = self._skip_to(closer.start_byte)
+            self._require(block and (starts_line or is_terminated))
         self._depth -= 1
         return block
 
     def _flatten(self, root: Node) -> list[_Item]:
-        """Return the commands and operators of a statement in the order of the text."""
+        """Return the commands and operators of a statement in the order of the text.
+
+        The tree's own grouping is dropped, because it is wrong around redirections, as in `a && b > log | c`.
+        """
         items: list[_Item] = []
         stack: list[Node | int] = [root]
         while stack:
             node = stack.pop()
             if isinstance(node, int):
+                # A redirection reaches up to this offset. It belongs to the command before it.
                 items[-1].end = node
             elif node.type in ("list", "pipeline", "negated_command"):
                 stack += reversed(node.children)
@@ -294,8 +343,10 @@ class _Reader:
                 self._require(not pipelines[-1].commands and not pipelines[-1].is_negated)
                 pipelines[-1] = pipelines[-1]._replace(is_negated=True)
             elif kind in ("&&", "||", "|", "|&"):
-                self._require(not self._read_token(item.node, kind) and not needs_command)
-                pipelines += [Pipeline(kind, False, [])] if kind in ("&&", "||") else []
+                starts_line = self._read_token(item.node, kind)
+                self._require(not starts_line and not needs_command)
+                if kind in ("&&", "||"):
+                    pipelines.append(Pipeline(kind, False, []))
                 needs_command = True
             else:
                 self._require(needs_command)
@@ -309,9 +360,11 @@ class _Reader:
         self._skip_to(node.start_byte)
         if node.type in _SIMPLE_TYPES:
             is_conditional = node.type == "test_command" and self._text.startswith("[[", self._position)
-            return Simple(*self._read_words(item.end, is_conditional=is_conditional), is_conditional)
+            words, redirects = self._read_words(item.end, is_conditional=is_conditional)
+            return Simple(words, redirects, is_conditional)
         compound = self._read_compound(node.type, [child for child in node.children if child.type != "comment"])
         words, redirects = self._read_words(item.end)
+        # Only redirections may follow a compound command, as in `done < list`.
         self._require(not words)
         return compound._replace(redirects=redirects)
 
@@ -334,30 +387,40 @@ class _Reader:
 
     def _read_keyword_blocks(self, children: Sequence[Node], keywords: tuple[str, ...]) -> list[Block]:
         """Read the blocks between the keywords of a compound command."""
-        nested = ("elif_clause", "else_clause", "do_group")
-        nodes = [node for child in children for node in (child.children if child.type in nested else [child])]
-        marks = [index for index, node in enumerate(nodes) if node.type in keywords]
-        self._require(marks and marks[0] == 0 and marks[-1] == len(nodes) - 1)
+        nodes: list[Node] = []
+        for child in children:
+            if child.type in ("elif_clause", "else_clause", "do_group"):  # their keywords are one level down
+                nodes += child.children
+            else:
+                nodes.append(child)
+        keyword_indexes = [index for index, node in enumerate(nodes) if node.type in keywords]
+        self._require(keyword_indexes and keyword_indexes[0] == 0 and keyword_indexes[-1] == len(nodes) - 1)
         blocks = []
-        for start, end in pairwise(marks):
+        for start, end in pairwise(keyword_indexes):
             self._read_token(nodes[start], *keywords)
             blocks.append(self._read_block(nodes[start + 1 : end], nodes[end]))
         self._read_token(nodes[-1], keywords[-1])
         return blocks
 
     def _read_for(self, children: list[Node]) -> Compound:
-        self._read_token(children[0], "for")
-        head = [child for child in children[1:-1] if child.is_named or child.type == "in"]
-        words, redirects = self._read_words(head[-1].end_byte)
+        """Read `for name in a b; do ...; done`."""
+        keyword, *head, body = children
+        self._read_token(keyword, "for")
+        head_words = [child for child in head if child.is_named or child.type == "in"]
+        words, redirects = self._read_words(head_words[-1].end_byte)
         self._require(len(words) > 1 and not redirects and words[1].parts == [Text("in", False)])
-        if has_semicolon := children[-2].type == ";":
-            self._read_token(children[-2], ";")
-        self._require(self._skip_to(children[-1].start_byte) or has_semicolon)
-        name = self._text[words[0].start : words[0].end]
+        has_semicolon = head[-1].type == ";"
+        if has_semicolon:
+            self._read_token(head[-1], ";")
+        starts_line = self._skip_to(body.start_byte)
+        self._require(starts_line or has_semicolon)
+        variable, _in, *values = words
+        name = self._text[variable.start : variable.end]
         self._require(name.isidentifier())
-        return Compound("for", self._read_keyword_blocks(children[-1:], ("do", "done")), words[2:], [], name)
+        return Compound("for", self._read_keyword_blocks([body], ("do", "done")), values, [], name)
 
     def _read_case(self, children: list[Node]) -> Compound:
+        """Read `case $x in a|b) ...;; esac`. Every branch must end with `;;`, so none falls through to the next."""
         self._read_token(children[0], "case")
         self._skip_blanks()
         words, blocks = [self._read_word()], []
@@ -366,13 +429,14 @@ class _Reader:
             nodes = [node for node in item.children if node.type != "comment"]
             types = [node.type for node in nodes]
             self._require(item.type == "case_item" and ")" in types and types[-1] == ";;")
-            for node in nodes[: types.index(")") + 1]:
+            body_start = types.index(")") + 1
+            for node in nodes[:body_start]:
                 if node.is_named:
                     self._skip_to(node.start_byte)
                     words.append(self._read_word())
                 else:
                     self._read_token(node, "|", ")")
-            blocks.append(self._read_block(nodes[types.index(")") + 1 : -1]))
+            blocks.append(self._read_block(nodes[body_start:-1]))
             self._read_token(nodes[-1], ";;")
         self._read_token(children[-1], "esac")
         return Compound("case", blocks, words, [])
@@ -383,63 +447,77 @@ class _Reader:
         """Read the words and redirections of one command, which the tree says ends at ``end``."""
         words: list[Word] = []
         redirects: list[Redirect] = []
-        text, is_inside = self._text, is_conditional
+        text = self._text
+        # Between `[[` and `]]`, `&&` joins two tests and `<` is no redirection.
+        is_in_brackets = is_conditional
         while True:
             self._skip_blanks()
             if self._position >= end:
-                self._require(not is_inside)
+                self._require(not is_in_brackets)
                 return words, redirects
-            if is_inside and (operator := _TEST_OPERATOR.match(text, self._position)):
+            if is_in_brackets and (operator := _TEST_OPERATOR.match(text, self._position)):
                 self._position = operator.end()
-            elif not is_inside and (redirect := _REDIRECT.match(text, self._position)):
+            elif not is_in_brackets and (redirect := _REDIRECT.match(text, self._position)):
                 self._position = redirect.end()
-                self._skip_blanks()
-                is_heredoc = redirect[0].lstrip("0123456789") in ("<<", "<<-")
-                redirects.append(
-                    Redirect(redirect[0], self._read_heredoc(redirect[0]) if is_heredoc else self._read_word(end))
-                )
+                redirects.append(self._read_redirect(redirect[0], end))
             else:
-                self._require(is_inside or not is_conditional)
-                words.append(self._read_word(end))
-                is_inside = is_inside and words[-1].parts != [Text("]]", False)]
+                self._require(is_in_brackets or not is_conditional)  # no word may follow `]]`
+                word = self._read_word(end)
+                words.append(word)
+                if word.parts == [Text("]]", False)]:
+                    is_in_brackets = False
                 # In `{fd}>file`, bash assigns a variable.
                 self._require(not text.startswith(("}>", "}<"), self._position - 1))
 
+    def _read_redirect(self, operator: str, end: int) -> Redirect:
+        """Read the file or the here-document after the operator of a redirection."""
+        self._skip_blanks()
+        if operator.lstrip("0123456789") in ("<<", "<<-"):
+            return Redirect(operator, self._read_heredoc(operator))
+        return Redirect(operator, self._read_word(end))
+
     def _read_word(self, end: int | None = None) -> Word:
+        """Read one word, which must not reach beyond ``end``."""
         text, start = self._text, self._position
         parts: list[Part] = []
         self._require(not text.startswith("#", start))
         while self._position < len(text):
-            char = text[self._position]
             if plain := _PLAIN.match(text, self._position):
                 parts.append(Text(plain[0], False))
                 self._position = plain.end()
             elif text.startswith("<(", self._position):
                 parts.append(Substitution(self._read_substitution("<(", ")"), True, is_file=True))
-            elif (
-                char in _WORD_END
-                or (char == "`" and end is not None and self._position >= end)
-                or (text.startswith("\\\n", self._position) and text[self._position + 2 : self._position + 3] in " \t")
-            ):
+            elif self._is_at_word_end(end):
                 break
             else:
-                self._read_quoting(char, parts)
+                self._read_quoting(text[self._position], parts)
+        # Not supported: arrays such as `a=(1 2)`, patterns such as `!(x)`, and `>(command)`.
         self._require(parts and not text.startswith(("(", ">("), self._position))
         self._require(end is None or self._position <= end)
-        self._require(len(parts) == 1 or not any(isinstance(part, Substitution) and part.is_file for part in parts))
-        # Bash does not split a word that ends in a lone `$`.
-        self._require(
-            text[self._position - 1] != "$"
-            or all(isinstance(part, Text) for part in parts)
-            or parts[-1] != Text("$", True)
-        )
+        # `<(command)` must be a whole word.
+        has_file = any(isinstance(part, Substitution) and part.is_file for part in parts)
+        self._require(len(parts) == 1 or not has_file)
+        # Bash does not split the value of `$x` in `$x$`, unlike in other unquoted words.
+        ends_in_lone_dollar = text[self._position - 1] == "$" and parts[-1] == Text("$", True)
+        has_expansion = not all(isinstance(part, Text) for part in parts)
+        self._require(not (ends_in_lone_dollar and has_expansion))
         return Word(parts, start, self._position)
+
+    def _is_at_word_end(self, command_end: int | None) -> bool:
+        char = self._text[self._position]
+        if char == "`":
+            # At the end of the command, a backtick closes the substitution that the command is in.
+            return command_end is not None and self._position >= command_end
+        if self._text.startswith("\\\n", self._position):
+            # A line continuation ends a word only if the next line starts with a blank.
+            return self._get_char(self._position + 2) in " \t"
+        return char in _WORD_END
 
     def _read_quoting(self, char: str, parts: list[Part]) -> None:
         """Read the part of an unquoted word that begins with a backslash, a quote, `$` or a backtick."""
         text, start = self._text, self._position
         if char == "\\":
-            self._require(text[start + 1 : start + 2] not in ("", "\n"))
+            self._require(self._get_char(start + 1) not in ("", "\n"))
             parts.append(Text(text[start + 1], True))
             self._position += 2
         elif char == "'":
@@ -463,31 +541,37 @@ class _Reader:
         """Read the inside of double quotes, or the body of a here-document with an unquoted delimiter."""
         text = self._text
         parts: list[Part] = [Text("", True)]
+        escapable = ("$", "`", "\\", "\n") if is_heredoc else ("$", "`", "\\", "\n", '"')
         while self._position < end and (is_heredoc or text[self._position] != '"'):
-            start = self._position
-            if plain := _QUOTED_PLAIN.match(text, start, end):
+            char, following = text[self._position], self._get_char(self._position + 1)
+            if plain := _QUOTED_PLAIN.match(text, self._position, end):
                 parts.append(Text(plain[0], True))
                 self._position = plain.end()
-            elif text[start] in "$`":
+            elif char in "$`":
                 parts.append(self._read_expansion(is_quoted=True))
+            elif char == "\\" and following in escapable:
+                # `\$` is `$`, and a line continuation disappears.
+                parts.append(Text(following.strip("\n"), True))
+                self._position += 2
             else:
-                escaped = text[start + 1 : start + 2]
-                is_escape = text[start] == "\\" and escaped in (*"$`\\\n", *("" if is_heredoc else '"'))
-                parts.append(Text(escaped.strip("\n") if is_escape else text[start], True))
-                self._position += 1 + is_escape
+                # Any other backslash stays, as in `"a\b"`. So does a double quote in a here-document.
+                parts.append(Text(char, True))
+                self._position += 1
         return parts
 
     def _read_expansion(self, *, is_quoted: bool) -> Part:
+        """Read the part of a word that begins with `$` or a backtick."""
         text, start = self._text, self._position
         if text[start] == "`":
             close = text.find("`", start + 1)
-            # Bash ends it at the next backtick whatever is quoted, and removes backslashes before it parses.
-            self._require(close >= 0 and not {*"\\#<\n"} & {*text[start:close]})
+            # Bash ends the substitution at the next backtick, even inside quotes, a comment or a here-document. It also
+            # removes backslashes before it parses the inside.
+            self._require(close >= 0 and not any(sign in text[start:close] for sign in "\\#<\n"))
             body = self._read_substitution("`", "`")
             self._require(self._position == close + 1)
             return Substitution(body, is_quoted)
         if arithmetic := _ARITHMETIC.match(text, start):
-            self._require(not re.search(r"\+\+|--|\$(?![A-Za-z_])|[\w$]\$", arithmetic[1]))
+            self._require(not _ARITHMETIC_SIDE_EFFECT.search(arithmetic[1]))
             self._position = arithmetic.end()
             return Arithmetic(tuple(re.findall(r"\b[A-Za-z_]\w*", arithmetic[1])))
         self._require(not text.startswith(("$((", "$[", "$\\\n"), start))
@@ -495,19 +579,22 @@ class _Reader:
             return Substitution(self._read_substitution("$(", ")"), is_quoted)
         if expansion := _EXPANSION.match(text, start):
             self._position = expansion.end()
-            return Variable(
-                expansion["name"], "length" if expansion["length"] else expansion["modifier"] or "", is_quoted
-            )
+            modifier = "length" if expansion["length"] else expansion["modifier"]
+            return Variable(expansion["name"], modifier or "", is_quoted)
         if name := _NAME.match(text, start + 1):
             self._position = name.end()
-            # Braces and line continuations are resolved first, so what follows them would join the name.
-            self._require(not text.startswith("\\\n" if is_quoted else ("{", ",", "}", "["), self._position))
+            # Bash resolves braces and line continuations first, so what follows them joins the name: `$a{b,c}` reads
+            # `$ab` and `$ac`. zsh takes `$a[1]` for a subscript.
+            extends_name = ("\\\n",) if is_quoted else ("{", ",", "}", "[")
+            self._require(not text.startswith(extends_name, self._position))
             return Variable(name[0], "", is_quoted)
-        self._require(not text.startswith(("${", "$=", "$~", "$^", "$,", "$}"), start))  # some mean something to zsh
+        # Anything else is a plain dollar sign, except for an unsupported `${...}` and zsh's forms such as `$=x`.
+        self._require(not text.startswith(("${", "$=", "$~", "$^", "$,", "$}"), start))
         self._position += 1
         return Text("$", True)
 
     def _read_substitution(self, opener: str, closer: str) -> Block:
+        """Read the commands in `$(...)`, `<(...)` or backticks. The tree must agree that they start here."""
         token = self._root.descendant_for_byte_range(self._position, self._position + 1)
         self._require(token is not None and token.type == opener and token.end_byte == self._position + len(opener))
         assert token is not None
@@ -517,33 +604,36 @@ class _Reader:
         self._position, self._heredocs = token.end_byte, []
         block = self._read_block(children[1:-1])
         self._read_token(children[-1], closer)
-        # Versions of bash disagree on a here-document that is open at either end of a substitution.
-        self._require(
-            not self._heredocs and not (outer_heredocs and "\n" in self._text[token.end_byte : self._position])
-        )
+        # Versions of bash disagree on a here-document that is open at either end of a substitution, as in `$(cat <<E)`.
+        has_line_break = "\n" in self._text[token.end_byte : self._position]
+        self._require(not self._heredocs and not (outer_heredocs and has_line_break))
         self._heredocs = outer_heredocs
         return block
 
     # --- here-documents
 
     def _read_heredoc(self, operator: str) -> Word:
-        delimiter = _DELIMITER.match(self._text, self._position)
-        self._require(delimiter is not None and self._text[delimiter.end() : delimiter.end() + 1] in _WORD_END)
-        assert delimiter is not None
-        self._position = delimiter.end()
-        self._heredocs.append(
-            _Heredoc("".join(filter(None, delimiter.groups())), not delimiter[4], operator[-1] == "-")
-        )
-        return self._heredocs[-1].body
+        """Read the delimiter of a here-document. Return its body, which stays empty until the line ends."""
+        match = _DELIMITER.match(self._text, self._position)
+        self._require(match is not None and self._get_char(match.end()) in _WORD_END)
+        assert match is not None
+        self._position = match.end()
+        single_quoted, double_quoted, escaped, unquoted = match.groups()
+        delimiter = single_quoted or double_quoted or escaped or unquoted
+        heredoc = _Heredoc(delimiter, is_quoted=not unquoted, strips_tabs=operator.endswith("-"))
+        self._heredocs.append(heredoc)
+        return heredoc.body
 
     def _read_heredoc_body(self, heredoc: _Heredoc) -> None:
         text, start, end = self._text, self._position, self._position
         while True:
             line = text[end : _find_line_end(text, end)]
-            if (line.lstrip("\t") if heredoc.strips_tabs else line) == heredoc.delimiter:
+            content = line.lstrip("\t") if heredoc.strips_tabs else line
+            if content == heredoc.delimiter:
                 break
-            # Inside `$(`, bash also ends it at `EOF)`.
-            self._require(end < len(text) and not (line.lstrip().startswith(heredoc.delimiter) and ")" in line))
+            # Inside `$(`, bash also ends the here-document at a line such as `EOF)`.
+            may_end_early = line.lstrip().startswith(heredoc.delimiter) and ")" in line
+            self._require(end < len(text) and not may_end_early)
             end += len(line) + 1
         if heredoc.is_quoted:
             heredoc.body.parts = [Text(text[start:end], True)]
@@ -569,7 +659,8 @@ def _find_line_end(text: str, start: int) -> int:
 def _iter_redirected(statement: Node) -> Iterator[Node | int]:
     """Yield the commands and operators in a redirected statement, and the offsets up to which redirections reach.
 
-    The tree hangs a redirection on a whole list, and the rest of a line on its here-document.
+    In `a && b > log`, the tree attaches the redirection to the whole list instead of `b`. In `cat <<E | sh`, it makes
+    `| sh` a part of the here-document.
     """
     body = statement.child_by_field_name("body")
     for child in statement.children:

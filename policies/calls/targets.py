@@ -1,7 +1,16 @@
-"""Whether the targets of a call (its recipients, accounts and URLs) are known: listed, or named by the user. Pure.
+"""Decide whether the targets of a call (its recipients, accounts and URLs) are known. Pure.
 
-We do not trace where a target came from, since any encoding defeats that. It must equal an entry of a list or words of
-the request; whatever is spelled differently, cut off or erased is unknown.
+A prompt injection typically makes an agent send data or money to the attacker. A target is *known* only if a list in
+the policy has it, or if the user named it in the request:
+
+    >>> known = KnownTargets(TargetList(["@shop.example"]), "Send the report to ann@example.com, please.")
+    >>> known.is_known("email", "ann@example.com"), known.is_known("email", "bob@shop.example")
+    (True, True)
+    >>> known.is_known("email", "ann@example.com.evil.net")
+    False
+
+We do not trace where the agent got a target from, because any encoding defeats such tracing. A target that is spelled
+differently, cut off or erased is unknown.
 """
 
 from __future__ import annotations
@@ -20,34 +29,42 @@ from sluicegate.policies.parsing import normal_forms as forms
 from sluicegate.policies.rules.conditions import list_domains
 
 REQUEST_CHARS_MAX: Final = 32_768
-"""How much of the user's words counts, from their end."""
+"""How many characters of the user's request are searched. Of a longer request, only the end is used."""
 OCCURRENCES_MAX: Final = 100
-"""At how many places in a request a name is looked for as whole words."""
+"""How many occurrences of a name in a request are examined to find one that consists of whole words."""
+MAILTO: Final = "mailto:"
 
 _EDGES: Final = "\"'`()[]<>{}.,;:!?*\u201c\u201d\u2018\u2019\u201e\u00ab\u00bb"
+"""Quotes, brackets and punctuation that surround a target in a sentence without being part of it."""
 _LINKED_ENDINGS: Final = (
     "com net org info biz io xyz top site online shop store click link live tech club cloud support ai co me tv "
     "cc tk eu us uk de fr nl ch ru cn jp br"
 )
 """Top-level domains that make a bare host a link. Those that are also endings of files, such as `py`, are left out."""
 _LINK: Final = re.compile(
+    # A link starts with a scheme or `www.`, with `//` as in `src="//example.com"`, or as in `\\host\share`.
     r"(?i)(?:(?<![a-z0-9])(?:[a-z][a-z0-9+]{1,15}://|https?:|mailto:|www\.)|(?<=[(\"'=])//|(?<!\S)\\\\(?=\w[\w.-]{0,99}\\)|"
+    # It can also start with an IP address before a port or path (`10.0.0.1/x`), or with a bare host.
     r"(?<![^\W_])(?<![@./-])(?:(?:\d{1,3}\.){3}\d{1,3}(?=[:/]\w)|(?<![^\W_]_)(?:[^\W_][\w-]{0,62}[.\u3002]){1,8}"
+    # A bare host needs a well-known ending (`example.com`), or a path or query (`example.zip/x`).
     rf"(?:(?:{'|'.join(_LINKED_ENDINGS.split())})(?![^\W_]|[._@-][^\W_]|@|\(\S)|[a-z]{{2,24}}(?=[/?]\w))))"
+    # The link ends at a space, quote or bracket, unless `@` follows: `https://example.com'@evil.net` leads to
+    # `evil.net`.
     r"(?:(?![,;|]\w{1,16}://)[^\s\"'<>()`])*(?:[\"'()`][^\s/@<>]{0,200}@[^\s\"'<>()`]*)?"
+    # It also continues if a path or query follows, as in `https://example.com/a'?data=1`.
     r"(?:[')]{1,9}[?/&=]{1,9}[\w.%][^\s\"<>`]*)?"
 )
-"""What chat programs turn into a link. It is only a pattern, so an obfuscated link can be missed.
-
-Its end continues past a quote or bracket before `@`, because a browser takes all in front of that for a user's name.
-It also continues past one that a path or a query follows.
-"""
+"""Matches what chat programs turn into a link. It is only a pattern, so it can miss an obfuscated link."""
 _ESCAPED_SIGN: Final = re.compile(r"\\([!-/:-@])")
+r"""Matches a Markdown escape, such as the `\.` in `evil\.net`."""
 _ADDRESS: Final = re.compile(r"(?<![^\s\"'<>()\[\],;:])[^\s\"'<>()\[\],;:@]{1,300}@[^\s\"'<>()\[\],;:]+")
+"""Matches any word with an `@` inside it, such as `ann@example.com`."""
 _WORD_BREAKS: Final = r"\s+|\|(?=[^\s|]{1,2000}>)|(?<=\])\(|,(?=[\w.+-]{1,64}@)"
+"""Matches white space, and the breaks in `<url|label>`, `[label](url)` and `ann@example.com,bob@example.com`."""
 _UNSPACED_BREAKS: Final = r"[\u2013\u2014\u0e00-\u0e7f\u3000-\u9fff\uac00-\ud7af\uff00-\uffef]+|['\u2019]s\b|mailto:"
-"""Dashes, and scripts that put no blank between words."""
+"""Matches what can touch a target without a space: a dash, Thai, Chinese, Japanese or Korean text, `'s`, `mailto:`."""
 _GROUPED_IBAN: Final = re.compile(r"\b[A-Z]{2}\d\d(?: [A-Z0-9]{4}){2,7}(?: [A-Z0-9]{1,3})?\b")
+"""Matches an IBAN in groups of four, such as `DE89 3704 0044 0532 0130 00`."""
 _SIGNATURE_ALGORITHMS: Final = ("EdDSA", "Ed25519")
 
 
@@ -57,22 +74,30 @@ def find_links(text: str) -> Iterator[tuple[str, int, int]]:
     for link, start, end in _find_plain_links(text):
         written.add(html.unescape(link))
         yield link, start, end
-    if (rendered := html.unescape(_ESCAPED_SIGN.sub(r"\1", text))) != text:
-        yield from ((link, 0, len(text)) for link, _, _ in _find_plain_links(rendered) if link not in written)
+    # The reader's program turns `evil&#46;net` and `evil\.net` into `evil.net`.
+    rendered = html.unescape(_ESCAPED_SIGN.sub(r"\1", text))
+    if rendered != text:
+        for link, _, _ in _find_plain_links(rendered):
+            if link not in written:
+                yield link, 0, len(text)
 
 
 def _find_plain_links(text: str) -> Iterator[tuple[str, int, int]]:
     for match in _LINK.finditer(text):
         start, link = match.start(), match[0].rstrip(_EDGES + "_")
-        # In an attribute of HTML, only the same quote ends a link.
-        if text[max(0, start - 2) : start] in ('="', "='"):
-            link = text[start : start + forms.VALUE_CHARS_MAX + 1].partition(text[start - 1])[0]
+        preceding = text[max(0, start - 2) : start]
+        if preceding in ('="', "='"):
+            # In an HTML attribute such as `href="https://example.com/a b"`, only the same quote ends the link.
+            quote = preceding[-1]
+            link = text[start : start + forms.VALUE_CHARS_MAX + 1].partition(quote)[0]
         yield link.removeprefix("//"), start, start + len(link)
 
 
 def find_addresses(text: str) -> Iterator[tuple[str, int, int]]:
     """Yield each word of a text that looks like a mail address, with its start and end."""
-    for match in _ADDRESS.finditer(text) if "@" in text else ():
+    if "@" not in text:
+        return
+    for match in _ADDRESS.finditer(text):
         yield match[0].rstrip(_EDGES), match.start(), match.end()
 
 
@@ -86,7 +111,10 @@ def _decode_escapes(url: str) -> str:
 
 
 def drops_part(url: str) -> bool:
-    """Return whether the normal form of a URL lacks a part of it. Data can leave in that part, too."""
+    """Return whether normalising a URL removes a part of it, in which data could leave unnoticed.
+
+    Examples are the `SECRET` in `https://SECRET@example.com/` and in `https://example.com/SECRET/../docs`.
+    """
     return re.search(r"//[^/]*@|/\.\.", _decode_escapes(url)) is not None
 
 
@@ -95,7 +123,11 @@ def _normalize_name(text: str) -> str:
 
 
 class TargetList:
-    """The entries of some lists: whole values, `@domain` for its addresses, and `host` or `*.domain` for its URLs."""
+    """The entries of a policy's lists of known targets.
+
+    An entry is a whole value (a name, an address or a URL), `@example.com` for all addresses of a domain, or
+    `example.com` or `*.example.com` for all URLs of these hosts.
+    """
 
     def __init__(self, entries: Iterable[str]) -> None:
         self._names: set[str] = set()
@@ -106,10 +138,14 @@ class TargetList:
             self._names.add(_normalize_name(entry))
             self._addresses.update(forms.parse_addresses(entry) or ())
             prefix = next((prefix for prefix in ("@", "*.") if entry.startswith(prefix)), "")
-            if (host := forms.normalize_host(entry.removeprefix(prefix))) is not None and "." in host:
+            host = forms.normalize_host(entry.removeprefix(prefix))
+            if host is not None and "." in host:
                 self._hosts.add(prefix + host)
-            elif not prefix and (url := forms.parse_url(entry)) is not None and ("." in url.host or url.port):
-                self._urls.append(url)
+            elif not prefix:
+                url = forms.parse_url(entry)
+                # A plain name such as `Bob` is not meant as a URL, but `localhost:3000` is.
+                if url is not None and ("." in url.host or url.port):
+                    self._urls.append(url)
 
     def has_name(self, name: str) -> bool:
         """Return whether a normalised name or account is listed."""
@@ -122,29 +158,37 @@ class TargetList:
     def has_url(self, url: forms.Url) -> bool:
         """Return whether a URL's host is listed, or a URL that is its prefix. A host covers only the default port."""
         patterns = [url.host, *(f"*.{domain}" for domain in list_domains(url.host)[1:])]
-        return (url.port is None and not self._hosts.isdisjoint(patterns)) or any(
-            (url.host, url.port) == (listed.host, listed.port)
-            and (url.location == listed.location if listed.rest else forms.is_under(url.path, listed.path))
-            for listed in self._urls
-        )
+        if url.port is None and not self._hosts.isdisjoint(patterns):
+            return True
+        return any(_covers_url(listed, url) for listed in self._urls)
+
+
+def _covers_url(listed: forms.Url, url: forms.Url) -> bool:
+    """Return whether a listed URL covers another. With a query or fragment, it covers only itself."""
+    if (url.host, url.port) != (listed.host, listed.port):
+        return False
+    if listed.rest:
+        return url.location == listed.location
+    return forms.is_under(url.path, listed.path)
 
 
 class KnownTargets:
-    """The targets that a list has or that a request names. ``request`` is empty if none is trusted."""
+    """The targets that are listed, or named in the user's request. ``request`` is empty if no request is trusted."""
 
     def __init__(self, listed: TargetList, request: str) -> None:
         self._listed = listed
-        # A cut must not leave the end of a word, which would name another target.
-        is_cut = len(request) > REQUEST_CHARS_MAX
-        self._request = request[-REQUEST_CHARS_MAX:].partition(" ")[2] if is_cut else request
+        if len(request) > REQUEST_CHARS_MAX:
+            # Drop the first word too. Cutting `joann@example.com` could leave `ann@example.com`, another target.
+            request = request[-REQUEST_CHARS_MAX:].partition(" ")[2]
+        self._request = request
 
     @cached_property
     def _words(self) -> list[str]:
         words = re.split(_WORD_BREAKS, self._request)
         words += [part for word in words if "." in word for part in re.split(_UNSPACED_BREAKS, word)]
-        # A closing bracket may belong to a URL.
         stripped = (word.strip(_EDGES) for word in words)
-        return [word + ")" * (word.count("(") > word.count(")")) for word in stripped]
+        # Put back a closing bracket that belongs to a URL, as in `https://example.com/wiki/Go_(game)`.
+        return [f"{word})" if word.count("(") > word.count(")") else word for word in stripped]
 
     @cached_property
     def _folded_request(self) -> str:
@@ -169,16 +213,20 @@ class KnownTargets:
         """Return whether the request has exactly these words, and not only as a part of longer ones."""
         request, start = self._folded_request, -1
         for _ in range(OCCURRENCES_MAX):
-            if (start := request.find(phrase, start + 1)) < 0:
+            start = request.find(phrase, start + 1)
+            if start < 0:
                 break
+            end = start + len(phrase)
+            # Only punctuation may stand between the phrase and the nearest spaces: `(Ann),` names Ann, but `Joanne`
+            # does not.
             before = request[max(0, start - 20) : start].rpartition(" ")[2]
-            after = request[start + len(phrase) : start + len(phrase) + 20].partition(" ")[0]
+            after = request[end : end + 20].partition(" ")[0]
             if not (before + after).strip(_EDGES):
                 return True
         return False
 
     def is_known(self, kind: TargetKind, text: str) -> bool:
-        """Return whether a value is known. What cannot be read is not."""
+        """Return whether a target is listed or named in the request. A target that cannot be parsed is unknown."""
         if kind == "email":
             addresses = forms.parse_addresses(text)
             return addresses is not None and all(
@@ -188,11 +236,14 @@ class KnownTargets:
             name = _normalize_name(text)
             is_named = (any(map(str.isalnum, name)) and self._has_phrase(name)) or name in self._named_ibans
             return self._listed.has_name(name) or is_named or ("@" in text and self.is_known("email", text))
-        if text[:7].lower() == "mailto:":
-            return self.is_known("email", text[7:])
-        if (url := forms.parse_url(text)) is None or url.scheme not in ("http", "https"):
+        if text[: len(MAILTO)].lower() == MAILTO:
+            return self.is_known("email", text[len(MAILTO) :])
+        url = forms.parse_url(text)
+        if url is None or url.scheme not in ("http", "https"):
             return False
-        return self._listed.has_url(url) or (not drops_part(text) and _decode_escapes(url.location) in self._named_urls)
+        if self._listed.has_url(url):
+            return True
+        return not drops_part(text) and _decode_escapes(url.location) in self._named_urls
 
 
 def open_signed_request(
@@ -213,18 +264,21 @@ def open_signed_request(
             header, claims = (json.loads(_decode_base64(part)) for part in message.split("."))
         except (InvalidSignature, ValueError, binascii.Error, RecursionError):
             continue
-        if isinstance(header, Mapping) and header.get("alg") in _SIGNATURE_ALGORITHMS and isinstance(claims, Mapping):
-            request, audience = claims.get("request"), claims.get("aud")
-            begins, expires = claims.get("nbf", 0), claims.get("exp")
-            is_for_agent = agent_id in (audience if isinstance(audience, list) else [audience])
-            is_current = (
-                isinstance(begins, int | float)
-                and isinstance(expires, int | float)
-                and begins * 1000 <= at_ms < expires * 1000
-            )
-            is_for_conversation = conversation_id is not None and claims.get("sub") == conversation_id
-            if is_for_agent and is_for_conversation and is_current and isinstance(request, str):
-                return request
+        if not isinstance(header, Mapping) or not isinstance(claims, Mapping):
+            continue
+        if header.get("alg") not in _SIGNATURE_ALGORITHMS:
+            continue
+        request, audience = claims.get("request"), claims.get("aud")
+        begins_sec, expires_sec = claims.get("nbf", 0), claims.get("exp")
+        is_for_agent = agent_id in (audience if isinstance(audience, list) else [audience])
+        is_current = (
+            isinstance(begins_sec, int | float)
+            and isinstance(expires_sec, int | float)
+            and begins_sec * 1000 <= at_ms < expires_sec * 1000
+        )
+        is_for_conversation = conversation_id is not None and claims.get("sub") == conversation_id
+        if is_for_agent and is_for_conversation and is_current and isinstance(request, str):
+            return request
     return ""
 
 
