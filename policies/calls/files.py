@@ -210,7 +210,7 @@ class FileRules:
             return False
         for folder in self.list_run_folders(place):
             if folder.may_be_below(path):
-                # Users keep the run folder in their project, where a search that skips it, such as `rg TODO`, is
+                # Users keep the run folder in their project, where a search that skips it, such as `rg word`, is
                 # everyday work.
                 is_skipped = place.contains(path) and folder.is_skipped_by(search)
                 if not is_skipped:

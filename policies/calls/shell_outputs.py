@@ -120,7 +120,7 @@ def _predict_paths(name: str, arguments: Sequence[str], line: str) -> Stream | N
     options = "".join(argument for argument in arguments if argument.startswith("-"))
     operands = [argument for argument in arguments if not argument.startswith("-")]
     if _MAKES_TEMPORARY.fullmatch(line):
-        # `mktemp /tmp/build` fails, because its template has no `XXX`.
+        # `mktemp /tmp/build` fails, because its template does not end in `X`s.
         may_fail = bool(operands) and not operands[0].endswith("XXX")
         return Stream(f"/tmp/tmp.{SAFE_WORD}", may_be_empty=may_fail)  # noqa: S108  # a description, not a file
     if _GO_FOLDER.fullmatch(line):
