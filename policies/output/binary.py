@@ -1,6 +1,14 @@
-"""Detect and summarize binary parts of a document (base64 strings and data URLs) by their content. Pure.
+r"""Replace images and other files inside a document with a short summary. Pure.
 
-The log has only a summary of such a part, with type, size and hash. A declared media type is ignored.
+Tools return files as base64 strings or data URLs. Such a *binary part* would fill the log, and its random bytes would
+cause false findings. The log therefore stores only the part's type, size and hash:
+
+    >>> image = base64.b64encode(b"\x89PNG\r\n\x1a\n" + bytes(100)).decode()
+    >>> summarize_binary(image, Detectors.build())
+    '[image/png, 108 bytes, sha256 ...]'
+
+A secret must not escape review by posing as an image. The type is therefore detected from the content, a declared
+media type is ignored, and suspicious text inside the part is appended to the summary.
 """
 
 from __future__ import annotations
@@ -39,8 +47,11 @@ _SIGNATURES: Final = {
     "video/mp4": rb"....ftyp",
     "video/webm": rb"\x1aE\xdf\xa3",
 }
+"""For each media type, a pattern for the first bytes of such a file."""
 _START: Final = re.compile(r"(?:data:[^,]{0,200};base64,)?([A-Za-z0-9+/]{4,400})")
+"""Matches the start of base64, alone or in a data URL: `data:image/png;base64,iVBORw0K`. Group 1 is the base64."""
 _TEXT: Final = re.compile(r"[^\x00-\x08\x0e-\x1f\x7f\ufffd]{12,}")
+"""Matches at least 12 characters of readable text inside a file: `Created with GIMP`."""
 
 
 def summarize(content: bytes, media_type: str) -> str:
@@ -52,24 +63,34 @@ def detect_media_type(text: str) -> str | None:
     """Return the media type of a summary or of a base64-encoded file; None if it is not recognised."""
     if summary := SUMMARY.match(text):
         return summary[1]
-    if (start := _START.match(text)) is None or len(start[1]) < 12:
+    start = _START.match(text)
+    if start is None or len(start[1]) < 12:
         return None
-    head = base64.b64decode(start[1][: len(start[1]) // 4 * 4])
-    return next((name for name, pattern in _SIGNATURES.items() if re.match(pattern, head, re.DOTALL)), None)
+    decodable_chars = len(start[1]) // 4 * 4  # base64 is decoded in groups of four characters
+    head = base64.b64decode(start[1][:decodable_chars])
+    for media_type, signature in _SIGNATURES.items():
+        if re.match(signature, head, re.DOTALL):
+            return media_type
+    return None
 
 
 def summarize_binary(text: str, detectors: Detectors) -> str | None:
-    """Return the summary of a string that is a binary part; None for any other string.
+    """Return the summary of a string that is a binary part, or None for any other string.
 
-    Text in the part follows the summary, so that it is reviewed: all of it if the part is mostly text or of no known
-    type, and otherwise if it has a credential. The headers and tables of real files would only raise false alarms.
+    The readable text inside the part is appended to the summary, so that review sees it, in three cases: the part is
+    mostly text, its type is unknown, or the text contains a credential. Otherwise the text is left out, because the
+    headers and tables of real files would only cause false findings.
     """
     start = _START.match(text)
-    media_type = start and detect_media_type(text)
-    if start is None or (media_type is None and len(text) < UNKNOWN_BYTES_MIN * 4 // 3):
+    if start is None:
         return None
-    if media_type is None and start.start(1) == 0 and len(set(text[:4_096])) < UNKNOWN_DISTINCT_CHARS_MIN:
-        return None
+    media_type = detect_media_type(text)
+    if media_type is None:
+        if len(text) < UNKNOWN_BYTES_MIN * 4 // 3:  # base64 needs four characters for three bytes
+            return None
+        is_data_url = start.start(1) > 0
+        if not is_data_url and len(set(text[:4_096])) < UNKNOWN_DISTINCT_CHARS_MIN:
+            return None
     try:
         content = base64.b64decode(text[start.start(1) :], validate=True)
     except ValueError:
@@ -82,9 +103,15 @@ def summarize_binary(text: str, detectors: Detectors) -> str | None:
         return None
     summary = summarize(content, media_type or UNKNOWN_MEDIA_TYPE)
     with_text = f"{summary}\n{embedded_text}"
-    return with_text if is_text or media_type is None or _has_credential(with_text, detectors) else summary
+    if is_text or media_type is None or _has_credential(with_text, detectors):
+        return with_text
+    return summary
 
 
 def _has_credential(text: str, detectors: Detectors) -> bool:
+    """Check whether a text contains a credential.
+
+    A text that cannot be scanned completely is assumed to contain one.
+    """
     result = scan(text, detectors)
     return result.exceeded is not None or any(finding.klass == CREDENTIAL for finding in result.findings)

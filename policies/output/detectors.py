@@ -1,9 +1,18 @@
-"""Detectors for outputs: one automaton for all keywords, and one RE2 pattern for each detector.
+"""Find values with a known format, such as API keys, card numbers and email addresses.
 
-A detector with keywords runs only where one of them occurs, in any case. A detector without keywords always runs, so
-its pattern must fail quickly. The first group of the pattern is the finding, or the whole match without a group; then
-the validator decides. Patterns search a whole document at once and need no anchors. An *entry* is one key,
-text or number of the document (see `scan.py`).
+A *detector* consists of an RE2 pattern, optional keywords and an optional validator. The built-in detectors are in
+`policies/detectors/`, and an output policy can add its own to keep other data from leaking:
+
+    >>> badge = DetectorSpec(id="badge", klass="staff", pattern="badge ([0-9]{6})", keywords=("badge",))
+    >>> list(Detectors([badge]).find_hits(b"Ann has badge 204817.", tenant=None))
+    [Hit(detector='badge', klass='staff', start=14, end=20)]
+
+The hit is the first group of the pattern, or the whole match if the pattern has no group. A validator may then reject
+or shorten the hit. Patterns search the scan text of a whole document (see `scan`) and need no anchors.
+
+Running every pattern on every entry would be slow. One Aho-Corasick automaton therefore finds all keywords, ignoring
+case, and a detector runs only on the entries that contain one of its keywords. A detector without keywords always
+runs, so its pattern must fail quickly. RE2 searches in linear time, so a hostile output cannot make it backtrack.
 """
 
 from __future__ import annotations
@@ -83,9 +92,9 @@ class _CompiledDetector:
         self.pattern: Any = _compile_pattern(spec.pattern)
         self.group = 1 if self.pattern.groups else 0
         self.validator: Validator | None = VALIDATORS[spec.validator] if spec.validator else None
-        self.excluded_value = (
-            _to_lower_bytes(spec.exclude_group_equal) if spec.exclude_group_equal is not None else None
-        )
+        self.excluded_value: bytes | None = None
+        if spec.exclude_group_equal is not None:
+            self.excluded_value = _to_lower_bytes(spec.exclude_group_equal)
         self.is_tenant_pattern = is_tenant_pattern
 
     def validate(self, data: bytes, span: Span, tenant: bytes | None) -> Span | None:
@@ -105,35 +114,29 @@ class Detectors:
         self.specs = tuple(specs)
         compile_lookalike_pattern()  # prepare what a scan needs before the first scan
         self._compiled_detectors = [_CompiledDetector(spec) for spec in specs]
-        self._compiled_detectors += [
-            _CompiledDetector(
-                DetectorSpec(id=f"foreign_tenant_{position}", klass="foreign_tenant", pattern=pattern),
-                is_tenant_pattern=True,
-            )
-            for position, pattern in enumerate(tenant_patterns, 1)
-        ]
+        for number, pattern in enumerate(tenant_patterns, 1):
+            tenant_spec = DetectorSpec(id=f"foreign_tenant_{number}", klass="foreign_tenant", pattern=pattern)
+            self._compiled_detectors.append(_CompiledDetector(tenant_spec, is_tenant_pattern=True))
         self.classes = frozenset(detector.klass for detector in self._compiled_detectors)
         self.detects_by_name = any(spec.id == "password_by_key" for spec in specs)
         """Whether secrets are also detected by the names of their keys and fields."""
-        without_keywords = [
-            index
-            for index, detector in enumerate(self._compiled_detectors)
-            if index >= len(specs) or not specs[index].keywords
-        ]
         builtin_ids = frozenset(spec.id for spec in load_builtin_specs())
+        single_line_ids = builtin_ids - MULTILINE_DETECTORS
         self._near_keyword_only = frozenset(
-            index for index, spec in enumerate(specs) if spec.id in builtin_ids - MULTILINE_DETECTORS and spec.keywords
+            index for index, spec in enumerate(specs) if spec.id in single_line_ids and spec.keywords
         )
-        builtin_without_keywords = [
-            index for index in without_keywords if self._compiled_detectors[index].id in builtin_ids
-        ]
-        self._prefilters = [
-            _Prefilter({index: self._compiled_detectors[index].source})
-            for index in without_keywords
-            if self._compiled_detectors[index].id not in builtin_ids
-        ]
-        if builtin_without_keywords:
-            self._prefilters.append(_Prefilter({index: specs[index].pattern for index in builtin_without_keywords}))
+        # Of the detectors without keywords, the built-in ones share a prefilter, and each custom one gets its own.
+        self._prefilters: list[_Prefilter] = []
+        builtin_patterns: dict[int, str] = {}
+        for index, detector in enumerate(self._compiled_detectors):
+            if not detector.is_tenant_pattern and specs[index].keywords:
+                continue
+            if detector.id in builtin_ids:
+                builtin_patterns[index] = detector.source
+            else:
+                self._prefilters.append(_Prefilter({index: detector.source}))
+        if builtin_patterns:
+            self._prefilters.append(_Prefilter(builtin_patterns))
         by_keyword: dict[bytes, list[int]] = {}
         for position, spec in enumerate(specs):
             for keyword in spec.keywords:
@@ -158,8 +161,10 @@ class Detectors:
             if spec.id in ids:
                 raise BadInput(f"the id `{spec.id}` is taken; choose another")
             ids.add(spec.id)
+        # A pattern needs a group if its text is compared with something: an excluded value or the job's tenant.
         patterns = [(spec.pattern, int(spec.exclude_group_equal is not None)) for spec in extra]
-        for pattern, groups_min in [*patterns, *((pattern, 1) for pattern in tenant_patterns)]:
+        patterns += [(pattern, 1) for pattern in tenant_patterns]
+        for pattern, groups_min in patterns:
             if (problem := find_pattern_problem(pattern, groups_min)) is not None:
                 raise BadInput(problem)
         return cls(specs, tenant_patterns)
@@ -167,39 +172,42 @@ class Detectors:
     def find_hits(
         self, data: bytes, tenant: str | None, allowed: frozenset[str] = frozenset(), *, decoded: bool = False
     ) -> Iterator[Hit | int]:
-        """Yield each match in the data.
+        """Yield a `Hit` for each accepted match in the scan text, and the length in bytes of each rejected match.
 
-        For a rejected candidate, yield its length in bytes, so that the caller can count it. Of a class in
-        ``allowed`` one hit in each entry is enough; after the first, only keys are searched, unless the data is
-        ``decoded``.
+        The caller counts the rejected bytes against its limits. For a class in
+        ``allowed``, the caller needs to know only that the class occurs and which keys contain it. After the first
+        hit of such a class, only keys are searched for it. In ``decoded``
+        data the values are still searched, because they may have come from a key.
         """
         lower_tenant = _to_lower_bytes(tenant) if tenant is not None else None
-        classes_hit: set[str] = set()
+        allowed_classes_found: set[str] = set()
         clean_keys: set[tuple[int, bytes]] = set()
         for (start, end), candidates in self._select_candidates(data).items():
             entry = data[start:end]
             for index in sorted(candidates):
                 detector = self._compiled_detectors[index]
-                text = (
-                    entry[: entry.find(KEY_SEPARATOR) + 1] if detector.klass in classes_hit and not decoded else entry
-                )
-                if detector.klass in classes_hit and not decoded:
+                text = entry
+                if detector.klass in allowed_classes_found and not decoded:
+                    text = entry[: entry.find(KEY_SEPARATOR) + 1]  # only the key
                     if (index, text) in clean_keys:
                         continue
                     if detector.pattern.search(text) is None:
                         clean_keys.add((index, text))
-                near_keywords = index in self._near_keyword_only and len(text) > SET_SEARCH_BYTES_MAX
-                regions = _find_keyword_regions(text, start, candidates[index]) if near_keywords else [(0, len(text))]
+                if index in self._near_keyword_only and len(text) > SET_SEARCH_BYTES_MAX:
+                    regions = _find_keyword_regions(text, start, candidates[index])
+                else:
+                    regions = [(0, len(text))]
                 for hit in _run_detector(detector, text, start, lower_tenant, regions):
                     yield hit
                     if detector.klass in allowed and isinstance(hit, Hit):
-                        classes_hit.add(detector.klass)
+                        allowed_classes_found.add(detector.klass)
                         break
 
     def _select_candidates(self, data: bytes) -> dict[Span, dict[int, list[int]]]:
         """Return, for each entry, the detectors that can match in it, with the positions of their keywords."""
         by_entry: dict[Span, dict[int, list[int]]] = {}
-        start, end, candidates = 0, -1, dict[int, list[int]]()
+        start, end = 0, -1  # the span of the entry that the previous keyword was in
+        candidates: dict[int, list[int]] = {}
         matches = self._automaton.find_matches_as_indexes(data.lower(), overlapping=True) if self._automaton else ()
         for keyword_index, position, _ in matches:
             if not start <= position < end:
@@ -208,10 +216,10 @@ class Detectors:
             for index in self._detectors_by_keyword[keyword_index]:
                 candidates.setdefault(index, []).append(position)
         for prefilter in self._prefilters:
-            for span in _find_matching_entries(prefilter.combined, data):
-                by_entry.setdefault(span, {}).update(
-                    {index: [] for index in prefilter.select_detectors(data[span[0] : span[1]])}
-                )
+            for start, end in _find_matching_entries(prefilter.combined, data):
+                candidates = by_entry.setdefault((start, end), {})
+                for index in prefilter.select_detectors(data[start:end]):
+                    candidates[index] = []
         return by_entry
 
 
@@ -256,7 +264,10 @@ def _find_matching_entries(prefilter: Any, data: bytes) -> Iterator[Span]:
             position = stop + 1
             continue
         # A match across entries counts for the first one. The next entries are searched after it.
-        span = find_entry_span(data, match.start() + data.startswith(ENTRY_SEPARATOR, match.start()))
+        match_start = match.start()
+        if data.startswith(ENTRY_SEPARATOR, match_start):
+            match_start += 1
+        span = find_entry_span(data, match_start)
         yield span
         position = span[1] + 1
 
@@ -267,45 +278,55 @@ def _find_keyword_regions(entry: bytes, offset: int, keywords: list[int]) -> lis
     end = -1
     for keyword in keywords:
         position = keyword - offset
-        if position + AROUND_KEYWORD_BYTES > end:
-            start = (
-                regions.pop()[0]
-                if regions and position - AROUND_KEYWORD_BYTES <= end
-                else position - AROUND_KEYWORD_BYTES
-            )
-            end = entry.find(b"\n", position + 2 * AROUND_KEYWORD_BYTES) + 1 or len(entry)
-            regions.append((start, end))
+        if position + AROUND_KEYWORD_BYTES <= end:
+            continue  # the previous region already covers this keyword
+        start = position - AROUND_KEYWORD_BYTES
+        if regions and start <= end:
+            start, _ = regions.pop()  # merge with the previous region
+        line_break = entry.find(b"\n", position + 2 * AROUND_KEYWORD_BYTES)
+        end = line_break + 1 if line_break >= 0 else len(entry)
+        regions.append((start, end))
     return regions[::-1]
 
 
 def _run_detector(
     detector: _CompiledDetector, entry: bytes, offset: int, tenant: bytes | None, regions: list[Span]
 ) -> Iterator[Hit | int]:
+    """Yield the hits of one detector in one entry, and the length of each match that was rejected.
+
+    ``offset`` is the entry's position in the scan text. ``regions`` is a stack of the parts of the entry to search.
+    """
     position = 0
     while regions:
-        first, last = regions[-1]
-        match = detector.pattern.search(entry, max(position, first), last)
+        region_start, region_end = regions[-1]
+        match = detector.pattern.search(entry, max(position, region_start), region_end)
         if match is None:
             regions.pop()
             continue
-        match_span, span = match.span(), match.span(detector.group)
+        match_start, match_end = match.span()
+        span = match.span(detector.group)
         if span[0] < 0:
             # The group did not take part in the match, so the whole match counts.
-            span = match_span
+            span = (match_start, match_end)
         accepted = detector.validate(entry, span, tenant)
         if accepted is None:
-            yield match_span[1] - match_span[0]
-            position = match_span[0] + 1 if detector.validator is not None else max(match_span[1], match_span[0] + 1)
+            yield match_end - match_start
+            # A validator may accept a value that starts inside the match that it rejected.
+            position = match_start + 1
+            if detector.validator is None:
+                position = max(position, match_end)
             if detector.id == "email":
-                position = max(position, entry.find(b"@", *match_span))  # every later start has the same domain
+                # Every later start before the `@` would have the same domain.
+                position = max(position, entry.find(b"@", match_start, match_end))
         else:
-            yield Hit(detector.id, detector.klass, offset + accepted[0], offset + accepted[1])
-            position = max(match_span[0] + 1, accepted[1])
-            if match_span[1] - position > READ_AHEAD_BYTES_MAX:
-                # It read far after its finding, and would do so again. The scan after redaction finds whatever else is
-                # here.
-                yield match_span[1] - position
-                position = match_span[1]
+            hit_start, hit_end = accepted
+            yield Hit(detector.id, detector.klass, offset + hit_start, offset + hit_end)
+            position = max(match_start + 1, hit_end)
+            if match_end - position > READ_AHEAD_BYTES_MAX:
+                # The pattern read far beyond its hit, and would do so again for each later hit. Skip that text. The
+                # scan after redaction finds whatever else is in it.
+                yield match_end - position
+                position = match_end
 
 
 def _to_lower_bytes(text: str) -> bytes:
@@ -326,9 +347,8 @@ def load_builtin_specs() -> tuple[DetectorSpec, ...]:
     specs: list[DetectorSpec] = []
     for name in FILES:
         root = read_source(name, (folder / name).read_bytes()).root
-        specs += msgspec.convert(root.to_plain() if root is not None else None, dict[str, list[DetectorSpec]])[
-            "detectors"
-        ]
+        content = root.to_plain() if root is not None else None
+        specs += msgspec.convert(content, dict[str, list[DetectorSpec]])["detectors"]
     return tuple(specs)
 
 
@@ -370,7 +390,7 @@ def _find_anchor(pattern: str) -> str | None:
         elif char == "\\":
             escaped = True
         elif in_class:
-            in_class = char != "]" or pattern[index - 1] == "["
+            in_class = char != "]" or pattern[index - 1] == "["  # a `]` directly after `[` does not close the class
         elif char == "[":
             in_class = True
         elif char in "^$":

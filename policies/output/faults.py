@@ -1,6 +1,15 @@
-"""Checks of `output-policy.yaml` that its model cannot make: names, classes, patterns, and rules that are never used.
+"""Check `output-policy.yaml` for the mistakes that its Pydantic model cannot detect.
 
-The checks read the plain document and skip values of a wrong type, which are reported elsewhere.
+A misspelt class, an invalid pattern or an unreachable rule would silently weaken output review. For example,
+`detect: {crad: quarantine}` would never hold a card number. These checks report such mistakes before publication.
+
+    >>> from sluicegate.schemas.files.reading import read_source
+    >>> source = read_source("output-policy.yaml", b"default: {detect: {crad: quarantine}}")
+    >>> check_output_policy(source, source.root.to_plain())
+    >>> [fault.message for fault in source.faults]
+    ['there is no class `crad`']
+
+The checks read the plain document. They skip values of the wrong type, because the model reports those.
 """
 
 from __future__ import annotations
@@ -37,9 +46,9 @@ _RESERVED: Final = (TENANT_PREFIX, PHRASE_PREFIX)
 def check_output_policy(source: Source, document: Mapping[str, Any]) -> None:
     """Record in ``source`` all faults except wrong types and keys."""
     classes = {*DATA_CLASSES, *PHRASE_CLASSES, *as_mapping(document.get("phrases"))}
-    classes |= {
-        str(detector["class"]) for _, detector in iter_mappings(document.get("detectors")) if "class" in detector
-    }
+    for _, detector in iter_mappings(document.get("detectors")):
+        if "class" in detector:
+            classes.add(str(detector["class"]))
     bodies: list[tuple[Path, Mapping[str, Any]]] = [
         (("rules", index), rule) for index, rule in iter_mappings(document.get("rules"))
     ]
@@ -79,10 +88,13 @@ def _check_detector_limits(source: Source, document: Mapping[str, Any]) -> None:
 
 
 def _check_removals(source: Source, path: Path, removals: Any) -> None:
+    """Report the entries of a `remove` list that are neither a name nor a path, and warn about duplicates."""
     first_spelling: dict[object, str] = {}
     for index, text in iter_strings(removals):
-        steps = parse_removal_path(text) if not is_bare_key(text) else None
-        if steps is None and not (is_bare_key(text) and normalize_key(text)):
+        is_name = is_bare_key(text)
+        steps = None if is_name else parse_removal_path(text)
+        is_valid = bool(normalize_key(text)) if is_name else steps is not None
+        if not is_valid:
             fix = "write a name like `internal_notes`, or a path of keys like `$.cost` or `order.lines.cost`"
             source.add_fault((*path, index), f"`{text}` is not a name or a path", fix)
             continue
@@ -94,6 +106,10 @@ def _check_removals(source: Source, path: Path, removals: Any) -> None:
 
 
 def _check_rules(source: Source, document: Mapping[str, Any]) -> None:
+    """Report duplicate ids, empty matches and unreachable rules.
+
+    Warn about audiences that no rule covers completely.
+    """
     rules = document.get("rules")
     seen: set[str] = set()
     uncovered = set(AUDIENCES)
@@ -111,10 +127,8 @@ def _check_rules(source: Source, document: Mapping[str, Any]) -> None:
             uncovered -= set(_get_audiences(rule))
     _check_reachable(source, rules if isinstance(rules, list) else [])
     if uncovered and document.get("default") is None:
-        message = (
-            "outputs that match no rule are quarantined, for "
-            f"{', '.join([f'`{audience}`' for audience in sorted(uncovered)])}"
-        )
+        audiences = ", ".join(f"`{audience}`" for audience in sorted(uncovered))
+        message = f"outputs that match no rule are quarantined, for {audiences}"
         source.add_fault(("rules",), message, "add `default` to change this", at_key=True, severity="warning")
 
 
@@ -131,10 +145,13 @@ def _check_reachable(source: Source, rules: list[Any]) -> None:
     """Report each rule that earlier rules shadow for all of its audiences."""
     covers: dict[int, list[int]] = {}
     for audience in AUDIENCES:
-        audience_rules = [
-            {"match": {"topics": rule["match"].get("topics", ["*"])}} if audience in _get_audiences(rule) else None
-            for rule in rules
-        ]
+        # None stands in for a rule of another audience, so that every rule keeps its index.
+        audience_rules: list[dict[str, Any] | None] = []
+        for rule in rules:
+            if audience in _get_audiences(rule):
+                audience_rules.append({"match": {"topics": rule["match"].get("topics", ["*"])}})
+            else:
+                audience_rules.append(None)
         for index, cover in find_shadowed_rules(audience_rules):
             covers.setdefault(index, []).append(cover)
     for index, covering in covers.items():
@@ -145,6 +162,7 @@ def _check_reachable(source: Source, rules: list[Any]) -> None:
 
 
 def _check_detectors(source: Source, detectors: Any) -> None:
+    """Report custom detectors with a reserved or duplicate id, an unknown validator or an invalid pattern."""
     used_ids = {spec.id for spec in load_builtin_specs()}
     for index, detector in iter_mappings(detectors):
         path: Path = ("detectors", index)
@@ -160,13 +178,15 @@ def _check_detectors(source: Source, detectors: Any) -> None:
                 (*path, "validator"), f"there is no validator `{validator}`", suggest(validator, VALIDATORS)
             )
         if isinstance(pattern, str):
-            problem = find_pattern_problem(pattern, groups_min=int(detector.get("exclude_group_equal") is not None))
+            needs_group = detector.get("exclude_group_equal") is not None
+            problem = find_pattern_problem(pattern, groups_min=int(needs_group))
             if problem is not None:
                 message, _, fix = problem.partition("; ")
                 source.add_fault((*path, "pattern"), message, fix)
 
 
 def _check_phrases(source: Source, phrases: Mapping[str, Any]) -> None:
+    """Report phrase classes that have the name of a data class, and phrases that are too short or listed twice."""
     for name, texts in phrases.items():
         if name in DATA_CLASSES:
             message = f"`{name}` is a data class, not a phrase class"
@@ -183,6 +203,7 @@ def _check_phrases(source: Source, phrases: Mapping[str, Any]) -> None:
 
 
 def _check_tenants(source: Source, document: Mapping[str, Any], bodies: list[tuple[Path, Mapping[str, Any]]]) -> None:
+    """Report invalid patterns and keys for tenants. Warn if a rule handles foreign tenants that nothing can detect."""
     tenants = as_mapping(document.get("tenants"))
     patterns: list[tuple[Path, str, int]] = [
         (("patterns", path), text, 1) for path, text in iter_strings(tenants.get("patterns"))

@@ -1,7 +1,15 @@
-"""`output-policy.yaml` compiled: which rule applies to an output, by topic and audience. Pure.
+"""Compile `output-policy.yaml`, and choose the rule for an output by its topic and audience. Pure.
 
-The first rule that matches topic and audience applies. If none matches, `default` applies. Without a default, the
-output is quarantined.
+The first rule that matches both the topic and the audience applies. If no rule matches, `default` applies. If there
+is no default either, the output is quarantined, so a topic that the policy's author forgot cannot leak anything.
+
+    >>> rule = {"id": "support", "match": {"topics": ["job.support.*"]}, "detect": {"email": "allow"}}
+    >>> policy = OutputPolicy(OutputPolicyDocument.model_validate({"rules": [rule]}))
+    >>> support = policy.find_rule("job.support.reply", "customer")
+    >>> support.get_action("email"), support.get_action("card")
+    ('allow', 'redact')
+    >>> policy.find_rule("job.billing.export", "customer").quarantine
+    'No rule allows this output'
 """
 
 from __future__ import annotations
@@ -57,10 +65,13 @@ class Limits(msgspec.Struct, frozen=True):
 
 
 class CompiledRule(msgspec.Struct, frozen=True):
-    """A compiled rule.
+    """A rule of the output policy, compiled for one audience.
 
-    ``names`` are removed at any depth, ``paths`` from the root. Keys are in the form of ``normalize_key``, each with
-    its reason.
+    ``names`` maps each key that is removed at any depth to the reason for its removal. ``paths`` pairs each path of
+    keys that is removed from the root with its reason. All keys are in the form that `normalize_key` returns.
+    ``actions`` maps a class of findings to its action. ``quarantine`` is the reason to hold every output, or None.
+    ``quarantine_types``
+    are the media types of the binary parts that cause a quarantine.
     """
 
     id: str
@@ -84,15 +95,11 @@ class OutputPolicy:
         self._base_limits = Limits().override_with(document.limits)
         self._reasons = document.reasons
         self._phrase_classes = frozenset({*PHRASE_CLASSES, *document.phrases})
-        self._rules: list[tuple[tuple[Glob, ...], frozenset[str], OutputBody, str]] = [
-            (
-                tuple(map(Glob, rule.match.topics or ("*",))),
-                frozenset(rule.match.audience or AUDIENCES),
-                rule,
-                rule.id or f"rules/{index}",
-            )
-            for index, rule in enumerate(document.rules)
-        ]
+        self._rules: list[tuple[tuple[Glob, ...], frozenset[str], OutputBody, str]] = []
+        for index, rule in enumerate(document.rules):
+            topics = tuple(map(Glob, rule.match.topics or ("*",)))
+            audiences = frozenset(rule.match.audience or AUDIENCES)
+            self._rules.append((topics, audiences, rule, rule.id or f"rules/{index}"))
         self._default = document.default
         self._compiled: dict[tuple[str, str], CompiledRule] = {}
         self.tenant_keys: frozenset[str] = frozenset(map(normalize_key, document.tenants.keys or ()))
@@ -109,7 +116,8 @@ class OutputPolicy:
         for globs, audiences, body, name in self._rules:
             if audience in audiences and any(glob.matches(topic) for glob in globs):
                 return self._compile(name, body, audience)
-        return self._compile("default", _NO_RULE_MATCHES if self._default is None else self._default, audience)
+        default = _NO_RULE_MATCHES if self._default is None else self._default
+        return self._compile("default", default, audience)
 
     def get_reason(self, klass: str) -> str:
         """Return the reason that is reported when findings of a class are removed."""
@@ -183,7 +191,9 @@ def _build_phrase_detectors(klass: str, phrases: Sequence[str]) -> Iterator[Dete
     parts = [_to_phrase_pattern(phrase) for phrase in phrases]
     start = length = 0
     for index, part in enumerate([*parts, ""]):
-        if index == len(parts) or (index > start and length + len(part) + 1 > PHRASES_CHARS_MAX):
+        is_past_end = index == len(parts)  # the extra empty part makes the loop yield the last pattern
+        is_pattern_full = index > start and length + len(part) + 1 > PHRASES_CHARS_MAX
+        if is_past_end or is_pattern_full:
             pattern = rf"(?i)(?:{'|'.join(parts[start:index])})"
             yield DetectorSpec(id=f"{PHRASE_PREFIX}{klass[:40]}-{start}", klass=klass, pattern=pattern)
             start, length = index, 0
@@ -191,7 +201,13 @@ def _build_phrase_detectors(klass: str, phrases: Sequence[str]) -> Iterator[Dete
 
 
 def _to_phrase_pattern(phrase: str) -> str:
-    """Convert a phrase to a pattern. RE2 knows word boundaries only in ASCII, so they are used only there."""
+    r"""Convert a phrase to a pattern: `act now` becomes `\bact\s+now\b`."""
     words = phrase.split()
-    first, last = (r"\b" if char.isascii() and char.isalnum() else "" for char in (words[0][0], words[-1][-1]))
-    return first + r"\s+".join(re2.escape(word) for word in words) + last
+    first_char, last_char = words[0][0], words[-1][-1]
+    pattern = r"\s+".join(re2.escape(word) for word in words)
+    # RE2 knows word boundaries only next to ASCII letters and digits.
+    if first_char.isascii() and first_char.isalnum():
+        pattern = r"\b" + pattern
+    if last_char.isascii() and last_char.isalnum():
+        pattern += r"\b"
+    return pattern

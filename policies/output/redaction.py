@@ -1,6 +1,15 @@
-"""Remove parts of a parsed document and write it as JSON again. Pure; the document is changed in place.
+"""Remove parts of a JSON document without changing the rest. Pure; an `EditableDocument` is changed in place.
 
-Removed list entries are emptied first and dropped at the end, so that all paths stay valid across several passes.
+Redaction must not alter what it leaves behind. Writing the document with `json.dumps` would turn the price `10.00`
+into `10.0`, and deleting a list entry would shift later entries, so that the next edit would hit the wrong entry.
+
+    >>> editable = EditableDocument(b'{"price": 10.00, "notes": ["internal", "PIN 1234"]}')
+    >>> editable.remove(("notes", 0))
+    >>> editable.replace(("notes", 1), [(4, 8)])
+    >>> editable.to_json()
+    b'{"price":10.00,"notes":["PIN [REDACTED]"]}'
+
+A removed list entry is set to None at first and dropped only by `to_json`, so all paths stay valid between edits.
 """
 
 from __future__ import annotations
@@ -41,6 +50,7 @@ class EditableDocument:
     """A document from which parts are removed. ``content`` must have passed `parse_strict`."""
 
     def __init__(self, content: bytes) -> None:
+        # The list gives the root a parent, so that the root can be replaced like any other value.
         self._root_holder: list[Any] = [_DECODER.decode(content.decode("utf-8"))]
         self._emptied: set[JsonPath] = set()
 
@@ -65,12 +75,16 @@ class EditableDocument:
         if not isinstance(parent, dict | list):
             return
         value = parent[step]
-        parent[step] = redact_spans(value, spans) if spans is not None and isinstance(value, str) else REDACTED
+        if spans is not None and isinstance(value, str):
+            parent[step] = redact_spans(value, spans)
+        else:
+            parent[step] = REDACTED
 
     def to_json(self) -> bytes:
         """Serialize the document as compact JSON, keeping its key order and the original text of its numbers."""
         parts: list[str] = []
-        _write(_drop_entries(self._root_holder[0], _build_path_tree(self._emptied)), parts)
+        document = _drop_entries(self.document, _build_path_tree(self._emptied))
+        _write(document, parts)
         return "".join(parts).encode("utf-8")
 
     def _find_parent(self, path: JsonPath) -> tuple[Any, Any]:
@@ -80,7 +94,9 @@ class EditableDocument:
         for following in path:
             parent = _get_child(parent, step)
             step = following
-        return (parent, step) if _get_child(parent, step, _SENTINEL) is not _SENTINEL else (None, step)
+        if _get_child(parent, step, missing=_SENTINEL) is _SENTINEL:
+            return None, step
+        return parent, step
 
 
 _SENTINEL: Final = object()
@@ -109,16 +125,17 @@ def merge_spans(spans: Iterable[Span]) -> list[Span]:
     merged: list[Span] = []
     for start, end in sorted(spans):
         if merged and start <= merged[-1][1]:
-            merged[-1] = (merged[-1][0], max(end, merged[-1][1]))
+            previous_start, previous_end = merged[-1]
+            merged[-1] = (previous_start, max(end, previous_end))
         else:
             merged.append((start, end))
     return merged
 
 
-def _build_path_tree(places: Iterable[JsonPath]) -> dict[Any, Any]:
+def _build_path_tree(paths: Iterable[JsonPath]) -> dict[Any, Any]:
     """Convert paths to nested mappings; entries to drop are marked with `_SENTINEL`."""
     tree: dict[Any, Any] = {}
-    for path in places:
+    for path in paths:
         node = tree
         for step in path:
             node = node.setdefault(step, {})
@@ -127,7 +144,7 @@ def _build_path_tree(places: Iterable[JsonPath]) -> dict[Any, Any]:
 
 
 def _drop_entries(value: Any, dropped: Mapping[Any, Any]) -> Any:
-    """Return the value without the entries in ``dropped``."""
+    """Return the value without the list entries that ``dropped``, a result of `_build_path_tree`, marks."""
     if not dropped:
         return value
     if isinstance(value, list):
@@ -143,6 +160,7 @@ def _drop_entries(value: Any, dropped: Mapping[Any, Any]) -> Any:
 
 
 def _write(value: Any, parts: list[str]) -> None:
+    """Append the compact JSON of a value to ``parts``."""
     if isinstance(value, str):
         parts.append(_encode_json(value))
     elif isinstance(value, dict):

@@ -1,7 +1,18 @@
-"""Decide what of an output may be returned: rules for paths first, then findings of the detectors. Pure.
+"""Decide which parts of an output may be returned to the agent. Pure.
 
-The strictest action wins: one finding to quarantine holds the whole output. A redacted document is scanned again until
-it has no findings. If that does not succeed, the output is quarantined: a failed review never releases anything.
+A tool may return more than its reader should see, such as a card number or an internal note. Review removes the
+fields that the rule names, scans the rest, and applies the rule's action to each finding.
+
+    >>> from sluicegate.policies.documents.output import OutputPolicyDocument
+    >>> policy = OutputPolicy(OutputPolicyDocument.model_validate({"default": {"remove": ["cost"]}}))
+    >>> output = b'{"reply": "We charged 4111 1111 1111 1111.", "cost": 12}'
+    >>> result = review(output, topic="job.support.reply", audience="customer", tenant=None, policy=policy)
+    >>> result.decision, result.document
+    ('REDACT', b'{"reply":"We charged [REDACTED]."}')
+
+The strictest action wins: a single finding whose action is `quarantine` holds the whole output for a person. A
+redacted document is scanned again until it has no findings. If that does not succeed, or if anything else goes wrong,
+the output is quarantined. A failed review never releases anything.
 """
 
 from __future__ import annotations
@@ -34,7 +45,10 @@ TENANT_KEY: Final = "tenant-key"
 NOT_JSON: Final = "Not JSON"
 NOT_CLEAN: Final = "The redacted output still has findings"
 _FIELD_NAME: Final = re.compile(r"(?!.*[0-9]{4})[A-Za-z0-9_@$-]{0,64}")
-"""A key that looks like a programmer's name for a field. Any other may be data: a person, a file, a number."""
+"""Matches a key that looks like a programmer's name for a field, such as `order_id`.
+
+Any other key may itself be data, such as a person's name, a file name or an account number.
+"""
 _TYPES: Final[Mapping[type, str]] = {
     dict: "object",
     list: "array",
@@ -76,6 +90,7 @@ class _FieldAction(msgspec.Struct):
     """What to do with one field, and why."""
 
     removed: bool = False
+    # These dictionaries are sets that keep their order.
     reasons: dict[str, None] = {}
     hold_reasons: dict[str, None] = {}
 
@@ -88,8 +103,10 @@ def review(content: bytes, *, topic: str, audience: AudienceKind, tenant: str | 
     Never raises because of ``content``: a failed review gives a quarantine.
     """
     rule = policy.find_rule(topic, audience)
+    if tenant == DEFAULT_TENANT:
+        tenant = None
     try:
-        return _OutputReviewer(content, rule, None if tenant == DEFAULT_TENANT else tenant, policy).review()
+        return _OutputReviewer(content, rule, tenant, policy).review()
     except _Unreviewable as unreviewable:
         return _build_quarantine(rule, str(unreviewable))
     except Exception as error:  # noqa: BLE001  # a bug must not release anything; its text may quote the output
@@ -123,14 +140,14 @@ class _OutputReviewer:
         self.fields: dict[JsonPath, _FieldAction] = {}
         self.classes: set[str] = set()
         self.sensitive_keys: set[JsonPath] = set()
-        """The keys with findings, whatever a rule does with them. Details are stored unencrypted forever, so they omit
-        these.
+        """The keys that contain a finding, even an allowed one. Details omit these keys, because details are stored
+        unencrypted and forever.
         """
 
     def review(self) -> Review:
         """Run the review. Raises `_Unreviewable`."""
         original = self._parse(self.content)
-        editable: EditableDocument | None = None
+        editable: EditableDocument | None = None  # created at the first edit, because most outputs need none
         walker = self._walk_keys(original)
         for path, reason in walker.removals:
             editable = editable or EditableDocument(self.content)
@@ -138,23 +155,18 @@ class _OutputReviewer:
             field = self._get_field_action(path)
             field.removed = True
             field.reasons[reason] = None
-        for path, text in iter_strings(original) if self.rule.quarantine_types else ():
-            media_type = detect_media_type(text)
-            if matching_glob := next(
-                (glob for glob in self.rule.quarantine_types if media_type and glob.matches(media_type)), None
-            ):
-                editable = editable or EditableDocument(self.content)
-                self._get_field_action(path).hold_reasons[f"A part of type {matching_glob.pattern}"] = None
-                editable.replace(path, None)
+        for path, type_pattern in self._find_quarantined_parts(original):
+            editable = editable or EditableDocument(self.content)
+            self._get_field_action(path).hold_reasons[f"A part of type {type_pattern}"] = None
+            editable.replace(path, None)
         foreign_tenant_findings = [
             finding
             for finding in walker.foreign_tenant_findings
             if finding.path not in self.fields and not self._is_inside_removed(finding.path)
         ]
         for _ in range(PASSES_MAX):
-            violations = self._find_violations(
-                original if editable is None else editable.document, foreign_tenant_findings
-            )
+            document = original if editable is None else editable.document
+            violations = self._find_violations(document, foreign_tenant_findings)
             if not violations:
                 break
             editable = editable or EditableDocument(self.content)
@@ -175,7 +187,21 @@ class _OutputReviewer:
         outcome = self._build_review(self._list_fields(original), redacted_json)
         return msgspec.structs.replace(outcome, mark_contexts=list_contexts(original, reparsed))
 
+    def _find_quarantined_parts(self, document: Any) -> Iterator[tuple[JsonPath, str]]:
+        """Yield the path of each binary part whose media type the rule quarantines, and the pattern that matched."""
+        if not self.rule.quarantine_types:
+            return
+        for path, text in iter_strings(document):
+            media_type = detect_media_type(text)
+            if not media_type:
+                continue
+            for glob in self.rule.quarantine_types:
+                if glob.matches(media_type):
+                    yield path, glob.pattern
+                    break
+
     def _parse(self, content: bytes) -> Any:
+        """Parse the output or its redacted form. Raises `_Unreviewable` if it is not JSON or exceeds a limit."""
         limits = self.rule.limits
         if len(content) > limits.bytes_max:
             raise _Unreviewable(f"Larger than {limits.bytes_max} bytes")
@@ -185,13 +211,15 @@ class _OutputReviewer:
             is_too_deep = str(problem).startswith("nested deeper")
             raise _Unreviewable(f"Nested deeper than {limits.depth_max}" if is_too_deep else NOT_JSON) from None
         kind = _TYPES[type(document)]
-        if kind not in limits.types and content is self.content:
+        is_original = content is self.content  # redaction may change the type, for example from a number to a string
+        if is_original and kind not in limits.types:
             raise _Unreviewable(f"JSON of type {kind} where {' or '.join(limits.types)} is expected")
         return document
 
     def _walk_keys(self, document: Any) -> _KeyWalker:
         """Find removals and foreign tenants from the keys alone. Raises `_Unreviewable` if nested too deeply."""
-        walker = _KeyWalker(self.rule, self.policy.tenant_keys if self.tenant else frozenset(), self.tenant or "")
+        tenant_keys = self.policy.tenant_keys if self.tenant else frozenset()
+        walker = _KeyWalker(self.rule, tenant_keys, self.tenant or "")
         walker.visit(document, (), self.rule.limits.depth_max)
         for keys, reason in self.rule.paths:
             walker.removals += [(path, reason) for path in _resolve_key_path(document, (), keys)]
@@ -208,7 +236,7 @@ class _OutputReviewer:
         violations: dict[JsonPath, list[Finding]] = {}
         for finding in (*result.findings, *foreign_tenant_findings):
             if self.tenant is not None and self.policy.owners.get(finding.detector) == self.tenant:
-                continue
+                continue  # an identifier of the job's own tenant
             self.classes.add(finding.klass)
             if finding.in_key:
                 self.sensitive_keys.add(finding.path)
@@ -230,35 +258,39 @@ class _OutputReviewer:
         """Redact or remove the findings in one field, and record the reasons."""
         field = self._get_field_action(path)
         spans: list[Span] = []
-        whole_output = False
+        replaces_whole_value = False
         for finding in findings:
             action = self.rule.get_action(finding.klass)
             reason = self.policy.get_reason(finding.klass)
-            (field.hold_reasons if action == "quarantine" else field.reasons)[reason] = None
+            if action == "quarantine":
+                field.hold_reasons[reason] = None
+            else:
+                field.reasons[reason] = None
             field.removed |= finding.in_key or action == "remove"
             if finding.in_key:
                 continue
             if finding.start is None or finding.end is None:
-                whole_output = True
+                replaces_whole_value = True
             else:
                 spans.append((finding.start, finding.end))
         if field.removed:
             editable.remove(path)
         else:
-            editable.replace(path, None if whole_output else spans)
+            editable.replace(path, None if replaces_whole_value else spans)
 
     # --- reporting
 
     def _list_fields(self, original: Any) -> list[tuple[JsonPath, str, _FieldAction]]:
         """Return the fields in the order of the original document, each with its path as it is reported."""
-        indexes: dict[int, dict[str, int]] = {}
+        key_positions_by_object: dict[int, dict[str, int]] = {}
 
         def rank(path: JsonPath) -> tuple[int, ...]:
+            """Return the position of each step of the path among its siblings."""
             node: Any = original
             ranks: list[int] = []
             for step in path:
                 if isinstance(step, str):
-                    key_positions = indexes.setdefault(id(node), {})
+                    key_positions = key_positions_by_object.setdefault(id(node), {})
                     if not key_positions:
                         key_positions.update({key: number for number, key in enumerate(node)})
                     ranks.append(key_positions[step])
@@ -271,6 +303,7 @@ class _OutputReviewer:
         return [(path, self._format_path(path, ranks), self.fields[path]) for ranks, path in by_ranks]
 
     def _build_review(self, fields: Sequence[tuple[JsonPath, str, _FieldAction]], content: bytes) -> Review:
+        """Build the result from the edited fields, as `_list_fields` returns them, and the JSON after those edits."""
         held = [
             RedactionDetail(field=shown, reason="; ".join(field.hold_reasons), action=HELD)
             for _, shown, field in fields
@@ -287,9 +320,15 @@ class _OutputReviewer:
             for path, shown, field in fields
             if not self._is_inside_removed(path)
         )
-        decision: SafetyDecision = "QUARANTINE" if held else "REDACT" if details else "ALLOW"
+        decision: SafetyDecision
+        if held:
+            decision = "QUARANTINE"
+        elif details:
+            decision = "REDACT"
+        else:
+            decision = "ALLOW"
         reported = tuple(held) or details
-        reasons = "; ".join(dict.fromkeys(reason for detail in reported for reason in detail.reason.split("; ")))
+        distinct_reasons = dict.fromkeys(reason for detail in reported for reason in detail.reason.split("; "))
         return Review(
             decision=decision,
             rule=self.rule.id,
@@ -298,18 +337,22 @@ class _OutputReviewer:
             redacted=content,
             redacted_details=details,
             classes=tuple(sorted(self.classes)),
-            reason=reasons[:REASON_CHARS_MAX],
+            reason="; ".join(distinct_reasons)[:REASON_CHARS_MAX],
         )
 
     def _is_inside_removed(self, path: JsonPath) -> bool:
-        return any(
-            (above := self.fields.get(path[:length])) is not None and above.removed for length in range(len(path))
-        )
+        """Check whether a field that contains this path has been removed."""
+        for length in range(len(path)):
+            ancestor = self.fields.get(path[:length])
+            if ancestor is not None and ancestor.removed:
+                return True
+        return False
 
     def _format_path(self, path: JsonPath, ranks: Sequence[int]) -> str:
-        """Format a path; ``ranks`` has the position of each step among its siblings, from 0.
+        """Format a path for the details of a review. ``ranks`` has the position of each step among its siblings.
 
-        It is logged in clear for good. So a key with findings is redacted, and one that may be data is numbered.
+        The path is logged unencrypted and forever. A key that contains a finding is therefore shown as `[REDACTED]`,
+        and a key that may be data is shown by its position, such as `#3` for the third key.
         """
         steps = list(path)
         for index, step in enumerate(path):
@@ -335,12 +378,13 @@ class _KeyWalker:
         self._tenant_keys = tenant_keys
         self._tenant = tenant
         self._key_cache: dict[str, str | bool] = {}
-        """For each key: the reason to remove it, and whether it names a tenant."""
+        """For each key, the reason to remove it. If the key stays, a boolean that says whether it names a tenant."""
         self.removals: list[tuple[JsonPath, str]] = []
         self.foreign_tenant_findings: list[Finding] = []
 
     def visit(self, value: Any, path: JsonPath, levels_left: int) -> None:
         """Check a value and everything in it. Raises `_Unreviewable` when it is nested too deeply."""
+        # This runs for every container, so it compares `__class__`, which is faster than `isinstance`.
         if levels_left < 2 and value and value.__class__ in (dict, list):
             raise _Unreviewable(f"Nested deeper than {self._depth_max}")
         if value.__class__ is list:
@@ -350,16 +394,17 @@ class _KeyWalker:
         elif value.__class__ is dict:
             key_cache = self._key_cache
             for key, item in value.items():
-                mark = key_cache.get(key)
-                if mark is None:
+                treatment = key_cache.get(key)
+                if treatment is None:
                     normalized = normalize_key(key)
-                    mark = key_cache[key] = self._names.get(normalized) or normalized in self._tenant_keys
-                if mark.__class__ is str:
-                    self.removals.append(((*path, key), str(mark)))
+                    removal_reason = self._names.get(normalized)
+                    treatment = key_cache[key] = removal_reason or normalized in self._tenant_keys
+                if treatment.__class__ is str:
+                    self.removals.append(((*path, key), str(treatment)))
                     continue
                 if item.__class__ is dict or item.__class__ is list:
                     self.visit(item, (*path, key), levels_left - 1)
-                if mark:
+                if treatment is True:  # the key names a tenant
                     self._check_tenant_value(item, (*path, key))
 
     def _check_tenant_value(self, value: Any, path: JsonPath) -> None:

@@ -1,12 +1,20 @@
-"""Scan a parsed JSON document in one pass: every key, text and number, in plain and decoded form.
+"""Find secrets and personal data in every key, string and number of a parsed JSON document.
 
-All entries are joined into one text of bytes, so that the patterns run once per document and not once per value. Each
-decoding is another such text (see `decodings`), and so are the cells of tables in texts (see `tables`). The work is
-limited: entries, depth, layers of decoding, decoded bytes, candidates and findings. At the first limit the scan stops
-and reports it, and the caller must not release the document.
+A sensitive value can be anywhere in an output, and it may be encoded. This module runs all the searches of the
+package and reports where each finding is, so that `review` can redact it.
 
-A value that is split over several entries is not found. A finding in base64 or hex covers the whole encoded run. There
-is no clock: the same document, detectors and limits give the same result.
+    >>> result = scan({"notes": ["Write to ann%40shop.test"]}, Detectors.build())
+    >>> [(finding.path, finding.klass, finding.start, finding.end) for finding in result.findings]
+    [(('notes', 0), 'email', 9, 24)]
+
+An *entry* is one value together with its key. All entries are joined into one byte string, the scan text, so that the
+patterns run once per document and not once per value. Each decoding (see `decodings`) gives another such text, and so
+do the cells of tables inside strings (see `tables`). A finding in base64 or hex covers the whole encoded run. A value
+that is split over several entries is not found.
+
+A hostile output must not be able to stall the scan, so `ScanLimits` bounds the work. At the first limit the scan
+stops and reports that limit, and the caller must not release the document. The scan uses no clock: the same document,
+detectors and limits always give the same result.
 """
 
 from __future__ import annotations
@@ -31,14 +39,20 @@ Path = tuple[str | int, ...]
 
 
 class ScanLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """Limits of a scan.
+    """Limits on the work of a scan. They count work and not time, so that `verify` gets the same result.
 
-    ``decoded_times_max`` is a multiple of the document's size, which counts as at least ``decoded_bytes_floor``.
-    ``candidate_times_max`` limits in the same way the bytes of all candidates that validators reject. ``decodings_max``
-    is how deeply decodings may be nested, ``depth_max`` how deeply the document may be. ``candidates_max`` and
-    ``findings_max`` apply to every `BUDGET_BYTES` of text, so that size alone never stops a scan.
-
-    They count work, not time, so that `verify` gets the same result.
+    - ``depth_max``, ``entries_max`` and ``bytes_max`` limit the document's nesting, its entries and its scan text.
+    - ``decodings_max`` limits how deeply encodings may be nested, as with base64 inside base64.
+    -
+      ``decoded_times_max`` limits the size of all decoded text to this multiple of the document's size. A small
+      document may always decode ``decoded_bytes_floor``
+      bytes.
+    -
+      ``candidates_max`` and ``findings_max`` limit the pattern matches and the findings. They apply to each
+      `BUDGET_BYTES`
+      of text, so size alone never stops a scan.
+    - ``candidate_times_max`` limits the total length of the matches that validators reject, also in proportion to the
+      document's size.
     """
 
     depth_max: int = 64
@@ -70,9 +84,10 @@ LABEL_CHARS_MAX: Final = 100
 
 
 class Finding(msgspec.Struct, frozen=True, order=True):
-    """A finding at a path of the document. ``in_key``: in the last key of the path, not in its value.
+    """A sensitive value at a path of the document.
 
-    ``start`` and ``end`` count characters of the original text; None means the whole value (a key or a number).
+    ``in_key`` is true if the finding is in the last key of the path and not in its value. ``start`` and ``end`` count
+    characters of the original string. They are None if the finding covers a whole key or a whole value.
     """
 
     path: Path
@@ -108,7 +123,7 @@ def scan(
     needs to know only whether they occur and in which keys, so not all their values are reported.
     """
     entries = _Entries(limits)
-    findings: dict[Finding, int] = {}
+    findings: dict[Finding, int] = {}  # each finding with the index of its entry, for sorting
     try:
         entries.read(document)
         _search(entries, detectors, limits, tenant, allowed, findings)
@@ -123,33 +138,26 @@ def _add_named_secrets(document: Any, entries: _Entries, findings: dict[Finding,
     """Add the secrets that are found by their key names. Raises `_LimitExceeded`."""
     entry_indices: dict[Path, int] = {}
     for path, start, end in find_named_secrets(document):
-        if not entry_indices:
-            entry_indices = {
-                (*above, step): position
-                for position, (above, step, _, _) in enumerate(entries.origins)
-                if step is not None
-            }
+        if not entry_indices:  # built on first use, because most documents have no such secret
+            for index, (container_path, step, _, _) in enumerate(entries.origins):
+                if step is not None:
+                    entry_indices[(*container_path, step)] = index
         findings.setdefault(Finding(path, False, NAMED_SECRET, CREDENTIAL, start, end), entry_indices.get(path, 0))
         entries.check_findings(len(findings))
 
 
 def _sort_findings(findings: dict[Finding, int]) -> tuple[Finding, ...]:
     """Sort findings in document order, dropping those that another finding of the same class covers."""
+
+    def document_order(finding: Finding) -> tuple[int, int, float, str]:
+        # Of two findings with the same start the longer comes first, so that it covers the shorter.
+        return findings[finding], finding.start or 0, -(finding.end or math.inf), finding.detector
+
     ordered: list[Finding] = []
     covered_to: dict[tuple[int, bool, str], float] = {}
-    for finding in sorted(
-        findings,
-        key=lambda candidate: (
-            findings[candidate],
-            candidate.start or 0,
-            -(candidate.end or math.inf),
-            candidate.detector,
-        ),
-    ):
-        group, end = (
-            (findings[finding], finding.in_key, finding.klass),
-            math.inf if finding.end is None else finding.end,
-        )
+    for finding in sorted(findings, key=document_order):
+        group = (findings[finding], finding.in_key, finding.klass)
+        end = math.inf if finding.end is None else finding.end
         if end > covered_to.get(group, -1):
             covered_to[group] = end
             ordered.append(finding)
@@ -163,7 +171,8 @@ class _Entries:
         self.limits = limits
         self.texts: list[str] = []
         self.origins: list[tuple[Path, str | int | None, bool, bool]] = []
-        """For each entry: the path of its container, its last step, whether the key is that step, whether it is text.
+        """For each entry: the path of its container, its key or index in that container, whether the entry's key is
+        its own (and not borrowed from a parent, a column or a label), and whether the value is a string.
         """
         self.keyed_count = 0
         self.replaces_separators = False
@@ -173,16 +182,17 @@ class _Entries:
 
     def check_findings(self, count: int) -> None:
         """Raise `_LimitExceeded` if these are too many findings for a document of this size."""
-        if count > (limit := self.limits.findings_max * (1 + len(self.data) // BUDGET_BYTES)):
+        limit = self.limits.findings_max * (1 + len(self.data) // BUDGET_BYTES)
+        if count > limit:
             raise _LimitExceeded(f"more than {limit} findings")
 
     def _count_characters_before(self, position: int) -> int:
+        """Convert a byte offset in the scan text to a character offset."""
         if not self._block_characters:
             blocks = (self.data[start : start + BLOCK_BYTES] for start in range(0, len(self.data), BLOCK_BYTES))
             self._block_characters = list(accumulate(map(_count_characters, blocks), initial=0))
-        return self._block_characters[position // BLOCK_BYTES] + _count_characters(
-            self.data[position - position % BLOCK_BYTES : position]
-        )
+        block = position // BLOCK_BYTES
+        return self._block_characters[block] + _count_characters(self.data[block * BLOCK_BYTES : position])
 
     def read(self, document: Any) -> None:
         """Read the document. Raises `_LimitExceeded`."""
@@ -223,10 +233,10 @@ class _Entries:
             for index, item in enumerate(value):
                 self._read_value(item, value_path, index, key, depth + 1)
         else:
-            pair = _find_value_label(value, key)
+            labelled_key, label = _find_value_label(value, key) or (None, None)
             for name, item in value.items():
-                if pair is not None and name == pair[0]:
-                    self._read_value(item, value_path, name, pair[1], depth + 1)
+                if label is not None and name == labelled_key:
+                    self._read_value(item, value_path, name, label, depth + 1)
                 elif isinstance(item, str) and not self.replaces_separators:
                     # Inlined for speed, because most of a document is text.
                     self.keyed_count += 1
@@ -250,6 +260,7 @@ class _Entries:
     def _add(
         self, text: str, path: Path, step: str | int | None, key: str | None, has_own_key: bool, is_text: bool
     ) -> None:
+        """Append one entry to the scan text, and record where it came from."""
         if self.replaces_separators:
             text = text.replace("\0", "\2").replace("\1", "\2")
             key = key.replace("\0", "\2").replace("\1", "\2") if key is not None else None
@@ -257,43 +268,50 @@ class _Entries:
             self.texts.append(text)
         else:
             self.keyed_count += 1
-            self.texts.append(f"{key if has_own_key else key[-LABEL_CHARS_MAX:]}\1{text}")
+            if not has_own_key:
+                key = key[-LABEL_CHARS_MAX:]  # a borrowed key is repeated for every list item, so keep it short
+            self.texts.append(f"{key}\1{text}")
         self.origins.append((path, step, has_own_key, is_text))
 
     def locate_hit(self, hit: Hit, start: int, end: int) -> Iterator[tuple[int, Finding]]:
-        """Yield (entry index, finding) for a hit at this span of the document's text."""
+        """Yield (entry index, finding) for each key and value that a hit at this span of the scan text touches."""
         if not self.starts:
-            self.starts = [0, *accumulate(len(entry) + 1 for entry in self.data.split(ENTRY_SEPARATOR)[:-1])]
-        last = bisect_right(self.starts, end - 1) - 1
-        for index in range(bisect_right(self.starts, start) - 1, last + 1):
-            begin = self.starts[index]
-            stop = self.starts[index + 1] - 1 if index + 1 < len(self.starts) else len(self.data)
+            entry_sizes = (len(entry) + 1 for entry in self.data.split(ENTRY_SEPARATOR)[:-1])
+            self.starts = [0, *accumulate(entry_sizes)]
+        first_entry = bisect_right(self.starts, start) - 1
+        last_entry = bisect_right(self.starts, end - 1) - 1
+        for index in range(first_entry, last_entry + 1):
+            entry_start = self.starts[index]
+            entry_end = self.starts[index + 1] - 1 if index + 1 < len(self.starts) else len(self.data)
             path, step, has_own_key, is_text = self.origins[index]
             full_path = path if step is None else (*path, step)
-            key_end = self.data.find(
-                KEY_SEPARATOR, begin, stop if has_own_key else min(stop, begin + 4 * LABEL_CHARS_MAX + 1)
-            )
+            search_end = entry_end
+            if not has_own_key:
+                # A borrowed key has at most `LABEL_CHARS_MAX` characters of up to four bytes each.
+                search_end = min(entry_end, entry_start + 4 * LABEL_CHARS_MAX + 1)
+            key_end = self.data.find(KEY_SEPARATOR, entry_start, search_end)
             if has_own_key and start < key_end:
                 yield index, Finding(full_path, True, hit.detector, hit.klass, None, None)
-            value_start = key_end + 1 if key_end >= 0 else begin
-            first, final = max(start, value_start), min(end, stop)
-            if first >= final:
+            value_start = key_end + 1 if key_end >= 0 else entry_start
+            overlap_start, overlap_end = max(start, value_start), min(end, entry_end)
+            if overlap_start >= overlap_end:
                 continue
             if is_text:
-                start_char = self._count_characters_before(first) - self._count_characters_before(value_start)
-                end_char = self._count_characters_before(final) - self._count_characters_before(value_start)
-                yield (
-                    index,
-                    Finding(full_path, False, hit.detector, hit.klass, start_char, max(end_char, start_char + 1)),
-                )
+                chars_before_value = self._count_characters_before(value_start)
+                start_char = self._count_characters_before(overlap_start) - chars_before_value
+                end_char = self._count_characters_before(overlap_end) - chars_before_value
+                end_char = max(end_char, start_char + 1)
+                yield index, Finding(full_path, False, hit.detector, hit.klass, start_char, end_char)
             else:
                 yield index, Finding(full_path, False, hit.detector, hit.klass, None, None)
 
 
 def _find_value_label(value: dict[str, Any], key: str | None) -> tuple[str, str] | None:
-    """Return (key, label) for a value whose own key is generic: `{"name": "DB_PASSWORD", "value": ...}`.
+    """Return a generic key of an object, such as `value`, and a more telling label to scan in its place.
 
-    `value` is read with the name beside it, `number` and similar keys with the key above.
+    For `{"name": "DB_PASSWORD", "value": "x"}` the result is `("value", "DB_PASSWORD")`. An object without a name
+    uses ``key``, the key above it: `{"number": "x"}` below `phone` gives `("number", "phone number")`. The result is
+    None if the object has no generic key or no label.
     """
     label = key
     for name_key in _NAME_KEYS:
@@ -304,7 +322,9 @@ def _find_value_label(value: dict[str, Any], key: str | None) -> tuple[str, str]
         return None
     for value_key in _GENERIC_VALUE_KEYS:
         if value_key in value:
-            return value_key, label if label is not key else f"{key} {value_key}"
+            if label is key:
+                return value_key, f"{key} {value_key}"
+            return value_key, label
     return None
 
 
@@ -361,16 +381,14 @@ def _search(
 ) -> None:
     """Scan the document's text and its decodings, breadth first. Raises `_LimitExceeded`."""
     bytes_left = max(limits.decoded_bytes_floor, limits.decoded_times_max * len(entries.data))
-    candidates_left, rejected_bytes_left = (
-        0,
-        limits.candidate_times_max * (limits.decoded_bytes_floor + 5 * len(entries.data)),
-    )
+    rejected_bytes_left = limits.candidate_times_max * (limits.decoded_bytes_floor + 5 * len(entries.data))
+    candidates_left = limits.candidates_max
     layers, seen = [Layer(entries.data)], {entries.data}
-    for layer in layers:
-        candidates_left += limits.candidates_max * (int(layer.parent is None) + len(layer.data) // BUDGET_BYTES)
+    for layer in layers:  # the list grows while the loop runs
+        candidates_left += limits.candidates_max * (len(layer.data) // BUDGET_BYTES)
         for hit in _find_layer_hits(layer, detectors, tenant, allowed):
             candidates_left -= 1
-            if isinstance(hit, int):
+            if isinstance(hit, int):  # the length of a match that a validator rejected
                 rejected_bytes_left -= hit
             if candidates_left < 0 or rejected_bytes_left < 0:
                 budget = f"{limits.candidates_max} candidates in {BUDGET_BYTES} bytes"
@@ -381,8 +399,10 @@ def _search(
                 findings.setdefault(finding, index)
             entries.check_findings(len(findings))
         for child in chain(decode_layer(layer), extract_table_layer(layer)):
-            if child.data in seen or (child.steps > limits.decodings_max and child.kind in ("backslashes", "cells")):
+            if child.data in seen:
                 continue
+            if child.steps > limits.decodings_max and child.kind in ("backslashes", "cells"):
+                continue  # these steps decode no encoding, so a long chain of them is no reason to fail the scan
             if child.depth > limits.decodings_max:
                 raise _LimitExceeded(f"decodings more than {limits.decodings_max} deep")
             bytes_left -= len(child.data)
