@@ -1,6 +1,13 @@
-"""Tables in texts (CSV, tabs, bars): a cell is read with the name of its column, as a value with its key.
+r"""Read each cell of a table in plain text together with the name of its column.
 
-So `078051121` below `ssn` is found, in every row. Only columns whose names suggest sensitive data are read.
+In a CSV export, `078051121` is only a number, and the header that calls it `ssn` may be thousands of lines away. This
+module rewrites such cells as keys and values, so the detectors that need a key find them in every row.
+
+    >>> [cells] = extract_table_layer(Layer(b"name,ssn\nAnn,078051121\nBob,219099998"))
+    >>> cells.data
+    b'ssn\x01078051121\x00ssn\x01219099998\x00'
+
+Cells may be separated by commas, semicolons, tabs or bars. Only columns whose names suggest sensitive data are read.
 """
 
 from __future__ import annotations
@@ -18,41 +25,42 @@ HEADER_BYTES_MAX: Final = 2000
 """A longer line is not treated as a header."""
 
 NAME_BYTES_MAX: Final = 24
-"""Of a longer name only the end is read with each cell, so that the cells stay within the limits of a scan."""
+"""How much of the end of a column's name is repeated for each cell. The limit keeps large tables scannable."""
 CELL_BYTES_MIN: Final = 5
 
 _SENSITIVE_SUFFIX: Final = (
     r"(?:ssn|social[ _]?security|tax[ _]?id|phone|mobile?|telefon|tel|fax|passw(?:or)?d|pwd|secret|token|api[ _]?key)"
     r"(?:[ _]?(?:number|no|nr))?"
 )
-"""The ending of a column name that suggests sensitive cells. `token_count` does not match."""
+"""Matches the end of a column name that suggests sensitive cells: `ssn`, `phone_number`, `api key`."""
 _HEADER: Final = re2.compile(rf"(?i){_SENSITIVE_SUFFIX}[\"']?[ ]?[,;\t|\r\n]".encode())
-"""Finds candidates for header lines, which are then checked in full."""
+"""Finds a possible header line, which is then checked in full, by a name and its delimiter: `phone,`."""
 _SENSITIVE_NAME: Final = re.compile(rb"(?:.*[^A-Za-z])?" + _SENSITIVE_SUFFIX.encode(), re.IGNORECASE)
+"""Matches the whole name of a sensitive column, such as `customer_phone`, but not `token_count` or `hotel`."""
 _NAME: Final = re.compile(rb"[A-Za-z_\x80-\xff][\w.\x80-\xff-]{0,40}(?: [\w.\x80-\xff-]{1,20}){0,2}")
-"""Up to three words."""
+"""Matches a column name of up to three words: `Date of birth`."""
 _PADDING: Final = b" \r\"'"
 _LINE_END: Final = re.compile(rb"[\n\x00\x01]")
-_QUOTED: Final = rb'(?:\A|%s)("(?:[^"]|"")*"|[^%s]*)'
+_CELL_TEMPLATE: Final = rb'(?:\A|%s)("(?:[^"]|"")*"|[^%s]*)'
+"""A pattern for one cell, with or without quotes, after the delimiter that replaces `%s`."""
 _CELLS: Final = {
-    delimiter: re.compile(_QUOTED % (re.escape(delimiter), re.escape(delimiter)))
+    delimiter: re.compile(_CELL_TEMPLATE % (re.escape(delimiter), re.escape(delimiter)))
     for delimiter in (b",", b";", b"\t", b"|")
 }
 """The pattern for the cells of a line, by delimiter."""
 
 
 def extract_table_layer(layer: Layer) -> Iterator[Layer]:
-    """Yield a layer of the cells in sensitive columns, if there are any."""
+    """Yield a layer with one entry for each cell in a sensitive column, if there are any."""
     data, child = layer.data, Layer(b"", layer, "cells")
-    for name, cell in _find_sensitive_cells(data):
-        if cell[1] - cell[0] < CELL_BYTES_MIN:
+    for (name_start, name_end), (cell_start, cell_end) in _find_sensitive_cells(data):
+        if cell_end - cell_start < CELL_BYTES_MIN:
             continue
-        for (start, end), separator in (
-            ((max(name[0], name[1] - NAME_BYTES_MAX), name[1]), KEY_SEPARATOR),
-            (cell, ENTRY_SEPARATOR),
-        ):
-            child.add(data[start:end], start, end, exact=True)
-            child.add(separator, end - 1, end, exact=False)
+        key_start = max(name_start, name_end - NAME_BYTES_MAX)
+        child.add(data[key_start:name_end], key_start, name_end, exact=True)
+        child.add(KEY_SEPARATOR, name_end - 1, name_end, exact=False)
+        child.add(data[cell_start:cell_end], cell_start, cell_end, exact=True)
+        child.add(ENTRY_SEPARATOR, cell_end - 1, cell_end, exact=False)
     return child.finish()
 
 
@@ -63,7 +71,7 @@ def _find_sensitive_cells(data: bytes) -> Iterator[tuple[Span, Span]]:
         start, position = _find_line(data, match.start())
         if position - start > HEADER_BYTES_MAX:
             continue
-        delimiter = max(_CELLS, key=data[start:position].count)
+        delimiter = max(_CELLS, key=data[start:position].count)  # the most frequent delimiter in the header
         names = _split_cells(data, start, position, delimiter)
         if len(names) < 2 or not all(_NAME.fullmatch(data, *name) for name in names):
             continue
@@ -79,11 +87,14 @@ def _find_sensitive_cells(data: bytes) -> Iterator[tuple[Span, Span]]:
 
 
 def _find_line(data: bytes, position: int) -> Span:
-    """Return the span of the line at a position, within its entry; of a line too long for a header, only a part."""
-    first = max(0, position - HEADER_BYTES_MAX - 1)
-    return max(
-        first, *(data.rfind(separator, first, position) + 1 for separator in (b"\n", ENTRY_SEPARATOR, KEY_SEPARATOR))
-    ), _find_line_end(data, position)
+    """Return the span of the line at a position, within its entry.
+
+    The search for the start of the line stops as soon as the line is known to be too long for a header.
+    """
+    start = max(0, position - HEADER_BYTES_MAX - 1)
+    for separator in (b"\n", ENTRY_SEPARATOR, KEY_SEPARATOR):
+        start = max(start, data.rfind(separator, start, position) + 1)
+    return start, _find_line_end(data, position)
 
 
 def _find_line_end(data: bytes, position: int) -> int:
@@ -95,10 +106,10 @@ def _split_cells(data: bytes, start: int, end: int, delimiter: bytes) -> list[Sp
     """Return the spans of a line's cells, without the spaces and quotes around them."""
     cells = []
     for match in _CELLS[delimiter].finditer(data[start:end]):
-        left = len(match[1]) - len(match[1].lstrip(_PADDING))
-        cells.append(
-            (start + match.start(1) + left, start + match.start(1) + max(left, len(match[1].rstrip(_PADDING))))
-        )
+        cell = match[1]
+        leading_padding = len(cell) - len(cell.lstrip(_PADDING))
+        content_start = start + match.start(1) + leading_padding
+        cells.append((content_start, content_start + len(cell.strip(_PADDING))))
     if delimiter == b"|" and data[start:end].strip()[:1] == b"|":
         return cells[1:-1]  # bars also stand before and after the cells
     return cells
