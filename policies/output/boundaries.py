@@ -1,4 +1,13 @@
-"""Check whether a number continues before or after a match, so that the match is only part of something longer."""
+"""Check whether a matched number is only a part of something longer.
+
+Without these checks, review would damage harmless output, for example by redacting the decimal places of
+`3.4111111111111111` as a card number.
+
+    >>> is_continuation(b"3.")
+    True
+    >>> is_number_end(b"555-0123-77", 8), is_number_end(b"555-0123,77", 8)
+    (False, True)
+"""
 
 from __future__ import annotations
 
@@ -14,5 +23,13 @@ def is_continuation(preceding: bytes) -> bool:
 
 
 def is_number_end(text: bytes, end: int) -> bool:
-    """Whether no word and no other group is joined to the end of a number. After a comma there is another column."""
-    return end >= len(text) or not (text[end] in WORD or (text[end] in b"-/." and text[end + 1 : end + 2].isdigit()))
+    """Check that no word and no further group of digits is joined to the number that ends at ``end``.
+
+    A comma does not join groups, because it separates the columns of a CSV file.
+    """
+    if end >= len(text):
+        return True
+    if text[end] in WORD:
+        return False
+    has_another_group = text[end] in b"-/." and text[end + 1 : end + 2].isdigit()
+    return not has_another_group

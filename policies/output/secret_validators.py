@@ -1,6 +1,17 @@
-"""Validators for secrets: whether a value looks random, and is not a placeholder or a word.
+"""Validators that tell a real secret from a placeholder, an ordinary word or a reference to a secret.
 
-`sluicegate.policies.output.validators` lists all validators by name.
+Manuals and configuration files are full of values such as `${DB_PASSWORD}` and `<your-token>`. Redacting them would
+protect nothing and would hide what the agent needs to know. Each validator receives a text and the span of a value,
+and returns the span to redact or None.
+
+    >>> password(b"hunter2", 0, 7)
+    (0, 7)
+    >>> password(b"${DB_PASSWORD}", 0, 14) is None
+    True
+
+The validators differ in how much they demand. `marked_secret` accepts nearly everything, `password` also rejects
+common words, `secret` requires a mix of characters, and `random_key` requires a long random value. `naming` chooses
+among them by the name of the value. `sluicegate.policies.output.validators` lists those that detectors can name.
 """
 
 from __future__ import annotations
@@ -15,15 +26,20 @@ from typing import Final
 Span = tuple[int, int]
 
 _UUID: Final = re.compile(rb"(?i)[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
+"""Matches a UUID: `550e8400-e29b-41d4-a716-446655440000`."""
 _HEX: Final = re.compile(rb"(?i)[0-9a-f]+")
 _NUMBER: Final = re.compile(rb"[-+]?[0-9][0-9.,:_-]*")
+"""Matches a number, with any separators: `-1,024.50`."""
 _WORDS: Final = re.compile(rb"[A-Za-z]+(?:(?:[-_./: ]|->|::)[A-Za-z]+)*[.,;:!?]?")
+"""Matches words without digits that punctuation or spaces join: `same-origin`, `Auth::token`."""
 _TIME: Final = re.compile(rb"[0-9]{4}-[0-9]{2}-[0-9]{2}(?:[T ].*)?")
+"""Matches an ISO date with an optional time: `2024-03-15T12:00:00Z`."""
 _PLACEHOLDER: Final = re.compile(
     rb"(?i)[$%][{(].*|(?-i:\$[A-Z_][A-Z0-9_]*|%[A-Z_]+%)|\{\{.*|<[^>]*>?|\[[^\]]*\]?|(.)\1*|[x*.#_-]+|.*\*{3,}.*|(?:.*[^a-z0-9])?example.*|.*(?:redacted|placeholder|"
     rb"change[-_]?me|your[-_ ]|dummy|fake).*|process\.env.*|os\.environ.*|secrets\..*|vault:.*|arn:.*|https?://[^@]*|"
     rb"[a-z_.]+\(.*|\$[a-z_]+|\$[0-9]|#?\{[\w.:?!\[\]]*\}?|%[sdvqr]\W*|.*(?:\.\.\.|\xe2\x80\xa6)|\(sensitive.*"
 )
+"""Matches a stand-in for a secret: `${DB_PASS}`, `<token>`, `xxxx`, `changeme`, `os.environ["PW"]`, `sk-...`."""
 _REFERENCE: Final = re.compile(
     rb"(?:\.{0,2}|~)/[a-z_.][a-z0-9_.-]*(?:/[\w.@ -]*)*|/Users/.*|[A-Z]:\\.*|#/.*|"  # a path
     rb"#[a-z]+(?:-[a-z]+){2,}|"  # a heading of a page
@@ -40,54 +56,74 @@ _REFERENCE: Final = re.compile(
     rb"(?:https?://|urn:)[^@]*|"  # an address
     rb".*(?:\$\{[A-Za-z_{]|\{\{[ .-]|\{% |%\(\w+\)s|\$\([a-z]+ |\{[a-z_.]{3,}\}|[ :=]%[sv]\b|=\{\}).*"  # a template
 )
+"""Matches a value that refers to something else: `/run/secrets/db`, `^1.2.0`, `{{ vault_password }}`."""
 _REGULAR_EXPRESSION: Final = re.compile(
     rb"\[[^\[\]]{0,40}(?:a-[fz]|A-[FZ]|0-9)[^\[\]]{0,40}\](?![A-Za-z0-9])|\A\^?\(\?[:=!i]|"
     rb"\A\^\\+[dws][+*{]|\\\(\w+\\+\||\\\.\w+\\+\."
 )
-"""Parts of a regular expression that are too long to occur in a generated password by chance."""
+"""Matches a part of a regular expression that a generated password is unlikely to contain: `[a-z0-9]`, `(?:`."""
 _COMMAND: Final = re.compile(
     rb"[a-z][\w./-]{0,40}(?: [\w:.-]{1,40}){0,3} (?:--?[a-z]|&& |\\?[\"']?[a-z.*_-]*/[a-z.*_/-]+(?:[\s\\\"']|\Z))"
 )
-"""A program with an option or a path."""
+"""Matches a program with an option or a path: `jest --watch`, `jest test/login`."""
 _LOOKUP_SOURCE: Final = rb"(?:files|compat|systemd|db|nis|nisplus|ldap|sss|winbind|cache|altfiles|\[!?[A-Z]+=[a-z]+\])"
 _LOOKUP_SOURCES: Final = re.compile(rb"files|compat|%b(?:[ \t]+%b)+" % (_LOOKUP_SOURCE, _LOOKUP_SOURCE))
-"""Where passwords are looked up, as nsswitch.conf lists it."""
+"""Matches the places where passwords are looked up, as nsswitch.conf lists them: `files systemd`."""
 ALGORITHM_NAME: Final = re.compile(
     rb"(?:[Ee]d|[Xx]|[Cc]urve)(?:25519|448)|(?i:sha|aes|rsa|secp|[hrep]s|p)(?:128|224|256|384|512|521|2048|4096)(?:[kr]1)?|"
     rb"(?i:base64|pkcs(?:8|12?)|x509|ecdsa|chacha20|poly1305|pbkdf2|argon2)"
 )
-"""Names with digits that are words to a programmer: `Ed25519PublicKey`."""
+"""Matches a name with digits that a programmer reads as a word: `Ed25519`, `sha256`, `base64`."""
 _LEDGER_ADDRESS: Final = re.compile(rb"0x[0-9A-Fa-f]{40}")
-"""The public address of an account or token in Ethereum. A private key has 64 digits."""
+"""Matches a public Ethereum address, which is `0x` and 40 hex digits. A private key has 64 digits."""
 _WORD: Final = re.compile(rb"[A-Z]?[a-z]{2,}|[A-Z]{3,}(?![a-z])")
+"""Matches one word of an identifier: `get`, `Session`, `HTTP`."""
 _UNPRONOUNCEABLE: Final = re.compile(rb"[^aeiouy]{5}|^[^aeiouy]+$|q[^ul]|[jvz][^aeiouysw]|[^aeiount]x")
+"""Matches letters that an English word is unlikely to contain: `xkcdq`, `qa`, `zk`."""
 _SHORT_WORDS: Final = frozenset(
     b"id to of by in on is as at or no db my http https ssl tls ssh jwt xml ctx cfg".split()
 )
 _FILE_NAME: Final = re.compile(rb"[\w/.=-]+\.[a-z][a-z0-9]{1,3}")
+"""Matches a path with a file extension: `exports/2024/a81Xk.csv`."""
 _TOKEN: Final = re.compile(rb"[\w+/.~=-]+")
+"""Matches a value that has only the characters of base64 and of URL-safe tokens: `q1Zr-7Lm_V.x9==`."""
 _ALPHABET: Final = b"abcdefghijklmnopqrstuvwxyz"
 _EXAMPLE_LOGIN: Final = re.compile(
     rb"(?i)username:password@|user:pass@|(?:\w+@)?\w*:+(?:password|pass|pwd|secret)@"
     rb"(?:localhost|127\.0\.0\.1|host|hostname(?:\.com)?)(?![\w.-])"
 )
-"""Example logins as manuals show them in URLs. At a real host, `admin:password` may be a real login."""
+"""Matches a login as manuals show it in URLs: `user:pass@`, `admin:password@localhost`.
+
+With a real host, the second example may be a real login, so it does not match.
+"""
 _LATER_LOGIN: Final = re.compile(rb"(?:\A[0-9]+:|\\n)[^:]*[A-Za-z_][0-9]*:[^:]{3}")
-"""A login after grep's line number or an escaped line break. What stands before those is no user."""
+"""Matches a login after grep's line number or an escaped line break: `12:shop:hunter2`.
+
+The text before the line number or the line break is not a user name.
+"""
 _BASE64: Final = re.compile(rb"[A-Za-z0-9+/_\r\n\\-]{100}")
+"""Matches 100 characters of base64, which may include line breaks."""
 _BASE64_LINE_ABOVE: Final = re.compile(rb"[A-Za-z0-9+/]{60}\r?\n[^\n\x00]*\Z")
+"""Matches a full line of base64 and the start of the next line, up to the end of the searched text."""
 _RAW_KEY: Final = re.compile(
     rb"sgkey_(?:(?!sgkey_)"
     rb"(?:\\x[0-9a-f]{2}|\\[\\nrt']|(?:M-)?\^(?!M-)[?-_]|M-[ -~]|\$\n|[\xc0-\xff][\x80-\xbf]*|[^\x00\x01])){0,26}"
 )
-"""The mark and 26 bytes, each as Python's `repr`, `cat -v` or a terminal shows it. It ends before the next key."""
+"""Matches a printed binary key of Sluicegate: its prefix and up to 26 bytes.
+
+Each byte may appear as Python's `repr`, `cat -v` or a terminal shows it. The match ends before the next key.
+"""
 _GENERATED_CHARS: Final = re.compile(rb"[!-~]+")
 _TELLING_WORD: Final = re.compile(
     rb"(?i)pass|(?-i:pwd\b|PWD\b)|secret|token|user|login|exampl|redact|change|your|dummy|fake|config|value|name|string|self|this|"
     rb"true|false|null|none|http|xxxx|\*{4}|\.{3}"
 )
-"""Words of placeholders and of code. One generated password in 5,000 has one by chance."""
+"""Matches a word that is typical of placeholders and code: `pass`, `your`, `config`.
+
+One generated password in 5,000 contains such a word by chance.
+"""
 _IDENTIFIER: Final = rb"(?>_*(?:[a-z]+|[A-Z][a-z]+|[A-Z]+)(?:[A-Z][a-z]{2,}|[_-][a-z]+|_[A-Z]+)*[0-9]{0,3}|[0-9]+)"
+"""Matches an identifier in a common naming style, or a number: `dbHost2`, `PG_PW`, `0`."""
 _EXPRESSION: Final = re.compile(
     rb"[$%%#&*!@]?[({<\[]{0,2}[.$]?%b(?>(?:(?:\??\.|->|::|:-|/|[\[(][\"']?|[\"']?[\])]++[.,]?|,)%b)*)[\"']?[(\[]?[\])}>%%]*[,;]?"
     % (_IDENTIFIER, _IDENTIFIER)
@@ -97,18 +133,25 @@ _CODE_FRAGMENT: Final = re.compile(
     rb"(?:\.|::|->)[A-Za-z][a-z]{3,}[0-9]{0,2}\(|[a-z]{2}::[A-Za-z][a-z]{2}|</[a-z]{2,}>|\"\w{3,}\\?\":|[a-z]{3}&[a-z]{3,}=|"
     rb"::\w+::|\\u[0-9a-f]{4}|\[\][a-z]{3}|[A-Z][a-z]{2,}<[A-Z][a-z]{2}"
 )
-"""A call of a method, a qualified name, a closing tag, a key of JSON, a parameter, an escape or a type."""
+"""Matches a piece of code or markup: `.strip(`, `std::string`, `</div>`, `"name":`, `List<String`."""
 _IRREGULAR_TOKEN: Final = re.compile(rb"(?=.*[A-Z])(?=.*[a-z])(?=.*[\W_])(?=.*[0-9][A-Za-z]|.*[A-Za-z][0-9]+\W)")
-"""What tells `xi4Eed.ee/quohY8` from a name or a path, which have the same characters."""
+"""Matches a token that mixes cases, digits and punctuation more than a name or a path does: `xi4Eed.ee/quohY8`."""
 _MIXED_CHARS: Final = re.compile(rb"[0-9][a-z]|[!#$%&*+=?@^|~;].*[A-Za-z0-9]|[A-Z].*[./].*[0-9]")
+"""Matches a sequence that names rarely have, such as a digit before a small letter or an inner symbol: `7q`, `#a`."""
 _LOWERCASE_NAME: Final = re.compile(rb"[\\\"']*[a-z_./:-]+(?:=[a-z_.]*)?[0-9.]*")
 """A name, or a setting with a plain value: `ssl-mode`, `host=10.0.0.1`."""
 CONSONANT_CLUSTER: Final = re.compile(rb"(?i)(?![cgpst]h|ng)[b-df-gj-np-tv-z]{2}")
+"""Matches two consonants in a row, which a pronounceable password does not have: `kt`.
+
+Pairs that are one sound, such as `th` and `ng`, do not match.
+"""
 _BETWEEN_WORDS: Final = re.compile(rb"(?:[\W_]|(?<![A-Za-z0-9])[0-9]++(?![A-Za-z]))+")
+"""Matches punctuation and free-standing numbers between words: `-2024-`."""
 GENERATED_DISTINCT_MIN: Final = 7
 GENERATED_CHARS_MIN: Final = 10
 GENERATED_CHARS_MAX: Final = 128
 WORDY_SHARE_MIN: Final = 0.72
+"""The share of a value's characters that must be in pronounceable words for `is_wordy` to accept it."""
 RANDOM_CHARS_MIN: Final = 16
 PASSWORD_WORDS: Final = (
     "password passwords passwd passphrase passphrases passcode pwd pass pw passwort kennwort motdepasse mdp contrasena "
@@ -117,6 +160,7 @@ PASSWORD_WORDS: Final = (
 ).split()
 _LABEL_WORDS: Final = frozenset([*PASSWORD_WORDS, "api"])
 _ESCAPE: Final = re.compile(r"\\+u([0-9a-fA-F]{4})")
+r"""Matches a Unicode escape of JSON: `\u00e9`."""
 NON_SECRET_WORDS: Final = frozenset(
     b"none null nil true false required optional changed expired hidden masked invalid missing unknown empty unset "
     b"reset disabled enabled string password passwd secret token bearer basic digest default active inactive revoked "
@@ -129,17 +173,21 @@ def is_reference(value: bytes) -> bool:
     """Whether a value stands for something else: a path, an address, a version, a hash, a template or a pattern."""
     if _REGULAR_EXPRESSION.search(value[:256].partition(b" ")[0]) or _LOOKUP_SOURCES.fullmatch(value):
         return True
-    return _REFERENCE.fullmatch(value) is not None and not (value[:1] == b"/" and is_random(value))
+    if _REFERENCE.fullmatch(value) is None:
+        return False
+    # A key in base64 may start with a slash, and then it looks like a path.
+    return not (value.startswith(b"/") and is_random(value))
 
 
 def is_wordy(value: bytes) -> bool:
     """Check whether a value is mostly pronounceable words, as identifiers are: `getSessionsBranchEntries`."""
     value = ALGORITHM_NAME.sub(b"Name", value[:256])
-    words = map(bytes.lower, _WORD.findall(value))
-    word_chars = sum(
-        len(word) for word in words if word in _SHORT_WORDS or (word[2:] and not _UNPRONOUNCEABLE.search(word))
-    )
-    return word_chars >= WORDY_SHARE_MIN * len(value.translate(None, b"_-./:=&"))
+    word_chars = 0
+    for word in map(bytes.lower, _WORD.findall(value)):
+        if word in _SHORT_WORDS or (len(word) > 2 and not _UNPRONOUNCEABLE.search(word)):
+            word_chars += len(word)
+    without_separators = value.translate(None, b"_-./:=&")
+    return word_chars >= WORDY_SHARE_MIN * len(without_separators)
 
 
 def is_random(value: bytes) -> bool:
@@ -167,7 +215,7 @@ def is_generated(value: bytes, *, is_expected: bool = False) -> bool:
         return False
     if len(set(value)) < GENERATED_DISTINCT_MIN:
         return False
-    if _EXPRESSION.fullmatch(value) and sum(map(value.count, b"([{<")) == sum(map(value.count, b")]}>")):
+    if _EXPRESSION.fullmatch(value) and _has_balanced_brackets(value):
         return False
     if _TELLING_WORD.search(value) or _CODE_FRAGMENT.search(value) or _REGULAR_EXPRESSION.search(value):
         return False
@@ -177,7 +225,14 @@ def is_generated(value: bytes, *, is_expected: bool = False) -> bool:
         return False
     if _count_char_classes(value) == 3 and not CONSONANT_CLUSTER.search(value):
         return True  # pronounceable, as `pwgen` makes it
-    return value.lower() != value.upper() and not is_wordy(_BETWEEN_WORDS.sub(b"_", value))
+    has_letters = value.lower() != value.upper()
+    return has_letters and not is_wordy(_BETWEEN_WORDS.sub(b"_", value))
+
+
+def _has_balanced_brackets(value: bytes) -> bool:
+    opening_count = sum(map(value.count, b"([{<"))
+    closing_count = sum(map(value.count, b")]}>"))
+    return opening_count == closing_count
 
 
 def _is_unlike_a_name(value: bytes) -> bool:
@@ -212,16 +267,23 @@ def raw_key(text: bytes, start: int, end: int) -> Span | None:
 
 
 def random_text(text: bytes, start: int, end: int) -> Span | None:
-    """Like `random_key`, for a name that seldom means one: `key`. Hashes and most identifiers have only one case."""
+    """Accept a long random value under a name that seldom means a secret, such as `key`.
+
+    The value must have small letters, capitals and digits, because hashes and most identifiers use only one case.
+    """
     if _FILE_NAME.fullmatch(text, start, end):  # the key of an object in a store
         return None
-    return random_key(text, start, end) if end - start >= 20 and _count_char_classes(text[start:end]) == 3 else None
+    if end - start < 20 or _count_char_classes(text[start:end]) < 3:
+        return None
+    return random_key(text, start, end)
 
 
 def password_not_words(text: bytes, start: int, end: int) -> Span | None:
     """Like `password`, but not plain words: `credentials: same-origin`."""
     value = text[start:end]
-    return None if _WORDS.fullmatch(value) and not is_random(value) else password_not_command(text, start, end)
+    if _WORDS.fullmatch(value) and not is_random(value):
+        return None
+    return password_not_command(text, start, end)
 
 
 def password_not_command(text: bytes, start: int, end: int) -> Span | None:
@@ -232,8 +294,12 @@ def password_not_command(text: bytes, start: int, end: int) -> Span | None:
 def marked_secret(text: bytes, start: int, end: int) -> Span | None:
     """Accept anything but a placeholder. For a value that its document marks as secret."""
     value = text[start:end]
-    empty = not value.strip(b"{}[]|>-, ") or value in (b"null", b"true", b"false")
-    return None if empty or (_PLACEHOLDER.fullmatch(value) and not value[:1].isalnum()) else (start, end)
+    if not value.strip(b"{}[]|>-, ") or value in (b"null", b"true", b"false"):
+        return None
+    # Only placeholders that start with a symbol, such as `${PW}`, are exempt. A marked `changeme` may be in real use.
+    if _PLACEHOLDER.fullmatch(value) and not value[:1].isalnum():
+        return None
+    return start, end
 
 
 def no_identifier(text: bytes, start: int, end: int) -> Span | None:
@@ -242,11 +308,10 @@ def no_identifier(text: bytes, start: int, end: int) -> Span | None:
         return None
     value = text[start:end]
     may_be_identifier = value.translate(None, b"._").isalpha() or len(value) < 30
-    return (
-        None
-        if text[end : end + 1] == b"(" or (may_be_identifier and is_wordy(value[2:]))
-        else no_word(text, start, end)
-    )
+    is_call = text[end : end + 1] == b"("
+    if is_call or (may_be_identifier and is_wordy(value[2:])):
+        return None
+    return no_word(text, start, end)
 
 
 def key_material(text: bytes, start: int, end: int) -> Span | None:
@@ -259,6 +324,7 @@ _KEY_BODY: Final = re.compile(
     rb"(?:\s*\Z|(?>\s|\\+[nr])++[a-z0-9+/=]{3,}+(?:\s*(?:\Z|-)|[\r\n]|\\+[nr]|\.\.)|"
     rb"(?:(?!-----END).){0,400}?(?-i:(?=[A-Za-z+/]{0,40}[0-9])[A-Za-z0-9+/]{32}|MII))"
 )
+"""Matches the header of a private key if key material, or the end of the text, follows the header."""
 
 
 def jwt(text: bytes, start: int, end: int) -> Span | None:
@@ -289,7 +355,7 @@ def basic(text: bytes, start: int, end: int) -> Span | None:
 
 
 def _unescape(value: bytes) -> str:
-    """The start of a value, with the letters that JSON inside a text has escaped."""
+    """Return the first 200 bytes of a value as text, with the Unicode escapes of JSON decoded."""
     return _ESCAPE.sub(lambda escape: chr(int(escape[1], 16)), value[:200].decode("utf-8", "replace")).rstrip("\\")
 
 
@@ -299,7 +365,9 @@ def _is_label(value: bytes) -> bool:
     words = text.casefold().split()
     if not "".join(words).isalpha() or (len(words) == 1 and text.isascii()):
         return False
-    return not _LABEL_WORDS.isdisjoint([*words, *map("".join, zip(words, words[1:], words[2:], strict=False))])
+    # The list of words spells `mot de passe` without spaces, so also try each three consecutive words joined.
+    joined_triples = map("".join, zip(words, words[1:], words[2:], strict=False))
+    return not _LABEL_WORDS.isdisjoint([*words, *joined_triples])
 
 
 def password(text: bytes, start: int, end: int) -> Span | None:
@@ -310,11 +378,9 @@ def password(text: bytes, start: int, end: int) -> Span | None:
         return None
     if _EXAMPLE_LOGIN.match(value.partition(b"://")[2]) or _is_label(value):
         return None
-    if (
-        not password_part
-        or _PLACEHOLDER.fullmatch(password_part)
-        or password_part.lower().strip(b".,;:!?\\") in NON_SECRET_WORDS
-    ):
+    if not password_part or _PLACEHOLDER.fullmatch(password_part):
+        return None
+    if password_part.lower().strip(b".,;:!?\\") in NON_SECRET_WORDS:
         return None
     return (start, end) if any(map(str.isalnum, value.decode("utf-8", "replace"))) else None
 
@@ -335,15 +401,18 @@ def _may_be_random(value: bytes) -> bool:
         return False
     if _WORDS.fullmatch(value):
         return value.isalpha() and is_random(value)
-    return _count_char_classes(value) + (not value.isalnum()) >= 2 and compute_entropy_bits(value) >= 2.75
+    character_kinds = _count_char_classes(value)
+    if not value.isalnum():
+        character_kinds += 1  # punctuation
+    return character_kinds >= 2 and compute_entropy_bits(value) >= 2.75
 
 
 def password_in_text(text: bytes, start: int, end: int) -> Span | None:
     """Like `secret`, for the text after `password:`. Short values and hex count too."""
     value = text[start:end]
-    return (
-        (start, end) if len(value) >= 7 and password(text, start, end) is not None and _may_be_random(value) else None
-    )
+    if len(value) < 7 or password(text, start, end) is None:
+        return None
+    return (start, end) if _may_be_random(value) else None
 
 
 def secret_by_key(text: bytes, start: int, end: int) -> Span | None:
@@ -361,13 +430,14 @@ def mixed(text: bytes, start: int, end: int) -> Span | None:
 
 
 def discord(text: bytes, start: int, end: int) -> Span | None:
-    """Accept a Discord token: three parts, the first and the last with capitals, small letters and digits."""
+    """Accept a Discord token, which has three parts.
+
+    The first and the last part must each have two of small letters, capitals and digits, and together all three.
+    """
     first, _, last = text[start:end].split(b".")
-    return (
-        (start, end)
-        if _count_char_classes(first) >= 2 and _count_char_classes(last) >= 2 and _count_char_classes(first + last) == 3
-        else None
-    )
+    if _count_char_classes(first) < 2 or _count_char_classes(last) < 2:
+        return None
+    return (start, end) if _count_char_classes(first + last) == 3 else None
 
 
 def _count_char_classes(value: bytes) -> int:
@@ -386,11 +456,9 @@ def no_placeholder(text: bytes, start: int, end: int) -> Span | None:
     if _EXAMPLE_LOGIN.match(text, start):
         return None
     password_part = text[start:end].rpartition(b":")[2]
-    return (
-        (start, end)
-        if password_part and not _PLACEHOLDER.fullmatch(password_part) and text[start] not in b"[("
-        else None
-    )
+    if not password_part or _PLACEHOLDER.fullmatch(password_part) or text[start] in b"[(":
+        return None
+    return start, end
 
 
 def password_of_user(text: bytes, start: int, end: int) -> Span | None:
@@ -413,4 +481,6 @@ def has_digit_and_letter(text: bytes, start: int, end: int) -> Span | None:
 def compute_entropy_bits(value: bytes) -> float:
     """Return the Shannon entropy in bits per byte."""
     size = len(value)
-    return -sum(count / size * math.log2(count / size) for count in Counter(value).values()) if size else 0.0
+    if size == 0:
+        return 0.0
+    return -sum(count / size * math.log2(count / size) for count in Counter(value).values())
