@@ -1,8 +1,13 @@
-"""Find generated passwords, such as `q7#<Vb"$x(2;`, where a format has its password. Pure.
+"""Find generated passwords at the places where common formats and commands expect a password. Pure.
+
+    >>> command = b"mysql -u shop -pq7#<Vb$x(2;k orders"
+    >>> [command[start:end] for start, end in find_generated(command)]
+    [b'q7#<Vb$x(2;k']
 
 The other detectors end a value at a quote, a bracket or a `;`, and take `$x(` for code. A generated password can
-contain all of these. So this module reads a value up to the next space, cuts off what clearly belongs to the format,
-and accepts the rest only if `is_generated` does. It reads at most `READ_BYTES` at each place, so the work is linear.
+contain all of these, so they would leak all or part of it. This module reads a value up to the next space, cuts off
+what clearly belongs to the format, and accepts the rest only if `is_generated` does. It reads at most `READ_BYTES` at
+each place, so the work is linear in the length of the text.
 
 `unnamed_passwords` finds generated passwords in formats that are not listed here. It needs more evidence from the
 value itself, so it misses one to three in a hundred, which is why the common formats are listed.
@@ -29,37 +34,57 @@ from sluicegate.policies.output.secret_validators import (
 )
 
 READ_BYTES: Final = GENERATED_CHARS_MAX + 64
-"""Escapes make a password longer than it is."""
+"""How many bytes are read for one value. The extra bytes leave room for escapes and for the end of the format."""
 NAME_BYTES: Final = 64
 MENTION_BYTES: Final = 80
 """How far after the word "password" a value in the same line may start."""
 UNCUT_BYTES: Final = 8
-"""What looks like the next field within the first bytes of a value is a part of the password."""
+"""A value is not cut within this many bytes of its start, even at text that looks like the next field."""
 
 _RUN: Final = re.compile(rb"[!-~]*")
+"""Matches printable ASCII up to the next space: `q7#<Vb$x(2;k`."""
 _OPENING: Final = re.compile(rb"(?:[bur@NE](?=\\?[\"']))?(\\?\"|['`])")
+r"""Matches an opening quote (group 1) with an optional string prefix: `'`, `b"`, `\"`."""
 _AFTER_STRING: Final = (
     rb"(?>(?:[,;)\]}]|/?>|\\?\"(?=[,\]}])){0,8})"
     rb"(?:\Z|(?<=[,;>])[{\[<]?\\?[\"'/]?[A-Za-z_][a-z_]{2}|(?<=\))\.[a-z_]{3}\w*\()"
 )
+"""Matches what may follow a closing quote: punctuation (`);`), the next field (`,"user`) or a call (`).strip(`."""
 _CLOSING: Final = {quote: re.compile(re.escape(quote) + _AFTER_STRING) for quote in (b'"', b'\\"', b"'", b"`")}
-"""The first quote after which the format goes on ends the value. This works however a format escapes its quotes."""
+"""For each opening quote, a pattern for its closing quote.
+
+The value ends at the first quote after which the format continues. This works regardless of how the format escapes
+quotes inside a value.
+"""
 _NEXT_FIELD: Final = re.compile(
     rb"(?:[;,&]|&amp;)(?>[A-Z]?[a-z]{3,}(?:[_A-Z][a-z]+)*|[A-Z]{3,}(?:_[A-Z]+)*)=|;(?:[A-Z][a-z]{2,})\Z|"
     rb"</[A-Za-z][\w:.-]{2,}+>|\\?\"[\]}]*+,[{\[]?\\?\"[A-Za-z_][\w-]{2}|\\?\"[\]}]++,?\Z"
 )
-"""The next parameter of a connection string, a closing tag, or what follows a string in JSON."""
+"""Matches the start of whatever follows an unquoted value: `;Database=`, `</password>`, `","user`."""
 _QUERY_VALUE: Final = re.compile(rb"[\w.~%+/=-]{8,}+(?=&(?:amp;)?[\w.\[\]-]+=)")
-"""A value that is properly encoded for a URL. It ends at the next parameter, however short that one's name is."""
+"""Matches a properly encoded value in a URL, up to the next parameter, however short that parameter's name is.
+
+In `q7%23Vb9x2k&v=2`, the match ends before the ampersand.
+"""
 _EXPRESSION_START: Final = re.compile(rb"[-&*!(\[{]{0,2}[\w$]+(?:[.(\[<,)}]|::|->|\?\.)|[bfr]{1,2}[\"']")
+"""Matches the start of an expression in a program: `cfg.`, `load(`, `f"`."""
 _VARIABLE_IN_STRING: Final = re.compile(rb"[\"'][A-Z][A-Z0-9_]*=\Z")
-"""The start of `"NAME=value"`, as `docker inspect` lists the environment. The value is text even inside a program."""
+"""Matches the start of an environment variable as `docker inspect` lists it: `"DB_PASS=`.
+
+The value that follows is plain text, even inside a program.
+"""
 _ESCAPED_BREAK: Final = re.compile(rb"(?<!\\)(?>(?:\\\\)*)(\\[nr])")
+r"""Matches an escaped line break, `\n` (group 1), unless its backslash is itself escaped."""
 _HOST: Final = re.compile(rb"@(?:[\w$\[{%<]|/\w)")
+"""Matches the start of the host after a login: `@db`, `@[`, `@$`."""
 _PORT: Final = re.compile(rb"[0-9]{2,5}[/?#]")
+"""Matches a port, which shows that the colon before it did not start a password: `8080/`."""
 _NEXT_ADDRESS: Final = re.compile(rb"[a-z]{2}://|\\?\", ?\\?\"")
+"""Matches a sign that another URL or another JSON string has begun: `ps://`, `", "`."""
 _NAME_REVERSED: Final = re.compile(rb"[\w.-]+")
+"""Matches a name such as `db.password` in reversed text, which finds the name that ends at a given position."""
 _NEXT_ARGUMENT: Final = re.compile(rb"\\?[\"'],")
+"""Matches the end of a quoted argument that another argument follows: `",`."""
 _JOINED_ENDINGS: Final = ("password", "passwd", "pass", "secret")
 """A name may have no separator before these words: `PGPASSWORD`."""
 
@@ -68,24 +93,36 @@ _NAMED: Final = re2.compile(
     rb"(?:[_.-][\w.-]{1,24}|[0-9])?()"
     rb"(?:(?:\\?[\"'])?\]?(?:[ \t]*(?:=>|:=|[:=])[ \t]*| is:? )|>|\x01|\\?[\"'](?:, ?| value=)| \\?[\"'])"
 )
-"""A secret's name and what assigns a value to it. The empty group marks the end of the name."""
+"""Matches the end of a secret's name and the operator after it: `password = `, `token":`, `secret is `.
+
+The empty group marks the end of the name.
+"""
 _MENTION: Final = re2.compile(rb"(?i)(?:pass(?:word|wd|phrase|wort)|kennwort)s?")
+"""Matches a word for a password in English or German: `password`, `Kennwort`."""
 _OWN_VALUE: Final = re.compile(rb"\w*+(?:\\?[\"']| ?=|: \\?[\"']|[(.]\w)")
-"""What follows the word in a setting or in code. The rest of such a line is about something else."""
+"""Matches what follows that word in a setting or in code: `_file=`, `.strip`.
+
+The rest of such a line is about something else.
+"""
 _LINE_END: Final = re.compile(rb"[\n\x00]|\\n")
+r"""Matches the end of a line or of an entry, or an escaped line break: `\n`."""
 _SPACES: Final = re.compile(rb"(?:[ \t\x01]|\\t)+")
+r"""Matches the gap between two words, which may include a key separator or an escaped tab: `\t`."""
 _ANNOUNCEMENT: Final = re.compile(rb"(?:\A[*_`|]*|[:=][*_]*| is| to| now)\Z")
-"""The end of the text between the word and a value, if that text says that the password comes next."""
+"""Matches the end of the text between the word and a value, if it says that the password comes next: ` is`, `:`."""
 _OTHER_LABEL: Final = re.compile(rb"(?i)(?:id|\b(?:by|at|in|commit|version|request|trace|file|host|algorithm))\W*\Z")
+"""Matches the end of that text if it announces something else: `request id:`, `changed by`."""
 _OTHER_VALUE: Final = re.compile(
     rb"[0-9]{2}:[0-9]{2}:[0-9]{2}|[0-9]{4}-[0-9]{2}-[0-9]{2}|[0-9a-f]{8}-[0-9a-f]{4}-|"  # a time, a UUID
     rb"\A\W?(?:[0-9a-f]{0,4}[:.]){3}|\A[(<]?[\w.+-]+@[\w.-]+\.[a-z]{2,6}\W{0,2}\Z|"  # an IP or email address
     rb"[a-z]{2}://|\A\W?(?:/[a-z_.-]{3,}){2}|\A(?i:sha|md)[0-9]+[:-]|"  # a URL, a path, a hash
     rb"</\w+>|\[-\w\||\A\[\w*\][a-z]{3}|\\n\\n|\A\(?[a-z_]{2,}[0-9]?=\w?\(?\\?[\"']"  # markup and code
 )
-"""What else has mixed characters in a line about a password."""
+"""Matches other values that mix kinds of characters in a line about a password: `12:30:45`, `ann@shop.de`."""
 _FIELD: Final = re.compile(rb"([A-Za-z_.-]{2,})=[\w./:-]*\W?")
+"""Matches a field of a log line: `status=ok`. Group 1 is its name."""
 _IN_LINE: Final = rb"\b[^\n\x00\x01]*? "
+"""Matches the arguments between a program's name and one of its options, within one line."""
 _BEFORE_VALUE: Final = tuple(
     re2.compile(b"(?i)" + pattern)  # one by one: together, each match could read to the end of a long line again
     for pattern in (
@@ -117,28 +154,45 @@ _BEFORE_VALUE: Final = tuple(
         rb"(?m:^)[\w.@\"-]+[ \t]+(?:l2tpd|pptpd)[ \t]+",  # `chap-secrets`
     )
 )
-"""What comes before the password in command lines, SQL, `.netrc`, `.pgpass` and calls that log in."""
+"""Patterns for the text before a password in commands, SQL, login files and calls that log in.
+
+Examples are `mysql -u shop -p`, `IDENTIFIED BY ` and `smtp.login(user, `.
+"""
 _BEFORE_ANY_VALUE: Final = re2.compile(b"|".join(pattern.pattern for pattern in _BEFORE_VALUE))
 _LOGIN_BEFORE_HOST: Final = re2.compile(
     rb"(?i)://[\w.%@+~$-]*:|(?:jdbc:oracle:\w+:|\b(?:sqlplus|sqlldr|expdp|impdp) (?:-\w+ )*[\"']?)\w+/"
 )
+"""Matches a user name that a password and a host follow: `://shop:`, `sqlplus scott/`."""
 _PIPED_TO_LOGIN: Final = re2.compile(rb"\becho (?:-n )?()[!-~]+ \| (?:[\w .@:/=-]*--password-stdin|sudo -S )")
-"""The empty group marks where the password starts."""
+"""Matches a password that is piped into a command: `echo hunter2 | docker login --password-stdin`.
+
+The empty group marks where the password starts.
+"""
 _GO_HOST: Final = re2.compile(rb"@(?:tcp[46]?|unix)\(")
+"""Matches the start of the host in a connection string of Go's MySQL driver: `@tcp(`."""
 _GO_USER: Final = re.compile(rb"(?:\A|[\"'=:])[A-Za-z_][\w-]*+:")
+"""Matches the user name in such a connection string: `"shop:`."""
 
 
 def find_generated(data: bytes) -> Iterator[Span]:
     """Yield the span of each generated password. The spans may overlap."""
-    for pattern in _BEFORE_VALUE if _BEFORE_ANY_VALUE.search(data) else ():
-        starts = (match.end() for match in pattern.finditer(data))
-        yield from filter(None, (read_generated(data, start, is_expected=True) for start in starts))
-    yield from filter(None, (_read_before_host(data, match.end()) for match in _LOGIN_BEFORE_HOST.finditer(data)))
-    piped = (match.end(1) for match in _PIPED_TO_LOGIN.finditer(data))
-    yield from filter(None, (read_generated(data, start, is_expected=True) for start in piped))
-    yield from filter(None, (_read_go_login(data, match.start()) for match in _GO_HOST.finditer(data)))
+    if _BEFORE_ANY_VALUE.search(data):  # one search rules out all the patterns for most texts
+        for pattern in _BEFORE_VALUE:
+            for match in pattern.finditer(data):
+                if span := read_generated(data, match.end(), is_expected=True):
+                    yield span
+    for match in _LOGIN_BEFORE_HOST.finditer(data):
+        if span := _read_before_host(data, match.end()):
+            yield span
+    for match in _PIPED_TO_LOGIN.finditer(data):
+        if span := read_generated(data, match.end(1), is_expected=True):
+            yield span
+    for match in _GO_HOST.finditer(data):
+        if span := _read_go_login(data, match.start()):
+            yield span
     for match in _NAMED.finditer(data):
-        span = read_generated(data, match.start() + len(match[0].rstrip(b"\\\"'")))
+        value_start = match.start() + len(match[0].rstrip(b"\\\"'"))  # `read_generated` needs the opening quote
+        span = read_generated(data, value_start)
         is_qualified_name = data.startswith(b"::", match.end(1))
         if span is not None and not is_qualified_name and _is_name_of_secret(data, match.end(1)):
             yield span
@@ -152,7 +206,8 @@ def _find_after_mentions(data: bytes) -> Iterator[Span]:
         if _OWN_VALUE.match(data, mention.end(), mention.end() + NAME_BYTES):
             continue
         start, stop = max(read_to, mention.end()), mention.end() + MENTION_BYTES
-        read_to = line_end.start() if (line_end := _LINE_END.search(data, start, stop)) else stop
+        line_end = _LINE_END.search(data, start, stop)
+        read_to = line_end.start() if line_end else stop
         for spaces in _SPACES.finditer(data, start, read_to):
             if span := _read_after_mention(data, data[mention.end() : spaces.start()], spaces.end()):
                 yield span
@@ -161,14 +216,22 @@ def _find_after_mentions(data: bytes) -> Iterator[Span]:
 def _read_after_mention(data: bytes, between: bytes, start: int) -> Span | None:
     """Read one word of a line about a password. ``between`` is the text from the mention up to this word."""
     span = read_generated(data, start, is_expected=bool(_ANNOUNCEMENT.search(between)))
-    if span is None or _OTHER_LABEL.search(between) or _OTHER_VALUE.search(value := data[slice(*span)]):
+    if span is None or _OTHER_LABEL.search(between):
         return None
-    if (field := _FIELD.fullmatch(value)) and (is_wordy(field[1]) or _OTHER_LABEL.search(field[1])):
+    value = data[span[0] : span[1]]
+    if _OTHER_VALUE.search(value):
         return None
-    return span if is_generated(value) or not is_in_program(data, *span) else None
+    field = _FIELD.fullmatch(value)
+    if field and (is_wordy(field[1]) or _OTHER_LABEL.search(field[1])):
+        return None
+    # In a program, an announcement is not enough. The value must look generated on its own.
+    if not is_generated(value) and is_in_program(data, *span):
+        return None
+    return span
 
 
 def _is_name_of_secret(data: bytes, end: int) -> bool:
+    """Check whether the whole name that ends at ``end`` clearly names a secret."""
     match = _NAME_REVERSED.match(data[max(0, end - NAME_BYTES) : end][::-1])
     name = match[0][::-1].decode() if match else ""
     if _NEXT_ARGUMENT.match(data, end) and not data.endswith((b'"', b"'"), 0, end - len(name)):
@@ -179,9 +242,12 @@ def _is_name_of_secret(data: bytes, end: int) -> bool:
 
 def _read_run(data: bytes, start: int) -> bytes:
     """Return the text up to the next space or line break. In JSON inside a text, the line break is escaped."""
-    run = match[0] if (match := _RUN.match(data, start, start + READ_BYTES)) else b""
+    match = _RUN.match(data, start, start + READ_BYTES)
+    run = match[0] if match else b""
     line_break = _ESCAPED_BREAK.search(run)
-    return run[: line_break.start(1)] if line_break and is_in_escaped_text(data, start) else run
+    if line_break and is_in_escaped_text(data, start):
+        return run[: line_break.start(1)]
+    return run
 
 
 def is_in_escaped_text(data: bytes, position: int) -> bool:
@@ -191,24 +257,37 @@ def is_in_escaped_text(data: bytes, position: int) -> bool:
 
 
 def read_generated(data: bytes, start: int, *, is_expected: bool = False) -> Span | None:
-    """Return the span of the value that starts here, without its quotes, if `is_generated` accepts the value."""
+    """Return the span of the value that starts here, without its quotes, if `is_generated` accepts the value.
+
+    ``is_expected`` says that the format has a password at this place, which makes `is_generated` less strict.
+    """
     run = _read_run(data, start)
     if len(run) < GENERATED_CHARS_MIN:  # this only saves time, since source code is full of `token=None`
         return None
-    if (opening := _OPENING.match(run)) and is_appended_variable(data, start + opening.end()):
+    opening = _OPENING.match(run)
+    if opening and is_appended_variable(data, start + opening.end()):
         return None
-    if opening and (end := _find_closing_quote(run, opening)) is not None:
-        first = opening.end()
-    elif in_query := _QUERY_VALUE.match(run):
-        first, end = 0, in_query.end()
+    closing_quote = _find_closing_quote(run, opening) if opening else None
+    if opening and closing_quote is not None:
+        value_start, value_end = opening.end(), closing_quote
+    elif query_value := _QUERY_VALUE.match(run):
+        value_start, value_end = query_value.span()
+    elif _EXPRESSION_START.match(run) and is_in_program(data, start, start + len(run)):
+        return None
     else:
-        following = _NEXT_FIELD.search(run, UNCUT_BYTES)
-        first, end = 0, following.start() if following else len(run)
-        if not following and run[-1:] in (b'"', b"'", b",", b";", b"&"):
-            end -= 1
-        if _EXPRESSION_START.match(run) and is_in_program(data, start, start + len(run)):
-            return None
-    return (start + first, start + end) if is_generated(run[first:end], is_expected=is_expected) else None
+        value_start, value_end = 0, _find_unquoted_end(run)
+    if not is_generated(run[value_start:value_end], is_expected=is_expected):
+        return None
+    return start + value_start, start + value_end
+
+
+def _find_unquoted_end(run: bytes) -> int:
+    """Return where an unquoted value ends: at the next field, before a final delimiter, or at the end of the run."""
+    if next_field := _NEXT_FIELD.search(run, UNCUT_BYTES):
+        return next_field.start()
+    if run.endswith((b'"', b"'", b",", b";", b"&")):
+        return len(run) - 1
+    return len(run)
 
 
 def is_in_program(data: bytes, start: int, end: int) -> bool:
@@ -220,9 +299,13 @@ def is_in_program(data: bytes, start: int, end: int) -> bool:
 
 
 def _find_closing_quote(run: bytes, opening: re.Match[bytes]) -> int | None:
+    """Return the position of the quote that closes ``opening``, or None if the run has no such quote."""
     pattern = _CLOSING[opening[1]]
-    closing = pattern.match(run, opening.end()) or pattern.search(run, opening.end() + UNCUT_BYTES)
-    closing = closing or pattern.search(run, opening.end())
+    closing = (
+        pattern.match(run, opening.end())  # an empty string
+        or pattern.search(run, opening.end() + UNCUT_BYTES)  # an earlier quote may be a part of the password
+        or pattern.search(run, opening.end())
+    )
     return closing.start() if closing else None
 
 
@@ -231,9 +314,10 @@ def _read_before_host(data: bytes, start: int) -> Span | None:
     run = _read_run(data, start)
     if b"@" not in run or _PORT.match(run):
         return None
-    following = _NEXT_ADDRESS.search(run, UNCUT_BYTES)
-    ends = [host.start() for host in _HOST.finditer(run, 0, following.start() if following else len(run))]
-    for end in ends[:-3:-1]:
+    next_address = _NEXT_ADDRESS.search(run, UNCUT_BYTES)
+    address_end = next_address.start() if next_address else len(run)
+    at_signs = [host.start() for host in _HOST.finditer(run, 0, address_end)]
+    for end in reversed(at_signs[-2:]):  # the last `@` may belong to the path, so also try the one before it
         is_login = b"/" not in run[:end] and not run.startswith(b"@sha256:", end)  # not a repository or an image
         if is_generated(run[:end], is_expected=is_login):
             return start, start + end
@@ -242,6 +326,10 @@ def _read_before_host(data: bytes, start: int) -> Span | None:
 
 def _read_go_login(data: bytes, end: int) -> Span | None:
     """Read the password in `user:password@tcp(`, backwards from the host."""
-    run = match[0][::-1] if (match := _RUN.match(data[max(0, end - READ_BYTES) : end][::-1])) else b""
+    reversed_run = _RUN.match(data[max(0, end - READ_BYTES) : end][::-1])
+    run = reversed_run[0][::-1] if reversed_run else b""
     user = _GO_USER.search(run)
-    return (end - len(run) + user.end(), end) if user and is_generated(run[user.end() :]) else None
+    if user is None:
+        return None
+    password = run[user.end() :]
+    return (end - len(password), end) if is_generated(password) else None

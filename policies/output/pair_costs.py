@@ -1,4 +1,15 @@
-"""The cost in bits of each printable character after another, as hex digits. `bench.pair_costs` writes this file."""
+"""How unusual each pair of printable characters is in source code and manuals.
+
+`randomness` uses this table to tell a generated password from an identifier. Each row belongs to a first character,
+and has one hex digit for each second character, in the order of the rows. The digit is the cost of the pair in bits.
+For example, `th` is common and `t#` is rare:
+
+    >>> costs_after_t = dict(zip(PAIR_COSTS, PAIR_COSTS["t"]))
+    >>> int(costs_after_t["h"], 16), int(costs_after_t["#"], 16)
+    (4, 13)
+
+Do not edit the table by hand. `tests/bench/pair_costs.py` writes it.
+"""
 
 from typing import Final
 

@@ -1,5 +1,8 @@
 """Find the part of a word that a password generator most probably wrote, and say how strong the evidence is. Pure.
 
+A generated password can contain quotes and brackets, so punctuation does not show where it starts and ends. Redacting
+too little would leak a part of the password, and redacting too much would destroy the code around it.
+
     >>> word = b"login('q7#<Vb$x(2;k');"
     >>> part = find_random_part(word)
     >>> word[part.start : part.end]
@@ -32,7 +35,10 @@ SMALL_LETTERS_BITS: Final = 5.5
 PRONOUNCEABLE_BITS: Final = 4.0
 """The same for a generator that writes vowels and consonants in turn, as `pwgen` does."""
 KEEP_BITS: Final = 6
-"""What a pair costs beyond this is its surplus. Text at the edge of a value is cut off if its surplus is negative."""
+"""The *surplus* of a pair is its cost minus this number.
+
+Text at the edge of a value is cut off if its total surplus is negative.
+"""
 UNCLEAR_CUT_BITS: Final = 10.0
 """The price for cutting a word at a separator that may as well be a part of the password."""
 CERTAIN_CUT_BITS: Final = -20.0
@@ -53,16 +59,21 @@ _POSITIVE_SURPLUS: Final = {pair: max(0, cost - KEEP_BITS) for pair, cost in _PA
 _CLEAR_START: Final = re.compile(
     rb"\A-[pP]|(?:\A|[(\[{=:,])[bru@]?\\?[\"'`]|(?:[a-z]{3}|[A-Z]{3})(?:=|:-?|>)(?!\\?[\"'])"
 )
-"""What clearly comes before a value: a short option, an opening quote, or a name and its separator."""
+"""Matches what clearly precedes a value: a short option (`-p`), an opening quote (`('`) or a name (`pass=`)."""
 _CERTAIN_START: Final = re.compile(rb"\A\W?[A-Z][A-Z0-9_]{3,}[A-Z](?:=|:-?)|(?:\A\W?|:)(?:[a-z_]{3,}:)+|\A<?[a-z]{2,}>")
+"""Matches a name or tag that is certainly not part of the value: `NEO4J_AUTH=`, `admin:`, `<secret>`."""
 _UNCLEAR_START: Final = re.compile(rb"[=:,;>(|%{]|[\"'`]|(?<![\w/.+-])[a-z][a-z0-9]+/")
+"""Matches a separator that may precede a value or be a part of it: `=`, `(`, `scott/`."""
 _CLEAR_END: Final = re.compile(rb"\\?[\"'`](?=[,;:)\]}\"]*\Z|\)\.|[,;])|</[A-Za-z]|[,;.]\Z|[;&][A-Za-z_]{3,}=")
-"""What clearly follows a value: a closing quote or tag, the end of a sentence, or the next parameter."""
+"""Matches what clearly follows a value: a closing quote (`');`), a closing tag (`</p`) or a parameter (`;Port=`)."""
 _UNCLEAR_END: Final = re.compile(rb"[,;)}|@&\"'`\\]")
+"""Matches a separator that may follow a value or be a part of it: `,`, `)`, `@`."""
 _CLOSED_STRING: Final = re.compile(rb"[\"'`][,;:)\]}]*(?:\"[,\]}]+)?\Z")
-"""The end of a string, which may itself be at the end of a string of JSON."""
+"""Matches the end of a string, which may itself be at the end of a JSON string: `');`, `')"}`."""
 _LETTERS: Final = re.compile(rb"[A-Za-z][a-z]{3,}")
+"""Matches letters that may be a real word: `Horse`."""
 _WITHOUT_CAPITALS: Final = re.compile(rb"[a-z0-9!@#$%^&*()_=+-]+")
+"""Matches a value in the alphabet of Django's generator: `k3(x!9_q`."""
 _CHARACTER_KINDS: Final = tuple(map(re.compile, (rb"[a-z]", rb"[A-Z]", rb"[0-9]", rb"[\W_]")))
 
 
@@ -82,11 +93,19 @@ def find_random_part(word: bytes) -> RandomPart | None:
     if sum(map(_POSITIVE_SURPLUS.__getitem__, pairwise(word))) <= ORDINARY_SURPLUS_BITS:
         return None
     span = _choose_span(word)
-    return RandomPart(*span, _compute_evidence_bits(word[slice(*span)])) if span else None
+    if span is None:
+        return None
+    start, end = span
+    return RandomPart(start, end, _compute_evidence_bits(word[start:end]))
 
 
 def _choose_span(word: bytes) -> Span | None:
-    """Return the span with the greatest surplus, less the prices of its two cuts. None: no span is long enough."""
+    """Return the span with the greatest gain, or None if no span is long enough for a password.
+
+    The gain of a span is the surplus of its pairs minus the prices of its two cuts. It is the sum of a term that
+    depends only on the start and a term that depends only on the end. One pass over the ends is therefore enough, if
+    it remembers the best of the starts that lie far enough before the current end.
+    """
     surpluses = (_PAIR_COSTS[pair] - KEEP_BITS for pair in pairwise(word))
     surplus_to = list(accumulate(surpluses, initial=0.0))  # up to and including the character at each index
     start_prices, end_prices = _list_starts(word), _list_ends(word)

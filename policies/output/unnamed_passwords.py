@@ -1,10 +1,14 @@
 """Find generated passwords in any format, by how random they are and by the words near them. Pure.
 
-    echo 'q7#<Vb$x(2;k' | docker login --password-stdin
-    new PDO($dsn, 'shop', 'q7#<Vb$x(2;k');
+No list of formats is complete, and a password in an unlisted format would be released. For example, no detector knows
+the program `shopctl`:
 
-This module knows neither Docker nor PHP. `randomness` picks the most random part of each word and gives the evidence
-that a generator wrote it. The less the surrounding text suggests a password, the more evidence the value needs:
+    >>> command = b"shopctl login ann 'q7#<Vb$x(2;k'"
+    >>> [command[start:end] for start, end in find_unnamed_passwords(Layer(command))]
+    [b'q7#<Vb$x(2;k']
+
+This module needs no knowledge of the format. `randomness` picks the most random part of each word and measures the
+evidence that a generator wrote it. The less the surrounding text suggests a password, the more evidence a value needs:
 
 - directly after a word such as "password", or after an option such as `-p`, a little is enough;
 - near a word that suggests a login, before or after it and also in another line, it needs more;
@@ -50,14 +54,17 @@ _PASSWORD_WORDS: Final = (
     rb"assw[od]|passphrase|pass(?:\b|_)|pwd?(?:\b|_)|kennwort|cred(?:ential|s\b)|log[io]n|secret|psk\b|"
     rb"(?:\b|_)auth\"? ?[=:( ]|identified by"
 )
-"""Words for a password, or for a user name with a password."""
+"""Matches a word for a password or a login: `password`, `pwd`, `credentials`, `login`."""
 _SERVICE_WORDS: Final = (
     rb"dsn\b|sql|maria|postgres|mongo|redis|ldap|smtp|jdbc|mosquitto|connect(?:ion)?\(|@tcp\(|:[56]432:|curl -|"
     rb"sudo | -[pu] |[ /]-?-?user[:=]|(?:add|create|set|super)_?user|user(?:add|list)"
 )
-"""Services that ask for a password, ways to connect to them, and ways to name or create a user."""
+"""Matches a service that asks for a password, or a way to connect or to name a user: `redis`, ` -u `, `useradd`."""
 _ACCOUNT_WORDS: Final = rb"user|admin|root|account|auth(?:[^o]|ori)|token|connect|ssh|ftp"
-"""These also stand near identifiers of all kinds, so they count only for a value with symbols."""
+"""Matches a word for an account: `user`, `admin`.
+
+Such words also appear near identifiers of all kinds, so they count only for a value with symbols.
+"""
 _PASSWORD_WORD: Final = re.compile(_PASSWORD_WORDS)
 _SERVICE_WORD: Final = re.compile(_SERVICE_WORDS)
 _ACCOUNT_WORD: Final = re.compile(_ACCOUNT_WORDS)
@@ -66,46 +73,61 @@ _ANNOUNCEMENT: Final = re.compile(
     rb"(?:(?i:pass(?:word|wd|phrase)?|pw|identified by)(?:[^\n\x00]{0,60}(?: is| to| now|:))?[\s\x01:=*|(]+|"
     rb" -[apwP] ?| (?:-u|--user) [\"']?\w+:)\\?[\"'`]?\Z"
 )
-"""The end of the text before a value, if that text says that the password comes next."""
+"""Matches the end of the text before a value if it announces a password: `password for root is `, ` -p `."""
 _OTHER_LABEL: Final = re.compile(
     rb"(?i)(?:id|nonce|salt|state|session|hash|digest|sum|tag|name|commit|version|request|trace|file|algorithm|key|token|cursor|"
     rb"\b(?:at|in|host|h1|sha[0-9]+))[\\\"']*[ \t\x01:=]+[\\\"']*\Z"
 )
-"""The same, if that text says that something else comes next."""
+"""Matches the end of the text before a value if it announces something else: `request_id=`, `commit `."""
 _AFTER_BASE64_LINE: Final = re.compile(rb"[A-Za-z0-9+/]{60}\r?\n\Z")
-"""The same, if the value starts a line that continues a block of base64."""
+"""Matches a full line of base64 with its line break. A value directly after it continues the base64."""
 _SUMMARY_WITH_TEXT: Final = re.compile(rb" bytes, sha256 [0-9a-f]{64}\]\n")
-"""How `summarize_binary` introduces the text that it found in a binary part."""
+"""Matches the end of a summary from `summarize_binary` that the text inside the binary part follows."""
 _USER_LABEL: Final = re.compile(rb"(?i)user_?name\W{0,2}(?: = |: |\x01)\W{0,2}\Z")
+"""Matches the label of a user name, which may be generated but is not a password: `username: `."""
 
 _RUN: Final = re.compile(rb"[!-~]{%d,}" % GENERATED_CHARS_MIN)
+"""Matches printable ASCII without spaces that is long enough for a generated password: `q7#<Vb$x(2;k`."""
 _REST_OF_RUN: Final = re.compile(rb"[!-~]{0,%d}" % WORD_BYTES_MAX)
 _ODD_JOINT: Final = (
     rb"(?:[a-z][A-Z][!-`{-~]|[A-Z]{2}[a-z]|[0-9][g-zG-SU-Y]|[g-zG-SU-Y][0-9]|[!#$%*?@^~|+][!-~]|[!-~][!#$%*?@^~|+]|"
     rb"[&<>;`}\])][A-Za-z0-9]|[0-9A-Z][(\[{<&])"
 )
-"""A change between kinds of characters that is common in random text, and rare in names, numbers and hashes."""
+"""Matches a change between kinds of characters that is typical of random text: `q7`, `#<`, `2(`.
+
+Such changes are rare in names, numbers and hashes.
+"""
 _MIXED_RUN: Final = re2.compile(rb"[!-~]*%b[!-~]{0,5}%b[!-~]{0,5}%b[!-~]*" % (_ODD_JOINT, _ODD_JOINT, _ODD_JOINT))
+"""Matches a run with three such changes close together: `q7#<Vb$x(2;k`."""
 _SEPARATORS: Final = (
     rb",(?<=[\"'],)(?=\\?[\"'])|:(?<=[\"']:)(?=\\?[\"'])|<(?<=><)(?=[a-z]{2})|<(?=/[a-z]{2,}>)|"
     rb"@(?=(?:tcp[46]?|unix)\()"
 )
-"""What stands between two strings, at a tag, or before the host in Go's `user:password@tcp(host)`."""
+"""Matches what separates two values without a space: the comma in `"a","b"`, a tag, or the at sign in `pw@tcp(`."""
 _BETWEEN_VALUES: Final = re.compile(_SEPARATORS)
 _ESCAPE: Final = re.compile(rb"\\[nrt\"\\]")
+r"""Matches an escape of JSON: `\n`, `\"`."""
 _INSIDE_URL: Final = re.compile(rb"://[^\s\x00,;|\"'\\]*\Z")
+"""Matches the text before a value that is inside a URL: `https://shop.test/orders/`."""
 _STRING_START: Final = re.compile(rb"([\"'`])(?:[\w.@-]+[:=]|[\\\"'`]{1,3})?\Z")
+"""Matches an opening quote (group 1) directly before a value, or before a name and the value: `'`, `'root:`."""
 _STRING_END: Final = re.compile(rb"\\*[\"'`][\\\"'`,;:)\]}]{0,4}")
-"""A password may itself start or end with a quote, which `randomness` leaves out."""
+"""Matches a closing quote and the punctuation after it: `');`.
+
+Both patterns allow extra quotes, because a password may itself start or end with a quote, which `randomness` leaves
+out.
+"""
 _WORD_END: Final = re.compile(rb"[\s\x00]|\\n|\"[,\]}]|\Z")
+"""Matches what ends a word: white space, the end of the entry, or the end of a JSON string such as `",`."""
 _LIKE_CODE: Final = re.compile(rb"\A\W*[A-Za-z_][a-z_0-9]{2,}[.(\[<]|\(.*\)\W*\Z|[(\[][\"']|\A/\^|\\\Z|\{[0-9,]+\}")
+"""Matches a sign that a value is code or a regular expression: `row.get(`, `["`, `{2,4}`."""
 _NOT_ALPHANUMERIC: Final = re.compile(rb"[^A-Za-z0-9]")
 _SYMBOL: Final = re.compile(rb"[^\w+/.=:-]")
-"""A character that identifiers, paths, hashes and base64 do not have."""
+"""Matches a character that identifiers, paths, hashes and base64 do not have: `#`, `$`."""
 _CLEARLY_ORDINARY: Final = re.compile(
     rb"\W{0,3}+(?:[\w+/-]{48}.*|[0-9a-fTZ:./-]++\W{0,3}|(?>(?:(?>[A-Z]?[a-z]{2,}|[A-Z]{3,})[._(),:;\"'/=\[\]-]*+)+))"
 )
-"""An encoding, a number or hash, or words with plain punctuation. This check only saves time."""
+"""Matches an encoding, a number, a hash or plain words: `2024-03-15`, `getUser(name)`. It only saves time."""
 _OTHER_VALUES: Final = {
     "a time or a date": rb"[0-9]:[0-9]{2}:[0-9]{2}|[0-9]{4}-[0-9]{2}-[0-9]{2}",
     "a UUID or a hash": rb"(?i:[0-9a-f]{8}-[0-9a-f]{4}-|\A(?:sha|md|h)[0-9]+[:-])|\A\$[0-9a-z-]{1,13}\$.{20}",
@@ -129,7 +151,10 @@ _OTHER_VALUES: Final = {
     "an identifier": rb"[a-z]{3}_[a-z0-9]{3,}_|\A[a-z]{3,}_[A-Za-z0-9]{14,}\Z",
     "a standard's name": rb"RFC[0-9]{3}|IPv[46]|-SHA[0-9]|\A[a-z]{3,}[0-9]{2,}-[a-z]{2,}[0-9]*\Z",
 }
-"""What else has characters in an unusual order. About one generated password in 500 matches by chance."""
+"""Patterns for other text with characters in an unusual order.
+
+The keys only document the patterns. About one generated password in 500 matches one of them by chance.
+"""
 _OTHER_VALUE: Final = re.compile(b"|".join(_OTHER_VALUES.values()))
 
 
@@ -148,7 +173,10 @@ def find_unnamed_passwords(layer: Layer) -> Iterator[Span]:
 
 def _has_text_of_binary(layer: Layer) -> bool:
     """Check whether the document has the printable bytes of a picture or an archive, all of which look random."""
-    return _has_text_of_binary(layer.parent) if layer.parent else _SUMMARY_WITH_TEXT.search(layer.data) is not None
+    original = layer
+    while original.parent is not None:
+        original = original.parent
+    return _SUMMARY_WITH_TEXT.search(original.data) is not None
 
 
 def _is_decoded(layer: Layer) -> bool:
@@ -157,15 +185,22 @@ def _is_decoded(layer: Layer) -> bool:
 
 
 def _find_runs(data: bytes) -> Iterator[Span]:
-    """Yield the runs of printable characters that are worth a look. Examining all would double the time of a scan."""
+    """Yield the runs of printable characters that look mixed or are near a word for a login.
+
+    Examining every run would double the time of a scan.
+    """
     yield from (run.span() for run in _MIXED_RUN.finditer(data))
     reach = NEAR_BYTES + WORD_BYTES_MAX
     search_from = read_to = 0
-    while search_from < len(data) and (login := _PASSWORD_OR_SERVICE_WORD.search(data, search_from)):
+    while search_from < len(data):
+        login = _PASSWORD_OR_SERVICE_WORD.search(data, search_from)
+        if login is None:
+            break
         start = max(read_to, login.start() - reach)
         search_from = login.end() + NEAR_BYTES  # the stretch below also covers the logins up to here
         stop = search_from + NEAR_BYTES
-        read_to = rest.end() if (rest := _REST_OF_RUN.match(data, stop)) else stop
+        rest_of_word = _REST_OF_RUN.match(data, stop)
+        read_to = rest_of_word.end() if rest_of_word else stop
         yield from (run.span() for run in _RUN.finditer(data, start, read_to))
 
 
@@ -206,12 +241,15 @@ def _find_candidate(word: bytes) -> RandomPart | None:
 
 
 def _is_password(data: bytes, start: int, end: int, evidence_bits: float, *, is_decoded: bool) -> bool:
+    """Check whether the candidate at this span has enough evidence for the place where it stands."""
     value = data[start:end]
     before, after = data[max(0, start - NEAR_BYTES) : start], data[end : end + NEAR_BYTES]
     required_bits = _get_required_bits(value, before, after)
     is_near_login = required_bits <= NEAR_SERVICE_BITS_MIN
-    if evidence_bits < required_bits or (is_decoded and required_bits > ANNOUNCED_BITS_MIN):
+    if evidence_bits < required_bits:
         return False
+    if is_decoded and required_bits > ANNOUNCED_BITS_MIN:
+        return False  # decoding often yields random text by accident, so only an announced password counts there
     if is_appended_variable(data, start):
         return False
     if not is_near_login and (_is_mostly_symbols(value) or is_in_program(data, start, end)):
@@ -250,12 +288,15 @@ def _get_required_bits(value: bytes, before: bytes, after: bytes) -> float:
 
 
 def _has_symbol(value: bytes) -> bool:
-    """Brackets and punctuation around a value do not count, because sentences put them around identifiers."""
+    """Check whether a value contains a symbol. Brackets and punctuation at its edges belong to the sentence."""
     return _SYMBOL.search(value.strip(b"()[],;\"'`\\")) is not None
 
 
 def _is_mostly_symbols(value: bytes) -> bool:
-    """Regular expressions are. A generator draws a letter or a digit at least two times in three."""
+    """Check whether a value consists mostly of symbols, as a regular expression does.
+
+    A password generator draws a letter or a digit at least two times out of three.
+    """
     return len(_NOT_ALPHANUMERIC.findall(value)) > SYMBOL_SHARE_MAX * len(value)
 
 
