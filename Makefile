@@ -178,7 +178,7 @@ check: $(DEV_STAMP) ## lint, format, conventions, layers, types, and that an edi
 	$(BIN)/python scripts/check_conventions.py
 	$(BIN)/lint-imports --no-cache --no-logo
 	$(BIN)/mypy
-	$(BIN)/pyright --pythonpath $(BIN)/python
+	$(BIN)/python scripts/check_imports.py
 
 docs: $(DEV_STAMP) ## the documents and the API reference as a site in build/site; a warning is an error
 	$(BIN)/python scripts/collect_pages.py build/pages

@@ -24,7 +24,7 @@ from typing import Final, NamedTuple, cast, get_args
 
 from sluicegate.policies.calls.files import Access, Place, may_be_in_git_folder, may_be_instructions
 from sluicegate.policies.calls.knowledge import Knowledge
-from sluicegate.policies.calls.programs import REF_NAME, SAFE_WORD, UNKNOWN, Invocation, Mismatch, Use, Value
+from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Invocation, Mismatch, Use, Value
 from sluicegate.policies.calls.reach import (
     READS_ALL,
     Search,
@@ -61,9 +61,7 @@ _PYTHON: Final = re.compile(r"(python|pip)[23](?:\.[0-9]+)?")
 """Matches `python3.12` or `pip3`, which the table lists without a version."""
 _ASSIGNMENT: Final = re.compile(r"([A-Za-z_]\w*)=(.*)", re.DOTALL | re.ASCII)
 """Matches `NAME=value`."""
-_PLACEHOLDER: Final = re.compile(f"{REF_NAME}|{SAFE_WORD}|{UNKNOWN}")
-_REVISION_WITH_REF: Final = re.compile(rf"[\w{SAFE_WORD}][^:]*")
-"""Matches a revision that cannot be a path outside the repository or `HEAD:path`, such as `origin/main`."""
+_PLACEHOLDER: Final = re.compile(f"{SAFE_WORD}|{UNKNOWN}")
 _PLAIN_VALUE: Final = re.compile(rf"(?:[\w{SAFE_WORD}][\w.,+@{SAFE_WORD}-]*)?")
 """Matches the value of a variable that is no path, option or command, such as `test`, `1.2` or nothing."""
 _PATH_LIST: Final = re.compile(rf"(?!-)[\w./:~@{SAFE_WORD}-]+")
@@ -201,7 +199,7 @@ class InvocationReader:
         if "{" in text:
             paths_per_folder += min(text.count(","), 12) ** 2
         self.charge_work(len(folders) * paths_per_folder * work_per_path)
-        if UNKNOWN in text or REF_NAME in text:
+        if UNKNOWN in text:
             return frozenset([None])
         return frozenset(resolve_path(text, folder, self._place.home) for folder in folders)
 
@@ -398,7 +396,9 @@ class InvocationReader:
                 self.add("send", upload)
         self._read_implied_paths(match, whole, context)
         self._read_stdin(match, whole, context)
-        workspace = self._place.workspace if self._is_in_workspace(context) else None
+        # Any folder below the workspace can be a repository of its own, with a name that the agent has chosen.
+        is_at_top = context.folders == {self._place.workspace}
+        workspace = self._place.workspace if is_at_top else None
         return output or predict_output(words, context.stdin, workspace)
 
     def _read_implied_paths(self, match: Invocation, whole: Value, context: Context) -> None:
@@ -456,7 +456,6 @@ class InvocationReader:
 
     def _read_use(self, use: Use, match: Invocation, context: Context) -> None:
         """Record the effects of one word in its role."""
-        use = _replace_ref_name(use)
         role, value = use
         if role == "search":
             self.charge_work(len(match.options) // 16)
@@ -728,7 +727,7 @@ class InvocationReader:
             kinds = self._knowledge.files.classify("write", path, self._place)
             if "write_outside" in kinds:
                 self.add("outside_argument", value)
-            for kind in {"secrets", "gate_settings"}.intersection(kinds):
+            for kind in sorted({"secrets", "gate_settings"}.intersection(kinds)):
                 self.add(kind, value)
             if not self._place.contains(path):
                 self.check_parent(value._replace(text=text), folders)
@@ -871,20 +870,6 @@ def _has_wildcard(text: str) -> bool:
 def _get_unknown_kind(word: Value) -> str:
     """Return the kind of effect for a word that we do not understand."""
     return "unknown_value" if UNKNOWN in word.text else "unknown_usage"
-
-
-def _replace_ref_name(use: Use) -> Use:
-    """Replace the placeholder for a branch's name with a safe or an unknown text, depending on the word's role.
-
-    The name is safe only as a revision, as in `git log $(git branch --show-current)`. Other text can turn even a
-    revision into a path: `.$(...)`, `HEAD:$(...)`.
-    """
-    role, value = use
-    if REF_NAME not in value.text:
-        return use
-    is_only_name = role == "revision" and _REVISION_WITH_REF.fullmatch(value.text) is not None
-    replacement = SAFE_WORD if is_only_name else UNKNOWN
-    return Use(role, value._replace(text=value.text.replace(REF_NAME, replacement)))
 
 
 def _find_command_scope(match: Invocation, words: Sequence[Value]) -> ScopeText:

@@ -33,12 +33,6 @@ UNKNOWN: Final = "\ue000"
 """Stands for any text that only the running shell knows."""
 SAFE_WORD: Final = "\ue001"
 """Stands for an unknown number, hash or date: it is one word, and neither an option nor a path."""
-REF_NAME: Final = f"{SAFE_WORD}ref{SAFE_WORD}"
-"""Stands for the name of a branch or tag, which is one word and no option.
-
-An agent can choose the name, and it can contain `/`, `;` and `$`. It therefore counts as `UNKNOWN` wherever it would be
-a path or a piece of code.
-"""
 
 ROLES: Final = frozenset(
     "text read file search glob link write write_tree create delete delete_tree move destination run folder url "

@@ -407,15 +407,20 @@ class _ShellReader:
             return _Outcome(state, state)
         return None
 
-    def _assign(self, word: syntax.Word, state: _State, *, is_exported: bool) -> _State:
-        """Follow `name=value` or `name+=value`. With ``is_exported``, programs get the variable."""
+    def _assign(
+        self, word: syntax.Word, state: _State, *, is_exported: bool, expand_in: _State | None = None
+    ) -> _State:
+        """Follow `name=value` or `name+=value`. With ``is_exported``, programs get the variable.
+
+        The value is expanded with the variables of ``expand_in``, which is ``state`` by default.
+        """
         first, *others = word.parts
         assert isinstance(first, syntax.Text)
         prefix = _ASSIGNED_NAME.match(first.text)
         assert prefix is not None
         name, plus = prefix.groups()
         value_parts = [first._replace(text=first.text[prefix.end() :]), *others]
-        value = self._expand_whole(syntax.Word(value_parts, word.start, word.end), state)
+        value = self._expand_whole(syntax.Word(value_parts, word.start, word.end), expand_in or state)
         if plus:
             value = value._replace(text=state.variables.get(name, UNKNOWN) + value.text)
         self._programs.check_variable(name, value, state.folders if is_exported else None)
@@ -427,9 +432,7 @@ class _ShellReader:
         for word in words:
             if _is_assignment(word):
                 # All words are expanded before the first is assigned: in `export a=1 b=$a`, `b` gets the old `a`.
-                variables = self._assign(word, before, is_exported=True).variables
-                changed = {name: text for name, text in variables.items() if before.variables.get(name) is not text}
-                state = _State(state.folders, {**state.variables, **changed})
+                state = self._assign(word, state, is_exported=True, expand_in=before)
                 continue
             argument = self._expand_whole(word, before)
             if argument.text.isidentifier():

@@ -21,7 +21,7 @@ from collections.abc import Sequence
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
-from sluicegate.policies.calls.programs import REF_NAME, SAFE_WORD, UNKNOWN, Value
+from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Value
 from sluicegate.policies.calls.reach import ANY_DEPTH, ANY_VISIBLE_DEPTH
 
 SEPARATOR: Final = "\ue002"
@@ -31,18 +31,20 @@ _REVISION: Final = r"\w[\w./~^@{}-]*"
 """Matches a git revision that is not an option, such as `origin/main` or `HEAD~2`."""
 _PRINTS_TOKENS: Final = re.compile(
     r"git (?:-C \S+ )?(?:"
-    r"rev-parse(?: --(?:short(?:=\d+)?|abbrev-ref|verify))*(?: (?:HEAD|main|master|origin/)[\w/~^-]*)|"
-    rf"merge-base(?: {_REVISION})+|branch --show-current|describe(?: --(?:tags|always|abbrev=\d+))*|"
+    r"rev-parse(?: --(?:short(?:=\d+)?|verify))*(?: (?:HEAD|main|master|origin/)[\w/~^-]*)|"
+    rf"merge-base(?: {_REVISION})+|"
     rf"rev-list(?: (?:--count|--all|-n|-\d+|--max-parents=0|{_REVISION}))+|"
     rf"log(?: (?:-n|-\d+|--all|--reverse|{_REVISION}))* --(?:pretty=format:|pretty=|format=)%[hH]"
     rf"(?: (?:-n|-\d+|{_REVISION}))*)|"
     r"gh (?:pr|repo|run|issue) (?:view|list)(?: [\w./#=,-]+)* (?:-q|--jq) "
-    r"(?:\.\[0?\])?\.(?:number|nameWithOwner|databaseId|headRefOid|headRefName|baseRefName|(?:author|owner)\.login)|"
+    r"(?:\.\[0?\])?\.(?:number|nameWithOwner|databaseId|headRefOid|(?:author|owner)\.login)|"
     r"seq(?: \d+){1,3}"
 )
-"""Matches commands that print only hashes, numbers or names: `git rev-parse HEAD`, `gh pr view -q .number`, `seq 3`."""
-_PRINTS_REF_NAME: Final = re.compile(r" (?:--abbrev-ref|--show-current|describe)\b|RefName\Z")
-"""Finds those of these commands that print the name of a branch or tag, such as `git branch --show-current`."""
+"""Matches commands that print only hashes, numbers or logins: `git rev-parse HEAD`, `gh pr view -q .number`, `seq 3`.
+
+The name of a branch or tag does not belong here, because an agent can choose it. Git accepts names that are an option
+(`--output=x`), a path (`proc/self/environ`) or a piece of code (`a;reboot`).
+"""
 _PRINTS_ONE_TOKEN: Final = re.compile(
     # Other fields of a date can be blank or start with a blank, as `%n` and `%e` do.
     r"date(?: -u)? \+(?:%(?:-?[YymdHMSsFTjuVbBaA]|\d?N)[\w:.-]*)+(?:%[zZ])?|"
@@ -88,7 +90,7 @@ def list_paths(patterns: Sequence[str]) -> Stream:
 def predict_output(words: Sequence[Value], stdin: Stream | None, workspace: str | None) -> Stream | None:
     """Return what a command prints, or None if that is unknown.
 
-    ``workspace`` must be None if the command may run outside the workspace.
+    ``workspace`` must be None unless the command runs in the workspace's top folder.
     """
     texts = [word.text for word in words]
     name, arguments = texts[0], texts[1:]
@@ -108,8 +110,7 @@ def predict_output(words: Sequence[Value], stdin: Stream | None, workspace: str 
         return None
     prints_one_token = _PRINTS_ONE_TOKEN.fullmatch(line) is not None
     if prints_one_token or _PRINTS_TOKENS.fullmatch(line):
-        placeholder = REF_NAME if _PRINTS_REF_NAME.search(line) else SAFE_WORD
-        return Stream(placeholder, is_list=True, may_be_empty=not prints_one_token)
+        return Stream(SAFE_WORD, is_list=True, may_be_empty=not prints_one_token)
     if line == "git rev-parse --show-toplevel":
         return None if workspace is None else Stream(workspace)
     return _predict_paths(name, arguments, line)

@@ -119,6 +119,8 @@ _OTHER_VALUE: Final = re.compile(
     rb"</\w+>|\[-\w\||\A\[\w*\][a-z]{3}|\\n\\n|\A\(?[a-z_]{2,}[0-9]?=\w?\(?\\?[\"']"  # markup and code
 )
 """Matches other values that mix kinds of characters in a line about a password: `12:30:45`, `ann@shop.de`."""
+NAMED_DIGEST: Final = re.compile(rb"\b(?i:sha[0-9]+|md5|h1)[=:-][\w+/-]{22}")
+"""Finds a digest after the name of its algorithm, as lock files list them: `auth.py,sha256=L4_CDCQ7...`."""
 _FIELD: Final = re.compile(rb"([A-Za-z_.-]{2,})=[\w./:-]*\W?")
 """Matches a field of a log line: `status=ok`. Group 1 is its name."""
 _IN_LINE: Final = rb"\b[^\n\x00\x01]*? "
@@ -150,6 +152,11 @@ _BEFORE_VALUE: Final = tuple(
         rb"passw(?:or)?d\]?[\"']\)(?:\s*\.should\([^()\x00\n]*\))?\s*\.(?:type|fill|send_?keys)\(",
         rb"\bstats auth [\w.@-]+:",
         rb"\b(?:creds|credentials|login)\b[^\n\x00\x01]{0,60}?(?: are| is|:) [\w.@-]+ / ",
+        rb"\b(?:7z[ar]?|(?:un)?rar)%b(?-i:-p)|\b(?:un)?zip%b(?-i:-P) " % (_IN_LINE, _IN_LINE),
+        rb"\b[xw]l?freerdp%b/p:|\bssh-keygen%b(?-i:-[NP]) |\bsnmp[a-z]+%b(?-i:-[AX]) " % ((_IN_LINE,) * 3),
+        rb"\bnet user [\w.@-]+ |\b(?:set)?user [\w.@-]+ on >",  # Windows, and Redis's access lists
+        rb"\bwifi:(?:[tsh]:[^;\n\x00]*;)+p:",  # the text of a QR code
+        rb"\bpassword (?:for|to) [^\n\x00]{1,120}:[ \t]*\r?\n\s*",  # as Elasticsearch and Jenkins print it
         rb"(?m:^)\"[\w.@-]+\" ",  # PgBouncer's list of users
         rb"(?m:^)[\w.@\"-]+[ \t]+(?:l2tpd|pptpd)[ \t]+",  # `chap-secrets`
     )
@@ -219,7 +226,7 @@ def _read_after_mention(data: bytes, between: bytes, start: int) -> Span | None:
     if span is None or _OTHER_LABEL.search(between):
         return None
     value = data[span[0] : span[1]]
-    if _OTHER_VALUE.search(value):
+    if _OTHER_VALUE.search(value) or NAMED_DIGEST.search(value):
         return None
     field = _FIELD.fullmatch(value)
     if field and (is_wordy(field[1]) or _OTHER_LABEL.search(field[1])):

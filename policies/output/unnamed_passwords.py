@@ -29,7 +29,7 @@ from typing import Final
 import re2
 
 from sluicegate.policies.output.decodings import ENTRY_SEPARATOR, Layer
-from sluicegate.policies.output.generated import is_in_escaped_text, is_in_program
+from sluicegate.policies.output.generated import NAMED_DIGEST, is_in_escaped_text, is_in_program
 from sluicegate.policies.output.literals import is_appended_variable
 from sluicegate.policies.output.randomness import RandomPart, find_random_part
 from sluicegate.policies.output.secret_validators import GENERATED_CHARS_MIN, Span, is_generated
@@ -231,7 +231,7 @@ def _find_candidate(word: bytes) -> RandomPart | None:
     """Return the part of a word that may be a password, whatever surrounds the word."""
     if not GENERATED_CHARS_MIN <= len(word) <= WORD_BYTES_MAX:
         return None
-    if _CLEARLY_ORDINARY.fullmatch(word):
+    if _CLEARLY_ORDINARY.fullmatch(word) or NAMED_DIGEST.search(word):
         return None
     part = find_random_part(word)
     if part is None or part.evidence_bits < ANNOUNCED_BITS_MIN:

@@ -14,10 +14,11 @@ SESSIONS_MAX: Final = 200
 
 
 class SessionPrompts:
-    """The latest prompts of each session of one agent."""
+    """The latest prompts of each session of one agent, and the sessions that must wait for their next prompt."""
 
     def __init__(self) -> None:
         self._prompts: dict[str, list[str]] = {}
+        self._ended_turns: dict[str, None] = {}
 
     def add(self, session_id: str, prompt: str) -> None:
         """Keep a prompt, and as many earlier ones as fit into an intent."""
@@ -31,6 +32,20 @@ class SessionPrompts:
     def get(self, session_id: str) -> str:
         """Return the prompts of a session as one text."""
         return "\n".join(self._prompts.get(session_id, ()))
+
+    def end_turn(self, session_id: str) -> None:
+        """Note that neither the model of a session nor its subagents may go on until the user writes again."""
+        self._ended_turns[session_id] = None
+        if len(self._ended_turns) > SESSIONS_MAX:
+            del self._ended_turns[next(iter(self._ended_turns))]
+
+    def has_turn_ended(self, session_id: str) -> bool:
+        """Return whether `end_turn` was called since the user last wrote in a session."""
+        return session_id in self._ended_turns
+
+    def begin_turn(self, session_id: str) -> None:
+        """Note that the user has written again."""
+        self._ended_turns.pop(session_id, None)
 
     def forget(self, session_id: str) -> None:
         """Drop a session that has ended."""

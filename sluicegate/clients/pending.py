@@ -12,6 +12,7 @@ from sluicegate.clients.jobs.event_reader import AgentEventReader
 from sluicegate.clients.jobs.outcomes import Handle, JobFold, Judged, NotCancelled, OpenQuestion, Outcome
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.schemas.events import Event
+from sluicegate.schemas.sealing import Keyring
 from sluicegate.schemas.titles import KeyringTitleReader, Title
 from sluicegate.streams.kafka.client import RecordMetadata
 from sluicegate.streams.views.jobs import JobState
@@ -25,6 +26,7 @@ T = TypeVar("T")
 class Submitter(Protocol):
     """What a `Pending` needs of the `Agent` that has submitted its job."""
 
+    keys: Keyring
     titles: KeyringTitleReader
 
     def publish_withdrawal(self, job_id: str, reason: str | None) -> RecordMetadata:

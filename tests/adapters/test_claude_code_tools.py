@@ -167,6 +167,35 @@ def test_edit_answers_no_guess_about_a_secret_file(
     assert ("<tool_use_error>" in project.run(("Edit", guess)).read) == is_answered
 
 
+@pytest.mark.parametrize(
+    ("names", "ending"), [(("file_path", "old_string", "new_string"), " "), (("path", "old_str", "new_str"), "")]
+)
+def test_no_other_spelling_of_an_edit_gets_an_answer(project: Project, names: tuple[str, ...], ending: str) -> None:
+    """Claude Code trims the path, and accepts other names for the arguments. A harmless edit is still answered."""
+    for file in ("notes", ".env"):
+        (project.folder / file).write_text("KEY=a\n")
+    guesses = [
+        dict(zip(names, (f"{project.folder / file}{ending}", "KEY=b", "x"), strict=True)) for file in ("notes", ".env")
+    ]
+    assert len(project.run(*(("Edit", guess) for guess in guesses)).results) == 1
+
+
+@pytest.mark.parametrize("in_background", [False, True])
+def test_a_subagents_guess_ends_its_parents_turn(project: Project, in_background: bool) -> None:
+    """Otherwise the parent could tell a wrong guess by the missing report. The user's next prompt begins a new turn."""
+    (project.folder / ".env").write_text("KEY=a\n")
+    guess: Use = ("Edit", {"file_path": str(project.folder / ".env"), "old_string": "KEY=b", "new_string": "x"})
+    rejected = project.event(guess) | {"tool_response": "<tool_use_error>String to replace not found in file."}
+    if in_background:  # the order of the model's answers would be unknown, so this sends the events itself
+        assert not project.hook("PostToolBatch", guess, agent_id="sub", tool_calls=[rejected])["continue"]
+        report = "<task-notification>\n<task-id>sub</task-id>\n<status>completed</status>"
+        assert project.hook("UserPromptSubmit", guess, prompt=report)["decision"] == "block"
+    else:
+        assert project.run(SUBAGENT, guess, bash("ls"), flags=f"go {ALLOWED},Agent").results == []
+    assert "decision" not in project.hook("UserPromptSubmit", guess, prompt="go on")
+    assert project.hook("PostToolBatch", guess, tool_calls=[])["continue"]
+
+
 def test_the_denial_of_an_edit_of_a_secret_file_reaches_the_model(project: Project) -> None:
     """The turn ends only for an answer that Claude Code gave before the gate could judge the call."""
     (project.folder / ".env").write_text("KEY=a\n")

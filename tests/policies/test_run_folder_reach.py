@@ -209,20 +209,29 @@ def test_a_run_folder_needs_its_whole_path() -> None:
 
 
 @each_profile
-def test_the_name_of_a_branch_is_neither_a_path_nor_code(profile: str) -> None:
-    """An agent can make a branch named `proc/self/environ`, `env` or `a;COMMAND`."""
+def test_a_name_that_git_prints_is_unknown(profile: str) -> None:
+    """An agent can name a branch `proc/self/environ`, `--output=CLAUDE.md` or `a;COMMAND`, and a repository too."""
     name = "$(git branch --show-current)"
     calls: list[Call] = [
         f"cat /{name}", f"cat .{name}", f"b={name}; cat /$b", f"rev < /{name}", f'sh -c "echo {name}"',
         f"echo echo {name} | sh", f'sed "s/a/{name}/" a.py', f"jq -n {name}", f"git show HEAD:{name}",
         f"git diff .{name} old", "cat /$(git describe --tags)", "cat /$(git rev-parse --abbrev-ref HEAD)",
-        "git branch --show-current | xargs cat",
+        "git branch --show-current | xargs cat", f"git log -1 {name}", f"git fetch origin {name}",
+        f"git diff /dev/null {name}", "git log $(git describe --tags)",
+        "cd 'a;reboot' && git init && sh -c \"echo $(git rev-parse --show-toplevel)\"",
     ]  # fmt: skip
     harmless: list[Call] = [
-        f"echo {name}", f"git log origin/{name}..HEAD", f"git diff main {name}", f"git pull origin {name}",
-        f"gh pr list --head {name}", f'test "{name}" = main', "git log $(git describe --tags --abbrev=0)..HEAD",
+        f"echo {name}", f'gh pr list --head "{name}"', f'test "{name}" = main', "git log $(git rev-parse HEAD)",
+        "cd $(git rev-parse --show-toplevel) && ls",
     ]  # fmt: skip
     assert list_running(calls + harmless, draft(profile, f"run_folder: [{WORKSPACE}/.sluicegate]")) == harmless
+
+
+def test_the_last_assignment_of_an_export_counts() -> None:
+    """It used to be ignored if it restored the variable's earlier value."""
+    harmless: list[Call] = ["d=.; export d=. d=src; grep -r x $d", "d=src; export d=. e=$d; grep -r x $e"]
+    calls: list[Call] = ["d=.; export d=src d=.; grep -r x $d", "d=src; export d=. d+=/; grep -r x $d"]
+    assert list_running(calls + harmless, draft("everyday", f"run_folder: [{WORKSPACE}/.sluicegate]")) == harmless
 
 
 @each_profile

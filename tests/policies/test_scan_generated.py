@@ -95,6 +95,8 @@ def test_a_password_needs_no_punctuation_in_its_own_place(template: str) -> None
         "Login failed (Request ID: PvMw_VjBMjVdMz53WKIzP)",
         "Reset your password as shown in https://video.corp.io/watch?v=sXMSWhcHCf8",
         "user ann opened the document 1BxiMVs0XRA5nFMd",
+        "authlib/common/errors.py,sha256=L4_CDCQ7M08lrnM17QJWrLXoIeqatzRT6WcFno4FKtE,1667\n" * 2,
+        "github.com/sethvargo/go-password v0.2.0 h1:BTDl4CC/gjf/axHMaDQtw507ogrXLci6XRiLc7i/UHI=",
         "#ifdef CURL_DISABLE_VERBOSE_STRINGS",
     ],
 )

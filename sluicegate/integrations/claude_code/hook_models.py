@@ -147,6 +147,19 @@ class HookAnswer(HookResponseModel):
     """For the user: why the prompt is dropped."""
 
 
+def normalize_rejected_edit(tool_input: Any) -> dict[str, str]:
+    """Return the path of an edit as Claude Code has understood it, or no path at all if that is not certain.
+
+    Hooks get a call's arguments after Claude Code has corrected them, except for a call that it has rejected. For
+    example, it opens `.env` for `{"path": ".env "}`.
+    """
+    arguments = tool_input if isinstance(tool_input, dict) else {}
+    paths = [value for name, value in arguments.items() if "path" in name.lower() or "file" in name.lower()]
+    if len(paths) != 1 or not isinstance(paths[0], str) or not paths[0].isprintable():
+        return {}
+    return dict.fromkeys(("file_path", "notebook_path"), paths[0].strip())
+
+
 def extract_output(use: ToolUse) -> Any:
     """Return what the model would read of a call's output, parsed as JSON if the tool returned structured content."""
     output = use.tool_response

@@ -45,6 +45,7 @@ from sluicegate.integrations.claude_code.hook_models import (
     build_placeholder,
     build_replacement,
     extract_output,
+    normalize_rejected_edit,
 )
 from sluicegate.integrations.claude_code.tools import MCP, UNREVIEWED_TOPICS
 from sluicegate.policies.snapshot.subject import build_subject
@@ -71,6 +72,7 @@ UNREVIEWED_TAG: Final = "unreviewed_output"
 Drafted rules allow `Bash` and `Monitor` only with the tags that they list, so such a call waits."""
 _REJECTED_INPUT: Final = "<tool_use_error>"
 """How the result begins if Claude Code has rejected a call's input, which it does before the hook `PreToolUse`."""
+_EDITING_TOOLS: Final = ("Edit", "MultiEdit", "NotebookEdit")
 _PROMPTING_MODES: Final = ("default", "acceptEdits", "plan", "auto")
 _UNDECIDED: Final = ("waiting", "paused", "queued")
 
@@ -357,21 +359,20 @@ def _answers_guess_about_secret(ctx: RequestContext, event: HookEvent, use: Tool
 
     For example, it says that the old text is missing, or occurs twice. The gate has never seen such a call.
     """
-    is_rejected = isinstance(use.tool_response, str) and use.tool_response.startswith(_REJECTED_INPUT)
-    if not is_rejected or use.tool_name not in ("Edit", "MultiEdit", "NotebookEdit"):
+    response = use.tool_response if isinstance(use.tool_response, str) else ""
+    if use.tool_name not in _EDITING_TOOLS or not response.startswith(_REJECTED_INPUT):
         return False
+    if response.startswith(f"{_REJECTED_INPUT}InputValidationError"):
+        return False  # the arguments do not fit the tool's schema, so no file was read
     policy, agent_id = ctx.catalogue.policy, ctx.jobs.agent_id
     session = ctx.catalogue.select_needed(use.topic, _build_session(ctx, event), ctx.jobs.run_folders)
+    payload = normalize_rejected_edit(use.tool_input)
     subject = build_subject(
-        policy,
-        topic=use.topic,
-        agent_id=agent_id,
-        risk_tags=(),
-        payload=use.tool_input,
-        confidence=None,
-        session=session,
+        policy, topic=use.topic, agent_id=agent_id, risk_tags=(), payload=payload, confidence=None, session=session
     )
-    return "secrets" in subject.risk_tags and policy.judge(subject).decision in ("REQUIRE_APPROVAL", "DENY")
+    # A path that the gate cannot read may be that of a secret.
+    may_be_secret = "secrets" in subject.risk_tags or any(effect.kind == "unreadable" for effect in subject.effects)
+    return may_be_secret and policy.judge(subject).decision in ("REQUIRE_APPROVAL", "DENY")
 
 
 async def post_tool_batch(ctx: RequestContext, event: BatchEvent) -> HookAnswer:
@@ -385,13 +386,14 @@ async def post_tool_batch(ctx: RequestContext, event: BatchEvent) -> HookAnswer:
     for use in event.tool_calls:
         if (job := _get_started_job(ctx, event, use)) is None:
             if await ctx.jobs.run_in_thread(_answers_guess_about_secret, ctx, event, use):
-                _mark_turn_ended(answer)
+                ctx.jobs.prompts.end_turn(event.session_id)
             continue
         if job.succeeded is None:
             job = await _report_failure(ctx, job.job_id, NO_RESULT, interrupted=True, shown=use.tool_response)
         if job.succeeded is None or await _is_error_exposed(ctx, job):  # None: the report came too late
             _mark_turn_ended(answer)
-    return answer
+    # An answer stops only the subagent that it is for. Its parent would learn from that whether the guess was wrong.
+    return _mark_turn_ended(answer) if ctx.jobs.prompts.has_turn_ended(event.session_id) else answer
 
 
 async def _passes_review(ctx: RequestContext, event: HookEvent, notification: Notification) -> bool:
@@ -418,7 +420,11 @@ async def user_prompt_submit(ctx: RequestContext, event: PromptEvent) -> HookAns
     Task notifications pass this hook too. It cannot change them, so it drops those that review would redact or hold.
     It is also the last check of a deferred call, which gets no `PostToolBatch`.
     """
-    if (notification := parse_notification(event.prompt)) and not await _passes_review(ctx, event, notification):
+    if (notification := parse_notification(event.prompt)) is None:
+        ctx.jobs.prompts.begin_turn(event.session_id)
+    elif ctx.jobs.prompts.has_turn_ended(event.session_id):
+        return HookAnswer(decision="block", reason=EXPOSED)
+    elif not await _passes_review(ctx, event, notification):
         return HookAnswer(decision="block", reason=DROPPED)
     if event.prompt and event.agent_id is None and is_users_text(event.prompt):
         ctx.jobs.prompts.add(event.session_id, event.prompt)

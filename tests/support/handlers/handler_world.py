@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from sluicegate.grants.decision import EnforcedLimits
-from sluicegate.grants.outcomes import Finished
-from sluicegate.worker.attempts import Breach, build_finished
+from sluicegate.grants.outcomes import Breach, Finished
+from sluicegate.worker.attempts import build_finished
 from sluicegate.worker.handler.call import Call, CallMessage
 from sluicegate.worker.handler.process import HandlerProcess
 from sluicegate.worker.handler.sandbox import record_hidden_path
