@@ -1,4 +1,9 @@
-"""The log as the tree reads and writes it: in Kafka, or in a copy."""
+"""The two implementations of `LogAccess`, through which the tree's writer reads the log.
+
+The projector uses `KafkaAccess`. It falls back to the archive for records that Kafka has deleted by age, so that an old
+job still has a proof. `sluicegate audit job ID --proof FILE --log log.jsonl` uses `CopyAccess`. That class refuses to
+write, because a checkpoint that exists only in a copy could differ from the real log's and look like a fork.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +32,7 @@ if TYPE_CHECKING:
 
 USER: Final = "projector"
 GAP_MAX: Final = 2_000
-"""Up to this many offsets between two wanted records are read, too: that is quicker than a new connection."""
+"""Two wanted records that are at most this many offsets apart are read in one pass, which saves a new connection."""
 
 
 class KafkaAccess:
@@ -51,7 +56,7 @@ class KafkaAccess:
         self._metadata.poll(0)
         topics = fetch_topics(self._metadata.consumer, self._settings.tenant, USER)
         partitions = [(topic, partition) for topic, count in topics.items() for partition in range(count)]
-        ends = self._metadata.offsets_at(partitions, OFFSET_END)  # Kafka takes this time to mean the end
+        ends = self._metadata.offsets_at(partitions, OFFSET_END)  # As a timestamp, this asks for the end offset.
         if TREE_PARTITION not in ends or len(ends) < len(partitions):
             raise Unavailable(
                 f"Kafka does not say where each partition ends; if `{TREE}` is missing, run `sluicegate init`"
@@ -61,40 +66,54 @@ class KafkaAccess:
     def read(self, starts: Offsets, ends: Offsets) -> Iterator[Record]:
         """As `LogAccess.read`."""
         starts = dict(starts)
-        if self._is_first_read and TREE_PARTITION not in starts:  # later reads are never that far behind
-            archive, self._is_first_read = SegmentArchive(self._settings.archive_path), False
-            for partition in [at for at, start in starts.items() if start < archive.get_end_offset(at)]:
-                first = max(starts[partition], self._metadata.fetch_offset_range(*partition)[0])
-                yield from archive.records(partition, starts[partition], first)
-                starts[partition] = first
+        # Only the first read of the other topics can be so far behind that Kafka has deleted what it needs.
+        if self._is_first_read and TREE_PARTITION not in starts:
+            archive = SegmentArchive(self._settings.archive_path)
+            self._is_first_read = False
+            archived = [partition for partition, start in starts.items() if start < archive.get_end_offset(partition)]
+            for partition in archived:
+                oldest_in_kafka = self._metadata.fetch_offset_range(*partition)[0]
+                kafka_start = max(starts[partition], oldest_in_kafka)
+                yield from archive.records(partition, starts[partition], kafka_start)
+                starts[partition] = kafka_start
         yield from read_from(self._settings, starts, ends, user=USER)
 
     def get_records(self, positions: Collection[Position]) -> dict[Position, Record]:
         """As `LogAccess.get_records`."""
-        wanted, waiting, found = set(positions), sorted(positions), dict[Position, Record]()
-        while waiting:
+        wanted = set(positions)
+        unread = sorted(positions)
+        found: dict[Position, Record] = {}
+        while unread:
+            # Each pass reads one span per partition. The span grows until the next wanted record is too far away.
             starts: dict[Partition, int] = {}
             ends: dict[Partition, int] = {}
-            for topic, partition, offset in waiting:
-                if offset <= ends.get((topic, partition), offset) + GAP_MAX:
+            for topic, partition, offset in unread:
+                span_end = ends.get((topic, partition), offset)
+                if offset <= span_end + GAP_MAX:
                     starts.setdefault((topic, partition), offset)
                     ends[topic, partition] = offset + 1
-            records = read_from(self._settings, starts, ends, user=USER)
-            found |= {get_position(record): record for record in records if get_position(record) in wanted}
-            waiting = [position for position in waiting if position[2] >= ends[position[:2]]]
-        if missing := wanted - found.keys():
+            for record in read_from(self._settings, starts, ends, user=USER):
+                if get_position(record) in wanted:
+                    found[get_position(record)] = record
+            unread = [
+                (topic, partition, offset) for topic, partition, offset in unread if offset >= ends[topic, partition]
+            ]
+
+        missing = wanted - found.keys()
+        if missing:
             archive = SegmentArchive(self._settings.archive_path)
-            archived = (
-                one for topic, partition, at in missing for one in archive.records((topic, partition), at, at + 1)
-            )
-            found |= {get_position(record): record for record in archived}
+            for topic, partition, offset in missing:
+                for record in archive.records((topic, partition), offset, offset + 1):
+                    found[get_position(record)] = record
         return found
 
     def write(self, event: Event, signer: Ed25519Signer) -> Record:
         """As `LogAccess.write`."""
         self._publisher = self._publisher or Publisher(self._settings, USER)
-        tenant, value = self._settings.tenant, self._codec.encode(event)
-        topic, key, record_id = to_kafka_name(tenant, TREE), tenant.encode(), f"tree-{uuid.uuid4().hex}"
+        topic = to_kafka_name(self._settings.tenant, TREE)
+        key = self._settings.tenant.encode()
+        value = self._codec.encode(event)
+        record_id = f"tree-{uuid.uuid4().hex}"
         headers = build_signed_headers(signer, topic, event, record_id, wall_clock.now_ms(), key, value)
         written = self._publisher.publish(TREE, key, value, headers)
         return Record(*TREE_PARTITION, written.offset, key, value, headers, written.timestamp_ms)

@@ -1,7 +1,11 @@
-"""Under which names the records of a proof are found again. Pure.
+"""Give records the names under which a proof finds them again.
 
-Only what steps and operators wrote is indexed, so no agent can put a record into the proof of another's job. An input,
-such as an intent or a verdict, is found as the cause of its answer.
+For example, the gate's `Decision` about the job `refund-17` is named `job/refund-17`, and an operator's command that
+activates a policy is named both `activations` and `activation/<digest>`.
+
+Agents must not be able to put a record into the proof of another agent's job, so the topics that they write are not
+indexed. An input, such as an intent or a verdict, gets into a proof only as the cause of the event that answers it.
+This module is pure.
 """
 
 from __future__ import annotations
@@ -28,14 +32,18 @@ INDEXED_TOPICS: Final = (*_FROM_STEPS, *_FROM_OPERATORS)
 _LEFT_OUT: Final = frozenset(
     kind.__name__ for kind in (ev.Acknowledged, ev.AttemptOpened, ev.AttemptRenewed, ev.Noted, ev.Parked, ev.Repeated)
 )
-"""They say nothing that another event does not."""
+"""Event classes that are not indexed, because other events already have the same information."""
 _MINOR: Final = (ev.Refused, ev.Handled, ev.NotWithdrawn, ev.Answered, ev.Alarmed)
-"""Others, or the passing of time, can cause any number of these, so a proof has only the first ones."""
+"""Event classes that are always minor; see `IndexEntry`."""
 ACTIVATIONS: Final = "activations"
 
 
 class IndexEntry(NamedTuple):
-    """One name of a record."""
+    """One name of a record.
+
+    A record is *minor* if other people, or the passing of time, can cause any number of its kind, such as refusals. A
+    proof has only the first minor records, so that nobody can make a job too large to prove.
+    """
 
     name: str
     is_minor: bool = False
@@ -46,15 +54,16 @@ class Indexer:
 
     def __init__(self, codec: Codec, tenant: str, trusted: Mapping[str, Ed25519Verifier]) -> None:
         self._codec, self._tenant = codec, tenant
-        self._keys = list_keys_ever(trusted)
+        self._key_sets = list_keys_ever(trusted)
+        """The keys that were valid after 0, 1, 2 and more renewals."""
 
     def list_entries(self, record: Record) -> list[IndexEntry]:
         """Return the names of a record; none for most."""
         if record.topic not in INDEXED_TOPICS:
             return []
         try:
-            name = self._codec.get_version(record.value).name
-            if name in _LEFT_OUT or not topics.is_allowed_on_topic(name, record.topic):
+            class_name = self._codec.get_version(record.value).name
+            if class_name in _LEFT_OUT or not topics.is_allowed_on_topic(class_name, record.topic):
                 return []
             event = self._codec.decode(record.value)
         except Undecodable:
@@ -65,25 +74,35 @@ class Indexer:
             return self._name_renewal(record, event)
         if self._is_operator_signed(record):
             return [IndexEntry(name) for name in _name_operator_event(event)]
-        # People and enrolled hosts write here, too. Their keys are checked with the proof.
-        return (
-            [IndexEntry(name, is_minor=True) for name in _name_command(event)] if isinstance(event, ev.Command) else []
-        )
+        if isinstance(event, ev.Command):
+            # People and enrolled hosts also write commands. Their signatures are checked when the proof is checked.
+            return [IndexEntry(name, is_minor=True) for name in _name_command(event)]
+        return []
 
     def _name_renewal(self, record: Record, event: ev.KeysRenewed) -> list[IndexEntry]:
-        """Name a renewal that the key before it has signed, by whether it leads to our own next key."""
-        if not 0 < event.number < len(self._keys):
+        """Name a renewal of the tenant's keys, if the keys that it replaces have signed it.
+
+        The name ends in `own` if the renewal leads to the keys that we trust. It ends in `other` if it leads to
+        different keys, as a thief's renewal does.
+        """
+        if not 0 < event.number < len(self._key_sets):
             return []
-        if check_renewal_signer(self._tenant, record, event, self._keys[event.number - 1].get) is not None:
+        if check_renewal_signer(self._tenant, record, event, self._key_sets[event.number - 1].get) is not None:
             return []
-        is_own = event.operator_key == base64.b64encode(self._keys[event.number][ROOT_OPERATOR].public).decode()
-        return [IndexEntry(f"renewal/{event.number}/{'own' if is_own else 'other'}")]
+        trusted_key = self._key_sets[event.number][ROOT_OPERATOR]
+        is_own = event.operator_key == base64.b64encode(trusted_key.public).decode()
+        whose = "own" if is_own else "other"
+        return [IndexEntry(f"renewal/{event.number}/{whose}")]
 
     def _is_operator_signed(self, record: Record) -> bool:
+        """Return whether an operator has signed a record, with a current or a former key."""
         topic = topics.to_kafka_name(self._tenant, record.topic)
-        return dict(record.headers).get(KEY_ID, b"").startswith(b"operator/") and any(
+        key_id = dict(record.headers).get(KEY_ID, b"")
+        if not key_id.startswith(b"operator/"):
+            return False
+        return any(
             check_signature(record.headers, topic, record.key, record.value, keys.get).code is None
-            for keys in self._keys
+            for keys in self._key_sets
         )
 
 
@@ -96,8 +115,10 @@ def _is_minor(event: ev.Event) -> bool:
 
 
 def _name_step_event(record: Record, event: ev.Event) -> Iterator[str]:
-    is_a_claim = isinstance(event, ev.Refused) and not event.authenticated and record.topic == topics.DECISIONS
-    if (job_id := getattr(event, "job_id", None)) and not is_a_claim:
+    # Anybody can put any job id into an unsigned intent, so its refusal must not count as a record of that job.
+    is_unverified = isinstance(event, ev.Refused) and not event.authenticated and record.topic == topics.DECISIONS
+    job_id = getattr(event, "job_id", None)
+    if job_id and not is_unverified:
         yield f"job/{job_id}"
     if isinstance(event, (ev.RequestOpened, ev.RequestEscalated, ev.VerdictAccepted, ev.Resolved)):
         yield f"approval/{event.request_id}"

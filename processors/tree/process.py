@@ -1,6 +1,11 @@
-"""Runs the tree in threads of the projector, which may read every topic, and answers requests for proofs.
+"""Run the tree in background threads of the projector, and answer HTTP requests for checkpoints and proofs.
 
-Nothing here is on the path of a job, and a failure stops neither jobs nor the copy to ClickHouse.
+A record is protected only once a checkpoint covers it. So one thread updates the tree every five seconds, and a second
+thread sends each new checkpoint to the witness, if one is configured. Two gauges show when either falls behind. A
+request such as `GET /proof?job=refund-17` first updates the tree, and its proof is checked before it is returned.
+
+The tree runs in the projector because the projector may read every topic. No job waits for the tree, and a failure here
+stops neither jobs nor the copy to ClickHouse.
 """
 
 from __future__ import annotations
@@ -45,7 +50,10 @@ FaultFinder = Callable[[Proof, Sequence[NoteKey]], list[str]]
 
 
 class TreeService:
-    """The tree of one tenant, for any thread. Raises BadInput without the log's key, and as `TreeStore`."""
+    """The tree of one tenant, behind a lock so that any thread can use it.
+
+    Creating it raises BadInput if the log's key is missing, and whatever `TreeStore` raises.
+    """
 
     def __init__(self, settings: Settings, find_faults: FaultFinder) -> None:
         self._settings, self._find_faults = settings, find_faults
@@ -58,33 +66,42 @@ class TreeService:
         self.checkpoint = ("", 0)
         """The last checkpoint, and its size."""
         self.signed_at = self.witnessed_at = time.monotonic()
-        """When all of the log was last found to be signed, and when the witness last had that checkpoint."""
+        """When the whole log was last known to be signed, and when the witness last had the newest checkpoint."""
         self.has_kafka = True
-        """False from a question that Kafka has not answered until the next one that it has."""
+        """Whether Kafka has answered the most recent request."""
 
     @contextmanager
     def use_current(self) -> Iterator[TreeWriter]:
-        """Give the tree, with everything that the log has now. Raises Unavailable."""
+        """Update the tree and yield its writer, holding the lock for the ``with`` block. Raises Unavailable."""
         if not self._lock.acquire(timeout=BUSY_SEC_MAX):
             raise Unavailable("the projector is still adding the log to its tree; try again later")
         try:
             began = time.monotonic()
-            if new_keys := load_new_pool_keys(self._settings, self._trusted):
-                self._trusted, self._writer = self._trusted | new_keys, None  # a new writer lists them in the log
-            if self.store.damaged:  # a new writer rebuilds it
-                self.checkpoint = ("", 0)  # so that the witness asks for no node before the tree has it again
+            new_keys = load_new_pool_keys(self._settings, self._trusted)
+            if new_keys:
+                self._trusted = self._trusted | new_keys
+                self._writer = None  # Only a new writer lists the keys in the log again.
+            if self.store.damaged:
+                # A new writer rebuilds the store. Until then, the witness thread must not ask the store for nodes.
+                self.checkpoint = ("", 0)
                 self._disconnect()
             try:
-                self._access = self._access or KafkaAccess(self._settings, self._codec)
-                parts = (self._codec, self._settings.tenant, self._trusted, self._signer)
-                self._writer = self._writer or TreeWriter(self._access, self.store, *parts)
-                self.has_kafka = True  # a new writer has asked; catching up may take long
+                if self._access is None:
+                    self._access = KafkaAccess(self._settings, self._codec)
+                if self._writer is None:
+                    self._writer = TreeWriter(
+                        self._access, self.store, self._codec, self._settings.tenant, self._trusted, self._signer
+                    )
+                # Creating a writer has reached Kafka. Record that now, because the update may take a long time.
+                self.has_kafka = True
                 self._writer.update()
             except BaseException as error:
-                self.has_kafka = isinstance(error, DamagedState) or not isinstance(error, Unavailable)
+                is_kafka_unavailable = isinstance(error, Unavailable) and not isinstance(error, DamagedState)
+                self.has_kafka = not is_kafka_unavailable
                 self._disconnect()
                 raise
-            self.checkpoint, self.signed_at = (self._writer.state.checkpoint, self._writer.state.signed_size), began
+            self.checkpoint = (self._writer.state.checkpoint, self._writer.state.signed_size)
+            self.signed_at = began
             yield self._writer
         finally:
             self._lock.release()
@@ -97,7 +114,7 @@ class TreeService:
     def answer(self, request: Request) -> Reply:
         """Answer an authorised `GET /version`, `/checkpoint`, or `/proof` with `job`, `agent` and `content`."""
         path, _, query = request.target.partition("?")
-        given = dict(parse_qsl(query))
+        parameters = dict(parse_qsl(query))
         if path == "/version":
             return build_json_reply(HTTPStatus.OK, {"logic_version": LOGIC_VERSION})
         try:
@@ -105,7 +122,7 @@ class TreeService:
                 if path == "/checkpoint":
                     return build_json_reply(HTTPStatus.OK, {"checkpoint": writer.state.checkpoint})
                 proof = build_proof(
-                    writer, given.get("job", ""), given.get("agent", ""), with_content="content" in given
+                    writer, parameters.get("job", ""), parameters.get("agent", ""), with_content="content" in parameters
                 )
             self._check_proof(proof, writer.keys)
         except NoSuchJob as error:
@@ -115,13 +132,13 @@ class TreeService:
         return Reply(HTTPStatus.OK, proof.encode(), {"Content-Type": "application/json"})
 
     def _check_proof(self, proof: Proof, keys: Sequence[NoteKey]) -> None:
-        """Raise Unavailable for a proof that its reader would take for a forgery.
+        """Raise Unavailable if the proof would fail `verify --proof`, because its reader would take it for a forgery.
 
-        Partitions have no common end: an open transaction holds one back, so a checkpoint can have the effect of a
-        record without that record.
+        That can happen to an honest log. An open transaction holds back one partition while the others advance, so a
+        checkpoint can cover an event without covering the input that caused it.
         """
         if faults := self._find_faults(proof, keys):
-            # Not in the answer: a fault may name a verdict, which a blind second reviewer must not learn.
+            # The faults are only logged. They may name a verdict, which a blind second reviewer must not learn.
             log.warning("no proof of job `%s`: %s", escape_line(proof.job_id), "; ".join(faults))
             raise Unavailable(
                 "the signed records of this job do not fit together; Kafka may still hold some back, so try again "
@@ -134,7 +151,7 @@ class TreeService:
             access.close()
 
     def close(self) -> None:
-        """Release the connections and the store, unless a thread still works; the process ends anyway."""
+        """Release the connections and the store. If a thread is still using them, leave that to the process's exit."""
         if self._lock.acquire(blocking=False):
             self._disconnect()
             self.store.close()
@@ -142,11 +159,11 @@ class TreeService:
 
 @contextmanager
 def running_tree(settings: Settings, find_faults: FaultFinder) -> Iterator[TreeService]:
-    """Keep the tree current, and its witness informed, during a ``with`` block. Raises as `TreeService`."""
+    """Keep the tree and its witness up to date during a ``with`` block. Raises the same errors as `TreeService`."""
     stop = threading.Event()
     with closing(TreeService(settings, find_faults)) as service:
-        signed, witnessed = _get_gauges()
-        signed.set_function(lambda: time.monotonic() - service.signed_at)
+        checkpoint_delay, witness_delay = _get_gauges()
+        checkpoint_delay.set_function(lambda: time.monotonic() - service.signed_at)
 
         def keep_current() -> None:
             _repeat(service.update, stop, "no checkpoint can be signed")
@@ -156,7 +173,7 @@ def running_tree(settings: Settings, find_faults: FaultFinder) -> Iterator[TreeS
         thread = threading.Thread(target=keep_current, name="tree", daemon=True)
         thread.start()
         if settings.witness_url:
-            witnessed.set_function(lambda: time.monotonic() - service.witnessed_at)
+            witness_delay.set_function(lambda: time.monotonic() - service.witnessed_at)
             arguments = (_make_sender(settings.witness_url, service), stop, "the checkpoint was not sent")
             threading.Thread(target=_repeat, args=arguments, name="witness", daemon=True).start()
         try:
@@ -167,14 +184,17 @@ def running_tree(settings: Settings, find_faults: FaultFinder) -> Iterator[TreeS
 
 
 def _make_sender(url: str, service: TreeService) -> Callable[[], None]:
+    """Return a function that sends the service's newest checkpoint to the witness, unless the witness has it."""
     from sluicegate.processors.tree.witness import Witness
 
     witness = Witness(url)
 
     def send() -> None:
-        began, (checkpoint, size) = time.monotonic(), service.checkpoint
+        began = time.monotonic()
+        checkpoint, size = service.checkpoint
         if checkpoint and size != witness.size:
             witness.send(checkpoint, size, service.store.get_node)
+        # If the witness has had a checkpoint and we now have none, the store is being rebuilt. That counts as delay.
         if checkpoint or not witness.size:
             service.witnessed_at = began
 
@@ -182,7 +202,7 @@ def _make_sender(url: str, service: TreeService) -> Callable[[], None]:
 
 
 def _repeat(work: Callable[[], None], stop: threading.Event, failure: str) -> None:
-    """Call ``work`` every `UPDATE_EVERY_SEC`. An error is logged when it is new."""
+    """Call ``work`` every `UPDATE_EVERY_SEC` until ``stop`` is set. An error that repeats is logged only once."""
     last_error = ""
     while not stop.is_set():
         began = time.monotonic()

@@ -1,4 +1,12 @@
-"""The file that proves one job, and how its records are chosen. docs/proofs.md describes the format."""
+"""Build the proof of one job: a file that lets an outsider check the job without access to the log.
+
+For example, the proof of a refund that one reviewer approved has the intent, the decision, the request, the signed
+verdict, the grant and the result, and also the policy and the command that activated it. Each record comes with its
+audit path (RFC 6962, section 2.1.1), so nobody can change or invent a record. The log's key also signs the file as a
+whole, so nobody who forwards it can drop an inconvenient record.
+
+This module selects the records. `processors/verify/proof.py` checks a proof, and docs/proofs.md describes the format.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +42,7 @@ RECORDS_MAX: Final = 1_000
 """The most records under one name. A job with more has no proof."""
 MINOR_RECORDS_MAX: Final = 100
 ACTIVATIONS_MAX: Final = 5
-"""How many policies a proof has that were activated while a request was open; they may name its reviewers."""
+"""How many of the activations before a verdict go into a proof. A newer policy may have added the reviewer."""
 UNSIGNED_FIELDS: Final = ("signature", "payloads")
 
 
@@ -68,8 +76,12 @@ class OpenPayload(msgspec.Struct, forbid_unknown_fields=True):
 class Proof(msgspec.Struct, forbid_unknown_fields=True):
     """The records of one job, each with the proof that it is in the tree of ``checkpoint``.
 
-    ``keys`` are as in `KeysListed`, and ``schemas`` by the ids in the records. With ``signature`` the log's key vouches
-    for all of it, so that nobody on the way can leave a record out. ``payloads`` are by job hash, which binds them.
+    Attributes:
+        keys: The tenant's public keys, as in `KeysListed`.
+        schemas: The Avro schemas, by the schema ids that the records use.
+        is_shortened: Whether minor records, such as refusals, were left out because there were too many.
+        signature: The log key's signature over all fields except this one and ``payloads``.
+        payloads: Decrypted payloads by job hash. They need no signature, because the job hash identifies them.
     """
 
     format: str
@@ -84,13 +96,11 @@ class Proof(msgspec.Struct, forbid_unknown_fields=True):
     payloads: dict[str, OpenPayload] = {}
 
     def build_statement(self) -> str:
-        """Return the text that ``signature`` signs."""
-        fields = {
-            name: value
-            for name, value in msgspec.json.decode(msgspec.json.encode(self)).items()
-            if name not in UNSIGNED_FIELDS
-        }
-        return f"{FORMAT}\n{base64.b64encode(hashlib.sha256(rfc8785.dumps(fields)).digest()).decode()}\n"
+        """Return the text that ``signature`` signs: the format, and a hash of the canonical JSON (RFC 8785)."""
+        document = msgspec.json.decode(msgspec.json.encode(self))
+        signed_fields = {name: value for name, value in document.items() if name not in UNSIGNED_FIELDS}
+        digest = hashlib.sha256(rfc8785.dumps(signed_fields)).digest()
+        return f"{FORMAT}\n{base64.b64encode(digest).decode()}\n"
 
     def encode(self) -> bytes:
         """Return the content of the file."""
@@ -122,14 +132,24 @@ def build_proof(writer: TreeWriter, job_id: str, agent_id: str = "", *, with_con
                 "this job is not encrypted, so its proof would show payload and output; "
                 "only `sluicegate audit job ID --proof FILE --payload` makes it"
             )
-        get_node, records, schemas = cache(store.get_node), [], {}
+        get_node = cache(store.get_node)  # The audit paths of one job share most of their nodes.
+        records: list[ProvenRecord] = []
+        schemas: dict[str, Any] = {}
         for record in sorted((record for record, _ in selection.found.values()), key=get_position):
             leaf = store.find_leaf(get_position(record)) or 0
             path = prove_inclusion(get_node, leaf, state.signed_size)
-            fields = {
-                name: getattr(record, name) for name in ("topic", "partition", "offset", "timestamp_ms", "key", "value")
-            }
-            records.append(ProvenRecord(**fields, headers=list(record.headers), leaf=leaf, path=path))
+            proven = ProvenRecord(
+                topic=record.topic,
+                partition=record.partition,
+                offset=record.offset,
+                timestamp_ms=record.timestamp_ms,
+                key=record.key,
+                value=record.value,
+                headers=list(record.headers),
+                leaf=leaf,
+                path=path,
+            )
+            records.append(proven)
             schemas[str(read_schema_id(record.value))] = load_schema(writer.codec.get_version(record.value))
     proof = Proof(
         FORMAT, job_id, agent_id, state.checkpoint, writer.public_keys, schemas, records, selection.is_shortened
@@ -155,6 +175,8 @@ class _Selection:
         return [event for _, event in self.found.values() if isinstance(event, cls)]
 
     def _find(self, name: str, since: int = 0) -> list[Position]:
+        """Return the positions of the records with this name. Raises BadInput if there are too many for a proof."""
+        # Asking for one more than the limit shows whether the limit is exceeded.
         main = self._store.find_first(name, RECORDS_MAX + 1, since=since)
         minor = self._store.find_first(name, MINOR_RECORDS_MAX + 1, minor=True, since=since)
         if len(main) > RECORDS_MAX:
@@ -164,8 +186,12 @@ class _Selection:
 
     def _add(self, positions: Iterable[Position]) -> None:
         """Add those of these records that the checkpoint covers."""
-        leaves = {position: self._store.find_leaf(position) for position in positions if position not in self.found}
-        wanted = [at for at, leaf in leaves.items() if leaf is not None and leaf < self._writer.state.signed_size]
+        new_positions = dict.fromkeys(position for position in positions if position not in self.found)
+        wanted: list[Position] = []
+        for position in new_positions:
+            leaf = self._store.find_leaf(position)
+            if leaf is not None and leaf < self._writer.state.signed_size:
+                wanted.append(position)
         records = self._writer.access.get_records(wanted) if wanted else {}
         for position in wanted:
             if position not in records:
@@ -174,15 +200,16 @@ class _Selection:
                     f"the record at {place} is in the tree, but neither in Kafka nor in the archive; "
                     "run `sluicegate verify`"
                 )
-            if (event := self._writer.codec.decode_or_none(records[position].value)) is not None:
+            event = self._writer.codec.decode_or_none(records[position].value)
+            if event is not None:
                 self.found[position] = records[position], event
 
     def add_job(self, job_id: str, agent_id: str) -> str:
         """Add what steps wrote about a job, and return its agent."""
         self._add(self._find(f"job/{job_id}"))
-        agents = {event.agent_id for event in self._list(ev.SubmissionEvent)} or {
-            event.agent_id for event in self._list(ev.Refused) if event.authenticated
-        }
+        agents = {event.agent_id for event in self._list(ev.SubmissionEvent)}
+        if not agents:  # A job that was only ever refused has a proof, too.
+            agents = {event.agent_id for event in self._list(ev.Refused) if event.authenticated}
         if not agent_id and len(agents) > 1:
             names = escape_line(", ".join(sorted(agents)))
             raise BadInput(f"several agents have a job `{escape_line(job_id)}`; name one with --agent: {names}")
@@ -193,6 +220,7 @@ class _Selection:
                 f"the signed log has no job `{escape_line(job_id)}`{whose}; of a workflow run, "
                 "each step's job has a proof"
             )
+        # Other agents may have used the same job id. Some events of the desk name only the request, not the agent.
         requests = {event.request_id for event in self._list(ev.RequestOpened) if event.agent_id == agent_id}
         self.found = {
             position: (record, event)
@@ -202,81 +230,121 @@ class _Selection:
         return agent_id
 
     def add_context(self, job_id: str, agent_id: str) -> None:
-        """Add what the job's events rest on: permits, commands, inputs, policies, logins and enrolments."""
+        """Add the records that the job's events depend on: permits, commands, inputs, policies, logins and enrolments.
+
+        The order matters, because each stage looks at the records that the earlier stages have added.
+        """
         decisions = self._list(ev.Decision)
-        names = [
-            *(f"approval/{permit_id}" for decision in decisions for permit_id in decision.permit_ids),
-            *(f"command/{decision.break_glass}" for decision in decisions if decision.break_glass),
-            *(f"scope/{scope}" for scope in (f"job:{job_id}", format_job_scope(agent_id, job_id))),
-        ]
-        self._add([*(position for name in names for position in self._find(name)), *self._iter_causes()])
+        names = [f"approval/{permit_id}" for decision in decisions for permit_id in decision.permit_ids]
+        names += [f"command/{decision.break_glass}" for decision in decisions if decision.break_glass]
+        names += [f"scope/job:{job_id}", f"scope/{format_job_scope(agent_id, job_id)}"]
+        named_positions = [position for name in names for position in self._find(name)]
+        self._add([*named_positions, *self._iter_causes()])
         self._add(self._iter_delegations())
         self._add([*self._iter_causes(), *self._iter_activations()])
-        digests = {getattr(event, "policy_digest", None) for _, event in self.found.values()}
-        activations = [command for command in self._list(ev.Command) if command.kind == "activate"]
-        self._add(
-            [
-                *(
-                    position
-                    for digest in digests
-                    for position in self._store.find_first(f"snapshot/{digest}", ACTIVATIONS_MAX)
-                ),
-                *(position for command in activations for position in self._find(f"command/{command.command_id}")),
-            ]
-        )
+        self._add(self._iter_policies())
         self._add(self._iter_logins())
         self._add(self._iter_causes())
-        signers = {dict(record.headers).get(KEY_ID, b"").decode(errors="replace") for record, _ in self.found.values()}
-        member_ids = {key_id.partition(MEMBER_SEPARATOR)[2] for key_id in signers} - {""}
-        self._add(position for member_id in member_ids for position in self._find(f"member/{member_id}"))
+        self._add(self._iter_enrolments())
+
+    def _iter_policies(self) -> Iterator[Position]:
+        """Yield the snapshot of every policy that a record names, and the sign-offs of every activation."""
+        digests = {getattr(event, "policy_digest", None) for _, event in self.found.values()}
+        for digest in digests:
+            yield from self._store.find_first(f"snapshot/{digest}", ACTIVATIONS_MAX)
+        for command in self._list(ev.Command):
+            if command.kind == "activate":
+                yield from self._find(f"command/{command.command_id}")
+
+    def _iter_enrolments(self) -> Iterator[Position]:
+        """Yield the enrolment and the revocation of every enrolled host that has signed one of the records."""
+        member_ids: set[str] = set()
+        for record, _ in self.found.values():
+            key_id = dict(record.headers).get(KEY_ID, b"").decode(errors="replace")
+            _, _, member_id = key_id.partition(MEMBER_SEPARATOR)
+            if member_id:
+                member_ids.add(member_id)
+        for member_id in member_ids:
+            yield from self._find(f"member/{member_id}")
 
     def has_overruled_event(self) -> bool:
         """Return whether a step wrote one of the records between a thief's renewal of the keys and the owner's."""
-        offsets = {event.control_offset for event in self._list(ev.Journal)}
+        control_offsets = {event.control_offset for event in self._list(ev.Journal)}
         for number in range(1, len(self._writer.keys)):
-            other, own = (self._store.find_first(f"renewal/{number}/{whose}", 1) for whose in ("other", "own"))
-            if other and own and any(other[0][2] <= offset < own[0][2] for offset in offsets):
+            by_thief = self._store.find_first(f"renewal/{number}/other", 1)
+            by_owner = self._store.find_first(f"renewal/{number}/own", 1)
+            if not by_thief or not by_owner:
+                continue
+            _, _, stolen_at = by_thief[0]
+            _, _, overruled_at = by_owner[0]
+            if any(stolen_at <= offset < overruled_at for offset in control_offsets):
                 return True
         return False
 
     def _iter_causes(self) -> Iterator[Position]:
-        """A raw output never leaves, and what was refused may be anything."""
+        """Yield the input that caused each event.
+
+        Raw outputs are left out because they have not been reviewed. Refused inputs are left out because they can
+        contain anything.
+        """
         for _, event in self.found.values():
             cause = getattr(event, "cause", None)
             if cause is not None and cause.topic != OUTPUTS and not isinstance(event, ev.Refused):
                 yield cause.topic, cause.partition, cause.offset
 
     def _iter_delegations(self) -> Iterator[Position]:
+        """For each verdict by a deputy, yield the last delegation to that deputy before the verdict."""
         for record, event in self.found.values():
             if isinstance(event, ev.VerdictAccepted) and event.acting_for is not None:
                 yield from self._store.find_last(f"delegation/{event.acting_for}/{event.approver_id}", 1, record.offset)
 
     def _iter_activations(self) -> Iterator[Position]:
+        """Yield the commands that activated the policies which are needed to check the events."""
         for decision in self._list(ev.Decision):
             yield from self._store.find_last(f"activation/{decision.policy_digest}", 1, decision.control_offset)
         for record, event in self.found.values():
-            if isinstance(event, ev.Command) and event.kind == "break_glass":  # for how long it could be opened then
+            if isinstance(event, ev.Command) and event.kind == "break_glass":
+                # The policy at that time limits how long emergency access may last.
                 yield from self._store.find_last(ACTIVATIONS, 1, record.offset)
             elif isinstance(event, (ev.DutyChanged, ev.PermitCommandAccepted, ev.RequestEscalated)):
-                # For the signer's key then, and for the queue above.
+                # The policy at that time has the signer's key, and names the queue to which a request escalates.
                 yield from self._store.find_last(ACTIVATIONS, 1, event.control_offset)
             elif isinstance(event, (ev.Held, ev.Compared)) and event.cause.topic == RESULTS:
-                yield from self._store.find_last(ACTIVATIONS, 1, event.control_offset)  # whether a retry was safe
+                # The policy at that time says whether the job was safe to retry.
+                yield from self._store.find_last(ACTIVATIONS, 1, event.control_offset)
         for verdict in self._list(ev.VerdictAccepted):
-            requests = self._list(ev.ApprovalRequest)  # a second review has none of its own
-            for request in [one for one in requests if one.request_id == verdict.request_id] or requests:
-                own = self._store.find_last(f"activation/{request.policy_digest}", 1, verdict.control_offset)
-                latest = self._store.find_last(ACTIVATIONS, ACTIVATIONS_MAX, verdict.control_offset)
-                yield from (position for position in (*own, *latest) if own and position >= own[0])
+            yield from self._iter_verdict_activations(verdict)
+
+    def _iter_verdict_activations(self, verdict: ev.VerdictAccepted) -> Iterator[Position]:
+        """Yield the activation of the request's policy, and the last activations between that and the verdict."""
+        all_requests = self._list(ev.ApprovalRequest)
+        requests = [request for request in all_requests if request.request_id == verdict.request_id]
+        if not requests:  # A second review has no request record of its own.
+            requests = all_requests
+        for request in requests:
+            activations = self._store.find_last(f"activation/{request.policy_digest}", 1, verdict.control_offset)
+            if not activations:
+                continue
+            request_activation = activations[0]
+            yield request_activation
+            latest = self._store.find_last(ACTIVATIONS, ACTIVATIONS_MAX, verdict.control_offset)
+            yield from (position for position in latest if position >= request_activation)
 
     def _iter_logins(self) -> Iterator[Position]:
-        """Yield the last login at the OIDC provider of all who gave a verdict or a permit, or were stood in for."""
+        """Yield the last OIDC login of everybody who gave a verdict or a permit, or for whom a deputy acted."""
         policies = [compile_snapshot(event.digest, event.documents) for event in self._list(ev.SnapshotPublished)]
         for record, event in self.found.values():
-            people = (event.approver_id, event.acting_for) if isinstance(event, ev.VerdictAccepted) else ()
-            people = (event.by, None) if isinstance(event, ev.PermitCommandAccepted) else people
+            people: list[str | None] = []
+            if isinstance(event, ev.VerdictAccepted):
+                people = [event.approver_id, event.acting_for]
+            elif isinstance(event, ev.PermitCommandAccepted):
+                people = [event.by]
             for person in filter(None, people):
-                entries = filter(None, (policy.get_reviewer(person) for policy in policies))
-                ids = {person, *(derive_person_id(entry.subject) for entry in entries if entry.subject)}
-                for name in ids:
-                    yield from self._store.find_last(f"login/{name}", 1, record.offset)
+                # A login is indexed under an id derived from the OIDC subject, which a policy may map to a name.
+                person_ids = {person}
+                for policy in policies:
+                    reviewer = policy.get_reviewer(person)
+                    if reviewer is not None and reviewer.subject:
+                        person_ids.add(derive_person_id(reviewer.subject))
+                for person_id in person_ids:
+                    yield from self._store.find_last(f"login/{person_id}", 1, record.offset)

@@ -1,14 +1,20 @@
-"""What the topic `log.tree` says: which records are leaves, and in which order. Pure.
+"""The rules by which the records of `log.tree` define the Merkle tree: which records are leaves, and in which order.
 
-The tree is the fold of that topic, so Kafka's order decides and no process does. A batch counts only if it begins where
-the tree ends, and a checkpoint is signed only for a tree that the topic already has. So two projectors, or one that is
-killed and whose write arrives late, never sign two different trees.
+The rules prevent a fork, which is two different signed trees of the same size. The tree is the result of applying the
+records of `log.tree` one by one, so Kafka's order decides what it contains, and no process does. A batch of leaves
+counts only if it begins exactly where the tree ends. For example, two projectors both see a tree of 100 leaves:
+
+    offset 7: TreeExtended(first_leaf=100, 3 leaves)    counts; the tree now has 103 leaves
+    offset 8: TreeExtended(first_leaf=100, 5 leaves)    ignored, because the tree no longer ends at 100
+
+A checkpoint is signed only for a tree that the topic already has. So neither a second projector nor the late write of a
+killed projector can cause a fork. This module is pure.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import accumulate, groupby, pairwise
+from itertools import accumulate, pairwise
 from typing import NamedTuple
 
 import msgspec
@@ -32,20 +38,24 @@ class Leaf(NamedTuple):
 
 
 class TreeState(msgspec.Struct):
-    """The tree after some records of `log.tree`. ``ends`` has, by partition, the offset after its last leaf."""
+    """The tree after some records of `log.tree` have been applied."""
 
     size: int = 0
+    """The number of leaves."""
     subtrees: list[bytes] = []
+    """The root hashes of the complete subtrees. They suffice to compute the root and to append a leaf."""
     ends: dict[Partition, int] = {}
+    """For each partition, the offset after the last record that is a leaf."""
     key_number: int = 0
-    """Which of the log's keys was used last, from 0. An earlier one no longer counts."""
+    """Which of the log's keys was used last, counted from 0. Signatures by earlier keys no longer count."""
     checkpoint: str = ""
-    """The largest signed checkpoint."""
+    """The signed checkpoint with the most leaves."""
     signed_size: int = 0
+    """The number of leaves in ``checkpoint``."""
     keys: dict[str, str] = {}
-    """Those of the last `KeysListed`."""
+    """The public keys in the last `KeysListed` event, in base64, by key id."""
     last_record: bytes = b""
-    """The hash of the last record of `log.tree`; only a projector keeps it."""
+    """The hash of the last applied record of `log.tree`. The writer sets it; `verify` does not."""
 
     @property
     def root(self) -> bytes:
@@ -53,11 +63,16 @@ class TreeState(msgspec.Struct):
         return compute_root(self.subtrees)
 
     def is_covered(self, position: Position) -> bool:
-        """Check whether the tree has passed a position."""
-        return position[2] < self.ends.get(position[:2], 0)
+        """Return whether the tree has a leaf for this position, or for a later one in the same partition."""
+        topic, partition, offset = position
+        return offset < self.ends.get((topic, partition), 0)
 
     def open_record(self, record: Record, codec: Codec, keys: Sequence[NoteKey]) -> Event | None:
-        """Return the event in a record of `log.tree`; None unless a key that counts has signed it."""
+        """Return the event in a record of `log.tree`, or None if it is not a tree event with a valid signature.
+
+        ``keys`` are all keys that the log has had, oldest first. Once a newer key has signed a record, the state
+        rejects older keys, so a stolen key is useless after its renewal.
+        """
         event = codec.decode_or_none(record.value)
         if event is None or not is_allowed_on_topic(type(event).__name__, TREE):
             return None
@@ -69,12 +84,15 @@ class TreeState(msgspec.Struct):
 
     def can_extend(self, batch: TreeExtended) -> bool:
         """Check that a batch is well-formed, begins where the tree ends, and repeats no record."""
-        counts = [entry.count for entry in batch.ranges]
-        is_whole = (
-            min(counts, default=0) > 0 and sum(counts) * HASH_BYTES == len(batch.hashes) == len(batch.gaps) * HASH_BYTES
-        )
-        if batch.first_leaf != self.size or not is_whole:
+        if batch.first_leaf != self.size:
             return False
+        counts = [leaf_range.count for leaf_range in batch.ranges]
+        if not counts or min(counts) <= 0:
+            return False
+        leaf_count = sum(counts)
+        if len(batch.gaps) != leaf_count or len(batch.hashes) != leaf_count * HASH_BYTES:
+            return False
+        # Offsets must increase within each partition, so that no record can get a second leaf.
         ends = dict(self.ends)
         for (topic, partition, offset), _ in iter_leaves(batch):
             if offset < ends.get((topic, partition), 0):
@@ -83,38 +101,59 @@ class TreeState(msgspec.Struct):
         return True
 
     def append(self, leaf: Leaf) -> list[bytes]:
-        """Add a leaf. Returns the nodes that it completes, by height from 1."""
+        """Add a leaf, and return the hashes of the inner nodes that it completes, from height 1 upwards."""
         completed = append_leaf(self.subtrees, self.size, leaf.hash)
         self.size += 1
-        self.ends[leaf.position[:2]] = leaf.position[2] + 1
+        topic, partition, offset = leaf.position
+        self.ends[topic, partition] = offset + 1
         return completed
 
 
 def is_signed_by(record: Record, key: NoteKey) -> bool:
     """Check whether a record of `log.tree` is signed with this key of the log."""
-    topic, keys = to_kafka_name(key.tenant, TREE), {LOG_KEY_ID: Ed25519Verifier(key.public)}
-    return check_signature(record.headers, topic, record.key, record.value, keys.get).code is None
+    kafka_topic = to_kafka_name(key.tenant, TREE)
+    verifiers = {LOG_KEY_ID: Ed25519Verifier(key.public)}
+    return check_signature(record.headers, kafka_topic, record.key, record.value, verifiers.get).code is None
 
 
 def iter_ranges(batch: TreeExtended) -> Iterator[tuple[Partition, list[int]]]:
-    """Yield each range of a well-formed batch as its partition and its offsets."""
-    bounds = pairwise(accumulate((entry.count for entry in batch.ranges), initial=0))
-    for entry, (start, end) in zip(batch.ranges, bounds, strict=True):
-        yield (entry.topic, entry.partition), list(accumulate(batch.gaps[start + 1 : end], initial=entry.first_offset))
+    """Yield the partition and the offsets of each range in a well-formed batch. `build_batch` shows the encoding."""
+    start = 0
+    for leaf_range in batch.ranges:
+        end = start + leaf_range.count
+        # The first leaf of a range is at `first_offset`, so its gap is not used.
+        later_gaps = batch.gaps[start + 1 : end]
+        offsets = list(accumulate(later_gaps, initial=leaf_range.first_offset))
+        yield (leaf_range.topic, leaf_range.partition), offsets
+        start = end
 
 
 def iter_leaves(batch: TreeExtended) -> Iterator[Leaf]:
     """Yield the leaves of a well-formed batch, in order."""
-    positions = ((*partition, offset) for partition, offsets in iter_ranges(batch) for offset in offsets)
-    for number, position in enumerate(positions):
-        yield Leaf(position, batch.hashes[number * HASH_BYTES : (number + 1) * HASH_BYTES])
+    hash_start = 0
+    for (topic, partition), offsets in iter_ranges(batch):
+        for offset in offsets:
+            hash_end = hash_start + HASH_BYTES
+            yield Leaf((topic, partition, offset), batch.hashes[hash_start:hash_end])
+            hash_start = hash_end
 
 
 def build_batch(first_leaf: int, leaves: Sequence[Leaf]) -> TreeExtended:
-    """Return the batch that adds these leaves, in the order of their positions."""
-    ordered, ranges, gaps = sorted(leaves), [], list[int]()
-    for (topic, partition), members in groupby(ordered, lambda leaf: leaf.position[:2]):
-        offsets = [leaf.position[2] for leaf in members]
+    """Return the batch that adds these leaves, sorted by position, to a tree that has ``first_leaf`` leaves.
+
+    A batch has one range per partition, and stores each offset as its distance from the previous one. For example, the
+    offsets 40, 41 and 44 become ``first_offset=40``, ``count=3`` and the gaps ``[0, 1, 3]``.
+    """
+    ordered = sorted(leaves)
+    offsets_by_partition: dict[Partition, list[int]] = {}
+    for (topic, partition, offset), _ in ordered:
+        offsets_by_partition.setdefault((topic, partition), []).append(offset)
+
+    ranges: list[LeafRange] = []
+    gaps: list[int] = []
+    for (topic, partition), offsets in offsets_by_partition.items():
         ranges.append(LeafRange(topic=topic, partition=partition, first_offset=offsets[0], count=len(offsets)))
-        gaps += [0, *(later - earlier for earlier, later in pairwise(offsets))]
-    return TreeExtended(first_leaf=first_leaf, ranges=ranges, gaps=gaps, hashes=b"".join(leaf.hash for leaf in ordered))
+        gaps.append(0)
+        gaps.extend(later - earlier for earlier, later in pairwise(offsets))
+    hashes = b"".join(leaf.hash for leaf in ordered)
+    return TreeExtended(first_leaf=first_leaf, ranges=ranges, gaps=gaps, hashes=hashes)

@@ -1,4 +1,18 @@
-"""Adds what is new in the log to the tree, and signs a checkpoint. See `state.py` for why it cannot fork."""
+"""Add the log's new records to the Merkle tree, and sign a checkpoint over them.
+
+Once a checkpoint covers a record, nobody can change or remove that record without changing the signed root hash. For
+example, if the tree has 100 leaves and three new records arrive, `TreeWriter.update` writes two events to `log.tree`:
+
+    TreeExtended(first_leaf=100, ...)    the positions and hashes of the three records
+    CheckpointSigned(size=103, ...)      the signed size and root hash
+
+The writer must never sign two different trees of the same size, because an auditor could not tell such a fork from a
+forgery. It therefore changes its own state only by applying the records of `log.tree` in Kafka's order, including the
+records that it wrote itself. If another projector extends the tree first, this writer's batch has no effect, and the
+writer tries again with the leaves that are still missing. `state.py` has the rules.
+
+The tree is that of RFC 6962, section 2.1. Checkpoints have the format of c2sp.org/tlog-checkpoint.
+"""
 
 from __future__ import annotations
 
@@ -22,9 +36,9 @@ from sluicegate.streams.log.notes import TreeHead, list_log_keys, open_checkpoin
 log = logging.getLogger("sluicegate.tree")
 
 BATCH_LEAVES_MAX: Final = 20_000
-"""With their offsets, this many hashes fit into a record."""
+"""The most leaves in one batch. This many hashes, together with their offsets, fit into one Kafka record."""
 WRITES_MAX: Final = 10
-"""How often one batch is tried while other projectors come first."""
+"""How often the writer tries to add a batch while other projectors keep extending the tree before it."""
 TREE_PARTITION: Final = (TREE, 0)
 Offsets = Mapping[Partition, int]
 
@@ -33,31 +47,42 @@ class LogAccess(Protocol):
     """The log of one tenant, as the tree needs it. Every method may raise Unavailable."""
 
     def identify(self) -> str:
-        """Return a name that no other log has."""
+        """Return an id that is unique to this log, so that a cache of another log is not used by mistake."""
         ...
 
     def fetch_ends(self) -> dict[Partition, int]:
-        """Return, for every partition, the offset before which all is committed or aborted."""
+        """Return, for every partition, the offset before which every record is either committed or aborted."""
         ...
 
     def read(self, starts: Offsets, ends: Offsets) -> Iterator[Record]:
-        """Yield the committed records of these partitions that are still kept, each partition in order."""
+        """Yield the committed records from ``starts`` up to ``ends`` that still exist, each partition in order."""
         ...
 
     def get_records(self, positions: Collection[Position]) -> dict[Position, Record]:
-        """Return those of these records that are still kept."""
+        """Return the records at these positions. A record that no longer exists is left out."""
         ...
 
     def write(self, event: Event, signer: Ed25519Signer) -> Record:
-        """Sign an event and append it to `log.tree`. After an error it may still arrive."""
+        """Sign an event and append it to `log.tree`. The record may still arrive after an error was raised."""
         ...
 
 
 class TreeWriter:
-    """Keeps one tenant's tree current. For one thread at a time. After an error, make a new one.
+    """Keeps one tenant's tree up to date.
 
-    ``trusted`` are the public keys of operators, monitors, services and the log; ``signer`` has the log's newest key.
-    Raises BadInput if it has not.
+    Only one thread may use a writer at a time. After an error, create a new writer, because the state in memory may be
+    ahead of the store.
+
+    Args:
+        access: Reads and writes the log.
+        store: The local cache of the tree.
+        codec: Decodes the records.
+        tenant: The tenant's name.
+        trusted: The public keys of operators, monitors, services and the log, by key id.
+        signer: The log's newest private key.
+
+    Raises:
+        BadInput: ``signer`` does not match the log's newest public key in ``trusted``.
     """
 
     def __init__(
@@ -79,89 +104,129 @@ class TreeWriter:
         self._resume()
 
     def _resume(self) -> None:
-        source, spans = (
-            f"{self.access.identify()} {self.keys[-1].name}",
-            {at: (0, end) for at, end in self.access.fetch_ends().items()},
-        )
+        """Continue from the stored tree, or start with an empty one if the stored tree does not belong to this log."""
+        source = f"{self.access.identify()} {self.keys[-1].name}"
+        spans = {partition: (0, end) for partition, end in self.access.fetch_ends().items()}
         self._offsets = dict(self.store.resume(source, spans))
         try:
             self.state = self.store.load_state()
         except DamagedState:
-            self._offsets, self.state = dict(self.store.resume(source, spans)), self.store.load_state()
-        # Kafka may come from a backup and have grown again since. Then the stored tree is not that of the log.
-        last = (*TREE_PARTITION, self._offsets[TREE_PARTITION] - 1)
-        record = self.access.get_records([last]).get(last) if self.state.last_record else None
-        if self.state.last_record != (b"" if record is None else hash_record(record)):
+            # The store has now marked itself as damaged, so resuming again starts with an empty file.
+            self._offsets = dict(self.store.resume(source, spans))
+            self.state = self.store.load_state()
+        if not self._is_stored_tree_usable():
+            self.store.clear(source)
+            self._offsets = dict.fromkeys(spans, 0)
+            self.state = self.store.load_state()
+
+    def _is_stored_tree_usable(self) -> bool:
+        """Return whether the last record that the stored tree has applied is still in the log, with a valid signature.
+
+        Offsets alone do not show this: Kafka may have been restored from a backup and have grown again since.
+        """
+        if not self.state.last_record:
+            return True
+        last_position = (*TREE_PARTITION, self._offsets[TREE_PARTITION] - 1)
+        record = self.access.get_records([last_position]).get(last_position)
+        if record is None or hash_record(record) != self.state.last_record:
             log.error("the log is not the one whose tree was stored here; checkpoints from before may not verify")
-        elif record is not None and not any(is_signed_by(record, key) for key in self.keys):
+            return False
+        if not any(is_signed_by(record, key) for key in self.keys):
             log.warning("the stored tree may be that of an overruled key; it is made again from the log")
-        else:
-            return
-        self.store.clear(source)
-        self._offsets, self.state = dict.fromkeys(spans, 0), self.store.load_state()
+            return False
+        return True
 
     def update(self, *, read_only: bool = False) -> None:
-        """Bring tree and index up to the log's present end, and sign it. If nothing is new, nothing is written.
+        """Bring the tree and the index up to the current end of the log, and sign a checkpoint.
 
-        With ``read_only`` the tree is taken as the log has it.
+        Nothing is written if the log has no new records. With ``read_only``, the writer only loads the tree that
+        `log.tree` already has and updates the index. Raises Unavailable if the log cannot be read or written.
         """
         ends = self.access.fetch_ends()
-        self._read_tree(ends.pop(TREE_PARTITION))
-        starts = {at: self._offsets.get(at, 0) for at, end in ends.items() if self._offsets.get(at, 0) < end}
-        leaves: list[Leaf] = []
-        names: list[tuple[IndexEntry, Position]] = []
-        reached: dict[Partition, int] = {}
-        for count, record in enumerate(self.access.read(starts, ends) if starts else (), 1):
-            position = get_position(record)
-            names += [(entry, position) for entry in self._indexer.list_entries(record)]
-            if not read_only and not self.state.is_covered(position):
-                leaves.append(Leaf(position, hash_record(record)))
-            reached[position[:2]] = record.offset + 1
-            if not count % BATCH_LEAVES_MAX:
-                self._commit(leaves, names, reached)
-                if leaves:  # a long backlog must not hold checkpoints back
-                    self._sign()
-                leaves, names = [], []
+        # The records of `log.tree` describe the tree. They are not leaves of it.
+        tree_end = ends.pop(TREE_PARTITION)
+        self._read_tree(tree_end)
+
+        starts: dict[Partition, int] = {}
+        for partition, end in ends.items():
+            next_offset = self._offsets.get(partition, 0)
+            if next_offset < end:
+                starts[partition] = next_offset
         if starts:
-            self._commit(leaves, names, {at: ends[at] for at in starts})
+            self._add_records(starts, ends, read_only=read_only)
         if not read_only:
             self._sign()
 
-    def _commit(self, leaves: list[Leaf], names: Iterable[tuple[IndexEntry, Position]], offsets: Offsets) -> None:
-        """Offsets are stored after their records are leaves, so a crash loses none."""
+    def _add_records(self, starts: Offsets, ends: Offsets, *, read_only: bool) -> None:
+        """Index the records between these offsets, and add those that are not leaves yet to the tree in batches."""
+        leaves: list[Leaf] = []
+        index_entries: list[tuple[IndexEntry, Position]] = []
+        next_offsets: dict[Partition, int] = {}
+        for count, record in enumerate(self.access.read(starts, ends), 1):
+            position = get_position(record)
+            index_entries += [(entry, position) for entry in self._indexer.list_entries(record)]
+            if not read_only and not self.state.is_covered(position):
+                leaves.append(Leaf(position, hash_record(record)))
+            next_offsets[record.topic, record.partition] = record.offset + 1
+            if count % BATCH_LEAVES_MAX == 0:
+                self._commit(leaves, index_entries, next_offsets)
+                if leaves:  # Sign after each batch, so that a long backlog does not delay all checkpoints.
+                    self._sign()
+                leaves, index_entries = [], []
+        # A partition can end with transaction markers or aborted records, so its end may lie beyond the last record.
+        self._commit(leaves, index_entries, {partition: ends[partition] for partition in starts})
+
+    def _commit(
+        self, leaves: list[Leaf], index_entries: Iterable[tuple[IndexEntry, Position]], offsets: Offsets
+    ) -> None:
+        """Add leaves to the tree, and then store the index entries and how far the log was read.
+
+        The offsets are stored last. After a crash in between, the records are read again, so none misses its leaf.
+        """
         for _ in range(WRITES_MAX):
-            if not (leaves := [leaf for leaf in leaves if not self.state.is_covered(leaf.position)]):
+            # Our previous write, or another projector, may have added some or all of the leaves.
+            leaves = [leaf for leaf in leaves if not self.state.is_covered(leaf.position)]
+            if not leaves:
                 break
             self._write(build_batch(self.state.size, leaves))
         else:
             raise Unavailable(f"`{TREE}` takes no batch of this projector; enrol it again, or stop the other ones")
         with self.store.transaction(offsets) as db:
-            self.store.add_names(db, names)
+            self.store.add_names(db, index_entries)
         self._offsets |= offsets
 
     def _sign(self) -> None:
+        """Publish the trusted public keys if they have changed, and a checkpoint if the tree has grown."""
         state = self.state
         if not state.size:
             return
         if not self._has_listed_keys and state.keys != self.public_keys:
             self._write(KeysListed(keys=self.public_keys))
-        self._has_listed_keys = True  # two projectors with different lists must not take turns for ever
+        # A writer lists its keys at most once. Otherwise two projectors with different keys would take turns forever.
+        self._has_listed_keys = True
         if state.size > state.signed_size:
-            text = str(TreeHead(self.keys[-1].name, state.size, state.root))
-            self._write(CheckpointSigned(size=state.size, note=sign_note(text, self.keys[-1], self.signer)))
+            newest_key = self.keys[-1]
+            head = TreeHead(newest_key.name, state.size, state.root)
+            note = sign_note(str(head), newest_key, self.signer)
+            self._write(CheckpointSigned(size=state.size, note=note))
 
     def _write(self, event: Event) -> None:
+        """Append an event to `log.tree`, and apply it after whatever other projectors have written before it."""
         record = self.access.write(event, self.signer)
-        self._read_tree(record.offset)  # what others wrote in between
+        self._read_tree(record.offset)
         self._apply(record)
 
     def _read_tree(self, end: int) -> None:
-        if self._offsets[TREE_PARTITION] < end:
-            for record in self.access.read({TREE_PARTITION: self._offsets[TREE_PARTITION]}, {TREE_PARTITION: end}):
+        """Apply the records of `log.tree` before the offset ``end`` that have not been applied yet."""
+        start = self._offsets[TREE_PARTITION]
+        if start < end:
+            for record in self.access.read({TREE_PARTITION: start}, {TREE_PARTITION: end}):
                 self._apply(record)
 
     def _apply(self, record: Record) -> None:
-        state, offsets = self.state, {TREE_PARTITION: record.offset + 1}
+        """Apply one record of `log.tree` to the state and the store. A record that does not count is skipped."""
+        state = self.state
+        offsets = {TREE_PARTITION: record.offset + 1}
         event = state.open_record(record, self.codec, self.keys)
         with self.store.transaction(offsets) as db:
             if isinstance(event, TreeExtended) and state.can_extend(event):
