@@ -1,4 +1,13 @@
-"""What the activation of a policy changes, as people read it before they sign off, and whether it is correct. Pure."""
+"""List what the activation of a policy changes, and check the list that an `activate` command has recorded.
+
+People read that list before they sign off on a policy, but the operator who publishes the policy also writes the list.
+A dishonest operator could hide a change by leaving out a line such as this one:
+
+    wider: setting `attempts_max` from `3` to `10`
+
+So `verify` computes the list again from the two snapshots. The mark `wider` means that a change allows more than
+before. This module is pure.
+"""
 
 from __future__ import annotations
 
@@ -21,11 +30,12 @@ from sluicegate.streams.control.state import ControlState
 
 PARSED_SNAPSHOTS_MAX: Final = 16
 _VALUES: Final = re.compile(r"^wider|`[^`]*`|[0-9]+")
+"""The parts of a line that must match even if its wording differs: the mark `wider`, quoted names and numbers."""
 
 
 @lru_cache(maxsize=PARSED_SNAPSHOTS_MAX)
 def _parse_snapshot(documents: str) -> Bundle:
-    """Each snapshot is needed twice: when it is activated, and when it is replaced."""
+    """Parse a snapshot. The cache helps because each is needed twice: when it is activated and when it is replaced."""
     return parse_documents(json.loads(documents))
 
 
@@ -39,17 +49,20 @@ def list_changes(before: ControlState, bundle: Bundle, settings: StepSettings) -
 
 
 def _describe_setting_changes(before: StepSettings, after: StepSettings) -> Iterator[str]:
-    old, new = msgspec.structs.asdict(before), msgspec.structs.asdict(after)
-    for name, value in new.items():
-        if old[name] == value:
+    old_values = msgspec.structs.asdict(before)
+    for name, new_value in msgspec.structs.asdict(after).items():
+        old_value = old_values[name]
+        if old_value == new_value:
             continue
         if name == "sealing":
-            wider = value == "none"
+            is_wider = new_value == "none"
         elif name == "idempotency_window_sec":
-            wider = value < old[name]  # a job may run again sooner
+            is_wider = new_value < old_value  # With a shorter window, a job may run again sooner.
         else:
-            wider = name.endswith(("_max", "start_within_sec")) and value > old[name]  # agents may do more
-        yield f"{'wider: ' if wider else ''}setting `{name}` from `{old[name]}` to `{value}`"
+            is_upper_limit = name.endswith(("_max", "start_within_sec"))
+            is_wider = is_upper_limit and new_value > old_value
+        mark = "wider: " if is_wider else ""
+        yield f"{mark}setting `{name}` from `{old_value}` to `{new_value}`"
 
 
 def check_difference(
@@ -57,18 +70,21 @@ def check_difference(
 ) -> None:
     """Check the ``difference`` of an accepted activation; ``before`` and ``after`` are the states around it.
 
-    The list is its writer's claim until it is recomputed here. Names, numbers and the mark `wider` must match.
+    The wording may differ between versions. Names, numbers and the mark `wider` must match.
     """
     if command.kind != "activate" or after.last_result is None or not after.last_result.accepted:
         return
-    proposed = after.proposed
-    snapshot, settings = (after.active, after.settings) if proposed is None else (proposed.snapshot, proposed.settings)
+    snapshot, settings = after.active, after.settings
+    if after.proposed is not None:  # The policy is not active yet, because it waits for a sign-off.
+        snapshot, settings = after.proposed.snapshot, after.proposed.settings
     if snapshot is None:
         return
     expected = list_changes(before, _parse_snapshot(snapshot.documents), settings)
     if command.difference == expected:
         return
-    if [_VALUES.findall(line) for line in command.difference] == [_VALUES.findall(line) for line in expected]:
+    recorded_values = [_VALUES.findall(line) for line in command.difference]
+    expected_values = [_VALUES.findall(line) for line in expected]
+    if recorded_values == expected_values:
         report.assume("wording")
     elif before.detector_version_min < DETECTOR_VERSION:
         report.assume("older_difference")

@@ -1,7 +1,12 @@
-"""What `verify` keeps from a clean run, so that the next run only reads what is new. Pure.
+"""The progress that `verify` saves after a run without faults, so that the next run reads only new records.
 
-It has the state of each key, the inputs that still wait for an answer, and the log's last signed checkpoint. With that,
-a run over the whole log finds records that were changed since.
+For example, if a run has read a partition up to offset 5,000, the next run starts there, with the saved state of each
+key and the inputs that were still waiting for an answer. This file is not the same thing as a signed checkpoint of the
+Merkle tree, but it contains the last of those. A later run over the whole log uses that to find records that were
+changed in the meantime.
+
+Whoever could edit the file could make `verify` skip forged records. So the file starts with an HMAC-SHA256 (RFC 2104)
+under a secret of this host. This module is pure.
 """
 
 from __future__ import annotations
@@ -23,7 +28,7 @@ from sluicegate.streams.contract.engine import Record
 Partition = tuple[str, int]
 Offsets = Mapping[Partition, int]
 TimerKey = tuple[str, bytes, str, str, int]
-"""Owner, key of the record, key, id and time of a timer."""
+"""What identifies a timer: its owner, the Kafka key, the key in the event, its id, and when it fires in ms."""
 MAC_BYTES: Final = 32
 _PURPOSE: Final = b"sluicegate.checkpoint.v2"
 
@@ -37,7 +42,7 @@ class KeyCheckpoint(msgspec.Struct, array_like=True):
 
 
 class ProcessorCheckpoint(msgspec.Struct):
-    """One processor. ``answered`` is the last answered offset of each input partition."""
+    """The progress of one processor. ``answered`` is the last answered offset of each input partition."""
 
     keys: dict[bytes, KeyCheckpoint] = {}
     answered: dict[Partition, int] = {}
@@ -60,7 +65,9 @@ class Checkpoint(msgspec.Struct):
     pending_records: list[tuple[RecordIdentity, str]] = []
     """Expected records that come after what was read, and how each was computed."""
     timers: list[TimerKey] = []
+    """Timers that a step has requested and that have not fired yet."""
     reported_offsets: list[int] = []
+    """The offsets of the policy snapshots that a gate has acknowledged."""
 
 
 def encode_checkpoint(checkpoint: Checkpoint, secret: bytes) -> bytes:
@@ -71,10 +78,11 @@ def encode_checkpoint(checkpoint: Checkpoint, secret: bytes) -> bytes:
 
 def decode_checkpoint(content: bytes, secret: bytes) -> Checkpoint:
     """Decode a checkpoint file. Raises BadInput if it was changed or written by another build."""
-    if not hmac.compare_digest(content[:MAC_BYTES], _compute_mac(content[MAC_BYTES:], secret)):
+    mac, compressed = content[:MAC_BYTES], content[MAC_BYTES:]
+    if not hmac.compare_digest(mac, _compute_mac(compressed, secret)):
         raise BadInput("the checkpoint was changed or made with other keys; delete it and verify the whole log")
     try:
-        checkpoint = msgspec.msgpack.decode(zlib.decompress(content[MAC_BYTES:]), type=Checkpoint)
+        checkpoint = msgspec.msgpack.decode(zlib.decompress(compressed), type=Checkpoint)
     except msgspec.DecodeError:
         checkpoint = None
     if checkpoint is None or checkpoint.logic_version > LOGIC_VERSION:
@@ -83,4 +91,6 @@ def decode_checkpoint(content: bytes, secret: bytes) -> Checkpoint:
 
 
 def _compute_mac(content: bytes, secret: bytes) -> bytes:
-    return hmac.digest(hmac.digest(secret, join_framed(_PURPOSE), "sha256"), content, "sha256")
+    # A key is derived for this purpose, so that the MAC is not valid anywhere else that the secret is used.
+    key = hmac.digest(secret, join_framed(_PURPOSE), "sha256")
+    return hmac.digest(key, content, "sha256")

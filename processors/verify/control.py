@@ -1,4 +1,14 @@
-"""The control topics for `verify`: what was known at each offset, and whether the gates reported it correctly. Pure."""
+"""Work out which policy and which pauses applied at each control offset, and check what the steps say about that.
+
+Every journal event names its *control offset*, which is how far its step had read `control.commands`. The replay uses
+the policy and pauses at that offset, so a dishonest gate could ignore a command by naming an older offset. For example:
+
+    09:00  the command at offset 12 pauses an agent
+    12:00  the gate allows a job of that agent, and records control offset 11
+
+The decision is correct for offset 11, so the replay alone would accept it. `ControlHistory.check_control_offset`
+reports it, because the pause was hours old by then. This module is pure.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +44,17 @@ COMMAND_DELAY_MS_MAX: Final = 60_000
 
 
 class ControlHistory:
-    """Every state of control, by offset. Faults go into the ``report`` of each call."""
+    """The state of control at every offset of `control.commands`. Call `fold` before the other methods.
+
+    Args:
+        codec: Decodes the records.
+        tenant: The tenant's name.
+        masters: The agents' master keys, oldest first. Empty for an auditor without secrets.
+        trusted: The keys that may sign commands, and the keys that may report incidents.
+        keys: Decrypts payloads and outputs.
+        epoch_keys: Receives the keys that `reveal` commands publish.
+        erasures: Receives the erasures that the log explains.
+    """
 
     def __init__(
         self,
@@ -46,10 +66,6 @@ class ControlHistory:
         epoch_keys: EpochKeys,
         erasures: Erasures,
     ) -> None:
-        """``trusted`` has the keys that may sign commands, and those that may report incidents.
-
-        ``masters`` are the agents' master keys, oldest first; none for an auditor without secrets.
-        """
         self._codec = codec
         self._tenant = tenant
         self._masters = masters
@@ -67,31 +83,30 @@ class ControlHistory:
         self.latest = ControlState()
 
     def fold(self, snapshots: list[Record], commands: list[Record], report: VerifyReport) -> None:
-        """Fold both topics, completely and in order."""
+        """Apply all records of the two control topics in order, and remember the state after each command."""
         fold = ControlFold(self._codec, self._tenant, self._operators, load_snapshot_terms)
         state = ControlState()
         for record in snapshots:
             state = fold(state, record)
             self._snapshots[record.offset] = state.last_snapshot
-        self._states[-1] = state
+        self._states[-1] = state  # A step that has not read any command records the control offset -1.
         self._commands = {record.offset: record for record in commands}
         self._command_offsets = list(self._commands)
         self._upgrades = []
-        overruled: dict[int, list[Record]] = {}  # by the number of renewals before
+        # The commands from a thief's renewal on, by the number of the owner's renewals before the theft.
+        overruled: dict[int, list[Record]] = {}
         for record in commands:
-            before, state = state, fold(state, record)
-            self._states[record.offset], self.latest = state, state
+            before = state
+            state = fold(before, record)
+            self._states[record.offset] = state
+            self.latest = state
             event = self._codec.decode_or_none(record.value, before.logic_version)
-            # The first operator's key is always known, so then this code means: well signed, but not our next keys.
-            if (
-                isinstance(event, KeysRenewed)
-                and dict(record.headers).get(KEY_ID) == ROOT_OPERATOR.encode()
-                and state.last_result == FoldResult(event.command_id, accepted=False, code="unknown_key")
-            ):
+            own_renewals = len(state.renewals_ms)
+            if isinstance(event, KeysRenewed) and _is_foreign_renewal(record, event, state):
                 report.overruled_ms.append(record.timestamp_ms)
-                overruled.setdefault(len(state.renewals_ms), [])
-            if len(state.renewals_ms) in overruled:
-                overruled[len(state.renewals_ms)].append(record)
+                overruled.setdefault(own_renewals, [])
+            if own_renewals in overruled:
+                overruled[own_renewals].append(record)
             if not isinstance(event, Command):
                 continue
             if state.last_result is not None and state.last_result.accepted:
@@ -104,8 +119,9 @@ class ControlHistory:
                         self._epoch_keys.learn_key(event)
             check_difference(record, event, before, state, report)
         for own_renewals, records in overruled.items():
-            earlier = [*snapshots, *(record for record in commands if record.offset < records[0].offset)]
-            self._fold_overruled(own_renewals, earlier, records)
+            theft_offset = records[0].offset
+            earlier_commands = [record for record in commands if record.offset < theft_offset]
+            self._fold_overruled(own_renewals, [*snapshots, *earlier_commands], records)
 
     def _fold_overruled(self, own_renewals: int, earlier: list[Record], commands: list[Record]) -> None:
         """Fold the commands from a thief's renewal to before the owner's, with the thief's keys."""
@@ -113,10 +129,11 @@ class ControlHistory:
         fold = ControlFold(self._codec, self._tenant, keys, load_snapshot_terms)
         state = reduce(fold, earlier, ControlState())
         for record in commands:
-            self._overruled_states[record.offset] = state = fold(state, record)
+            state = fold(state, record)
+            self._overruled_states[record.offset] = state
 
     def learn_erasures(self, key_events: Iterable[Record]) -> None:
-        """Take the erasures that follow from `content_retention_days`: no command stands behind them."""
+        """Add the erasures that `content_retention_days` has caused. The key service makes these without a command."""
         for event in iter_events(self._codec, key_events, KeysErased):
             self.erasures.add_expiry(event)
 
@@ -126,36 +143,53 @@ class ControlHistory:
 
     def get_control(self, processor: str, offset: int) -> Control | None:
         """Return the control of a processor at an offset; None if there is no such offset."""
+        if offset not in self._states:
+            return None
         if (processor, offset) not in self._controls:
-            if offset not in self._states:
-                return None
-            state = self._states[offset]
-            masters = self._masters[: len(state.renewals_ms) + 1]
-            overruled = self._overruled_states.get(offset)
-            self._controls[processor, offset] = (Control if overruled is None else OverruledControl)(
-                overruled or state,
-                self._tenant,
-                masters[-1] if masters and processor in MASTER_HOLDERS else None,
-                self._reporters,
-                keys=self._keys,
-                epoch_keys=self._epoch_keys.get_key,
-                names_key=derive_names_key(masters[-1]) if masters and overruled is None else None,
-                former_masters=masters[:-1],
-            )
+            self._controls[processor, offset] = self._build_control(processor, offset)
         return self._controls[processor, offset]
+
+    def _build_control(self, processor: str, offset: int) -> Control:
+        """Build a processor's control with only the secrets that the processor had at that offset."""
+        state = self._states[offset]
+        overruled_state = self._overruled_states.get(offset)
+        # Each renewal adds one master key, so later ones did not exist yet.
+        masters = self._masters[: len(state.renewals_ms) + 1]
+        master = names_key = None
+        if masters and processor in MASTER_HOLDERS:
+            master = masters[-1]
+        if masters and overruled_state is None:
+            names_key = derive_names_key(masters[-1])
+        control_class = Control if overruled_state is None else OverruledControl
+        return control_class(
+            overruled_state or state,
+            self._tenant,
+            master,
+            self._reporters,
+            keys=self._keys,
+            epoch_keys=self._epoch_keys.get_key,
+            names_key=names_key,
+            former_masters=masters[:-1],
+        )
 
     def check_acknowledged(
         self, record: Record, event: Acknowledged, report: VerifyReport, acknowledged: set[int]
     ) -> None:
-        """Check that a gate acknowledged what is at that offset.
+        """Check that a gate's acknowledgement of a command or snapshot says what really happened at that offset.
 
-        The offset of a snapshot goes into ``acknowledged``.
+        The offset of a correctly acknowledged snapshot is added to ``acknowledged``.
         """
-        state = self._states.get(event.control_offset) if event.topic == COMMANDS else None
-        snapshot = self._snapshots.get(event.control_offset) if event.topic == SNAPSHOTS else None
-        last = snapshot if state is None else state.last_result
-        active = None if state is None or state.active is None else state.active.name
-        if last != FoldResult(event.command_id, event.accepted, event.code) or event.policy_snapshot != active:
+        expected_result: FoldResult | None = None
+        active_snapshot: str | None = None
+        if event.topic == SNAPSHOTS:
+            expected_result = self._snapshots.get(event.control_offset)
+        elif event.topic == COMMANDS and event.control_offset in self._states:
+            state = self._states[event.control_offset]
+            expected_result = state.last_result
+            if state.active is not None:
+                active_snapshot = state.active.name
+        reported_result = FoldResult(event.command_id, event.accepted, event.code)
+        if reported_result != expected_result or event.policy_snapshot != active_snapshot:
             where = f"at offset {event.control_offset} of `{event.topic}`"
             report.add_fault("acknowledgement", record, f"does not match the record {where}")
         elif record.key != f"gate/{event.instance}".encode():
@@ -171,7 +205,11 @@ class ControlHistory:
                 report.add_fault("snapshot", (SNAPSHOTS, 0, offset), message)
 
     def check_control_offset(self, record: Record, event: Any, highest_offset: int, report: VerifyReport) -> None:
-        """Check an event's control offset: never below the one before it, nor above what existed at its time."""
+        """Check that an event's control offset fits the time at which the event was written.
+
+        ``highest_offset`` is the highest control offset in the earlier events of the same key.
+        """
+        # The offset may go back only briefly, when another gate that has read a little less takes over the key.
         newer = self._commands.get(highest_offset)
         if (
             event.control_offset < highest_offset
@@ -183,7 +221,7 @@ class ControlHistory:
                 record,
                 f"control offset {event.control_offset} after {highest_offset} had been reached",
             )
-        command = self._commands.get(event.control_offset)
+        # The step must not ignore a command that was written long before the event.
         following = self._find_next_command(event.control_offset)
         if following is not None and following.timestamp_ms + CLOCK_SKEW_MS_MAX < record.timestamp_ms:
             report.add_fault(
@@ -192,21 +230,27 @@ class ControlHistory:
                 f"judged under {event.control_offset}, hours after the command at {following.offset} was written",
             )
         elif following is not None and following.timestamp_ms + COMMAND_DELAY_MS_MAX < record.timestamp_ms:
-            # A wrong clock looks the same, and a fault stays for good. But an upgrade is rare, so a wrong clock is
-            # unlikely to meet one, and an offset from before it would have forged findings taken as recorded.
-            upgrade = next((one for one in self._upgrades if one.offset > event.control_offset), None)
+            # A broker's wrong clock looks the same, and a fault stays in the log forever, so this is usually only an
+            # assumption. An ignored upgrade is a fault: upgrades are too rare to coincide with a wrong clock, and an
+            # offset from before one would let forged findings pass as those of older detectors.
+            upgrade = next((upgrade for upgrade in self._upgrades if upgrade.offset > event.control_offset), None)
             if upgrade is not None and upgrade.timestamp_ms + COMMAND_DELAY_MS_MAX < record.timestamp_ms:
                 message = f"judged under {event.control_offset}, over a minute after the upgrade at {upgrade.offset}"
                 report.add_fault("control_offset", record, message)
             else:
                 report.assume("late_command")
+        # The step cannot have read a command that was written after the event.
+        command = self._commands.get(event.control_offset)
         if command is not None and command.timestamp_ms > record.timestamp_ms + CLOCK_SKEW_MS_MAX:
             report.add_fault(
                 "control_offset", record, f"the command at {event.control_offset} was written after this event"
             )
 
     def check_versions(self, record: Record, event: Any, report: VerifyReport) -> None:
-        """Check the version of an event's findings. Its logic version is compared like any other field."""
+        """Check that an event's detector version was still allowed at its time, and that this release knows it.
+
+        The logic version needs no check here, because the replay compares it like any other field.
+        """
         state = self._states.get(event.control_offset) or ControlState()
         if event.detector_version < state.detector_version_min:
             message = (
@@ -224,4 +268,15 @@ class ControlHistory:
     def _find_next_command(self, offset: int) -> Record | None:
         """Return the first command after an offset."""
         index = bisect_right(self._command_offsets, offset)
-        return self._commands[self._command_offsets[index]] if index < len(self._command_offsets) else None
+        if index == len(self._command_offsets):
+            return None
+        return self._commands[self._command_offsets[index]]
+
+
+def _is_foreign_renewal(record: Record, event: KeysRenewed, state: ControlState) -> bool:
+    """Return whether a renewal is validly signed but leads to keys that are not ours. ``state`` is the state after it.
+
+    The first operator's key is always known. So if that key has signed, `unknown_key` can only refer to the new keys.
+    """
+    is_by_root_operator = dict(record.headers).get(KEY_ID) == ROOT_OPERATOR.encode()
+    return is_by_root_operator and state.last_result == FoldResult(event.command_id, accepted=False, code="unknown_key")

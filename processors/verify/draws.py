@@ -1,4 +1,12 @@
-"""Keys for checking the draws of audits and second reviews: from the log, or derived in this run folder. Pure."""
+"""The keys with which `verify` checks the random draws for audits and second reviews.
+
+A draw is an HMAC under the secret key of an *epoch*, which is a period of sampling. Without a check, a dishonest gate
+could keep a bad job out of the audit by recording that the job was not drawn.
+
+For example, an auditor can recompute yesterday's draws, because a `reveal` command has published yesterday's key.
+Today's key is still secret, so today's draws are taken as recorded and counted under `epoch_key`. The operator can
+check those too, by deriving the key from the secret in the run folder. This module is pure.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +25,7 @@ DRAW_TOPICS: Final = (AUDITS, "approval.events")
 
 
 class EpochKeys:
-    """The known keys of epochs."""
+    """The epoch keys that are known here. ``master`` is the secret from which they derive, or None for an auditor."""
 
     def __init__(self, codec: Codec, master: bytes | None) -> None:
         self._codec = codec

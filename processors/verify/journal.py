@@ -1,7 +1,17 @@
-"""Replay the journal of one processor, key by key: one partition of it, or all.
+"""Replay the journal of one processor, and compare what its step writes now with what the log has.
 
-A key, its inputs and its journal have the same partition number, so partitions can be replayed at the same time.
-Whatever grows with the log is kept in temporary files.
+Each journal event names the input that caused it, and has a number (`seq`) that counts up per key without gaps. That is
+enough to give the step the same inputs in the same order again. For example, these forgeries in `job.decisions` lead to
+these kinds of fault:
+
+    a `DENY` was changed to `ALLOW`             differs
+    an event was removed from the middle        seq
+    a second answer to one intent was added     twice, or extra
+    an intent was never answered                skipped
+
+A key, its inputs and its journal have the same partition number, so partitions can be replayed in parallel. Whatever
+grows with the log is kept in temporary files. Records that a step writes to other topics, such as grants, are only
+collected here; `verifier.py` looks for them afterwards.
 """
 
 from __future__ import annotations
@@ -37,7 +47,11 @@ SETTLED_MS: Final = 20_000
 
 
 WrittenRecord = tuple[bytes, bytes, str, bool, int | None, Source | None]
-"""A record that a step writes outside its journal: key, value, the arguments of `ExpectedRecord.add`, source."""
+"""A record that a step writes outside its journal.
+
+The parts are its key, its value, its category in the report, whether it is so recent that it may not have been read
+yet, the append time of the step's journal events, and the step's input.
+"""
 
 
 class ReplayInput(msgspec.Struct, frozen=True):
@@ -54,23 +68,31 @@ class ReplayInput(msgspec.Struct, frozen=True):
 
     def is_new(self, position: Position) -> bool:
         """Check whether a record comes after the last checkpoint."""
-        return position[2] >= self.since.ends.get(position[:2], 0)
+        topic, partition, offset = position
+        return offset >= self.since.ends.get((topic, partition), 0)
 
     def is_reworded(self, codec: Codec, expected: Event, recorded: Event, source: Source | None) -> bool:
         """Check whether two events differ only in our own wording.
 
-        ``source`` is where the step may have quoted from.
+        ``source`` names the step's input and policy. A text that occurs in either is a quotation and must not differ.
         """
         if source is None:
             return is_reworded(expected, recorded, lambda _: False)
-        record, state = self.records.get_record(source[0]), self.history.get_state(source[1])
-        from_input = set(iter_texts(record and codec.decode_or_none(record.value)))
-        from_policy = collect_policy_texts(state.active.documents) if state and state.active else frozenset()
+        input_position, control_offset = source
+        record = self.records.get_record(input_position)
+        state = self.history.get_state(control_offset)
+        from_input: set[str] = set()
+        if record is not None:
+            from_input = set(iter_texts(codec.decode_or_none(record.value)))
+        from_policy: frozenset[str] = frozenset()
+        if state is not None and state.active is not None:
+            from_policy = collect_policy_texts(state.active.documents)
         return is_reworded(expected, recorded, lambda text: text in from_input or text in from_policy)
 
     def is_past_end(self, position: Position) -> bool:
         """Check whether a record comes after what was read."""
-        return self.ends is not None and position[2] >= self.ends.get(position[:2], 0)
+        topic, partition, offset = position
+        return self.ends is not None and offset >= self.ends.get((topic, partition), 0)
 
 
 class ReplayResult(msgspec.Struct):
@@ -81,12 +103,15 @@ class ReplayResult(msgspec.Struct):
     report: VerifyReport = msgspec.field(default_factory=VerifyReport)
     checkpoint: ProcessorCheckpoint = msgspec.field(default_factory=ProcessorCheckpoint)
     events_ahead: list[Record] = []
+    """Journal events whose cause comes after what was read. The next run replays them."""
     reported_offsets: set[int] = set()
+    """The offsets of the policy snapshots that a gate has acknowledged."""
     topics: set[str] = set()
     """The topics in `open_written`."""
-    has_unreported: bool = False
+    has_unexplained_erasures: bool = False
     crosses_partitions: bool = False
-    """Whether the partition has a key or a cause of another one. Then nothing was replayed: replay all together."""
+    """Whether a key or a cause belongs to another partition. If so, nothing was replayed, and the caller must replay
+    all partitions together."""
 
     def open_written(self) -> DiskLists[str, WrittenRecord]:
         """Open the list of records that must be in the log besides the journal, by topic."""
@@ -105,6 +130,8 @@ def replay_journal(log: ReplayInput, step: ProcessorStep, partition: int | None,
 
 
 class _JournalReplay:
+    """One replay of a journal. It writes what it finds into ``result``."""
+
     def __init__(self, log: ReplayInput, step: ProcessorStep, partition: int | None, result: ReplayResult) -> None:
         self._log = log
         self._history = log.history
@@ -114,15 +141,17 @@ class _JournalReplay:
         self._partition = partition
         self._result = result
         self._report = result.report
-        self._written, self._unexplained_erasures = result.open_written(), result.open_unexplained_erasures()
-        self._before = before = log.since.processors.get(step.processor.name) or ProcessorCheckpoint()
+        self._written = result.open_written()
+        self._unexplained_erasures = result.open_unexplained_erasures()
+        self._before = log.since.processors.get(step.processor.name) or ProcessorCheckpoint()
         self._waiting = {
-            get_position(record): record for record in before.waiting if partition in (None, record.partition)
+            get_position(record): record for record in self._before.waiting if partition in (None, record.partition)
         }
+        """Inputs that had no answer yet when the previous run ended."""
         result.checkpoint.answered = {
-            topic_partition: last
-            for topic_partition, last in before.answered.items()
-            if partition in (None, topic_partition[1])
+            (topic, number): last_offset
+            for (topic, number), last_offset in self._before.answered.items()
+            if partition in (None, number)
         }
         self._answered: DiskDict[Position, None] = DiskDict(Position, None)
         self._deferred: set[Position] = set()
@@ -134,7 +163,8 @@ class _JournalReplay:
         by_key: DiskLists[bytes, tuple[Record, str, Any]] = DiskLists(bytes, tuple[Record, str, msgspec.Raw])
         for record, event in self._read_journal():
             key_partition = choose_partition(record.key, self._step.partitions)
-            if self._partition is not None and not self._partition == key_partition == event.cause.partition:
+            is_in_partition = self._partition == key_partition == event.cause.partition
+            if self._partition is not None and not is_in_partition:
                 self._result.crosses_partitions = True
                 return
             by_key.append(record.key, (msgspec.structs.replace(record, headers=()), type(event).__name__, event))
@@ -182,46 +212,58 @@ class _JournalReplay:
             yield record, event
 
     def _verify_key(self, key: bytes, events: Iterable[tuple[Record, Any]]) -> None:
-        before, answered = self._before.keys.get(key) or KeyCheckpoint(), self._result.checkpoint.answered
+        """Replay the inputs of one key in the order in which its journal has answered them."""
+        before = self._before.keys.get(key) or KeyCheckpoint()
+        last_answered = self._result.checkpoint.answered
         store = KeyState(before.entries)
-        seq, control_offset, past_end = before.seq, before.control_offset, False
+        seq, control_offset = before.seq, before.control_offset
+        past_end = False
         for cause, members in groupby(self._check_order(key, before, events), _get_cause):
             group = list(members)
+            # Once one input was not read, the key's state is unknown, so all its later events wait for the next run.
             past_end = past_end or self._log.is_past_end(cause)
             if past_end:
                 self._deferred.add(cause)
                 with_headers = (self._log.records.get_record(get_position(record)) for record, _ in group)
                 self._result.events_ahead += filter(None, with_headers)
                 continue
-            seq, control_offset = group[-1][1].seq, max(control_offset, group[-1][1].control_offset)
+            first_record, _ = group[0]
+            _, last_event = group[-1]
+            seq = last_event.seq
+            control_offset = max(control_offset, last_event.control_offset)
             if cause in self._answered:
-                self._report.add_fault("twice", group[0][0], f"input {cause} is answered twice")
-                continue  # a replay would only report follow-up faults
+                self._report.add_fault("twice", first_record, f"input {cause} is answered twice")
+                continue  # Replaying the input again would only report faults that follow from this one.
             self._answered[cause] = None
-            answered[cause[:2]] = max(cause[2], answered.get(cause[:2], -1))
+            topic, partition, offset = cause
+            last_answered[topic, partition] = max(offset, last_answered.get((topic, partition), -1))
             self._replay_input(store, cause, group)
         if self._log.ends is not None:
             self._result.checkpoint.keys[key] = KeyCheckpoint(seq, control_offset, store.entries())
 
     def _replay_input(self, store: KeyState, cause: Position, group: EventGroup) -> None:
-        first_record, first = group[0]
-        # A schema registry may have been set up later. Until then a step wrote other ids, and did not know its ids.
-        step, log = self._step_without_registry if has_own_id(first_record.value) else self._step, self._log
+        """Run the step on the input at ``cause``, and compare the result with ``group``, the recorded answer."""
+        first_record, first_event = group[0]
+        log = self._log
+        # A schema registry may have been set up later. Before that, the step wrote the built-in schema ids.
+        step = self._step_without_registry if has_own_id(first_record.value) else self._step
         position = get_position(first_record)
         source = log.records.get_record(cause) if log.is_new(cause) else self._waiting.get(cause)
         if source is None:
-            gone = cause[2] < log.starts.get(cause[:2], 0)
-            reason = ": Kafka has deleted it, and no archive has it (`sluicegate archive`)" if gone else ""
-            self._report.add_fault("missing_input", position, f"its cause {cause} is not in the log{reason}")
+            message = f"its cause {cause} is not in the log"
+            topic, partition, offset = cause
+            if offset < log.starts.get((topic, partition), 0):
+                message += ": Kafka has deleted it, and no archive has it (`sluicegate archive`)"
+            self._report.add_fault("missing_input", position, message)
             return
-        control = self._history.get_control(step.processor.name, first.control_offset)
+        control = self._history.get_control(step.processor.name, first_event.control_offset)
         if control is None:
             self._report.add_fault(
-                "control_offset", position, f"control offset {first.control_offset} is not in the log"
+                "control_offset", position, f"control offset {first_event.control_offset} is not in the log"
             )
             return
         if isinstance(control, OverruledControl):
-            subject = getattr(first, "job_id", None) or decode_key(first_record.key)
+            subject = getattr(first_event, "job_id", None) or decode_key(first_record.key)
             names = ", ".join(dict.fromkeys(type(event).__name__ for _, event in group))
             self._report.add_fault("overruled", position, f"`{subject}` got {names} under keys that were overruled")
         try:
@@ -235,18 +277,22 @@ class _JournalReplay:
             return
         rerun.store.flush()
         self._check_erased(rerun, first_record)
-        journal = [output for output in rerun.outputs if output.topic == step.processor.journal_topic]
-        fresh = log.newest_ms is not None and first_record.timestamp_ms + SETTLED_MS > log.newest_ms
         self._report.assume(*rerun.assumed)
-        origin = (cause, first.control_offset)
+        origin = (cause, first_event.control_offset)
+        is_recent = log.newest_ms is not None and first_record.timestamp_ms + SETTLED_MS > log.newest_ms
+        journal: list[OutputRecord] = []
         for output in rerun.outputs:
-            if output.topic != step.processor.journal_topic:
-                category = log.draws.classify(output, rerun.category, control, self._report)
-                written = (output.key, output.value, category, fresh, first_record.timestamp_ms, origin)
-                self._written.append(output.topic, written)
-                self._result.topics.add(output.topic)
+            if output.topic == step.processor.journal_topic:
+                journal.append(output)
+                continue
+            category = log.draws.classify(output, rerun.category, control, self._report)
+            written = (output.key, output.value, category, is_recent, first_record.timestamp_ms, origin)
+            self._written.append(output.topic, written)
+            self._result.topics.add(output.topic)
         for expected, recorded in zip_longest(journal, group):
-            category = log.draws.classify(expected, rerun.category, control, self._report) if expected else RECOMPUTED
+            category = RECOMPUTED
+            if expected is not None:
+                category = log.draws.classify(expected, rerun.category, control, self._report)
             self._compare(expected, recorded, position, category, origin)
 
     def _check_erased(self, rerun: RerunResult, record: Record) -> None:
@@ -254,8 +300,10 @@ class _JournalReplay:
         for key_id, at_ms in sorted(rerun.erased.items()):
             if not self._history.erasures.covers(key_id):
                 self._unexplained_erasures.append(key_id, get_position(record))
-                self._result.has_unreported = True
-            if rerun.category != RECOMPUTED and at_ms is not None and at_ms + CLOCK_SKEW_MS_MAX < record.timestamp_ms:
+                self._result.has_unexplained_erasures = True
+            is_after_erasure = at_ms is not None and at_ms + CLOCK_SKEW_MS_MAX < record.timestamp_ms
+            # A step that matches the log only with recorded answers must have read the content when it first ran.
+            if is_after_erasure and rerun.category != RECOMPUTED:
                 message = f"uses content of key `{key_id}`, hours after it was erased"
                 self._report.add_fault("erased", record, message)
 
@@ -267,6 +315,7 @@ class _JournalReplay:
         category: str,
         source: Source,
     ) -> None:
+        """Compare one event that the step writes with the recorded one. None means that one side has fewer events."""
         if recorded is None:
             if output is None:
                 return
@@ -281,28 +330,29 @@ class _JournalReplay:
             self._report.add_fault("differs", record, f"the step writes this `{name}` under another key")
         elif output.value == record.value:
             count_verified(self._report, category, name)
-        elif (expected := self._codec.decode(output.value)) != event and self._log.is_reworded(
-            self._codec, expected, event, source
-        ):
-            count_verified(self._report, category, name)
-            self._report.assume("wording")
         else:
-            fields = describe_difference(expected, event)
-            self._report.add_fault("differs", record, f"`{name}` differs from what the step writes in {fields}")
+            expected = self._codec.decode(output.value)
+            # Equal events with different bytes are not a matter of wording, so they are a fault.
+            if expected != event and self._log.is_reworded(self._codec, expected, event, source):
+                count_verified(self._report, category, name)
+                self._report.assume("wording")
+            else:
+                fields = describe_difference(expected, event)
+                self._report.add_fault("differs", record, f"`{name}` differs from what the step writes in {fields}")
 
     def _verify_complete(self) -> None:
         """Check that every input addressed to the processor has an answer. The last ones may still be waiting."""
-        processor, folded = self._step.processor, self._result.checkpoint
+        processor = self._step.processor
+        checkpoint = self._result.checkpoint
         inputs = self._log.records.iter_records(*APPLICATIONS[processor.name].inputs, partition=self._partition)
-        for record in chain(
-            self._waiting.values(), (candidate for candidate in inputs if self._log.is_new(get_position(candidate)))
-        ):
+        new_inputs = (record for record in inputs if self._log.is_new(get_position(record)))
+        for record in chain(self._waiting.values(), new_inputs):
             position = get_position(record)
             if position in self._answered or not _is_addressed(self._step, record):
                 continue
             if position in self._deferred:
-                folded.waiting.append(record)
-            elif record.offset < folded.answered.get((record.topic, record.partition), -1):
+                checkpoint.waiting.append(record)
+            elif record.offset < checkpoint.answered.get((record.topic, record.partition), -1):
                 self._report.add_fault(
                     "skipped", position, f"`{processor.name}` answered later inputs of this partition, but not this one"
                 )
@@ -311,7 +361,7 @@ class _JournalReplay:
             else:
                 self._report.pending += 1
                 if self._log.ends is not None:
-                    folded.waiting.append(record)
+                    checkpoint.waiting.append(record)
 
     @cached_property
     def _newest_ms(self) -> int:
@@ -329,11 +379,12 @@ def check_partition(record: Record, partitions: int, report: VerifyReport) -> No
 
 
 def _get_cause(recorded: tuple[Record, Any]) -> Position:
-    cause = recorded[1].cause
-    return cause.topic, cause.partition, cause.offset
+    _, event = recorded
+    return event.cause.topic, event.cause.partition, event.cause.offset
 
 
 def _is_addressed(step: ProcessorStep, record: Record) -> bool:
+    """Return whether a step has to answer this record. It must also answer one that cannot be decoded."""
     try:
         event: Event = step.codec.decode(record.value)
     except Undecodable:

@@ -1,4 +1,9 @@
-"""Run the parts of a verification in forked processes, one for each core."""
+"""Run the parts of a verification in forked processes, one for each core.
+
+For example, on a machine with eight cores, a log of 3,000 records is verified in the calling process, and a log of
+50,000 records in four processes. If a process is killed or hangs, the whole run ends with an error. Otherwise a part of
+the log would go unchecked and the report would still look clean.
+"""
 
 from __future__ import annotations
 
@@ -32,11 +37,10 @@ def choose_process_count(record_count: int) -> int:
 
 
 def run_tasks(tasks: Sequence[Callable[[], T]], record_count: int) -> list[T]:
-    """Run the tasks for a log of ``record_count`` records.
+    """Run the tasks for a log of ``record_count`` records, and return their results in order.
 
-    Return their results in order. Changes in memory may be lost.
-
-    Raises what a task raises, and Unavailable if a process is killed or takes too long.
+    A task may run in another process, so the caller must not rely on anything that a task changes in memory. Raises
+    what a task raises, and Unavailable if a process is killed or takes too long.
     """
     processes = choose_process_count(record_count)
     if processes == 1 or not tasks:
@@ -52,15 +56,18 @@ def run_tasks(tasks: Sequence[Callable[[], T]], record_count: int) -> list[T]:
 
 
 def _init_process(tasks: Sequence[Callable[[], Any]]) -> None:
-    gc.freeze()  # or the collector would copy every inherited page
+    gc.freeze()  # Otherwise the garbage collector would touch, and thereby copy, every inherited page of memory.
     _tasks[:] = tasks
+    # The default action of these signals ends the process. `_run_task` relies on that for its time limit.
     for signal_number in (signal.SIGALRM, signal.SIGINT, signal.SIGTERM):
         signal.signal(signal_number, signal.SIG_DFL)
     threading.Thread(target=_end_with_parent, daemon=True).start()
 
 
 def _end_with_parent() -> None:
-    if (parent := multiprocessing.parent_process()) is not None:
+    """Exit when the parent process exits, so that a killed `verify` leaves no processes behind."""
+    parent = multiprocessing.parent_process()
+    if parent is not None:
         parent.join()
         os._exit(1)
 

@@ -1,11 +1,15 @@
-"""Re-run the steps of a log, also where a payload cannot be read: then its facts are taken from the journal.
+"""Run one step again, even if its payload or output can no longer be read.
 
-A payload counts as erased only where the key store says so and the log has an accepted `erase` command for its agent
-or job. Then a step is run twice: as production would run it now, which refuses what it cannot decrypt; and, where the
-log differs, with answers from the journal (`RecordedAnswers`). Whatever does not need the content is compared in either
-case. For an auditor without keys only the second run counts, unless the log has such a command.
+For example, the gate allowed a refund of $45, and the payload was erased later. Run as in production, the step now
+refuses the intent because it cannot decrypt it, and that differs from the log. So `Replayer` runs the step a second
+time and takes the amount from the recorded decision (see `recorded_answers.py`). The rules are still evaluated, so a
+decision that does not follow from that amount is still a fault.
 
-An output that the archive has removed is put back if the log has a copy. If not, it is treated like an erased one.
+Erasure must not become a way to hide a forgery. A payload therefore counts as erased only if the key store says so and
+the log explains it, with an accepted `erase` command or with the retention period. For an auditor without keys only the
+second run counts, unless the log explains an erasure.
+
+An output that the archive has removed is restored if the log has a copy of it. Otherwise it is treated as erased.
 """
 
 from __future__ import annotations
@@ -61,6 +65,10 @@ from sluicegate.streams.log.scratch import DiskDict, DiskLists, StoredRecords
 CHANGES_BYTES_MAX: Final = 4_000_000
 """After this many bytes were written to the state of a key, it moves from memory to a file."""
 RETRY_COUNT: Final = "retry_count"
+_ALL_WINDOWS: Final = "*"
+"""In a set of tainted facts, this stands for every fact that is computed over a time window."""
+_TIME_MS_LIMIT: Final = 2**47
+"""Later times are not plausible, and much later ones cannot be converted to a date."""
 _WITH_FINDINGS: Final = (Decision, Held, Result, Quarantined)
 """The events of a step in which detectors may have run."""
 EventGroup = Sequence[tuple[Record, Any]]
@@ -119,7 +127,9 @@ class TrackingKeyring:
         self._withheld = _WithheldKeys(erasures) if keys is None else None
         self.erased: dict[str, int | None] = {}
         """The erased keys, each with the time of its erasure, if known."""
-        self.was_withheld = self._is_overruled = False
+        self.was_withheld = False
+        """Whether the current step has asked for a key that exists, but is not available here."""
+        self._is_overruled = False
 
     def begin_step(self, control: Control) -> None:
         """Forget what earlier steps asked for."""
@@ -178,11 +188,14 @@ class Erasures:
 
     def add_expiry(self, event: KeysErased) -> None:
         """Add the key service's own erasure of a month that was over. Any other event adds nothing."""
-        if event.by == BY_RETENTION and event.job_digits is None and 0 <= event.erased_at_ms < 2**47:
-            self._months |= {(event.agent_id, event.month)} if event.month < to_month(event.erased_at_ms) else set()
+        is_by_retention = event.by == BY_RETENTION and event.job_digits is None
+        if not is_by_retention or not 0 <= event.erased_at_ms < _TIME_MS_LIMIT:
+            return
+        if event.month < to_month(event.erased_at_ms):
+            self._months.add((event.agent_id, event.month))
 
     def covers(self, key_id: str) -> bool:
-        """Check whether one of them is about this key."""
+        """Return whether the log explains the erasure of this key."""
         try:
             parsed = parse_key_id(key_id)
         except SealingError:
@@ -228,10 +241,10 @@ class Replayer:
         """The recorded draws, by cause. They are used for epochs whose key is not known here."""
         draws: DiskDict[Position, RecordedDraw] = DiskDict(Position, RecordedDraw)
         for record in self._records.iter_records(*DRAW_TOPICS):
-            if isinstance(event := self._codec.decode_or_none(record.value), (AuditDrawn, SecondReviewDrawn)):
-                draws[event.cause.topic, event.cause.partition, event.cause.offset] = RecordedDraw(
-                    event.epoch, event.drawn
-                )
+            event = self._codec.decode_or_none(record.value)
+            if isinstance(event, (AuditDrawn, SecondReviewDrawn)):
+                cause = event.cause
+                draws[cause.topic, cause.partition, cause.offset] = RecordedDraw(event.epoch, event.drawn)
         return draws
 
     @cached_property
@@ -248,13 +261,17 @@ class Replayer:
         output = self._codec.decode_or_none(source.value)
         if not isinstance(output, Output):
             return source
-        envelopes = [event.output for _, event in group if isinstance(event, Result) and event.output is not None]
-        values = [
-            self._codec.encode_like(source.value, msgspec.structs.replace(output, output=one)) for one in envelopes
-        ]
-        if not values and (dead := self._dead_outputs.get(get_position(source))) is not None:
-            values = [dead.content[SALT_BYTES:]]
-        for value in values:
+        candidates: list[bytes] = []
+        for _, event in group:
+            if isinstance(event, Result) and event.output is not None:
+                restored = msgspec.structs.replace(output, output=event.output)
+                candidates.append(self._codec.encode_like(source.value, restored))
+        if not candidates:
+            dead_letter = self._dead_outputs.get(get_position(source))
+            if dead_letter is not None:
+                candidates.append(dead_letter.content[SALT_BYTES:])
+        # The archive has kept the hash of the original record, so a forged copy is never used.
+        for value in candidates:
             if hashlib.sha256(value).digest() == source.original_sha256:
                 return msgspec.structs.replace(source, value=value, original_sha256=b"")
         self._removed[source.key, output.job_id] = None
@@ -268,7 +285,7 @@ class Replayer:
         return bool(source.original_sha256) or any((source.key, job_id) in self._removed for job_id in job_ids)
 
     def _build_index(self) -> None:
-        """Read what may be needed from the log, once, and only if something is erased."""
+        """Index the records from which recorded answers are taken. This runs once, when a step first needs them."""
         if self._indexed:
             return
         grants = [topic for topic in self._records.partitions if topic.startswith(GRANTS_PREFIX)]
@@ -298,50 +315,71 @@ class Replayer:
         group: EventGroup,
         tainted_by_key: dict[bytes, set[str]],
     ) -> RerunResult:
-        """Run a step so that it matches the log if possible. Raises what the step raises.
+        """Run a step on the input ``source`` so that it writes the events in ``group``, if that is possible.
 
-        ``tainted_by_key`` has, for each key of state, the computed facts that depend on erased payloads; `*` means all
-        windows. The step adds to it.
+        A fact is *tainted* if it depends on the agent's earlier payloads and one of those could not be read. An example
+        is `retry_count`. Tainted facts are taken from the journal in later steps too. ``tainted_by_key`` has their
+        names for each key, and this method adds to it.
+
+        Raises what the step raises.
         """
         if source.original_sha256:
             source = self._restore_output(source, group)
         self._keys.begin_step(control)
         events = [event for _, event in group]
         replay = ReplayControl(control, step.processor.name, events, lambda: self._draws.get(get_position(source)))
+
+        # The first run reads the content itself, as production does.
         first = self._run_in_gate_time(step, store, source, replay, group)
-        first.erased, tainted = dict(self._keys.erased), tainted_by_key.get(source.key, set())
-        is_withheld = self._keys.was_withheld or "master_key" in first.assumed
+        first.erased = dict(self._keys.erased)
+        tainted = tainted_by_key.get(source.key, set())
+        lacks_key = self._keys.was_withheld or "master_key" in first.assumed
         matches = self._matches_journal(step, first, group)
         if matches and first.erased and step.processor.name == "workflows":
             matches = self._has_recorded_contents(first)
         is_output_removed = not matches and self._is_output_removed(step, source, group)
-        # A later version is a fault of its own. Recomputing its findings would only add false ones.
-        is_older = replay.detector_version != DETECTOR_VERSION and any(
-            isinstance(one, _WITH_FINDINGS) for one in events
+        # This includes a newer version. That is a fault already, and recomputing its findings would add false faults.
+        has_other_detectors = replay.detector_version != DETECTOR_VERSION and any(
+            isinstance(event, _WITH_FINDINGS) for event in events
         )
-        if not (is_withheld or is_older) and (matches or not (first.erased or tainted or is_output_removed)):
+        lacks_content = bool(first.erased or tainted or is_output_removed)
+        needs_recorded_answers = lacks_key or has_other_detectors or (lacks_content and not matches)
+        if not needs_recorded_answers:
             return first
+
+        # The second run takes what it cannot read from the journal.
         self._build_index()
         is_unreadable = bool(first.erased) or self._keys.was_withheld
-        answers = self._build_answers(source.key, group, tainted | ({RETRY_COUNT} if is_unreadable else set()))
-        answers.is_output_removed, answers.has_older_findings = is_output_removed, is_older
+        facts_from_journal = tainted | {RETRY_COUNT} if is_unreadable else tainted
+        answers = self._build_answers(source.key, group, facts_from_journal)
+        answers.is_output_removed = is_output_removed
+        answers.has_older_findings = has_other_detectors
         replay.substitutes = {**replay.substitutes, **answers.substitutes}
-        replay.accepts_signature = answers.used_recorded = is_output_removed and bool(source.original_sha256)
+        is_input_removed = is_output_removed and bool(source.original_sha256)
+        replay.accepts_signature = is_input_removed
+        answers.used_recorded = is_input_removed
         rerun = self._run_once(step, store, source, replay, RECOMPUTED)
+
         if answers.judged_by_facts:
-            tainted_by_key[source.key] = tainted | ({RETRY_COUNT} if answers.decision else {RETRY_COUNT, "*"})
+            tainted_by_key[source.key] = tainted | {RETRY_COUNT}
+            if answers.decision is None:  # No event has this job's facts, so the windows lack them from now on.
+                tainted_by_key[source.key].add(_ALL_WINDOWS)
         if answers.used_findings and not is_unreadable:
-            rerun.assumed |= {"older_detectors"} if matches else {"older_detectors", "detectors_differ"}
-            # The log may lack the redacted output that these detectors made, as it does for a removed one.
-            self._removed.update({(source.key, one.job_id): None for one in events if isinstance(one, Quarantined)})
+            rerun.assumed.add("older_detectors")
+            if not matches:
+                rerun.assumed.add("detectors_differ")
+            # The log may lack the redacted output that those detectors made, so the output is treated as removed.
+            held_jobs = [event.job_id for event in events if isinstance(event, Quarantined)]
+            self._removed.update({(source.key, job_id): None for job_id in held_jobs})
         rerun.erased = first.erased
         return self._classify(rerun, answers, is_tainted=bool(tainted) and not matches)
 
     def _classify(self, rerun: RerunResult, answers: RecordedAnswers, *, is_tainted: bool) -> RerunResult:
-        """Say how a step with answers from the journal was computed, and why."""
+        """Set the report category and the assumptions of a step that has used answers from the journal."""
         if self._keys.was_withheld or "master_key" in rerun.assumed:
             rerun.category = WITHOUT_KEY
-            rerun.assumed |= {"content_key"} if self._keys.was_withheld else set()
+            if self._keys.was_withheld:
+                rerun.assumed.add("content_key")
         elif rerun.erased or is_tainted:
             rerun.category = ERASED
             rerun.assumed.add("content_erased")
@@ -369,7 +407,9 @@ class Replayer:
     def _run_once(
         self, step: ProcessorStep, store: Store, source: Record, control: ReplayControl, category: str
     ) -> RerunResult:
-        overlay, control.hours.differs = WriteBuffer(store), False
+        # The step's changes are buffered, because only one of several runs may change the key's state.
+        overlay = WriteBuffer(store)
+        control.hours.differs = False
         rerun = RerunResult(step(overlay, source, control), overlay, category, assumed=set(control.assumed))
         if control.hours.differs:
             rerun.assumed.add("time_zone")
@@ -378,11 +418,17 @@ class Replayer:
     def _matches_journal(self, step: ProcessorStep, rerun: RerunResult, group: EventGroup) -> bool:
         """Check whether a step wrote the journal events that are in the log, apart from their wording."""
         outputs = [output for output in rerun.outputs if output.topic == step.processor.journal_topic]
-        return len(outputs) == len(group) and all(
-            output.key == record.key
-            and (output.value == record.value or is_reworded(self._codec.decode(output.value), event, lambda _: False))
-            for output, (record, event) in zip(outputs, group, strict=True)
-        )
+        if len(outputs) != len(group):
+            return False
+        for output, (record, event) in zip(outputs, group, strict=True):
+            if output.key != record.key:
+                return False
+            if output.value == record.value:
+                continue
+            # Quotations are not checked here. `journal.py` does that when it compares the run that was chosen.
+            if not is_reworded(self._codec.decode(output.value), event, lambda _: False):
+                return False
+        return True
 
     def _has_recorded_contents(self, rerun: RerunResult) -> bool:
         """Check whether the intents and requests of a workflow's step have the contents that the log has.
@@ -411,19 +457,21 @@ class Replayer:
         if decision is None:
             decision = self._find_later_decision(key, group)
         facts = [] if decision is None else decision.facts
-        names = {fact.name for fact in facts if fact.name in tainted or ("*" in tainted and parse_window(fact.name))}
-        tables = (self._requests, self._payloads, self._intents, self._offers)
-        return RecordedAnswers(events, decision, *tables, tainted=names)
+        tainted_names = {fact.name for fact in facts if fact.name in tainted}
+        if _ALL_WINDOWS in tainted:
+            tainted_names |= {fact.name for fact in facts if parse_window(fact.name)}
+        return RecordedAnswers(
+            events, decision, self._requests, self._payloads, self._intents, self._offers, tainted=tainted_names
+        )
 
     def _find_later_decision(self, key: bytes, group: EventGroup) -> Decision | None:
         """Return the later decision of a job that first waits for a pause, the desk, or fewer open requests."""
-        for _, event in group:
-            if isinstance(event, (Held, Compared)):
-                later = (one for one in self._decisions.iter_values((key, event.job_id)) if one.seq > event.seq)
-                decision = next((one for one in later if one.submission_seq == event.submission_seq), None)
-                return (
-                    decision
-                    if decision and getattr(event, "job_hash", decision.job_hash) == decision.job_hash
-                    else None
-                )
+        waiting = next((event for _, event in group if isinstance(event, (Held, Compared))), None)
+        if waiting is None:
+            return None
+        for decision in self._decisions.iter_values((key, waiting.job_id)):
+            if decision.seq > waiting.seq and decision.submission_seq == waiting.submission_seq:
+                # A decision about an edited payload has the facts of that payload, and not those of the waiting one.
+                is_same_payload = getattr(waiting, "job_hash", decision.job_hash) == decision.job_hash
+                return decision if is_same_payload else None
         return None

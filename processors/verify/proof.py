@@ -1,7 +1,15 @@
-"""Check the proof of one job with nothing but the log's public key. Pure.
+"""Check the proof of one job with nothing but the log's public key.
 
-First the file: the checkpoint, the signature over the rest, and each record's audit path. Only what has passed is
-decoded, and only with our own schemas. Then `JobChecker` checks what the records say.
+The file may have passed through anybody's hands, so nothing in it is trusted until it has been checked in this order:
+
+1. The checkpoint is signed with the reader's key (c2sp.org/signed-note).
+2. Each record's audit path leads to the checkpoint's root hash (RFC 9162, section 2.1.3).
+3. The same log has signed the file as a whole.
+4. The records are decoded, but only with schemas that this release has itself.
+5. `JobChecker` checks what the records say.
+
+For example, changing one byte of a verdict fails steps 2 and 3, and removing a reviewer's denial fails step 3. A reader
+does this with ``check_proof(parse_proof(content, "proof.json"), keys)``. This module is pure.
 """
 
 from __future__ import annotations
@@ -39,7 +47,7 @@ def parse_proof(content: bytes, source: str) -> Proof:
         proof = msgspec.json.decode(msgspec.json.encode(document), type=Proof)
         # Base64 has several spellings of the same bytes. Only ours counts, so that no change goes unnoticed.
         is_exact = msgspec.json.decode(msgspec.json.encode(proof)) == document
-        proof.build_statement()
+        proof.build_statement()  # This raises for values that canonical JSON cannot represent.
     except (ValueError, ArithmeticError, RecursionError, msgspec.MsgspecError) as error:
         raise BadInput(
             f"`{source}` is not a proof, or was changed ({escape_line(str(error)[:200])}); {_REMEDY}"
@@ -58,7 +66,9 @@ def _parse_number(text: str) -> int | float:
 
 
 def _refuse_repeated_names(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    if len(fields := dict(pairs)) < len(pairs):
+    """Build a JSON object. With a repeated name, a person could read another value than the one that was checked."""
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
         raise ValueError("a name occurs twice in one object")
     return fields
 
@@ -66,9 +76,9 @@ def _refuse_repeated_names(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 def check_proof(proof: Proof, keys: Sequence[NoteKey]) -> ProofReport:
     """Check a proof against the ``keys`` that its reader trusts. Raises NewerVersion if a later release wrote it.
 
-    If the file itself has a fault, the report has nothing else: no word of it is proven.
+    If the file itself is not intact, the report has only faults, because nothing in the file can be trusted.
     """
-    head, statement = open_checkpoint(proof.checkpoint, keys), open_note(proof.signature, keys)
+    head = open_checkpoint(proof.checkpoint, keys)
     if head is None:
         causes = "the file was changed, or is from another log, or the log has got a new key between the two"
         return ProofReport(faults=[f"the checkpoint is not signed with this key: {causes}"])
@@ -78,20 +88,36 @@ def check_proof(proof: Proof, keys: Sequence[NoteKey]) -> ProofReport:
         for proven, record in zip(proof.records, records, strict=True)
         if not check_inclusion(hash_record(record), proven.leaf, proven.path, head.size, head.root)
     ]
-    # A note may have further signatures, which nobody checks. In a proof they would pass as part of the proven file.
-    is_extended = len(proof.signature.rpartition("\n\n")[2].splitlines()) > 1
-    if statement is None or is_extended or (statement[0], statement[1].name) != (proof.build_statement(), head.origin):
+    signing_key = _find_signing_key(proof, keys, head.origin)
+    if signing_key is None:
         faults.append("the file was changed after it was signed")
-    if statement is None or faults:
+    if signing_key is None or faults:
         return ProofReport(faults=faults)
     try:
         entries = decode_records(proof)
         trusted = {key_id: parse_public_key(key) for key_id, key in proof.keys.items()}
     except (Undecodable, BadInput) as error:
         return ProofReport(faults=[f"the file is signed, but cannot be read: {escape_line(str(error))}"])
-    report = JobChecker(proof, statement[1].tenant, trusted, entries).run()
-    report.log, report.log_size, report.key_id = head.origin, head.size, statement[1].id.hex()
+    report = JobChecker(proof, signing_key.tenant, trusted, entries).run()
+    report.log = head.origin
+    report.log_size = head.size
+    report.key_id = signing_key.id.hex()
     return report
+
+
+def _find_signing_key(proof: Proof, keys: Sequence[NoteKey], origin: str) -> NoteKey | None:
+    """Return the key of the log ``origin`` that has signed exactly this file, or None if there is no such key."""
+    opened = open_note(proof.signature, keys)
+    if opened is None:
+        return None
+    # A signed note may have further signatures, which nobody checks. They would pass as a part of the proven file.
+    _, _, signature_lines = proof.signature.rpartition("\n\n")
+    if len(signature_lines.splitlines()) > 1:
+        return None
+    signed_text, key = opened
+    if signed_text != proof.build_statement() or key.name != origin:
+        return None
+    return key
 
 
 @cache
@@ -110,7 +136,8 @@ def decode_records(proof: Proof) -> list[tuple[Record, Event]]:
         raise NewerVersion("this proof has events that this version does not know; install the newest Sluicegate")
     codec = Codec(FileRegistry({int(number): version.id for number, version in versions.items() if version}))
     entries = [(proven.to_record(), codec.decode(proven.value)) for proven in proof.records]
-    if any(getattr(event, "logic_version", None) and event.logic_version > LOGIC_VERSION for _, event in entries):  # type: ignore[attr-defined]  # checked here
+    logic_versions = [getattr(event, "logic_version", None) or 0 for _, event in entries]
+    if any(version > LOGIC_VERSION for version in logic_versions):
         raise NewerVersion("this proof was decided by newer logic than this version has; install the newest Sluicegate")
     return entries
 

@@ -1,7 +1,20 @@
-"""Check that people, a permit, the user or emergency access met every rule that asked about a job. Pure.
+"""Check that people, a permit, the user or emergency access met every rule that asked for approval of a job.
 
-The operator writes requests and resolutions, so nothing in them is believed. What a request must ask for is computed
-from the policy, and only what people have signed counts towards it.
+The operator's processes write requests and resolutions, so nothing in those is believed. What a request must ask for is
+computed from the policy again, and only what people have signed counts towards it.
+
+For example, a rule needs two approvals. A dishonest gate writes a request that asks for only one, and Mia approves it
+in good faith. Her signature is valid, and the desk has counted correctly. The check still fails, because the request
+"asks for other people, or fewer, than its policy does".
+
+A rule can be met in four ways:
+
+- Reviewers approve a request (`_check_request`).
+- The agent reports that its user has confirmed the job, where the policy accepts that (`_list_confirmations`).
+- People have given a *permit* earlier, which is an approval for several similar jobs (`_is_permitted`).
+- Somebody has opened emergency access that covers the job (`_find_emergency_access`).
+
+This module is pure.
 """
 
 from __future__ import annotations
@@ -36,7 +49,7 @@ ROUNDING_USD: Final = 1e-6
 
 
 class JudgedIntent(NamedTuple):
-    """A decision that was recomputed, its policy, and what that has judged."""
+    """A decision that was recomputed, with its intent, its policy, and the subject that the rules were evaluated on."""
 
     decision: ev.Decision
     intent: ev.Intent
@@ -45,7 +58,7 @@ class JudgedIntent(NamedTuple):
 
 
 class Edit(NamedTuple):
-    """A reviewer has approved the job with this hash only with changes; ``sha256`` is that of the changed payload."""
+    """A reviewer's edit. It replaces the job with ``replaced_hash``; ``sha256`` is the hash of the edited payload."""
 
     person: str
     replaced_hash: str
@@ -57,27 +70,36 @@ class _Submission:
 
     def __init__(self) -> None:
         self.met: dict[str, str] = {}
-        """How each rule was met, in words, by its key."""
+        """For the key of each rule that was met, a phrase for the report that says how."""
         self.constraints: list[str] = []
-        """Those that people have signed, as JSON."""
+        """The constraints that people have signed, each as JSON."""
         self.edits: list[Edit] = []
 
 
 class ApprovalChecker:
-    """Follows the decisions of one job as the gate does. ``faults`` are not escaped.
+    """Follows the decisions of one job as the gate does, and works out what met their rules.
 
-    That each counted verdict is the one that its reviewer signed is checked elsewhere.
+    The texts in ``faults`` are not escaped. `proven_job.py` checks that each counted verdict is the one that its
+    reviewer signed.
     """
 
     def __init__(self, records: ProvenRecords) -> None:
         self._records = records
         self._desks: list[DeskTerms] = []
-        """Those that can have counted the verdicts for the decision that is being checked."""
+        """The people and queues of each policy that may have applied to the verdicts on the current decision.
+
+        The policy can change while a request is open, so a verdict counts if any of these accepts it.
+        """
         self._submissions: dict[int, _Submission] = {}
-        self._permissions: dict[int, str] = {}
+        """By the ``submission_seq`` of their events."""
+        self._grant_reasons: dict[int, str] = {}
+        """By the ``seq`` of a decision whose rules are all met: a phrase that says why the job may run."""
         self._constraints: dict[int, list[str]] = {}
+        """By the ``seq`` of a decision: the constraints that people had signed until then."""
         self._emergency_ends_ms: dict[int, int] = {}
+        """By the ``seq`` of a decision: when the emergency access that it names ends."""
         self._approvals: dict[str, str] = {}
+        """By the id of a correctly approved request: a sentence that says who approved it."""
         self.faults: list[str] = []
 
     def get_approval(self, request_id: str) -> str | None:
@@ -89,78 +111,93 @@ class ApprovalChecker:
         return self._constraints.get(decision.seq, [])
 
     def is_signed(self, given: ev.PermitGiven) -> bool:
-        """Return whether all whom a permit names as its givers have signed at least that."""
-        deputies = {one.approver_id: one.acting_for for one in self._list_counted(given.permit_id) if one.acting_for}
-        named = {deputies.get(person, person) for person in given.given_by}
-        return bool(named) and named <= {*self._list_givers(given)}
+        """Return whether everybody whom a permit names as a giver has signed this permit or a wider one."""
+        counted = self._list_counted(given.permit_id)
+        represented = {verdict.approver_id: verdict.acting_for for verdict in counted if verdict.acting_for}
+        named = {represented.get(person, person) for person in given.given_by}
+        return bool(named) and named <= set(self._iter_givers(given))
 
     def get_edit(self, submission_seq: int) -> Edit | None:
-        """Return the last edit that the decisions so far have got."""
-        return next(reversed(self._submissions.get(submission_seq, _Submission()).edits), None)
+        """Return the last edit that a reviewer has made to this submission, in the decisions added so far."""
+        submission = self._submissions.get(submission_seq)
+        if submission is None or not submission.edits:
+            return None
+        return submission.edits[-1]
 
-    def find_permission(self, decision: ev.Decision, granted: ev.Granted) -> str | None:
+    def find_grant_reason(self, decision: ev.Decision, granted: ev.Granted) -> str | None:
         """Return what let a job run after a decision, in words; None if the proof has nothing."""
-        is_late = granted.at_ms > self._emergency_ends_ms.get(decision.seq, granted.at_ms)
-        return None if is_late else self._permissions.get(decision.seq)
+        emergency_ends_ms = self._emergency_ends_ms.get(decision.seq)
+        if emergency_ends_ms is not None and granted.at_ms > emergency_ends_ms:
+            return None
+        return self._grant_reasons.get(decision.seq)
 
     def add_decision(self, judged: JudgedIntent) -> None:
         """Find out what met the rules of a decision. Call it in the order of the decisions."""
         decision = judged.decision
         submission = self._submissions.setdefault(decision.submission_seq, _Submission())
-        if decision.decision != "REQUIRE_APPROVAL":
-            is_observed = decision.observed is not None and decision.observed.decision in ("REQUIRE_APPROVAL", "DENY")
-            ways = [
-                "because the rules that would have stopped it were ONLY OBSERVED"
-                if is_observed
-                else "by the policy alone"
-            ]
-        else:
+        if decision.decision == "REQUIRE_APPROVAL":
             ways = self._list_ways(judged, submission)
-        self._constraints[decision.seq] = [*submission.constraints]
-        lacks_edit = any(decision.job_hash == edit.replaced_hash for edit in submission.edits)
-        lacks_edit |= bool(submission.edits) and not decision.submitted_hash
-        if ways and all(ways) and not lacks_edit:
-            self._permissions[decision.seq] = ", and ".join(dict.fromkeys(ways))
+        elif decision.observed is not None and decision.observed.decision in ("REQUIRE_APPROVAL", "DENY"):
+            ways = ["because the rules that would have stopped it were ONLY OBSERVED"]
+        else:
+            ways = ["by the policy alone"]
+        self._constraints[decision.seq] = list(submission.constraints)
+        # Once a reviewer has edited the job, only a decision about the edited payload may lead to a grant.
+        is_replaced = any(decision.job_hash == edit.replaced_hash for edit in submission.edits)
+        ignores_edits = bool(submission.edits) and not decision.submitted_hash
+        if ways and all(ways) and not is_replaced and not ignores_edits:
+            self._grant_reasons[decision.seq] = ", and ".join(dict.fromkeys(ways))
 
     def _list_ways(self, judged: JudgedIntent, submission: _Submission) -> list[str]:
-        """Return in words how each rule of a decision was met; an empty text for one that was not."""
+        """Return a phrase for each rule of a decision that says how it was met, or an empty string if it was not.
+
+        The list is empty if the decision has opened a request that was not approved.
+        """
         decision = judged.decision
-        if any(rule.layer == GATE_LAYER for rule in decision.rules):  # earlier constraints no longer fit the policy
+        if any(rule.layer == GATE_LAYER for rule in decision.rules):
+            # The gate adds its own rule when earlier constraints no longer fit the policy. It then asks from scratch.
             submission.met, submission.constraints = {}, []
         unmet = [rule for rule in decision.rules if rule.key not in submission.met]
-        if unmet or decision.request_id:  # the gate also asks again if a second reviewer has disagreed
+        if unmet or decision.request_id:  # The gate also asks again if a second reviewer has disagreed.
             self._meet_rules(judged, unmet, submission)
         emergency = self._find_emergency_access(judged)
         ways = [submission.met.get(rule.key, emergency) or "" for rule in decision.rules]
         if decision.request_id is not None:
             return ways if decision.request_id in self._approvals else []
-        earlier = (
-            AFTER_APPROVAL
-            if decision.submitted_hash
-            else f"{AFTER_APPROVAL}, which still held when it was judged again"
-        )
-        return [way.replace(AFTER_APPROVAL, earlier) for way in ways]
+        if decision.submitted_hash:  # The job was judged again only because the approval has edited it.
+            return ways
+        still_held = f"{AFTER_APPROVAL}, which still held when it was judged again"
+        return [way.replace(AFTER_APPROVAL, still_held) for way in ways]
 
     def _meet_rules(self, judged: JudgedIntent, unmet: list[ev.RuleRef], submission: _Submission) -> None:
+        """Check a decision's request, confirmation or permit, and add the rules that it meets to ``submission``."""
         decision, policy = judged.decision, judged.control.policy
         reasons = find_reasons(policy, judged.subject, judged.intent.risk_tags, unmet)
-        # A permit is older than its job. For a request, an earlier policy must not lend its laxer terms.
-        self._desks = self._records.list_desks(None if decision.request_id is None else decision)
+        met_rules: Sequence[ev.RuleRef] = []
         if decision.request_id is not None:
-            way, rules = AFTER_APPROVAL, self._check_request(judged, unmet, reasons, submission)
+            # Policies from before the decision are left out, because they may have had laxer terms.
+            self._desks = self._records.list_desks(decision)
+            way = AFTER_APPROVAL
+            met_rules = self._check_request(judged, unmet, reasons, submission)
         elif decision.asks_user:
+            self._desks = self._records.list_desks()
             reports = self._list_confirmations(decision)
             is_signed = any(self._records.is_signed_by(record, f"agent/{decision.agent_id}") for record in reports)
             source = "the agent's report" if is_signed else "a report, whose signature this file cannot show,"
             way = f"WITHOUT A REVIEWER, on {source} that its user confirms it"
             is_allowed = decision.pool == AGENT_POOL and can_user_confirm(policy, judged.subject, reasons)
-            rules = reasons.rules if is_allowed and reports else []
+            if is_allowed and reports:
+                met_rules = reasons.rules
         else:
+            # A permit is older than the job, so it may have been given under an earlier policy.
+            self._desks = self._records.list_desks()
             way = f"under the permit {', '.join(decision.permit_ids)}"
-            rules = reasons.rules if self._is_permitted(judged, reasons) else []
-            for permit_id in decision.permit_ids if rules else ():
-                submission.constraints += [sent.constraints for _, sent in self._list_approvals(permit_id)]
-        submission.met |= dict.fromkeys((rule.key for rule in rules), way)
+            if self._is_permitted(judged, reasons) and reasons.rules:
+                met_rules = reasons.rules
+                for permit_id in decision.permit_ids:
+                    submission.constraints += [sent.constraints for _, sent in self._list_approvals(permit_id)]
+        for rule in met_rules:
+            submission.met[rule.key] = way
 
     # --- requests
 
@@ -174,21 +211,25 @@ class ApprovalChecker:
         """Return the rules that the request of a decision has met; none unless it was approved."""
         request_id = judged.decision.request_id or ""
         request = self._records.find_request(request_id)
-        ends: list[ev.Resolved | ev.Resolution] = [*self._records.list_all(ev.Resolved)]
-        ends += self._records.list_all(ev.Resolution)
-        if request is None or {one.outcome for one in ends if one.request_id == request_id} != {"approved"}:
+        ends: list[ev.Resolved | ev.Resolution] = [
+            *self._records.list_all(ev.Resolved),
+            *self._records.list_all(ev.Resolution),
+        ]
+        outcomes = {end.outcome for end in ends if end.request_id == request_id}
+        if request is None or outcomes != {"approved"}:
             return []
         counted = self._list_counted(request_id)
-        if fault := _find_request_fault(judged, unmet, reasons, request) or self._find_vote_fault(request, counted):
+        fault = _find_request_fault(judged, unmet, reasons, request) or self._find_vote_fault(request, counted)
+        if fault:
             self.faults.append(f"request {request_id} {fault}")
             return []
-        approvals = (one for one in counted if one.verdict == "approve")
-        people = ", ".join(" for ".join(filter(None, (one.approver_id, one.acting_for))) for one in approvals)
-        self._approvals[request_id] = (
-            f"the approval by {people} meets what the rules ask for"
-            if people
-            else "NO PERSON approved: the policy lets this request pass when nobody answers in time"
-        )
+        people = ", ".join(_describe_voter(verdict) for verdict in counted if verdict.verdict == "approve")
+        if people:
+            self._approvals[request_id] = f"the approval by {people} meets what the rules ask for"
+        else:
+            self._approvals[request_id] = (
+                "NO PERSON approved: the policy lets this request pass when nobody answers in time"
+            )
         for accepted, sent in self._list_approvals(request_id):
             submission.constraints.append(sent.constraints)
             if sent.edited:
@@ -198,66 +239,90 @@ class ApprovalChecker:
     def _list_counted(self, request_id: str) -> list[ev.VerdictAccepted]:
         """Return the verdicts on a request in the desk's order, without approvals whose key was replaced."""
         counted: list[ev.VerdictAccepted] = []
-        for latest in sorted(self._records.list_all(ev.VerdictAccepted), key=lambda one: one.seq):
-            if latest.request_id == request_id:
-                kept = (
-                    one for one in counted if one.verdict == "deny" or one.approver_id not in latest.dropped_approvers
-                )
-                counted = [*kept, latest]
+        for latest in sorted(self._records.list_all(ev.VerdictAccepted), key=lambda verdict: verdict.seq):
+            if latest.request_id != request_id:
+                continue
+            # With each verdict, the desk names the earlier approvers whose approval it has dropped. Denials stay.
+            counted = [
+                earlier
+                for earlier in counted
+                if earlier.verdict == "deny" or earlier.approver_id not in latest.dropped_approvers
+            ]
+            counted.append(latest)
         return counted
 
     def _list_approvals(self, request_id: str) -> list[tuple[ev.VerdictAccepted, ev.Verdict]]:
+        """Return the approvals that count for a request, each as the desk counted it and as the reviewer sent it."""
         counted = self._list_counted(request_id)
-        return [pair for pair in self._records.list_verdicts() if pair[0] in counted and pair[1].verdict == "approve"]
+        verdicts = self._records.list_verdicts()
+        return [(accepted, sent) for accepted, sent in verdicts if accepted in counted and sent.verdict == "approve"]
 
     def _find_vote_fault(self, request: ev.ApprovalRequest, counted: Sequence[ev.VerdictAccepted]) -> str | None:
-        """Return why these verdicts do not approve a request whose terms are those of its policy, or None."""
+        """Return why these verdicts do not approve the request, or None. The request's terms must have been checked."""
         if not counted:
             return None if request.on_timeout == "approve" else "has no approval, and its policy needs one"
         if fault := self._find_voter_fault(counted, self._list_queues(request, request.queue)):
             return fault
-        for one in counted:
-            if one.choice is not None:
-                return f"counts the choice `{one.choice}`, which it does not offer"
-            if not any(self._is_eligible(desk, request, one) for desk in self._desks):
-                return f"counts {one.acting_for or one.approver_id}, who may not decide it"
-        votes = [CountedVerdict(one.acting_for or one.approver_id, one.verdict) for one in counted]
+        for verdict in counted:
+            if verdict.choice is not None:
+                return f"counts the choice `{verdict.choice}`, which it does not offer"
+            if not any(self._is_eligible(desk, request, verdict) for desk in self._desks):
+                return f"counts {verdict.acting_for or verdict.approver_id}, who may not decide it"
+        return self._find_quorum_fault(request, counted)
+
+    def _find_quorum_fault(self, request: ev.ApprovalRequest, counted: Sequence[ev.VerdictAccepted]) -> str | None:
+        """Return why these verdicts of eligible people are not enough to approve the request, or None."""
+        votes = [CountedVerdict(verdict.acting_for or verdict.approver_id, verdict.verdict) for verdict in counted]
         by_desk = [Thresholds(desk, request.rules, request.thresholds) for desk in self._desks]
         if votes[-1].verdict == "deny" or all(thresholds.is_denied(votes) for thresholds in by_desk):
             return "was approved although people had denied it"
-        # Whoever edits the payload decides alone: the others have approved another one.
-        votes = [vote for vote, one in zip(votes, counted, strict=True) if one.edited][-1:] or votes
+        # If somebody has edited the payload, only the last editor counts. The others have approved another payload.
+        editors = [vote for vote, verdict in zip(votes, counted, strict=True) if verdict.edited]
+        if editors:
+            votes = [editors[-1]]
         if all(thresholds.count_missing(votes) for thresholds in by_desk):
             return "was approved by fewer people than its rules ask for"
-        if (second := self._list_second_review(request, counted)) is not None:
-            if any(one.verdict == "deny" for one in second):
-                return "was approved although its second reviewer had denied it"
-            if not second or all(thresholds.count_missing(votes[:-1]) for thresholds in by_desk):
-                return "lacks the second review that must come before the job"
+
+        second_review = self._list_second_review(request, counted)
+        if second_review is None:
+            return None
+        if any(verdict.verdict == "deny" for verdict in second_review):
+            return "was approved although its second reviewer had denied it"
+        # The second reviewer comes on top of the quorum, so the quorum must be met without the last vote.
+        if not second_review or all(thresholds.count_missing(votes[:-1]) for thresholds in by_desk):
+            return "lacks the second review that must come before the job"
         return None
 
     def _list_second_review(
         self, request: ev.ApprovalRequest, counted: Sequence[ev.VerdictAccepted]
     ) -> list[ev.VerdictAccepted] | None:
-        """Return the verdicts after the draw of a second review before the grant; None if none was needed."""
-        draws = [one for one in self._records.list_all(ev.SecondReviewDrawn) if one.request_id == request.request_id]
-        draw = max(draws, key=lambda one: one.seq, default=None)
-        later = [one for one in counted if draw is not None and one.seq > draw.seq]
-        is_certain = request.tier == "high" and all(desk.second_review_rate >= 1 for desk in self._desks)
-        # When an approval is dropped, the request needs its quorum again, and a later policy may draw no more.
-        is_drawn = draw is not None and draw.drawn and draw.before_grant
-        return later if is_certain or (is_drawn and not any(one.dropped_approvers for one in later)) else None
+        """Return the verdicts of the second review that had to come before the grant, or None if none was needed."""
+        draws = [draw for draw in self._records.list_all(ev.SecondReviewDrawn) if draw.request_id == request.request_id]
+        last_draw = max(draws, key=lambda draw: draw.seq, default=None)
+        later = [verdict for verdict in counted if last_draw is not None and verdict.seq > last_draw.seq]
+        # At a rate of 100 %, the second review is needed whatever the desk has recorded about the draw.
+        if request.tier == "high" and all(desk.second_review_rate >= 1 for desk in self._desks):
+            return later
+        if last_draw is None or not last_draw.drawn or not last_draw.before_grant:
+            return None
+        # When an approval is dropped, the request needs its quorum again, and a later policy may not draw again.
+        if any(verdict.dropped_approvers for verdict in later):
+            return None
+        return later
 
     def _find_voter_fault(self, counted: Sequence[ev.VerdictAccepted], queues: set[str]) -> str | None:
-        names = [name for one in counted for name in (one.approver_id, one.acting_for) if name]
-        if twice := [name for name in names if names.count(name) > 1]:
-            return f"counts {twice[0]} twice"
-        for one in counted:
-            if one.acting_for and not may_stand_in(self._records, self._desks, one, queues):
-                return f"counts {one.approver_id} for {one.acting_for}, who has not made them their deputy"
+        """Return a fault if somebody is counted twice, or is counted as a deputy without being one."""
+        names = [name for verdict in counted for name in (verdict.approver_id, verdict.acting_for) if name]
+        for name in names:
+            if names.count(name) > 1:
+                return f"counts {name} twice"
+        for verdict in counted:
+            if verdict.acting_for and not may_stand_in(self._records, self._desks, verdict, queues):
+                return f"counts {verdict.approver_id} for {verdict.acting_for}, who has not made them their deputy"
         return None
 
     def _is_eligible(self, desk: DeskTerms, request: ev.ApprovalRequest, accepted: ev.VerdictAccepted) -> bool:
+        """Return whether the reviewer, or the person whom they represent, may decide the request under this policy."""
         member = accepted.acting_for or accepted.approver_id
         ids = (*desk.list_ids(member), *desk.list_ids(accepted.approver_id))
         if desk.is_read_only(accepted.approver_id) or any(is_barred(request, name) for name in ids):
@@ -270,64 +335,73 @@ class ApprovalChecker:
         queues = {first}
         if request.tier != "high":
             queues |= {queue for desk in self._desks if desk.auto_rebalance for queue in desk.queues}
-        for step in sorted(self._records.list_all(ev.RequestEscalated), key=lambda one: one.seq):
+        for escalation in sorted(self._records.list_all(ev.RequestEscalated), key=lambda event: event.seq):
+            # A recorded escalation counts only if a policy escalates to that queue.
             above = {desk.get_escalation_queue(queue) for desk in self._desks for queue in queues}
-            if step.request_id == request.request_id and step.queue in above:
-                queues.add(step.queue)
+            if escalation.request_id == request.request_id and escalation.queue in above:
+                queues.add(escalation.queue)
         return queues
 
-    # --- the other ways
+    # --- confirmations, permits and emergency access
 
     def _list_confirmations(self, decision: ev.Decision) -> list[Record]:
-        recorded = self._records.list_own(ev.ConfirmationRecorded)
-        causes = (self._records.get_cause(one) for one in recorded if one.submission_seq == decision.submission_seq)
-        return [
-            record
-            for record, sent in filter(None, causes)
-            if isinstance(sent, ev.Confirmation)
-            and sent.answer in ("confirmed", "prompted")
-            and (sent.job_id, sent.job_hash) == (decision.job_id, decision.submitted_hash or decision.job_hash)
-        ]
+        """Return the agent's reports that its user was prompted for this job, or has confirmed it."""
+        submitted_hash = decision.submitted_hash or decision.job_hash
+        reports: list[Record] = []
+        for recorded in self._records.list_own(ev.ConfirmationRecorded):
+            if recorded.submission_seq != decision.submission_seq:
+                continue
+            record, sent = self._records.get_cause(recorded) or (None, None)
+            if record is None or not isinstance(sent, ev.Confirmation):
+                continue
+            is_about_job = (sent.job_id, sent.job_hash) == (decision.job_id, submitted_hash)
+            if is_about_job and sent.answer in ("confirmed", "prompted"):
+                reports.append(record)
+        return reports
 
     def _is_permitted(self, judged: JudgedIntent, reasons: Reasons) -> bool:
         """Return whether the policy lets permits lift these reasons, and people have signed one for each rule."""
         policy, decision = judged.control.policy, judged.decision
-        permits = [one for one in self._records.list_all(ev.PermitGiven) if one.permit_id in decision.permit_ids]
+        permits = [given for given in self._records.list_all(ev.PermitGiven) if given.permit_id in decision.permit_ids]
         if not all(find_permit_limits(policy, reasons, reason) for reason in reasons.entries):
             return False
         return all(any(self._is_given_for(judged, permit, rule) for permit in permits) for rule in reasons.rules)
 
     def _is_given_for(self, judged: JudgedIntent, given: ev.PermitGiven, rule: ev.RuleRef) -> bool:
-        if not {*given.permit.scopes} <= {*range(1, len(given.offered_scopes) + 1)}:
+        """Return whether a permit covers this rule, and was signed by people who could approve under the rule."""
+        # A permit chooses among the offered scopes by their numbers, which start at 1.
+        if not all(1 <= number <= len(given.offered_scopes) for number in given.permit.scopes):
             return False
         if not any(rule.key in scope.rules.split() for scope in list_chosen_scopes(given)):
             return False
         if not self._is_within_limits(judged, given):
             return False
         barred = (judged.intent.on_behalf_of, judged.control.get_agent_owner(judged.intent.agent_id))
-        votes = [CountedVerdict(person, "approve") for person in self._list_givers(given) if person not in barred]
+        votes = [CountedVerdict(person, "approve") for person in self._iter_givers(given) if person not in barred]
         settings = judged.control.policy.requests.get_rule_settings(rule)
-        if settings.route and not settings.any_of:
+        if settings.route and not settings.any_of:  # The rule has no quorum, so one person from its queue is enough.
             request = self._records.find_request(given.permit_id)
-            if request is not None and settings.tier == "high":  # whatever that request says
+            if request is None:
+                return False
+            if settings.tier == "high":  # The rule's tier counts, whatever the recorded request says.
                 request = replace(request, tier="high")
-            queues = set() if request is None else self._list_queues(request, settings.route)
-            return any(desk.can_serve(one.member, queue) for desk in self._desks for one in votes for queue in queues)
+            queues = self._list_queues(request, settings.route)
+            return any(desk.can_serve(vote.member, queue) for desk in self._desks for vote in votes for queue in queues)
         thresholds = [
-            ev.Threshold(layer=rule.layer, rule=rule.id, approve=one.approve, deny=one.deny, groups=one.groups)
-            for one in settings.any_of
+            ev.Threshold(layer=rule.layer, rule=rule.id, approve=quorum.approve, deny=quorum.deny, groups=quorum.groups)
+            for quorum in settings.any_of
         ]
         return any(not Thresholds(desk, [rule], thresholds).count_missing(votes) for desk in self._desks)
 
     def _is_within_limits(self, judged: JudgedIntent, given: ev.PermitGiven) -> bool:
         """Return whether the job fits into a permit, alone and by the gate's own count of uses and money."""
-        uses = [one for one in self._records.list_own(ev.PermitUsed) if one.permit_id == given.permit_id]
+        uses = [used for used in self._records.list_own(ev.PermitUsed) if used.permit_id == given.permit_id]
         budget_usd = math.inf if given.permit.budget_usd is None else given.permit.budget_usd + ROUNDING_USD
-        is_counted = all(1 <= one.uses <= given.permit.uses_max and one.spent_usd <= budget_usd for one in uses)
+        is_counted = all(1 <= used.uses <= given.permit.uses_max and used.spent_usd <= budget_usd for used in uses)
         return is_counted and StoredPermit(given).has_budget_for(compute_share(judged.subject.facts))
 
-    def _list_givers(self, given: ev.PermitGiven) -> Iterable[str]:
-        """Yield the people who have signed at least this permit, with an approval or after the user's confirmation."""
+    def _iter_givers(self, given: ev.PermitGiven) -> Iterable[str]:
+        """Yield the people who have signed this permit or a wider one, in an approval or in a `give` command."""
         request = self._records.find_request(given.permit_id)
         queues = set() if request is None else self._list_queues(request, request.queue)
         if self._find_voter_fault(self._list_counted(given.permit_id), queues) is None:
@@ -352,17 +426,19 @@ class ApprovalChecker:
         if terms is None:
             return None
         tags = judged.control.policy.get_action(intent.topic).risk_tags
-        every_terms = filter(None, map(load_snapshot_terms, self._records.snapshots.values()))
-        longest_ms = max((one.break_glass_sec_max for one in every_terms), default=0) * 1000
+        # The access may have been opened under another policy, so the longest duration of any policy is accepted.
+        all_terms = filter(None, map(load_snapshot_terms, self._records.snapshots.values()))
+        longest_ms = max((other_terms.break_glass_sec_max for other_terms in all_terms), default=0) * 1000
         for record, command in self._records.entries.values():
-            if (
-                isinstance(command, ev.Command)
-                and (command.until_ms or 0) <= record.timestamp_ms + longest_ms
-                and (command.kind, command.command_id) == ("break_glass", decision.break_glass)
-                and can_break_glass(terms, command.by)
-                and is_covered(command.scope, intent.agent_id, intent.topic, tags, intent.job_id)
-            ):
-                self._emergency_ends_ms[decision.seq] = command.until_ms or 0
+            if not isinstance(command, ev.Command):
+                continue
+            if command.kind != "break_glass" or command.command_id != decision.break_glass:
+                continue
+            ends_ms = command.until_ms or 0
+            if ends_ms > record.timestamp_ms + longest_ms or not can_break_glass(terms, command.by):
+                continue
+            if is_covered(command.scope, intent.agent_id, intent.topic, tags, intent.job_id):
+                self._emergency_ends_ms[decision.seq] = ends_ms
                 return f"WITHOUT APPROVAL, under the emergency access of {command.by}"
         return None
 
@@ -370,32 +446,44 @@ class ApprovalChecker:
 def may_stand_in(
     records: ProvenRecords, desks: Iterable[DeskTerms], accepted: ev.VerdictAccepted, queues: set[str] | None = None
 ) -> bool:
-    """Return whether a policy or a delegation lets a verdict count for an absent person; None stands for any queue."""
-    is_deputy = any(
-        accepted.acting_for in desk.list_represented(accepted.approver_id, accepted.at_ms) for desk in desks
-    )
-    return is_deputy or any(
-        queues is None or not duty.queues or not queues.isdisjoint(duty.queues)
-        for _, duty in list_delegations(records, accepted)
-    )
+    """Return whether a policy or a signed delegation lets a reviewer decide for an absent person.
+
+    ``queues`` are those that the request can have been in. With None, a delegation for any queue is accepted.
+    """
+    for desk in desks:
+        if accepted.acting_for in desk.list_represented(accepted.approver_id, accepted.at_ms):
+            return True
+    for _, duty in list_delegations(records, accepted):
+        is_for_all_queues = not duty.queues
+        if queues is None or is_for_all_queues or not queues.isdisjoint(duty.queues):
+            return True
+    return False
 
 
 def list_delegations(records: ProvenRecords, accepted: ev.VerdictAccepted) -> list[tuple[Record, ev.Duty]]:
     """Return the signed delegations to a verdict's reviewer that came before it, and had not ended."""
     cause = accepted.cause
-    return [
-        (record, duty)
-        for record, duty in records.entries.values()
-        if isinstance(duty, ev.Duty)
-        and (duty.action, duty.person, duty.to) == ("delegate", accepted.acting_for, accepted.approver_id)
-        and (record.topic, record.partition) == (cause.topic, cause.partition)
-        and record.offset < cause.offset
-        and accepted.at_ms < (duty.until_ms or 0)
-        and records.is_signed_by(record, f"person/{duty.person}")
-    ]
+    delegations = []
+    for record, duty in records.entries.values():
+        if not isinstance(duty, ev.Duty) or duty.action != "delegate":
+            continue
+        if (duty.person, duty.to) != (accepted.acting_for, accepted.approver_id):
+            continue
+        # Offsets show which record came first only within one partition.
+        is_earlier = (record.topic, record.partition) == (cause.topic, cause.partition) and record.offset < cause.offset
+        has_ended = accepted.at_ms >= (duty.until_ms or 0)
+        if is_earlier and not has_ended and records.is_signed_by(record, f"person/{duty.person}"):
+            delegations.append((record, duty))
+    return delegations
+
+
+def _describe_voter(accepted: ev.VerdictAccepted) -> str:
+    """Return the reviewer's name, such as `ian`, or `ian for mia` if Ian has acted as Mia's deputy."""
+    return " for ".join(filter(None, (accepted.approver_id, accepted.acting_for)))
 
 
 def _is_within_permit(given: ev.Permit, signed: ev.Permit | None) -> bool:
+    """Return whether a permit allows no more than the signed one. Merging permits keeps only what all of them allow."""
     return merge_permits([given, signed]) == given
 
 
@@ -408,17 +496,21 @@ def _find_request_fault(
     """Return how a request differs from the one that the gate opens for a decision, or None."""
     decision, intent, control = judged.decision, judged.intent, judged.control
     # The id is all that ties a signed verdict to one job: another job can have the same hash.
-    ids = (derive_request_id(intent, number, decision.seq - 1) for number in range(1, RECORDS_MAX))
-    if request.request_id not in ids or (request.kind, request.job_hash) != ("intent", decision.job_hash):
+    # It depends on how many requests the job has had. No event records that, so each number is tried.
+    possible_ids = (derive_request_id(intent, number, decision.seq - 1) for number in range(1, RECORDS_MAX))
+    if request.request_id not in possible_ids or (request.kind, request.job_hash) != ("intent", decision.job_hash):
         return "is about another job"
     if (request.agent_owner, request.on_behalf_of) != (control.get_agent_owner(intent.agent_id), intent.on_behalf_of):
         return "does not name the people whose own job this is"
-    keys, known = [rule.key for rule in request.rules], {rule.key: rule for rule in (*reasons.rules, *decision.rules)}
-    # If a permit lifts a part of the job, the request also has rules that the first match had hidden.
-    if not {rule.key for rule in unmet} <= {*keys} <= {*known}:
+    request_keys = [rule.key for rule in request.rules]
+    unmet_keys = {rule.key for rule in unmet}
+    known_rules = {rule.key: rule for rule in (*reasons.rules, *decision.rules)}
+    # The request needs every unmet rule, and may have more: if a permit lifts a part of the job, the request also has
+    # the rules that the first match had hidden.
+    if not unmet_keys <= set(request_keys) <= set(known_rules):
         return "has other rules than its decision"
     requested = RequestedAction(intent.agent_id, intent.topic, frozenset(decision.risk_tags), judged.subject.facts)
-    rules = [known[key] for key in keys]
+    rules = [known_rules[key] for key in request_keys]
     terms = resolve_terms(control.policy, intent, requested, rules, all_evaluated=not decision.errors)
     if any(getattr(request, name) != getattr(terms, name) for name in ("queue", "tier", "on_timeout", "thresholds")):
         return "asks for other people, or fewer, than its policy does"

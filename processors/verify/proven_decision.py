@@ -1,4 +1,12 @@
-"""Recompute one decision from its policy and its recorded facts, without the gate's state. Pure."""
+"""Recompute one decision of a proof from its policy and its recorded facts, without the gate's state.
+
+This prevents a gate from recording a decision that the rules do not give. For example, the policy asks for approval
+above $100, and a decision records ``amount = 1400`` together with `ALLOW`. Evaluating the rules again gives
+`REQUIRE_APPROVAL`, so the proof fails. If the gate records ``amount = 14`` instead, that is found only if the proof
+includes the payload.
+
+Facts from the agent's past, such as sums, are taken as recorded. This module is pure.
+"""
 
 from __future__ import annotations
 
@@ -29,112 +37,154 @@ from sluicegate.schemas.files.tool_definitions import definition_hash
 def recompute_decision(
     policy: CompiledPolicy, texts: Collection[str], intent: Intent, decision: Decision, payload: Any = ERASED_PAYLOAD
 ) -> Subject | str:
-    """Return what the policy has judged, if a decision follows from that and from its intent; else why it does not.
+    """Check that a decision follows from its intent, its facts and its policy.
 
-    ``texts`` are those of the policy's files. With the parsed ``payload``, the facts that `actions.yaml` declares and
-    the conditions on texts are read from it again.
+    Args:
+        policy: The policy that the decision names.
+        texts: Every text in that policy's files.
+        intent: The intent that was judged.
+        decision: The recorded decision.
+        payload: The parsed payload, if the proof has it. The facts that `actions.yaml` declares and the conditions
+            on texts are then read from it again.
+
+    Returns:
+        The subject that the rules were evaluated on, or a sentence that says why the decision does not follow.
     """
     action = policy.get_action(intent.topic)
     if (decision.topic, decision.pool) != (intent.topic, action.pool):
         return "its topic or pool is not that of the intent"
-    tags = {*merge_tags(action, intent.risk_tags)}
-    if not tags <= {*decision.risk_tags}:
+    tags = set(merge_tags(action, intent.risk_tags))
+    recorded_tags = set(decision.risk_tags)
+    if not tags <= recorded_tags:
         return "it lacks risk tags of the action or of the intent"
-    if tags != {*decision.risk_tags} and not (action.reads_arguments or action.phrases):
+    can_detect_tags = action.reads_arguments or action.phrases
+    if tags != recorded_tags and not can_detect_tags:
         return "it has risk tags that are neither the action's nor the intent's"
-    recorded, defaults = {fact.name: fact.typed_value for fact in decision.facts}, _list_default_facts(policy, intent)
+
+    recorded = {fact.name: fact.typed_value for fact in decision.facts}
+    defaults = _list_default_facts(policy, intent)
     windows = [window for window in policy.windows if window.fact == COUNT or window.fact in defaults]
-    if unknown := sorted(recorded.keys() - defaults.keys() - {window.name for window in windows}):
-        return f"its topic has no fact `{unknown[0]}`"
+    unknown_names = recorded.keys() - defaults.keys() - {window.name for window in windows}
+    if unknown_names:
+        return f"its topic has no fact `{min(unknown_names)}`"
     facts = defaults | recorded
     for name, value in _recompute_facts(policy, intent, payload).items():
-        if (facts.get(name), isinstance(facts.get(name), bool)) != (_to_number(value), isinstance(value, bool)):
-            return f"the {'intent' if payload is ERASED_PAYLOAD else 'payload'} has another `{name}`"
+        if not _is_same_fact(facts.get(name), value):
+            source = "intent" if payload is ERASED_PAYLOAD else "payload"
+            return f"the {source} has another `{name}`"
         facts[name] = value
+
+    # A window that the decision has not recorded gets the value that it has for an agent's first job.
     first_values = {window.name: compute_first_window_value(window.fact, facts) for window in windows}
     subject = _build_subject(policy, intent, decision, first_values | facts, payload)
-    if _gives(policy, texts, intent, decision, subject):
+    if _policy_gives_decision(policy, texts, intent, decision, subject):
         return subject
     return "the policy gives another decision, other rules, another reason or tighter constraints for these facts"
 
 
-def _to_number(value: FactValue) -> float | None:
-    return None if value is None else float(value)
+def _is_same_fact(recorded: FactValue, recomputed: FactValue) -> bool:
+    """Compare two values of a fact. The log stores numbers as floats, and `true` must not pass for 1."""
+    if recomputed is None:
+        return recorded is None
+    return recorded == float(recomputed) and isinstance(recorded, bool) == isinstance(recomputed, bool)
 
 
 def _list_default_facts(policy: CompiledPolicy, intent: Intent) -> dict[str, FactValue]:
     """Return the facts that a job has, except windows, each with its value when the decision does not record it."""
     has_confidence = policy.has_confidence(policy.get_agent_class(intent.agent_id))
-    return {
-        **dict.fromkeys((*policy.between, *policy.get_action(intent.topic).facts)),
-        **COMPUTED_FACTS,
-        **{compiled.name: False for compiled in policy.get_conditions(intent.topic)},
-        **({CONFIDENCE: intent.confidence} if has_confidence else {}),
-    }
+    facts: dict[str, FactValue] = dict.fromkeys((*policy.between, *policy.get_action(intent.topic).facts))
+    facts.update(COMPUTED_FACTS)
+    for compiled in policy.get_conditions(intent.topic):
+        facts[compiled.name] = False
+    if has_confidence:
+        facts[CONFIDENCE] = intent.confidence
+    return facts
 
 
 def _recompute_facts(policy: CompiledPolicy, intent: Intent, payload: Any) -> dict[str, FactValue]:
     """Return the facts that follow from the intent, and from the payload if it is there."""
-    action, has_payload = policy.get_action(intent.topic), payload is not ERASED_PAYLOAD
+    action = policy.get_action(intent.topic)
+    has_payload = payload is not ERASED_PAYLOAD
     facts = extract_declared_facts(action, payload) if has_payload else {}
     if policy.has_confidence(policy.get_agent_class(intent.agent_id)):
         facts[CONFIDENCE] = intent.confidence
     holds = evaluate_conditions(policy, intent.topic, intent.agent_id, payload if has_payload else {}, NO_SESSION)
     for compiled in policy.get_conditions(intent.topic):
         name = compiled.condition.fact
-        # A path depends on the agent's folder, which is in its encrypted session.
-        if name in AGENT_FACTS or (has_payload and (intent.session is None or action.text_facts[name].kind != "path")):
+        if name in AGENT_FACTS:
             facts[compiled.name] = holds[compiled.name]
+        elif has_payload:
+            # A condition on a path depends on the agent's folder, which is in the encrypted session.
+            needs_session = intent.session is not None and action.text_facts[name].kind == "path"
+            if not needs_session:
+                facts[compiled.name] = holds[compiled.name]
     return facts
 
 
 def is_within(policy: CompiledPolicy, constraints: str, limits: Mapping[str, Any] | str) -> bool:
-    """Check that constraints are at least as tight as ``limits``. Texts are JSON."""
+    """Return whether ``constraints`` are at least as tight as ``limits``. A string is a JSON object.
+
+    For example, ``{"max_runtime_sec": 30}`` is within ``{"max_runtime_sec": 60}``, and ``{}`` is not. Anything that
+    cannot be parsed or compared is not within the limits.
+    """
     try:
-        own, others = json.loads(constraints), json.loads(limits) if isinstance(limits, str) else limits
-        # An equal one needs no type, which a later policy may have removed.
-        others = {name: value for name, value in others.items() if name not in own or own[name] != value}
-        own = {name: value for name, value in own.items() if name in others}
-        return policy.merge_constraints(others, own) == policy.merge_constraints(own, {})
+        actual = json.loads(constraints)
+        required = json.loads(limits) if isinstance(limits, str) else limits
+        # Equal values are skipped. Merging needs a constraint's type, and a later policy may have removed that type.
+        required = {name: value for name, value in required.items() if name not in actual or actual[name] != value}
+        actual = {name: value for name, value in actual.items() if name in required}
+        # Merging keeps the tighter value of each constraint. If that changes nothing, ours were tight enough.
+        return policy.merge_constraints(required, actual) == policy.merge_constraints(actual, {})
     except (ConstraintError, AttributeError, TypeError, ValueError):
         return False
 
 
 def _identify(rules: Iterable[RuleRef]) -> list[tuple[str, ...]]:
-    """A rule's `key` is not enough: it has only a part of the hash by which the rule's settings are found."""
+    """Return what identifies each rule. Its `key` is not enough, because that has only a part of the content hash."""
     return [(rule.layer, rule.id, rule.content_hash, rule.decision) for rule in rules]
 
 
-def _gives(
+def _policy_gives_decision(
     policy: CompiledPolicy, texts: Collection[str], intent: Intent, decision: Decision, subject: Subject
 ) -> bool:
+    """Return whether the policy gives the recorded decision, rules, reason and constraints for ``subject``."""
     judgement, rules = add_requested_approval(intent, policy.judge(subject))
-    # Earlier approvals add their constraints; if those no longer fit the policy, the gate asks again by a rule of its
-    # own.
-    kind = (
-        "ALLOW_WITH_CONSTRAINTS"
-        if judgement.decision == "ALLOW" and decision.constraints != "{}"
-        else judgement.decision
-    )
-    is_same = _identify(rules) == _identify(decision.rules)
-    if not is_same and decision.rules and decision.rules[-1].layer == GATE_LAYER:
-        asking = _identify([rule for rule in rules if rule.decision == "REQUIRE_APPROVAL"])
-        is_asked = kind != "DENY" and decision.decision == "REQUIRE_APPROVAL"
+    expected = judgement.decision
+    if expected == "ALLOW" and decision.constraints != "{}":  # An earlier approval has added its constraints.
+        expected = "ALLOW_WITH_CONSTRAINTS"
+    has_same_rules = _identify(rules) == _identify(decision.rules)
+
+    # If the constraints of an earlier approval no longer fit the policy, the gate asks again. It then records the
+    # policy's rules that ask for approval, followed by a rule of its own.
+    if not has_same_rules and decision.rules and decision.rules[-1].layer == GATE_LAYER:
+        asking_rules = [rule for rule in rules if rule.decision == "REQUIRE_APPROVAL"]
+        is_asked = expected != "DENY" and decision.decision == "REQUIRE_APPROVAL"
         is_bounded = is_within(policy, decision.constraints, judgement.constraints)
-        return is_asked and is_bounded and asking == _identify(decision.rules[:-1])
-    if all(rule.reason in texts for rule in rules) and decision.reason != judgement.reason:
-        return False  # only our own sentences may have been worded otherwise
-    is_bounded = kind == "DENY" or is_within(policy, decision.constraints, judgement.constraints)
-    return is_same and decision.decision in (kind, judgement.decision) and is_bounded
+        return is_asked and is_bounded and _identify(asking_rules) == _identify(decision.rules[:-1])
+
+    # A reason from the policy's files must be the same. Only our own sentences may have been reworded since.
+    is_reason_quoted = all(rule.reason in texts for rule in rules)
+    if is_reason_quoted and decision.reason != judgement.reason:
+        return False
+    is_bounded = expected == "DENY" or is_within(policy, decision.constraints, judgement.constraints)
+    return has_same_rules and decision.decision in (expected, judgement.decision) and is_bounded
 
 
 def _build_subject(
     policy: CompiledPolicy, intent: Intent, decision: Decision, facts: Mapping[str, FactValue], payload: Any
 ) -> Subject:
+    """Build what the rules are evaluated on. Findings that cannot be recomputed are read from the decision's rules."""
     action = policy.get_action(intent.topic)
-    rules = (*decision.rules, *(decision.observed.rules if decision.observed else ()))
-    checks = {rule.id for rule in rules if rule.layer == ACTIONS_LAYER}
-    recorded_fault = "" if PAYLOAD_SCHEMA in checks else None
+    rules = list(decision.rules)
+    if decision.observed is not None:
+        rules += decision.observed.rules
+    failed_checks = {rule.id for rule in rules if rule.layer == ACTIONS_LAYER}
+    if payload is not ERASED_PAYLOAD:
+        schema_violation = action.find_schema_violation(payload)
+    elif PAYLOAD_SCHEMA in failed_checks:
+        schema_violation = ""  # The payload broke its schema. How it did so does not affect the decision.
+    else:
+        schema_violation = None
     tool = action.tool_definition
     has_changed = tool is not None and intent.tool_hash not in (None, definition_hash(tool))
     return Subject(
@@ -144,8 +194,8 @@ def _build_subject(
         agent_class=policy.get_agent_class(intent.agent_id),
         facts=facts,
         level=decision.level or 0,
-        fault=recorded_fault if payload is ERASED_PAYLOAD else action.find_schema_violation(payload),
-        has_redaction_mark=REDACTION_MARK in checks,
+        fault=schema_violation,
+        has_redaction_mark=REDACTION_MARK in failed_checks,
         changed_tool=intent.tool_hash if has_changed else None,
         ignores_pools=decision.logic_version < 2,
     )

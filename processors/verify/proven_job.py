@@ -1,7 +1,14 @@
-"""Check what the proven records of one job say: signatures, decisions, quorums, and the reason for each grant. Pure.
+"""Check what the proven records of one job say: signatures, decisions, quorums, and the reason for each grant.
 
-The tree shows that the log has these records. This shows that they fit together, so an operator who writes a false
-history needs the reviewers' keys, too.
+The Merkle tree shows that the log has these records, but the operator holds the log's key and could sign a false
+history. This module shows that the records fit together, so a false history needs the reviewers' keys as well. For
+example, if the gate has granted a job that needs approval and no reviewer has signed a verdict, the report has this
+fault:
+
+    attempt 1 was granted without the approval that its decision asks for
+
+The report also lists in plain sentences what was checked and what a proof cannot show, so that a reader does not trust
+it for more than it proves. This module is pure.
 """
 
 from __future__ import annotations
@@ -44,6 +51,7 @@ _SIGNED_FIELDS: Final = (
     *("request_id", "verdict_id", "verdict", "reason", "choice", "edited"),
     *("error_class", "severity", "ticket"),
 )
+"""The fields that the desk's `VerdictAccepted` must copy unchanged from the reviewer's signed `Verdict`."""
 _CHECKED: Final = (ev.SnapshotPublished, ev.Command, ev.MemberEnrolled, ev.MemberRevoked, ev.VerdictAccepted)
 _CHECKED_IF_OWN: Final = (*GATE_EVENTS, *REVIEW_EVENTS, ev.Resolved, ev.Finding)
 _VERDICT_SUBJECTS: Final = {
@@ -53,7 +61,7 @@ _VERDICT_SUBJECTS: Final = {
     "break_glass": " in the review of the emergency access",
     "second_review": " in the second review",
 }
-"""What a verdict is about, by the kind of its request, unless that is whether the job may run."""
+"""How the report says what a verdict is about, by the kind of request. The job's own approval has no entry."""
 OTHER_KEY_HOLDERS: Final = (
     "that only a reviewer could sign in their name: a web UI signs for people, and the operator may have made their key"
 )
@@ -79,7 +87,7 @@ class ProvenPayload(msgspec.Struct):
 
 
 class ProofReport(msgspec.Struct):
-    """The result for one proof. All texts are escaped. ``entries`` are the records to tell, oldest first."""
+    """The result for one proof. All texts are escaped. ``entries`` are the records to show, oldest first."""
 
     faults: list[str] = []
     log: str = ""
@@ -88,7 +96,7 @@ class ProofReport(msgspec.Struct):
     """Which of the given keys has signed the file: the eight hex digits between the plus signs of its line."""
     entries: list[Entry] = []
     unchecked: set[Position] = set()
-    """The entries that were not held against the others: only the log's key vouches for them."""
+    """The entries that were not checked against the others. Only the log's key vouches for them."""
     payloads: list[ProvenPayload] = []
     state: str = ""
     """The job's state after these records."""
@@ -106,12 +114,14 @@ class JobChecker:
         self._records = ProvenRecords(proof, tenant, trusted, entries)
         self._approvals = ApprovalChecker(self._records)
         self._payloads: dict[str, Any] = {}
+        """The parsed payloads that match their job hash, by that hash."""
 
     def run(self) -> ProofReport:
         """Check everything. Call once."""
         self._check_causes()
         self._check_payloads()
-        for decision in sorted(self._records.list_own(ev.Decision), key=lambda one: one.seq):
+        # The decisions come first and in order, because they determine which approvals the grants can rely on.
+        for decision in sorted(self._records.list_own(ev.Decision), key=lambda decision: decision.seq):
             self._check_decision(decision)
         for accepted in self._records.list_all(ev.VerdictAccepted):
             self._check_verdict(accepted)
@@ -129,7 +139,9 @@ class JobChecker:
         self._report.state = reduce(apply, self._records.list_own(ev.SubmissionEvent), JobView()).state or "refused"
         self._report.faults = list(dict.fromkeys(self._report.faults))
         self._report.entries = list(self._records.entries.values())
-        self._report.unchecked = {at for at, (_, event) in self._records.entries.items() if not self._is_checked(event)}
+        self._report.unchecked = {
+            position for position, (_, event) in self._records.entries.items() if not self._is_checked(event)
+        }
         self._report.not_proven += NOT_PROVEN
         self._report.checked = [escape_line(text) for text in dict.fromkeys(self._report.checked)]
         self._report.not_proven = [escape_line(text) for text in dict.fromkeys(self._report.not_proven)]
@@ -139,68 +151,83 @@ class JobChecker:
         self._report.faults.append(escape_line(message))
 
     def _check_causes(self) -> None:
+        """Check that the proof has the input of every event of the job, and no input that nothing has answered."""
         if not self._records.list_own(ev.Journal):
             self._fail("the proof has no record about the job that it names")
         for event in self._records.list_own(ev.SubmissionEvent):
             if event.cause.topic != OUTPUTS and self._records.get_cause(event) is None:
                 self._fail(f"the input that caused `{type(event).__name__}` number {event.seq} is missing")
-        answers = (event for _, event in self._records.entries.values() if not isinstance(event, ev.Refused))
-        causes = {astuple(cause) for event in answers if (cause := getattr(event, "cause", None)) is not None}
+        causes: set[tuple[Any, ...]] = set()
+        for _, answer in self._records.entries.values():
+            cause = getattr(answer, "cause", None)
+            if cause is not None and not isinstance(answer, ev.Refused):  # A proof never has a refused input.
+                causes.add(astuple(cause))
         for position, (record, sent) in self._records.entries.items():
             if record.topic not in INDEXED_TOPICS and position not in causes:
                 self._fail(f"the proof has an input, `{type(sent).__name__}`, that no event answers")
 
     def _is_checked(self, event: ev.Event) -> bool:
+        """Return whether an event was checked against the other records. The story marks the others with a `*`."""
         if isinstance(event, ev.PermitGiven):
             return self._approvals.is_signed(event)
-        if isinstance(event, ev.RequestOpened):  # only a request that let the job run is held against the policy
+        if isinstance(event, ev.RequestOpened):  # Only a request that let the job run is compared with the policy.
             return self._approvals.get_approval(event.request_id) is not None
         if isinstance(event, ev.Intent):
-            return any(
-                event is entry[1] for entry in filter(None, map(self._find_intent, self._records.list_own(ev.Decision)))
-            )
+            judged = filter(None, map(self._find_intent, self._records.list_own(ev.Decision)))
+            return any(event is intent for _, intent in judged)
         return isinstance(event, _CHECKED) or (isinstance(event, _CHECKED_IF_OWN) and self._records.is_own(event))
 
     def _find_intent(self, event: ev.SubmissionEvent) -> Entry | None:
         """Return the intent with which an event's submission began."""
-        firsts = (one for one in self._records.list_own(ev.SubmissionEvent) if one.seq == event.submission_seq)
-        causes = filter(None, map(self._records.get_cause, firsts))
-        return next((entry for entry in causes if isinstance(entry[1], ev.Intent)), None)
+        for first_event in self._records.list_own(ev.SubmissionEvent):
+            if first_event.seq != event.submission_seq:
+                continue
+            record, cause = self._records.get_cause(first_event) or (None, None)
+            if record is not None and isinstance(cause, ev.Intent):
+                return record, cause
+        return None
 
     def _check_payloads(self) -> None:
+        """Check that each payload in the file has the job's hash, and report the payloads that were left out.
+
+        The file's signature does not cover the payloads, so only their hashes protect them.
+        """
         intents = self._records.list_own(ev.Intent)
-        hashes = [*(one.job_hash for one in intents), *(one.job_hash for one in self._records.list_own(ev.Decision))]
-        for digest, opened in sorted(self._proof.payloads.items(), key=lambda item: item[0] not in hashes[:1]):
+        submitted_hashes = [intent.job_hash for intent in intents]
+        # After an edit, a decision has a hash that no intent has.
+        hashes = submitted_hashes + [decision.job_hash for decision in self._records.list_own(ev.Decision)]
+        # The report shows the agent's original payload first.
+        payloads = sorted(self._proof.payloads.items(), key=lambda item: item[0] not in hashes[:1])
+        for digest, opened in payloads:
             content = opened.text.encode()
-            if digest not in hashes or all(
-                job_hash(content, one.topic, one.agent_id, one.risk_tags, opened.salt) != digest for one in intents
-            ):
+            computed_hashes = (
+                job_hash(content, intent.topic, intent.agent_id, intent.risk_tags, opened.salt) for intent in intents
+            )
+            if digest not in hashes or digest not in computed_hashes:
                 self._fail("a payload in the file is not that of this job")
                 continue
             try:
                 self._payloads[digest] = parse_strict(content)
             except BadPayload as error:
                 self._fail(f"a payload in the file could not have been judged: {error}")
-        submitted = {one.job_hash for one in intents}
         self._report.payloads = [
-            ProvenPayload(value, digest not in submitted) for digest, value in self._payloads.items()
+            ProvenPayload(value, is_edited=digest not in submitted_hashes) for digest, value in self._payloads.items()
         ]
-        for digest in dict.fromkeys(hashes) if self._payloads else ():
+        if not self._payloads:
+            return
+        # If the file shows only some of the payloads, a reader could take one of those for the payload that ran.
+        for digest in dict.fromkeys(hashes):
             if digest not in self._payloads:
-                whose = "that the agent sent" if digest in submitted else "as a reviewer EDITED it"
+                whose = "that the agent sent" if digest in submitted_hashes else "as a reviewer EDITED it"
                 self._report.not_proven.append(f"the payload {whose}: it was LEFT OUT of this file")
 
     def _check_decision(self, decision: ev.Decision) -> None:
-        name, control = f"the decision {decision.decision}", self._records.find_control(decision.policy_digest)
+        """Check that a decision is about the submitted job, and follows from a policy that an operator activated."""
+        name = f"the decision {decision.decision}"
+        control = self._records.find_control(decision.policy_digest)
         record, intent = self._find_intent(decision) or (None, None)
         edit = self._approvals.get_edit(decision.submission_seq)
-        activations = [
-            command
-            for at, command in self._records.entries.values()
-            if isinstance(command, ev.Command) and at.topic == COMMANDS and at.offset <= decision.control_offset
-            if command.kind == "activate" and command.policy_digest == decision.policy_digest
-        ]
-        if control is None or not activations or not all(one.by.startswith("operator/") for one in activations):
+        if control is None or not self._is_activated_by_operator(decision):
             self._fail(f"{name} names a policy that no operator has published and activated")
         elif control.policy.snapshot_name != decision.policy_snapshot:
             self._fail(f"{name} gives its policy the name of another")
@@ -210,7 +237,7 @@ class JobChecker:
             or intent.job_hash != (decision.submitted_hash or decision.job_hash)
         ):
             self._fail(f"{name} is not about the job that the agent has submitted")
-        elif not self._has_named_path(decision):
+        elif not self._names_valid_approval_source(decision):
             self._fail(f"{name} names a request, a user, a permit or emergency access that it cannot have")
         elif decision.submitted_hash and edit is None:
             self._fail(f"{name} is about an edited payload, and no reviewer has edited it")
@@ -222,26 +249,43 @@ class JobChecker:
                 self._fail(f"{name} cannot be recomputed: {subject}")
                 return
             self._approvals.add_decision(JudgedIntent(decision, intent, control, subject))
-            has_payload = decision.job_hash in self._payloads
-            source = "the payload and the other recorded facts" if has_payload else "the recorded facts"
-            self._report.checked.append(f"{name} follows from policy {decision.policy_snapshot} and {source}")
-            self._report.not_proven += (
-                []
-                if has_payload
-                else ["that the facts were in the payload; a proof with --payload shows that, unless it was erased"]
-            )
-            self._check_sender(record, intent, control)
+            follows = f"{name} follows from policy {decision.policy_snapshot}"
+            if decision.job_hash in self._payloads:
+                self._report.checked.append(f"{follows} and the payload and the other recorded facts")
+            else:
+                self._report.checked.append(f"{follows} and the recorded facts")
+                self._report.not_proven.append(
+                    "that the facts were in the payload; a proof with --payload shows that, unless it was erased"
+                )
+            self._report_sender(record, intent, control)
             if decision.submitted_hash and edit is not None:
                 self._check_edit(decision.job_hash, edit)
 
-    def _has_named_path(self, decision: ev.Decision) -> bool:
+    def _is_activated_by_operator(self, decision: ev.Decision) -> bool:
+        """Return whether the decision's policy was activated before the decision, and only by operators."""
+        activated_by: list[str] = []
+        for record, command in self._records.entries.values():
+            if not isinstance(command, ev.Command) or record.topic != COMMANDS:
+                continue
+            activates_policy = command.kind == "activate" and command.policy_digest == decision.policy_digest
+            if activates_policy and record.offset <= decision.control_offset:
+                activated_by.append(command.by)
+        return bool(activated_by) and all(signer.startswith("operator/") for signer in activated_by)
+
+    def _names_valid_approval_source(self, decision: ev.Decision) -> bool:
         """Return whether a decision names at most one way to meet its rules, and the proof has what it names."""
-        waits = [bool(decision.request_id), decision.asks_user]
-        paths = sum((*waits, bool(decision.break_glass or decision.permit_ids)))
-        permit_ids = {one.permit_id for one in self._records.list_all(ev.PermitGiven)}
-        emergencies = {one.command_id for one in self._records.list_all(ev.Command) if one.kind == "break_glass"}
-        is_known = {*decision.permit_ids} <= permit_ids and decision.break_glass in (None, *emergencies)
-        return is_known and paths <= (decision.decision == "REQUIRE_APPROVAL")
+        permit_ids = {given.permit_id for given in self._records.list_all(ev.PermitGiven)}
+        if not permit_ids.issuperset(decision.permit_ids):
+            return False
+        commands = self._records.list_all(ev.Command)
+        emergency_ids = {command.command_id for command in commands if command.kind == "break_glass"}
+        if decision.break_glass is not None and decision.break_glass not in emergency_ids:
+            return False
+        asks_reviewers = bool(decision.request_id)
+        asks_nobody = bool(decision.break_glass or decision.permit_ids)
+        way_count = sum((asks_reviewers, decision.asks_user, asks_nobody))
+        ways_max = 1 if decision.decision == "REQUIRE_APPROVAL" else 0
+        return way_count <= ways_max
 
     def _check_edit(self, digest: str, edit: Edit) -> None:
         """Check that the last reviewer who edited the job has signed the payload with this job hash."""
@@ -256,7 +300,8 @@ class JobChecker:
         else:
             self._fail("the edited payload is not the one that a reviewer has signed")
 
-    def _check_sender(self, record: Record, intent: ev.Intent, control: Control) -> None:
+    def _report_sender(self, record: Record, intent: ev.Intent, control: Control) -> None:
+        """Report whether the agent's signature on the intent could be checked with a public key."""
         agent = control.policy.get_agent(intent.agent_id)
         if self._records.is_signed_by(record, f"agent/{intent.agent_id}"):
             self._report.checked.append(
@@ -268,6 +313,7 @@ class JobChecker:
             self._report.not_proven.append("that the agent signed the intent: its key then is not in this proof")
 
     def _check_verdict(self, accepted: ev.VerdictAccepted) -> None:
+        """Check that a counted verdict is the one that its reviewer signed, and that it may count."""
         record, verdict = self._records.get_cause(accepted) or (None, None)
         request = self._records.find_request(accepted.request_id)
         name = f"the verdict of {accepted.approver_id}"
@@ -286,8 +332,10 @@ class JobChecker:
         elif accepted.acting_for and not may_stand_in(self._records, self._records.list_desks(), accepted):
             self._fail(f"{name} counts for {accepted.acting_for}, who had not made them their deputy")
         else:
-            # No fault: their clocks may differ, and the desk counts a verdict that was on its way.
-            delegated_ms = [get_signed_ms(one.headers) for one, _ in list_delegations(self._records, accepted)]
+            # A delegation that was signed after the verdict is no fault. The two signers' clocks may differ, and the
+            # desk counts a verdict that was still on its way when the delegation arrived.
+            delegations = list_delegations(self._records, accepted)
+            delegated_ms = [get_signed_ms(delegation.headers) for delegation, _ in delegations]
             if min(delegated_ms, default=0) > get_signed_ms(record.headers):
                 self._report.not_proven.append(
                     f"that {accepted.approver_id} was a deputy: by the signers' clocks, "
@@ -303,28 +351,36 @@ class JobChecker:
         self._report.not_proven.append(OTHER_KEY_HOLDERS)
         is_own = request in self._records.list_own(ev.ApprovalRequest)
         kind = request.kind if request.request_id == verdict.request_id else "second_review"
-        about = _VERDICT_SUBJECTS.get(kind, "") if is_own else f" on ANOTHER job, {request.job_id},"
-        bound = f", over the hash of {'the' if is_own else 'that'} job" if verdict.job_hash else ""
-        bound += "" if verdict.constraints == "{}" else f", with the constraints {verdict.constraints}"
-        sources = [policy.snapshot_name for policy in self._records.list_key_sources(record, f"person/{person}")]
-        first = min(self._records.list_own(ev.Decision), key=lambda one: one.seq, default=None)
-        if first is not None and sources and first.policy_snapshot not in sources:
-            bound += f"; the key is from ANOTHER POLICY, {sources[0]}, than the one that first judged the job"
-        self._report.checked.append(
-            f"{name} ({verdict.verdict}){about} is signed by {self._records.describe_signer(record)}{bound}"
-        )
+        if is_own:
+            about, which_job = _VERDICT_SUBJECTS.get(kind, ""), "the job"
+        else:  # The verdict has given a permit that this job uses.
+            about, which_job = f" on ANOTHER job, {request.job_id},", "that job"
+        sentence = f"{name} ({verdict.verdict}){about} is signed by {self._records.describe_signer(record)}"
+        if verdict.job_hash:
+            sentence += f", over the hash of {which_job}"
+        if verdict.constraints != "{}":
+            sentence += f", with the constraints {verdict.constraints}"
+        # An operator can give the reviewer a new key while the job waits, so the reader is told about that.
+        key_sources = [policy.snapshot_name for policy in self._records.list_key_sources(record, f"person/{person}")]
+        first_decision = min(self._records.list_own(ev.Decision), key=lambda decision: decision.seq, default=None)
+        if first_decision is not None and key_sources and first_decision.policy_snapshot not in key_sources:
+            sentence += f"; the key is from ANOTHER POLICY, {key_sources[0]}, than the one that first judged the job"
+        self._report.checked.append(sentence)
 
     def _check_resolution(self, resolution: ev.Resolution) -> None:
-        request, signed = self._records.find_request(resolution.request_id), self._records.list_verdicts()
+        """Check that a resolution has the job hash of its request, and only edits that a reviewer has signed."""
+        request = self._records.find_request(resolution.request_id)
+        signed_edits = [verdict.edits for _, verdict in self._records.list_verdicts()]
         if request is not None and request.job_hash != resolution.job_hash:
             self._fail(f"the end of request {resolution.request_id} is about another job than its request")
-        elif resolution.edits is not None and not any(one.edits == resolution.edits for _, one in signed):
+        elif resolution.edits is not None and resolution.edits not in signed_edits:
             self._fail(f"request {resolution.request_id} ended with edits that no reviewer has signed")
 
     def _check_resolved(self, resolved: ev.Resolved) -> None:
-        """Check the approval that let the job run. Of every other end, only the last verdict is checked."""
+        """Check the approval that let the job run. For any other end, the report says that the quorum is not proven."""
         if resolved.outcome == "approved" and resolved.kind == "intent":
-            if (approval := self._approvals.get_approval(resolved.request_id)) is not None:
+            approval = self._approvals.get_approval(resolved.request_id)
+            if approval is not None:
                 self._report.checked.append(approval)
             else:
                 self._fail(
@@ -335,45 +391,54 @@ class JobChecker:
             self._report.not_proven.append(f"that the policy lets {resolved.by} decide{about or ' against the job'}")
 
     def _check_grant(self, granted: ev.Granted) -> None:
-        earlier = [
-            one for one in self._records.list_own(ev.Decision) if granted.submission_seq <= one.seq < granted.seq
-        ]
-        decision = max(earlier, key=lambda one: one.seq, default=None)
+        """Check that the last decision before a grant allows it, and that the grant keeps that decision's terms."""
+        name = f"attempt {granted.attempt} was granted"
+        decisions = self._records.list_own(ev.Decision)
+        earlier = [decision for decision in decisions if granted.submission_seq <= decision.seq < granted.seq]
+        decision = max(earlier, key=lambda decision: decision.seq, default=None)
         if decision is None or decision.job_hash != granted.job_hash or decision.decision == "DENY":
-            self._fail(f"attempt {granted.attempt} was granted without a decision that allows this job")
-        elif (granted.topic, granted.pool) != (decision.topic, decision.pool):
-            self._fail(f"attempt {granted.attempt} was granted for another topic or pool than its decision")
-        elif (reason := self._approvals.find_permission(decision, granted)) is None:
-            self._fail(f"attempt {granted.attempt} was granted without the approval that its decision asks for")
-        elif not self._keeps_constraints(decision, granted):
-            self._fail(
-                f"attempt {granted.attempt} was granted with wider constraints than its decision or a reviewer set"
+            self._fail(f"{name} without a decision that allows this job")
+            return
+        if (granted.topic, granted.pool) != (decision.topic, decision.pool):
+            self._fail(f"{name} for another topic or pool than its decision")
+            return
+        reason = self._approvals.find_grant_reason(decision, granted)
+        if reason is None:
+            self._fail(f"{name} without the approval that its decision asks for")
+            return
+        if not self._keeps_constraints(decision, granted):
+            self._fail(f"{name} with wider constraints than its decision or a reviewer set")
+            return
+
+        if any(granted.submission_seq < lost.seq < granted.seq for lost in self._records.list_own(ev.AttemptLost)):
+            reason = f"after a request to repeat a lost attempt was approved, and otherwise {reason}"
+        self._report.checked.append(f"{name} {reason}")
+        if decision.permit_ids:
+            self._report.not_proven.append(
+                "that the permit covers this job and still held, or, if no rule has a route, who could give it"
             )
-        else:
-            if any(granted.submission_seq < one.seq < granted.seq for one in self._records.list_own(ev.AttemptLost)):
-                reason = f"after a request to repeat a lost attempt was approved, and otherwise {reason}"
-            self._report.checked.append(f"attempt {granted.attempt} was granted {reason}")
-            if decision.permit_ids:
-                self._report.not_proven.append(
-                    "that the permit covers this job and still held, or, if no rule has a route, who could give it"
-                )
-            if len(self._records.list_own(ev.Granted)) > 1 or granted.attempt > 1:
-                self._report.not_proven.append("that the job had not already run in an earlier attempt")
-            if granted.pool == AGENT_POOL:
-                self._report.not_proven.append("that the agent kept to its permission: it runs this job itself")
+        if len(self._records.list_own(ev.Granted)) > 1 or granted.attempt > 1:
+            self._report.not_proven.append("that the job had not already run in an earlier attempt")
+        if granted.pool == AGENT_POOL:
+            self._report.not_proven.append("that the agent kept to its permission: it runs this job itself")
 
     def _keeps_constraints(self, decision: ev.Decision, granted: ev.Granted) -> bool:
+        """Return whether a grant's constraints are at least as tight as those of its decision and of every approval."""
         control = self._records.find_control(decision.policy_digest)
         limits = [decision.constraints, *self._approvals.list_constraints(decision)]
-        lost = self._records.list_own(ev.AttemptLost)
-        asked = {one.request_id for one in lost if decision.seq < one.seq < granted.seq}
-        limits += [sent.constraints for _, sent in self._records.list_verdicts() if sent.request_id in asked]
-        return control is not None and all(is_within(control.policy, granted.constraints, one) for one in limits)
+        # A reviewer who approves another attempt after a lost one can add constraints, too.
+        lost_attempts = self._records.list_own(ev.AttemptLost)
+        retry_request_ids = {lost.request_id for lost in lost_attempts if decision.seq < lost.seq < granted.seq}
+        limits += [
+            sent.constraints for _, sent in self._records.list_verdicts() if sent.request_id in retry_request_ids
+        ]
+        return control is not None and all(is_within(control.policy, granted.constraints, limit) for limit in limits)
 
     def _report_end(self) -> None:
+        """Add to the report what `proven_order.py` has checked, and what remains open about the job's end."""
         if self._records.list_own(ev.Granted):
             self._report.checked.append("no grant was used twice, and an attempt had ended before the next was granted")
-        if any(one.request_id is not None for one in self._records.list_own(ev.Result)):
+        if any(result.request_id is not None for result in self._records.list_own(ev.Result)):
             self._report.checked.append("the held output was released or withheld as its request had ended")
         for closed in self._records.list_own(ev.Closed):
             self._report.checked.append(f"the job's end, `{closed.outcome}`, fits its verdicts and its attempts")

@@ -1,8 +1,15 @@
-"""Check that the events of a job are in an order that the gate and output review can have written. Pure.
+"""Check that the events of a job are in an order in which the gate and output review can have written them.
 
-A proof lacks the state of the job's agent, so the steps cannot be replayed. This follows the part of them that needs
-only the job: which input it waited for, and what may answer that input. So a grant is used once, another attempt needs
-the end of the one before, and a job ends as its verdicts and its result say.
+Each event can look valid on its own although the sequence is a forgery. For example, here every grant has an approval,
+but one approved payment runs twice:
+
+    Decision(REQUIRE_APPROVAL), Granted(attempt=1), Result, Granted(attempt=2), Result
+
+A proof lacks the state of the job's agent, so the steps cannot be replayed. Instead, two small state machines follow
+the part of the steps that depends only on the job: which input the job is waiting for, and which events may answer that
+input. `_Submission` mirrors `processors/gate/step.py`, and `_Attempt` mirrors `processors/outputs/step.py`. Together
+they ensure that a grant is used once, that a new attempt begins only after the previous one has ended, and that a job
+ends as its verdicts and its result say. This module is pure.
 """
 
 from __future__ import annotations
@@ -30,33 +37,48 @@ _ENDS_AFTER_START: Final = ("lapsed", "lost", "overran")
 
 
 def iter_order_faults(records: ProvenRecords) -> Iterator[str]:
-    """Yield the first fault of each submission and of each attempt. The texts are not escaped."""
-    own = records.list_own(ev.SubmissionEvent)
-    from_gate = sorted((one for one in own if isinstance(one, GATE_EVENTS)), key=lambda one: one.seq)
-    from_review = sorted((one for one in own if isinstance(one, REVIEW_EVENTS)), key=lambda one: one.seq)
+    """Yield the faults in the order of the job's events. The texts are not escaped.
+
+    Each state machine stops at its first fault, because the state is unknown after that.
+    """
+    own = sorted(records.list_own(ev.SubmissionEvent), key=lambda event: event.seq)
+    from_gate = [event for event in own if isinstance(event, GATE_EVENTS)]
+    from_review = [event for event in own if isinstance(event, REVIEW_EVENTS)]
     for events in (from_gate, from_review):
-        if any(one.seq == later.seq for one, later in pairwise(events)):
+        if any(earlier.seq == later.seq for earlier, later in pairwise(events)):
             yield "two events of the job have the same number"
-    answers = [[*events] for _, events in groupby(from_gate, key=lambda one: one.cause)]
-    if len({repr(events[0].cause) for events in answers}) < len(answers):
+
+    # An answer is the list of consecutive events that one input has caused.
+    answers = [list(events) for _, events in groupby(from_gate, key=lambda event: event.cause)]
+    distinct_causes = {repr(answer[0].cause) for answer in answers}
+    if len(distinct_causes) < len(answers):
         yield "the gate has answered one input twice"
     submission: _Submission | None = None
-    for events in answers:
-        if submission is None or (submission.phase == "closed" and events[0].seq == events[0].submission_seq):
-            submission = _Submission(records, events[0].seq)
-        if fault := submission.apply(events):
+    for answer in answers:
+        first = answer[0]
+        # An agent may use a job id again after the idempotency window. That begins a new submission.
+        if submission is None or (submission.phase == "closed" and first.seq == first.submission_seq):
+            submission = _Submission(records, first.seq)
+        fault = submission.apply(answer)
+        if fault:
             yield fault
             break
-    grants = {one.grant_id: _Attempt(records, one) for one in records.list_own(ev.Granted)}
+
+    attempts = {granted.grant_id: _Attempt(records, granted) for granted in records.list_own(ev.Granted)}
     for event in from_review:
-        attempt = grants.get(event.grant_id)
-        if fault := "ran without a grant" if attempt is None else attempt.apply(event):
+        attempt = attempts.get(event.grant_id)
+        fault = "ran without a grant" if attempt is None else attempt.apply(event)
+        if fault:
             yield f"attempt {event.attempt} {fault}"
             break
 
 
 class _Submission:
-    """One submission of the job, as the gate sees it."""
+    """One submission of the job, as the gate sees it.
+
+    The methods whose names begin with `_accept` return whether the gate can have written the given events, and if so
+    move to the next phase. Where several answers are possible, they are tried in turn with ``or``.
+    """
 
     def __init__(self, records: ProvenRecords, first_seq: int) -> None:
         self._records, self._first_seq = records, first_seq
@@ -67,14 +89,18 @@ class _Submission:
         self._is_lost = False
         """Whether a worker was lost. Then the job may have taken effect, and every other end is `unknown`."""
         self._is_overdue = False
+        """Whether an agent that runs the job itself has not reported in time. A late report reopens the job."""
 
     def apply(self, events: Sequence[ev.SubmissionEvent]) -> str | None:
-        """Take the gate's answer to one input. Return why it does not fit, or None."""
-        cause = (self._records.get_cause(events[0]) or (None, None))[1]
-        is_own = isinstance(cause, ev.TimerFired) or (cause is not None and self._records.is_own(cause))
-        if is_own and all(one.submission_seq == self._first_seq for one in events) and self._follows(cause, events):
+        """Apply the gate's answer to one input. Return why it does not fit, or None."""
+        _, cause = self._records.get_cause(events[0]) or (None, None)
+        # A timer is the only input that does not name its job.
+        is_own_input = isinstance(cause, ev.TimerFired) or (cause is not None and self._records.is_own(cause))
+        is_same_submission = all(event.submission_seq == self._first_seq for event in events)
+        if is_own_input and is_same_submission and self._accept_answer(cause, events):
             return None
-        last, source = events[-1], type(cause).__name__ if cause else "no input"
+        last = events[-1]
+        source = type(cause).__name__ if cause else "no input"
         if isinstance(last, ev.Closed):
             by = f" by {last.by}" if last.by else ""
             return f"the job's end, `{last.outcome}`{by}, does not fit its result, its verdicts or its attempts"
@@ -82,120 +108,153 @@ class _Submission:
             return f"attempt {last.attempt} was granted although the job was running, waiting or over"
         return f"`{type(last).__name__}` number {last.seq} cannot be the gate's answer to `{source}` at that point"
 
-    def _follows(self, cause: ev.Event | None, events: Sequence[ev.SubmissionEvent]) -> bool:
+    def _accept_answer(self, cause: ev.Event | None, events: Sequence[ev.SubmissionEvent]) -> bool:
         is_current = self._granted is not None and getattr(cause, "grant_id", None) == self._granted.grant_id
         match self.phase, cause:
             case ("new", ev.Intent()) | ("held", ev.TimerFired() | ev.ComparisonAnswered()):
-                return self._proceed(events)
+                return self._accept_progress(events)
             case "held" | "confirming", ev.Withdrawal():
-                return self._close(events, "withdrawn", f"agent/{events[0].agent_id}")
+                return self._accept_close(events, "withdrawn", f"agent/{events[0].agent_id}")
             case "confirming", ev.TimerFired():
-                return self._close(events, "expired", "gate")
+                return self._accept_close(events, "expired", "gate")
             case _, ev.Confirmation() as confirmation:
-                return self._follow_confirmation(confirmation, events)
+                return self._accept_confirmation(confirmation, events)
             case "asked", ev.Resolution() as resolution if resolution.request_id == self._request_id:
-                return self._follow_resolution(resolution, events)
+                return self._accept_resolution(resolution, events)
             case "granted", ev.Result() as result if is_current:
                 outcome = "succeeded" if result.succeeded else "failed"
-                return self._close(events, outcome, CLOSED_BY_REVIEW) and getattr(events[0], "reason", None) is None
+                return (
+                    self._accept_close(events, outcome, CLOSED_BY_REVIEW) and getattr(events[0], "reason", None) is None
+                )
             case "granted", ev.AttemptEnded() as ended if is_current:
-                return self._follow_attempt(ended, events)
+                return self._accept_attempt_end(ended, events)
             case "closed", ev.AttemptReopened() if is_current and self._is_overdue:
                 self.phase, self._is_overdue = "granted", False
-                return [type(one) for one in events] == [ev.Reopened]
+                return [type(event) for event in events] == [ev.Reopened]
         return False
 
-    def _follow_confirmation(self, confirmation: ev.Confirmation, events: Sequence[ev.SubmissionEvent]) -> bool:
+    def _accept_confirmation(self, confirmation: ev.Confirmation, events: Sequence[ev.SubmissionEvent]) -> bool:
         recorded, *rest = events
         if not isinstance(recorded, ev.ConfirmationRecorded) or recorded.answer != confirmation.answer:
             return False
-        if self.phase != "confirming":  # the user's yes, after the job was let go on the report of the question
+        if self.phase != "confirming":
+            # The job went ahead when the agent reported that it had prompted its user. Only the user's yes can follow.
             return not rest and confirmation.answer == "confirmed"
-        return self._close(rest, "denied", BY_USER) if confirmation.answer == "declined" else self._proceed(rest)
+        if confirmation.answer == "declined":
+            return self._accept_close(rest, "denied", BY_USER)
+        return self._accept_progress(rest)
 
-    def _follow_resolution(self, resolution: ev.Resolution, events: Sequence[ev.SubmissionEvent]) -> bool:
-        agent, last = f"agent/{resolution.agent_id}", self._records.find_last_verdict(resolution.request_id)
+    def _accept_resolution(self, resolution: ev.Resolution, events: Sequence[ev.SubmissionEvent]) -> bool:
         if resolution.is_erased:
-            return resolution.outcome == "withdrawn" and self._close(events, "withdrawn", "gate")
+            return resolution.outcome == "withdrawn" and self._accept_close(events, "withdrawn", "gate")
         if resolution.outcome == "approved":
-            return self._proceed(events) or (resolution.edits is not None and self._close(events, "denied", "gate"))
+            if self._accept_progress(events):
+                return True
+            # The gate denies an approved job if the reviewer's edits do not fit the payload.
+            return resolution.edits is not None and self._accept_close(events, "denied", "gate")
         if resolution.outcome == "denied":
-            return last is not None and self._close(events, "denied", f"person/{last.approver_id}", last)
-        is_desks = resolution.outcome == "expired" or resolution.kind == "lost_attempt"
-        return self._close(events, resolution.outcome, "desk" if is_desks else agent)
+            denial = self._records.find_last_verdict(resolution.request_id)
+            return denial is not None and self._accept_close(events, "denied", f"person/{denial.approver_id}", denial)
+        if resolution.outcome == "expired" or resolution.kind == "lost_attempt":
+            return self._accept_close(events, resolution.outcome, "desk")
+        return self._accept_close(events, resolution.outcome, f"agent/{resolution.agent_id}")
 
-    def _follow_attempt(self, ended: ev.AttemptEnded, events: Sequence[ev.SubmissionEvent]) -> bool:
+    def _accept_attempt_end(self, ended: ev.AttemptEnded, events: Sequence[ev.SubmissionEvent]) -> bool:
         if ended.outcome == "revoked":
-            return self._close(events, "withdrawn")
+            return self._accept_close(events, "withdrawn")
         if ended.outcome in ("overran", "exceeded"):
-            return self._close(events, "failed", "worker")
+            return self._accept_close(events, "failed", "worker")
         if ended.outcome == "lapsed":
-            return self._close(events, "lapsed", "gate") or self._proceed(events)
+            return self._accept_close(events, "lapsed", "gate") or self._accept_progress(events)
+        # The attempt was lost, so nobody knows whether the job took effect.
         if self._granted is not None and self._granted.pool == AGENT_POOL:
             self._is_overdue = True
-            return self._close(events, "unknown", "gate")
+            return self._accept_close(events, "unknown", "gate")
         self._is_lost = True
         match events:
             case [ev.AttemptLost() as lost]:
                 self.phase, self._request_id = "asked", lost.request_id
                 return True
-        return self._close(events, "withdrawn") or (self._is_retry_safe(events[0]) and self._proceed(events))
+        if self._accept_close(events, "withdrawn"):
+            return True
+        return self._is_retry_safe(events[0]) and self._accept_progress(events)
 
     def _is_retry_safe(self, answer: ev.SubmissionEvent) -> bool:
-        """Return whether the policy lets a lost job run again unasked. A job that is held does not name that policy."""
+        """Return whether the policy lets a lost job run again without asking a person."""
         decision = answer if isinstance(answer, ev.Decision) else self._decision
-        return decision is not None and any(
-            policy.get_action(decision.topic).retry_safe
-            for policy in self._records.list_policies()
-            if isinstance(answer, (ev.Held, ev.Compared)) or policy.snapshot_digest == decision.policy_digest
-        )
+        if decision is None:
+            return False
+        policies = self._records.list_policies()
+        # The events of a waiting job do not name their policy, so for those any policy in the proof may have applied.
+        if not isinstance(answer, (ev.Held, ev.Compared)):
+            policies = [policy for policy in policies if policy.snapshot_digest == decision.policy_digest]
+        return any(policy.get_action(decision.topic).retry_safe for policy in policies)
 
-    def _proceed(self, events: Sequence[ev.SubmissionEvent]) -> bool:
-        """Take what the gate writes about a job that is free to go on. It may have been revoked or withdrawn."""
+    def _accept_progress(self, events: Sequence[ev.SubmissionEvent]) -> bool:
+        """Accept what the gate can write about a job that is free to go on: a hold, a decision, a grant or an end."""
         match events:
             case [ev.Held() | ev.Compared()]:
                 self.phase = "held"
             case [ev.Decision() as decision, *rest] if decision.after_lost_attempt == self._is_lost:
-                self._decision = decision
-                if decision.decision == "DENY" and self._is_lost:
-                    return self._close(rest, "denied", "policy")
-                if decision.decision != "DENY" and decision.request_id is None and not decision.asks_user:
-                    is_granted = [type(one) for one in rest] == [ev.Granted]
-                    return self._proceed(rest) if is_granted else self._close(rest, "lapsed", BY_KAFKA)
-                waits: Literal["asked", "confirming"] = "asked" if decision.request_id else "confirming"
-                self.phase, self._request_id = "closed" if decision.decision == "DENY" else waits, decision.request_id
-                return not rest
+                return self._accept_decision(decision, rest)
             case [ev.Granted() as granted]:
                 grant_id = derive_id("grant", granted.agent_id, granted.job_id, granted.attempt, granted.seq - 1)
                 if (granted.attempt, granted.grant_id) != (self._count_attempts() + 1, grant_id):
                     return False
                 self.phase, self._granted = "granted", granted
             case _:
-                return self._close(events, "withdrawn") or self._close(events, "lapsed", BY_KAFKA)
+                return self._accept_close(events, "withdrawn") or self._accept_close(events, "lapsed", BY_KAFKA)
         return True
+
+    def _accept_decision(self, decision: ev.Decision, rest: Sequence[ev.SubmissionEvent]) -> bool:
+        """Accept a decision, and the ``rest`` of the events in the same answer."""
+        self._decision = decision
+        if decision.decision == "DENY":
+            if self._is_lost:  # An earlier attempt may have taken effect, so the gate also writes how the job ends.
+                return self._accept_close(rest, "denied", "policy")
+            self.phase = "closed"
+        elif decision.request_id is None and not decision.asks_user:
+            # Nobody is asked, so the grant follows at once, unless Kafka does not let the gate write it.
+            if [type(event) for event in rest] == [ev.Granted]:
+                return self._accept_progress(rest)
+            return self._accept_close(rest, "lapsed", BY_KAFKA)
+        elif decision.request_id:
+            self.phase = "asked"
+        else:
+            self.phase = "confirming"
+        self._request_id = decision.request_id
+        return not rest
 
     def _count_attempts(self) -> int:
         return 0 if self._granted is None else self._granted.attempt
 
-    def _close(
+    def _accept_close(
         self,
         events: Sequence[ev.SubmissionEvent],
         outcome: str,
         by: str | None = None,
         quoted: ev.VerdictAccepted | None = None,
     ) -> bool:
-        """Take this end, with the reason of the ``quoted`` verdict. Without ``by`` it may name anybody."""
-        outcome = "unknown" if self._is_lost and outcome not in ("succeeded", "failed") else outcome
-        match events:
-            case [ev.Closed() as closed] if (closed.outcome, closed.attempt) == (outcome, self._count_attempts()):
-                if by not in (None, closed.by) or (quoted is not None and not self._quotes(closed, quoted)):
-                    return False
-                self.phase = "closed"
-                return True
-        return False
+        """Accept a single `Closed` event with this outcome.
 
-    def _quotes(self, closed: ev.Closed, verdict: ev.VerdictAccepted) -> bool:
-        if self._is_lost:  # the gate adds that in words of its own
+        The event must name ``by`` and repeat the reason of the verdict ``quoted``, where these are given.
+        """
+        if self._is_lost and outcome not in ("succeeded", "failed"):
+            outcome = "unknown"
+        if len(events) != 1:
+            return False
+        closed = events[0]
+        if not isinstance(closed, ev.Closed) or (closed.outcome, closed.attempt) != (outcome, self._count_attempts()):
+            return False
+        if by is not None and closed.by != by:
+            return False
+        if quoted is not None and not self._has_reason_of(closed, quoted):
+            return False
+        self.phase = "closed"
+        return True
+
+    def _has_reason_of(self, closed: ev.Closed, verdict: ev.VerdictAccepted) -> bool:
+        if self._is_lost:  # The gate appends a remark about the lost attempt to the reviewer's reason.
             return (closed.reason or "").startswith(verdict.reason or "")
         return closed.reason == verdict.reason
 
@@ -208,13 +267,15 @@ class _Attempt:
         self._last: ev.SubmissionEvent = granted
 
     def apply(self, event: ev.AttemptRunning | ev.AttemptEnded | ev.Quarantined | ev.Result) -> str | None:
-        """Take the next event of the attempt. Return why it does not fit, or None."""
-        granted, last, self._last = self._granted, self._last, event
-        cause = (self._records.get_cause(event) or (None, None))[1]
+        """Apply the next event of the attempt. Return why it does not fit, or None."""
+        granted = self._granted
+        previous = self._last
+        self._last = event
+        _, cause = self._records.get_cause(event) or (None, None)
         named = (event.attempt, event.submission_seq, getattr(event, "topic", granted.topic))
         if named != (granted.attempt, granted.submission_seq, granted.topic):
             return "is not the one that was granted"
-        match last, event:
+        match previous, event:
             case ev.Granted(), ev.AttemptStarted():
                 is_granted = cause is granted or (
                     isinstance(cause, ev.Started)
@@ -232,20 +293,27 @@ class _Attempt:
             case ev.Quarantined() as held, ev.Result() as result:
                 is_decided = isinstance(cause, ev.Resolution) and self._is_released_as_decided(held, cause, result)
                 return None if is_decided else "has a held output that was not released as people decided"
-        return f"cannot have `{type(event).__name__}` after `{type(last).__name__}`: a grant is for one run"
+        return f"cannot have `{type(event).__name__}` after `{type(previous).__name__}`: a grant is for one run"
 
     def _is_released_as_decided(self, held: ev.Quarantined, resolution: ev.Resolution, result: ev.Result) -> bool:
-        is_answered = resolution.outcome in ("approved", "denied")
-        verdict = self._records.find_last_verdict(held.request_id) if is_answered else None
-        choice, by = (None, None) if verdict is None else (verdict.choice, f"person/{verdict.approver_id}")
+        """Return whether the result of a held output is what the last verdict on its request has chosen."""
+        if not self._records.is_own(resolution) or not held.request_id == resolution.request_id == result.request_id:
+            return False
+        verdict = None
+        if resolution.outcome in ("approved", "denied"):
+            verdict = self._records.find_last_verdict(held.request_id)
+        choice = by = reason = None
+        if verdict is not None:
+            choice, by, reason = verdict.choice, f"person/{verdict.approver_id}", verdict.reason
+        # An output that was erased in the meantime is withheld, whatever the reviewer has chosen.
         is_erased = result.rule == PAYLOAD_ERASED
         decision = "QUARANTINE" if is_erased else _RELEASES.get(choice, "QUARANTINE")
-        return (
-            self._records.is_own(resolution)
-            and held.request_id == resolution.request_id == result.request_id
-            and (result.choice, result.by, result.output_safety_decision) == (choice, by, decision)
-            and (result.output_hash, result.succeeded) == (held.output_hash, held.succeeded)
-            and (result.is_released or (result.output, result.result_hash) == (None, ""))
-            and (decision != "ALLOW" or result.result_hash == held.output_hash)
-            and (is_erased or verdict is None or not verdict.reason or result.reason == verdict.reason)
-        )
+
+        follows_verdict = (result.choice, result.by, result.output_safety_decision) == (choice, by, decision)
+        is_same_output = (result.output_hash, result.succeeded) == (held.output_hash, held.succeeded)
+        leaks_withheld_output = not result.is_released and (result.output, result.result_hash) != (None, "")
+        alters_released_output = decision == "ALLOW" and result.result_hash != held.output_hash
+        keeps_reason = is_erased or not reason or result.reason == reason
+        if leaks_withheld_output or alters_released_output:
+            return False
+        return follows_verdict and is_same_output and keeps_reason

@@ -1,4 +1,10 @@
-"""The records of one proof, and the policies and keys that operators have signed in them. Pure."""
+"""Look up the records of one proof, and the policies and keys that operators have signed in them.
+
+An audit path shows only that a record is in the log. It does not show that the record had any effect. For example,
+somebody may have written a policy snapshot that names them as a reviewer. The log has that record, but no gate accepted
+it, because no operator signed it. `ProvenRecords` drops such records first, so that the other checks cannot be misled
+by them. This module is pure.
+"""
 
 from __future__ import annotations
 
@@ -39,13 +45,14 @@ class ProvenRecords:
     ) -> None:
         self._proof, self._tenant = proof, tenant
         self._key_sets = list_keys_ever(trusted)
-        placed = (entry for entry in entries if is_allowed_on_topic(type(entry[1]).__name__, entry[0].topic))
-        self.entries = {
-            get_position(entry[0]): entry for entry in sorted(placed, key=lambda one: get_time_order(one[0]))
-        }
+        allowed = [
+            (record, event) for record, event in entries if is_allowed_on_topic(type(event).__name__, record.topic)
+        ]
+        allowed.sort(key=lambda entry: get_time_order(entry[0]))
+        self.entries = {get_position(record): (record, event) for record, event in allowed}
         self.snapshots: dict[str, Snapshot] = {}
         self._controls: list[Control] = [Control(ControlState(), tenant, None, keys) for keys in self._key_sets]
-        """One without a policy for each set of keys, and then each snapshot with each set."""
+        """Every combination of a policy, or no policy, with a set of keys. A signature may be valid under any one."""
         self._read_control()
 
     def list_all(self, cls: type[E]) -> list[E]:
@@ -53,8 +60,8 @@ class ProvenRecords:
         return [event for _, event in self.entries.values() if isinstance(event, cls)]
 
     def list_own(self, cls: type[E]) -> list[E]:
-        """Return the events of a class about this job; a permit brings some about another."""
-        return [one for one in self.list_all(cls) if self.is_own(one)]
+        """Return the events of a class about this job. A proof can also have events of the job that led to a permit."""
+        return [event for event in self.list_all(cls) if self.is_own(event)]
 
     def is_own(self, event: object) -> bool:
         """Return whether an event names this job and its agent."""
@@ -71,9 +78,11 @@ class ProvenRecords:
 
     def list_key_sources(self, record: Record, key_id: str) -> list[CompiledPolicy]:
         """Return the policies under which a record counts as signed by ``key_id``."""
-        return [*dict.fromkeys(one.policy for one in self._iter_accepting(record, key_id) if one.state.active)]
+        policies = [control.policy for control in self._iter_accepting(record, key_id) if control.state.active]
+        return list(dict.fromkeys(policies))
 
     def _iter_accepting(self, record: Record, key_id: str) -> Iterator[Control]:
+        """Yield each control under which a record has a valid signature by ``key_id``."""
         topic = to_kafka_name(self._tenant, record.topic)
         for control in self._controls:
             keys = partial(control.get_verifier, at_ms=record.timestamp_ms)
@@ -83,40 +92,50 @@ class ProvenRecords:
 
     def describe_signer(self, record: Record) -> str:
         """Return who has signed a record, in words."""
-        name, _, member_id = dict(record.headers)[KEY_ID].decode().partition("#")
-        member = next((one for one in self.list_all(ev.MemberEnrolled) if one.member_id == member_id), None)
-        name = name.partition("/")[2]
-        return name if member is None else f"the enrolled {member.role} {member.name}, for {name}"
+        # A key id looks like `person/mia`, or like `person/mia#<member id>` if an enrolled host has signed for her.
+        principal, _, member_id = dict(record.headers)[KEY_ID].decode().partition("#")
+        _, _, name = principal.partition("/")
+        for member in self.list_all(ev.MemberEnrolled):
+            if member.member_id == member_id:
+                return f"the enrolled {member.role} {member.name}, for {name}"
+        return name
 
     def find_request(self, request_id: str) -> ev.ApprovalRequest | None:
-        """Return a request. A second review has none of its own: it is about that of the first."""
-        draws = (one.request_id for one in self.list_all(ev.SecondReviewDrawn) if one.second_request_id == request_id)
-        request_id = next(draws, request_id)
-        return next(
-            (request for request in self.list_all(ev.ApprovalRequest) if request.request_id == request_id), None
-        )
+        """Return the request with this id. A second review has no request record, so its id gives the first request."""
+        for draw in self.list_all(ev.SecondReviewDrawn):
+            if draw.second_request_id == request_id:
+                request_id = draw.request_id
+                break
+        requests = self.list_all(ev.ApprovalRequest)
+        return next((request for request in requests if request.request_id == request_id), None)
 
     def list_verdicts(self) -> list[tuple[ev.VerdictAccepted, ev.Verdict]]:
-        """Return the verdicts that were counted, each with what was sent. Their signatures are not checked."""
-        pairs = ((accepted, self.get_cause(accepted)) for accepted in self.list_all(ev.VerdictAccepted))
-        return [(accepted, cause[1]) for accepted, cause in pairs if cause and isinstance(cause[1], ev.Verdict)]
+        """Return each verdict as the desk counted it and as the reviewer sent it. Signatures are not checked here."""
+        verdicts = []
+        for accepted in self.list_all(ev.VerdictAccepted):
+            _, sent = self.get_cause(accepted) or (None, None)
+            if isinstance(sent, ev.Verdict):
+                verdicts.append((accepted, sent))
+        return verdicts
 
     def find_last_verdict(self, request_id: str) -> ev.VerdictAccepted | None:
         """Return the verdict on a request that the desk has counted last."""
-        counted = (one for one in self.list_all(ev.VerdictAccepted) if one.request_id == request_id)
-        return max(counted, key=lambda one: one.seq, default=None)
+        counted = (verdict for verdict in self.list_all(ev.VerdictAccepted) if verdict.request_id == request_id)
+        return max(counted, key=lambda verdict: verdict.seq, default=None)
 
     # --- policies, enrolments and commands
 
     def _read_control(self) -> None:
-        """Take what operators have signed. Other records of the control topics had no effect, and are not told."""
+        """Load the validly signed policies, enrolments and commands, and drop the others from ``entries``."""
         members = ControlState().members
         for record, event in list(self.entries.values()):
             if isinstance(event, ev.SnapshotPublished):
                 snapshot = Snapshot(event.name, event.digest, event.documents, record.timestamp_ms)
-                is_whole = hashlib.sha256(event.documents.encode()).hexdigest() == event.digest
-                terms = is_whole and self.is_signed_by(record, event.publisher) and load_snapshot_terms(snapshot)
-                if terms and terms.snapshot_name == event.name:
+                matches_digest = hashlib.sha256(event.documents.encode()).hexdigest() == event.digest
+                terms = None
+                if matches_digest and self.is_signed_by(record, event.publisher):
+                    terms = load_snapshot_terms(snapshot)
+                if terms is not None and terms.snapshot_name == event.name:
                     self.snapshots[event.digest] = snapshot
                     continue
                 del self.entries[get_position(record)]
@@ -129,15 +148,17 @@ class ProvenRecords:
         logins = {
             login.subject: login for login in self.list_all(ev.LoginAccepted) if self._is_reported(login, members)
         }
-        # `Control` takes no login from a web UI that is revoked now. Each record's own time is checked with its key.
         states = [ControlState(active=snapshot, members=members, logins=logins) for snapshot in self.snapshots.values()]
         self._controls += [self._build_control(state, keys) for state in states for keys in self._key_sets]
+        # Commands come last, because a person's key is known only once the policies are loaded.
         for position, (record, event) in list(self.entries.items()):
             if isinstance(event, ev.Command) and not self.is_signed_by(record, event.by):
                 del self.entries[position]
 
     def _build_control(self, state: ControlState, keys: dict[str, Ed25519Verifier]) -> Control:
         control = Control(state, self._tenant, None, keys)
+        # `Control` ignores the logins from a web UI that is revoked by now, but a proof is about the past. So the desk
+        # is built without revocations. Signatures are still checked against the revocation at each record's time.
         members = {name: msgspec.structs.replace(member, revoked_at_ms=None) for name, member in state.members.items()}
         control.desk = Control(msgspec.structs.replace(state, members=members), self._tenant, None, keys).desk
         return control
@@ -152,20 +173,27 @@ class ProvenRecords:
         ):
             return False
         control = Control(ControlState(members=dict(members)), self._tenant, None, {})
-        topic, key_id = to_kafka_name(self._tenant, record.topic), f"web/web#{login.member_id}"
+        topic = to_kafka_name(self._tenant, record.topic)
+        key_id = f"web/web#{login.member_id}"
         keys = {key_id: control.get_verifier(key_id, record.timestamp_ms)}
         return check_signature(record.headers, topic, record.key, record.value, keys.get).code is None
 
     def find_control(self, digest: str) -> Control | None:
         """Return the published policy with this digest, if the proof has it."""
-        return next((one for one in self._controls if one.state.active and one.state.active.digest == digest), None)
+        for control in self._controls:
+            if control.state.active and control.state.active.digest == digest:
+                return control
+        return None
 
     def list_policies(self) -> list[CompiledPolicy]:
         """Return the policies that an operator has published."""
-        return [one.policy for one in self._controls if one.state.active]
+        return [control.policy for control in self._controls if control.state.active]
 
     def list_desks(self, decision: ev.Decision | None = None) -> list[DeskTerms]:
-        """Return the people and queues of each policy; with a ``decision``, of its own and those activated later."""
+        """Return the people and queues of each policy.
+
+        With a ``decision``, only its own policy and those that were activated later are included.
+        """
         digests = {*self.snapshots}
         if decision is not None:
             activations = [
@@ -173,9 +201,15 @@ class ProvenRecords:
                 for record, event in self.entries.values()
                 if isinstance(event, ev.Command) and event.kind == "activate"
             ]
-            own = (
-                at for at, digest in activations if digest == decision.policy_digest and at <= decision.control_offset
-            )
-            since = max(own, default=0)
-            digests &= {digest for at, digest in activations if at >= since}
-        return [one.desk for one in self._controls if one.state.active and one.state.active.digest in digests]
+            own_offsets = [
+                offset
+                for offset, digest in activations
+                if digest == decision.policy_digest and offset <= decision.control_offset
+            ]
+            activated_at = max(own_offsets, default=0)
+            digests &= {digest for offset, digest in activations if offset >= activated_at}
+        return [
+            control.desk
+            for control in self._controls
+            if control.state.active and control.state.active.digest in digests
+        ]

@@ -1,12 +1,16 @@
-"""Check that each request in a proof is about its job, and has ended once, as its verdicts say. Pure.
+"""Check that each approval request in a proof is about its job, and has ended once and as its verdicts say.
 
-A reviewer signs the id of a request. The id is derived from the event that has opened it, and that is all that ties a
-verdict to one job and one question. That each counted verdict is the one that was signed is checked elsewhere.
+A reviewer signs the id of a request. That id is derived from the event that opened the request, and it is all that ties
+a verdict to one job and one question. So the ids are derived again here. For example, Ken signs in an audit that a
+finished job was correct. A dishonest desk could present that signed verdict as the approval of a waiting job, but the
+waiting job's events do not give the id that Ken signed.
+
+`proven_job.py` checks that each counted verdict is the one that was signed. This module is pure.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from sluicegate.processors.gate.requests import derive_request_id
@@ -23,28 +27,35 @@ def iter_request_faults(records: ProvenRecords) -> Iterator[str]:
     yield from _iter_origin_faults(records)
     ends = records.list_all(ev.Resolved)
     for resolved in ends:
-        if sum(one.request_id == resolved.request_id for one in ends) > 1:
+        if _count_for_request(ends, resolved.request_id) > 1:
             yield f"request {resolved.request_id} has ended twice"
         elif fault := _find_end_fault(records, resolved):
             yield f"request {resolved.request_id} {fault}"
+    # The desk writes `Resolved` to its journal, and sends a `Resolution` to the step that has asked.
     for resolution in records.list_own(ev.Resolution):
-        if not any(_agree(one, resolution, "request_id", "outcome", "choice", "kind") for one in ends):
+        if not any(_agree(resolved, resolution, "request_id", "outcome", "choice", "kind") for resolved in ends):
             yield f"request {resolution.request_id} was acted on with another end than the desk has recorded"
     findings = records.list_own(ev.Finding)
     for finding in findings:
-        if sum(one.request_id == finding.request_id for one in findings) > 1 or not _is_signed(records, finding):
+        if _count_for_request(findings, finding.request_id) > 1 or not _is_signed(records, finding):
             yield f"the finding `{finding.finding}` is not what the auditor has signed"
 
 
-def _agree(one: Any, other: Any, *fields: str) -> bool:
-    return all(getattr(one, field) == getattr(other, field) for field in fields)
+def _count_for_request(events: Iterable[ev.ApprovalRequest | ev.Resolved | ev.Finding], request_id: str) -> int:
+    return sum(event.request_id == request_id for event in events)
+
+
+def _agree(first: Any, second: Any, *fields: str) -> bool:
+    """Return whether two events have the same values in these fields."""
+    return all(getattr(first, field) == getattr(second, field) for field in fields)
 
 
 def _iter_origin_faults(records: ProvenRecords) -> Iterator[str]:
-    requests, hashes = records.list_own(ev.ApprovalRequest), {one.job_hash for one in records.list_own(ev.Decision)}
-    for request in requests:
-        is_unique = sum(one.request_id == request.request_id for one in records.list_all(ev.ApprovalRequest)) == 1
-        if not is_unique or request.job_hash not in hashes or request.request_id not in _iter_ids(records, request):
+    """Yield a fault for each request that this job has not opened, or that the desk describes differently."""
+    job_hashes = {decision.job_hash for decision in records.list_own(ev.Decision)}
+    for request in records.list_own(ev.ApprovalRequest):
+        is_unique = _count_for_request(records.list_all(ev.ApprovalRequest), request.request_id) == 1
+        if not is_unique or request.job_hash not in job_hashes or request.request_id not in _iter_ids(records, request):
             yield f"request {request.request_id} is about another job"
     for draw in records.list_all(ev.SecondReviewDrawn):
         if draw.second_request_id not in (None, derive_id("second", draw.request_id)):
@@ -53,63 +64,99 @@ def _iter_origin_faults(records: ProvenRecords) -> Iterator[str]:
         sent = records.find_request(opened.request_id)
         if sent is not None and opened.kind != "second_review" and not _agree(opened, sent, *_OPENED_FIELDS):
             yield f"request {opened.request_id} is told with another queue, reason or deadline than it was sent with"
-    told: list[ev.RequestOpened | ev.VerdictAccepted | ev.Resolved] = [*records.list_all(ev.RequestOpened)]
-    for event in (*told, *records.list_all(ev.VerdictAccepted), *records.list_all(ev.Resolved)):
-        found = records.find_request(event.request_id)
-        kind = None if found is None else found.kind if found.request_id == event.request_id else "second_review"
-        if found is None or event.job_id != found.job_id or getattr(event, "kind", kind) != kind:
+    desk_events: list[ev.RequestOpened | ev.VerdictAccepted | ev.Resolved] = [
+        *records.list_all(ev.RequestOpened),
+        *records.list_all(ev.VerdictAccepted),
+        *records.list_all(ev.Resolved),
+    ]
+    for event in desk_events:
+        if not _matches_request(records, event):
             yield f"request {event.request_id} is missing, or is told as that of another job or kind"
+
+
+def _matches_request(records: ProvenRecords, event: ev.RequestOpened | ev.VerdictAccepted | ev.Resolved) -> bool:
+    """Return whether the proof has the request that an event of the desk names, with the same job and kind."""
+    request = records.find_request(event.request_id)
+    if request is None or event.job_id != request.job_id:
+        return False
+    # For the id of a second review, `find_request` returns the first request, which has another id.
+    kind = request.kind if request.request_id == event.request_id else "second_review"
+    return getattr(event, "kind", kind) == kind
 
 
 def _iter_ids(records: ProvenRecords, request: ev.ApprovalRequest) -> Iterator[str]:
     """Yield the ids that the job's events can have given to a request of this kind."""
+    if request.kind == "output":
+        for held in records.list_own(ev.Quarantined):
+            if held.request_id == request.request_id:
+                yield derive_id("request", "output", held.grant_id, held.output_hash)
+    elif request.kind == "audit":
+        for draw in records.list_own(ev.AuditDrawn):
+            if draw.drawn:
+                yield derive_id("audit", draw.agent_id, draw.job_id, draw.number)
+    else:
+        intents = records.list_own(ev.Intent)
+        if not intents:
+            return
+        for last_seq in _list_opening_seqs(records, request):
+            # The id also depends on how many requests the job has had. No event records that, so each number is tried.
+            for number in range(1, RECORDS_MAX):
+                yield derive_request_id(intents[0], number, last_seq)
+
+
+def _list_opening_seqs(records: ProvenRecords, request: ev.ApprovalRequest) -> list[int]:
+    """Return the numbers that the gate's last journal event can have had when the gate opened this request."""
     decisions = records.list_own(ev.Decision)
-    last_seqs = {
-        "intent": [one.seq - 1 for one in decisions if one.request_id == request.request_id],
-        "break_glass": [one.seq for one in decisions if one.break_glass is not None],
-        "lost_attempt": [one.seq - 1 for one in records.list_own(ev.AttemptLost) if _agree(one, request, "request_id")],
-    }
-    for intent in records.list_own(ev.Intent)[:1]:
-        for last_seq in last_seqs.get(request.kind, ()):
-            yield from (derive_request_id(intent, number, last_seq) for number in range(1, RECORDS_MAX))
-    for held in records.list_own(ev.Quarantined) if request.kind == "output" else ():
-        if held.request_id == request.request_id:
-            yield derive_id("request", "output", held.grant_id, held.output_hash)
-    for draw in records.list_own(ev.AuditDrawn) if request.kind == "audit" else ():
-        if draw.drawn:
-            yield derive_id("audit", draw.agent_id, draw.job_id, draw.number)
+    if request.kind == "intent":  # The gate opens this request before it writes the decision that names it.
+        return [decision.seq - 1 for decision in decisions if decision.request_id == request.request_id]
+    if request.kind == "break_glass":  # The review of emergency access is opened after the decision.
+        return [decision.seq for decision in decisions if decision.break_glass is not None]
+    if request.kind == "lost_attempt":
+        return [lost.seq - 1 for lost in records.list_own(ev.AttemptLost) if lost.request_id == request.request_id]
+    return []
 
 
 def _find_end_fault(records: ProvenRecords, resolved: ev.Resolved) -> str | None:
     """Return why a request cannot have ended like this, or None."""
-    request, last = records.find_request(resolved.request_id), records.find_last_verdict(resolved.request_id)
-    is_timeout = resolved.outcome == "approved" and (resolved.by or "").startswith(BY_POLICY)
-    if resolved.outcome in ("approved", "denied") and not is_timeout:
-        verdict = "approve" if resolved.outcome == "approved" else "deny"
-        if last is None or (last.approver_id, last.verdict) != (resolved.by, verdict):
+    request = records.find_request(resolved.request_id)
+    last_verdict = records.find_last_verdict(resolved.request_id)
+    is_approved_by_timeout = resolved.outcome == "approved" and (resolved.by or "").startswith(BY_POLICY)
+    if resolved.outcome in ("approved", "denied") and not is_approved_by_timeout:
+        needed_verdict = "approve" if resolved.outcome == "approved" else "deny"
+        if last_verdict is None or (last_verdict.approver_id, last_verdict.verdict) != (resolved.by, needed_verdict):
             return f"is {resolved.outcome}, and there is no such verdict of {resolved.by or 'anybody'}"
-        return None if _agree(last, resolved, "choice", "cause") else "has not ended as its last verdict says"
+        if not _agree(last_verdict, resolved, "choice", "cause"):
+            return "has not ended as its last verdict says"
+        return None
+
+    # No person has ended this request: it has expired, was withdrawn, or was approved by its timeout.
     if request is None:
-        return None  # a fault of its own
-    if resolved.choice is not None or (not is_timeout and resolved.by not in (None, request.agent_id)):
+        return None  # `_iter_origin_faults` reports the missing request.
+    names_a_person = not is_approved_by_timeout and resolved.by not in (None, request.agent_id)
+    if resolved.choice is not None or names_a_person:
         return f"is {resolved.outcome}, so nobody has decided it"
-    if is_timeout and (resolved.kind, request.on_timeout) != ("intent", "approve"):
+    if is_approved_by_timeout and (resolved.kind, request.on_timeout) != ("intent", "approve"):
         return "cannot be approved without a person"
-    if last is not None and _is_final(records, request, last):
-        return f"was decided by {last.approver_id}, and is told as {resolved.outcome} without them"
+    if last_verdict is not None and _is_final(records, request, last_verdict):
+        return f"was decided by {last_verdict.approver_id}, and is told as {resolved.outcome} without them"
     return None
 
 
 def _is_final(records: ProvenRecords, request: ev.ApprovalRequest, last: ev.VerdictAccepted) -> bool:
     """Return whether a verdict has ended its request, by what the desk itself has recorded."""
-    draws = records.list_all(ev.SecondReviewDrawn)
     if last.verdict == "approve":
-        return not last.still_needed and not any(one.drawn and one.cause == last.cause for one in draws)
-    return not request.thresholds or (not last.still_needed and all(one.deny == 1 for one in request.thresholds))
+        draws = records.list_all(ev.SecondReviewDrawn)
+        has_drawn_second_review = any(draw.drawn and draw.cause == last.cause for draw in draws)
+        return not last.still_needed and not has_drawn_second_review
+    if not request.thresholds:  # Without a quorum, one denial ends the request.
+        return True
+    return not last.still_needed and all(threshold.deny == 1 for threshold in request.thresholds)
 
 
 def _is_signed(records: ProvenRecords, finding: ev.Finding) -> bool:
-    request, last = records.find_request(finding.request_id), records.find_last_verdict(finding.request_id)
+    """Return whether a finding repeats the last verdict on an audit of this job."""
+    request = records.find_request(finding.request_id)
+    last = records.find_last_verdict(finding.request_id)
     return (
         last is not None
         and request in records.list_own(ev.ApprovalRequest)

@@ -1,12 +1,17 @@
-"""Re-run a step although its content cannot be read again: what the journal has takes the place of the content.
+"""Answer a step's questions about content from the journal, when the content itself cannot be read again.
 
-A step reads sealed content only through `Control.read_sealed`. `ReplayControl` answers each such call from the
-journal instead. The facts of a decision are in the journal, so the rules are evaluated again on them.
-Results derived from the payload itself (an edit, a review, a content fault) are taken as recorded, which sets
-`used_recorded`. A new function that reads content needs an answer in `RecordedAnswers.substitutes`, too.
+Without this, erasing one payload would make every decision about it unverifiable, and a forger could hide behind that.
+For example, the payload ``{"amount": 45}`` is erased, but its `Decision` has recorded the fact ``amount = 45``. The
+gate's step gets `ERASED_PAYLOAD` in place of the payload and 45 when it asks for the amount, and it evaluates the rules
+on that again.
 
-The answers serve for content that is erased, expired, or encrypted with a key that an auditor lacks. For an earlier
-version of the detectors they replace only the findings: the facts that `actions.yaml` declares are read again. Pure.
+A step reads encrypted content only through `Control.read_sealed`, and `ReplayControl` redirects each such call to a
+method here. If you add a function that reads content, add its answer to `RecordedAnswers.substitutes` too. Results that
+were derived from the content itself, such as an edit or a review, are taken as recorded and set `used_recorded`.
+
+The answers are used for content that is erased, expired, or encrypted with a key that an auditor lacks. They are also
+used for events of an earlier version of the detectors. There they replace only the findings, and the facts that
+`actions.yaml` declares are read from the payload again. This module is pure.
 """
 
 from __future__ import annotations
@@ -66,7 +71,17 @@ _HELD_JUDGEMENT: Final = Judgement(
 
 
 class RecordedAnswers:
-    """The answers that the journal events of one input give about its content."""
+    """The answers that the journal events of one input give about its content.
+
+    Args:
+        events: The journal events of the input.
+        decision: The decision that has recorded the job's facts, if there is one.
+        requests: Approval requests, by their id.
+        payloads: Encrypted payloads, by job hash.
+        intents: The intents of workflows, by job id and the time of their step in ms.
+        offers: Offers of permits, by agent id and job id.
+        tainted: The names of computed facts that depend on erased payloads. They are taken from the decision.
+    """
 
     def __init__(
         self,
@@ -79,12 +94,6 @@ class RecordedAnswers:
         *,
         tainted: Collection[str] = (),
     ) -> None:
-        """``decision`` has the facts.
-
-        ``requests`` are by id, ``payloads`` by job hash, ``intents`` by job id and the time of their step in ms, and
-        ``offers`` by agent and job id.
-        ``tainted`` names computed facts that depend on erased payloads: they are taken from the decision.
-        """
         self._events = events
         self.decision = decision
         self._requests = requests
@@ -100,11 +109,11 @@ class RecordedAnswers:
         self.judged_by_facts = False
         """Whether an erased payload was judged by its facts."""
         self.lacks_scopes = False
-        """Whether the scopes of a readable payload were taken as recorded, for want of the key of their hashes."""
+        """Whether the scopes of a readable payload were taken as recorded, because their hash key is missing."""
         self.has_older_findings = False
         """Whether an earlier version of the detectors ran."""
         self.used_findings = False
-        """Whether such a finding was taken."""
+        """Whether a finding of that earlier version was taken as recorded."""
         self.substitutes: Final[Mapping[Callable[..., Any], Callable[..., Any]]] = {
             limits.open_and_check_payload: self._check_payload,
             facts.open_payload: self._open_payload,
@@ -126,8 +135,8 @@ class RecordedAnswers:
             effects.seal_run_output: self._get_output,
         }
 
-    def takes_findings(self) -> bool:
-        """Return whether what parsers have found in the payload must be taken from the journal."""
+    def use_recorded_findings(self) -> bool:
+        """Return whether the detectors' findings must be taken from the journal, and note it in `used_findings`."""
         self.used_findings |= self.has_older_findings
         return self.judged_by_facts or self.has_older_findings
 
@@ -170,22 +179,24 @@ class RecordedAnswers:
             return self._get_recorded_title(intent)
 
     def _seal_effects_title(self, ctx: GateContext, intent: ev.Intent, effects: Sequence[Effect]) -> ev.Sealed | None:
-        return (
-            self._get_recorded_title(intent)
-            if self.takes_findings()
-            else titles.seal_effects_title(ctx, intent, effects)
-        )
+        if self.use_recorded_findings():
+            return self._get_recorded_title(intent)
+        return titles.seal_effects_title(ctx, intent, effects)
 
     def _get_recorded_title(self, intent: ev.Intent) -> ev.Sealed | None:
         titled = (event for event in self._events if isinstance(event, ev.TITLED_EVENTS))
-        return next((_with_key_id(event.title, intent.payload.key_id) for event in titled), None)
+        event = next(titled, None)
+        if event is None:
+            return None
+        return _with_key_id(event.title, intent.payload.key_id)
 
     def _seal_effects(
         self, ctx: GateContext, intent: ev.Intent, request_id: str, effects: Sequence[Effect]
     ) -> ev.Sealed | None:
         """Return the effects for reviewers; the recorded ones if the payload is erased. No decision depends on them."""
-        if not self.takes_findings():
+        if not self.use_recorded_findings():
             return seal_effects(ctx, intent, request_id, effects)
+        # The effects that belong to the decision itself are encrypted under the job's id instead of a request's id.
         request = self.decision if request_id == intent.job_id else self._requests.get(request_id)
         return None if request is None else _with_key_id(request.effects, intent.payload.key_id)
 
@@ -201,9 +212,9 @@ class RecordedAnswers:
         level = trust.get_level(ctx, intent.topic)
         policy, keys = ctx.control.policy, ctx.control.keys
         session = NO_SESSION if payload is ERASED_PAYLOAD else facts.open_session(policy, keys, intent, ctx.at_ms)
-        past = _ErasedHistory(policy, ctx.state, ctx.at_ms, ctx, level, session, ctx.control.is_within, answers=self)
-        computed = facts.collect_facts(past, intent, job, payload)
-        if self.decision is None and judge.is_at_request_limit(ctx, job) and self.takes_findings():
+        history = _ErasedHistory(policy, ctx.state, ctx.at_ms, ctx, level, session, ctx.control.is_within, answers=self)
+        computed = facts.collect_facts(history, intent, job, payload)
+        if self.decision is None and judge.is_at_request_limit(ctx, job) and self.use_recorded_findings():
             self.used_recorded = True
             return computed, _HELD_JUDGEMENT
         return judge.judge_facts(ctx, computed)
@@ -221,8 +232,8 @@ class RecordedAnswers:
     def _hash_scopes(
         self, ctx: GateContext, subject: Subject, reasons: Sequence[Reason], payload: Any
     ) -> tuple[list[ev.CallScope], list[str]]:
-        """Return the recorded scopes of an erased payload. Like facts, they are what permits are matched with again."""
-        if not self.takes_findings():
+        """Return the job's scopes, or the recorded ones if the payload is erased. Permits are matched against them."""
+        if not self.use_recorded_findings():
             with suppress(KeyWithheld):
                 return permits.hash_scopes(ctx, subject, reasons, payload)
             self.lacks_scopes = True
@@ -231,7 +242,7 @@ class RecordedAnswers:
 
     def _seal_subjects(self, ctx: GateContext, intent: ev.Intent, subjects: Sequence[str]) -> ev.Sealed | None:
         """Return the words of the offered scopes; the recorded ones if the payload is erased."""
-        if not self.takes_findings() and not self.lacks_scopes:
+        if not self.use_recorded_findings() and not self.lacks_scopes:
             return permits.seal_subjects(ctx, intent, subjects)
         request_id = None if self.decision is None else self.decision.request_id
         recorded = self._requests.get(request_id) if request_id else self._offers.get((intent.agent_id, intent.job_id))
@@ -240,6 +251,7 @@ class RecordedAnswers:
     def _apply_edit(
         self, ctx: GateContext, intent: ev.Intent, event: ev.Resolution, values: ev.Sealed
     ) -> ev.Intent | str:
+        """Return the edited intent, or why the edit was refused. If the content is erased, the journal says which."""
         try:
             return edits.apply_edits(ctx, intent, event, values)
         except KeyErased:
@@ -247,14 +259,11 @@ class RecordedAnswers:
         for closed in self._iter_events(ev.Closed):
             if closed.by == "gate" and closed.reason:
                 return closed.reason.removesuffix(LOST_ATTEMPT_SUFFIX)
-        job_hash = next(
-            (
-                candidate.job_hash
-                for candidate in (*self._events, self.decision)
-                if isinstance(candidate, (ev.Decision, ev.Granted, ev.Held))
-            ),
-            "",
-        )
+        job_hash = ""
+        for candidate in (*self._events, self.decision):
+            if isinstance(candidate, (ev.Decision, ev.Granted, ev.Held)):
+                job_hash = candidate.job_hash
+                break
         empty = msgspec.structs.replace(intent.payload, nonce=b"", content=b"")
         return msgspec.structs.replace(intent, payload=self._payloads.get(job_hash, empty), job_hash=job_hash)
 
@@ -263,13 +272,18 @@ class RecordedAnswers:
     def _review_content(
         self, ctx: OutputsContext, event: ev.Output, attempt: Attempt, breaches: list[str]
     ) -> ReviewedOutput | tuple[str, str]:
-        """Return the recorded review. What follows from hashes is computed again."""
+        """Return the review of an output, or the code and message of its refusal.
+
+        If the output cannot be reviewed again, the review is rebuilt from the journal. Key ids and everything that
+        follows from hashes are still recomputed.
+        """
         recorded = next((candidate for candidate in self._events if _is_review(candidate, event.grant_id)), None)
-        is_removed = self.is_output_removed and not any(event.output.content)
+        has_content = any(event.output.content)
+        is_removed = self.is_output_removed and not has_content
         if not is_removed:
             with suppress(KeyErased):
                 reviewed = content_review.review_content(ctx, event, attempt, breaches)
-                if isinstance(reviewed, tuple) or isinstance(recorded, ev.Refused) or not self.takes_findings():
+                if isinstance(reviewed, tuple) or isinstance(recorded, ev.Refused) or not self.use_recorded_findings():
                     return reviewed
         self.used_recorded = True
         if isinstance(recorded, ev.Refused):
@@ -277,23 +291,7 @@ class RecordedAnswers:
         if not isinstance(recorded, (ev.Result, ev.Quarantined)):
             return UNREADABLE
         request = self._requests.get(request_id(event))
-        result = Review(
-            decision="QUARANTINE" if isinstance(recorded, ev.Quarantined) else recorded.output_safety_decision,
-            rule=recorded.rule if recorded.rule != BREACH or breaches else "",
-            details=tuple(recorded.redaction_details),
-            redacted_details=() if request is None else tuple(request.redaction_details),
-            classes=tuple(recorded.classes),
-            reason=recorded.reason or "",
-            mark_contexts=tuple(recorded.mark_contexts),
-        )
-        if isinstance(recorded, ev.Result) and recorded.observed_decision is not None:
-            observed = Review(
-                decision=recorded.observed_decision, rule=recorded.rule, details=tuple(recorded.observed_details)
-            )
-            result = msgspec.structs.replace(result, observed=observed)
-        if breaches:
-            held = content_review.hold_if_breached(result, breaches)
-            result = msgspec.structs.replace(held, details=result.details, redacted_details=result.redacted_details)
+        result = _rebuild_review(recorded, request, breaches)
         if result.decision == "ALLOW":
             released = _with_key_id(getattr(recorded, "output", None), event.output.key_id)
             return ReviewedOutput(result, released if is_removed else event.output, event.output_hash)
@@ -308,6 +306,7 @@ class RecordedAnswers:
     def _release(
         self, ctx: OutputsContext, event: ev.Resolution, choice: str | None, raw: ev.Sealed, redacted: ev.Sealed | None
     ) -> review.ReleaseResult:
+        """Release a held output as a reviewer has chosen. If it cannot be read, return what the result has recorded."""
         results = self._iter_events(ev.Result)
         recorded = next((result for result in results if result.request_id == event.request_id and result.output), None)
         if recorded is None:
@@ -320,8 +319,10 @@ class RecordedAnswers:
         if choice == review.RELEASE or redacted is None:
             return "ALLOW", _with_key_id(recorded.output, review.get_release_key_id(raw)), ""
         overhead_bytes = SALT_BYTES if redacted.algorithm == NONE else OVERHEAD_BYTES
-        stand_in = len(redacted.content) == overhead_bytes + len(content_review.EMPTY_PREVIEW)
-        return "REDACT", _with_key_id(recorded.output, redacted.key_id) if stand_in else redacted, recorded.result_hash
+        is_placeholder = len(redacted.content) == overhead_bytes + len(content_review.EMPTY_PREVIEW)
+        if is_placeholder:
+            return "REDACT", _with_key_id(recorded.output, redacted.key_id), recorded.result_hash
+        return "REDACT", redacted, recorded.result_hash
 
     # --- workflows
 
@@ -330,7 +331,9 @@ class RecordedAnswers:
         refusal = next(self._iter_events(ev.Refused), None)
         if refusal is None or refusal.code not in (*CONTENT_FAULTS, PAYLOAD_ERASED):
             return None
-        return runs.check_trigger_payload(ctx, event) and (refusal.code, refusal.message)
+        if runs.check_trigger_payload(ctx, event) is None:  # The payload is readable and valid after all.
+            return None
+        return refusal.code, refusal.message
 
     def _make_state_machine(self, definition: Any, run: Run, names: NameResolver) -> RunStateMachine:
         machine = _RecordedStateMachine(definition, run, names)
@@ -340,10 +343,10 @@ class RecordedAnswers:
     def find_branch(self, step: Step) -> Branch | None:
         """Return the branch that a condition took; None if people were asked."""
         self.used_recorded = True
-        names = [
-            event.branch for event in self._iter_events(ev.StepChanged) if event.step == step.name and event.branch
-        ]
-        return next((branch for branch in step.branches if branch.name in names[:1]), None)
+        for event in self._iter_events(ev.StepChanged):
+            if event.step == step.name and event.branch:
+                return next((branch for branch in step.branches if branch.name == event.branch), None)
+        return None
 
     def _build_parts(
         self, now: LoadedRun, step: Step, agent_id: str, job_id: str, step_name: str
@@ -352,23 +355,20 @@ class RecordedAnswers:
         recorded = self._intents.get((job_id, now.ctx.at_ms))
         if recorded is not None:
             return effects.IntentParts(recorded.payload, recorded.context, recorded.job_hash, recorded.confidence)
-        reasons = [event.reason or "" for event in self._iter_events(ev.StepChanged) if event.step == step_name]
-        input_error = (
-            reason.removeprefix(effects.INPUT_ERROR_PREFIX)
-            for reason in reasons
-            if reason.startswith(effects.INPUT_ERROR_PREFIX)
-        )
-        raise ExpressionError(next(input_error, ERASED_REASON))
+        # The log has no intent, so building it failed. Fail with the recorded error, if there is one.
+        for event in self._iter_events(ev.StepChanged):
+            reason = event.reason or ""
+            if event.step == step_name and reason.startswith(effects.INPUT_ERROR_PREFIX):
+                raise ExpressionError(reason.removeprefix(effects.INPUT_ERROR_PREFIX))
+        raise ExpressionError(ERASED_REASON)
 
     def _get_shown_payload(
         self, now: LoadedRun, step: str, agent_id: str, topic: str, request: str
     ) -> tuple[ev.Sealed, str]:
         recorded = self._requests.get(request)
-        return (
-            effects.seal_request_payload(now, step, agent_id, topic, request)
-            if recorded is None
-            else (recorded.payload, recorded.job_hash)
-        )
+        if recorded is None:
+            return effects.seal_request_payload(now, step, agent_id, topic, request)
+        return recorded.payload, recorded.job_hash
 
     def _get_output(self, now: LoadedRun, last: str) -> ev.Sealed | None:
         self.used_recorded = True
@@ -399,9 +399,13 @@ class _ErasedHistory(facts.AgentHistory, frozen=True, kw_only=True):
         if payload is not ERASED_PAYLOAD:
             return super().hash_shape_and_target(action, payload)
         decision = self.answers.decision
-        features = [] if decision is None else decision.features
+        if decision is None or not decision.features:
+            return 0, None
         # These values are already bins, and binning them again does not change them.
-        return (features[SHAPE], features[TARGET] if features[TARGET_KNOWN] else None) if features else (0, None)
+        features = decision.features
+        shape = features[SHAPE]
+        target = features[TARGET] if features[TARGET_KNOWN] else None
+        return shape, target
 
     def count_retry(self, intent: ev.Intent, job: FactFields, payload: Any, action: Action) -> int:
         if payload is not ERASED_PAYLOAD:
@@ -413,26 +417,33 @@ class _ErasedHistory(facts.AgentHistory, frozen=True, kw_only=True):
         self, intent: ev.Intent, payload: Any, declared: facts.FactValues, computed: dict[str, FactValue]
     ) -> Subject:
         recorded = self.answers.facts
-        computed.update(
-            {name: recorded[name] for name in computed if name in self.answers.tainted and name in recorded}
-        )
+        for name in computed:
+            if name in self.answers.tainted and name in recorded:
+                computed[name] = recorded[name]
         base = super().build_subject(intent, payload, declared, computed)
         action, decision = self.policy.get_action(intent.topic), self.answers.decision
         reasons = {} if decision is None else _collect_check_reasons(decision)
         has_redaction_mark = REDACTION_MARK in reasons
         has_findings = action.reads_arguments or action.phrases or has_redaction_mark or base.has_redaction_mark
-        if payload is not ERASED_PAYLOAD and not (has_findings and self.answers.takes_findings()):
+        if payload is not ERASED_PAYLOAD and not (has_findings and self.answers.use_recorded_findings()):
             return base
-        derivable = {
-            *(self.policy.output_policy.phrase_classes if action.phrases else ()),
-            *(TAGS if action.reads_arguments else ()),
-        }
-        tags = derivable.intersection(
-            [*(() if decision is None else decision.risk_tags), *self.answers.list_paused_tags()]
-        )
-        fault = base.fault
-        if payload is ERASED_PAYLOAD:
-            fault = reasons[PAYLOAD_SCHEMA].removeprefix(SCHEMA_REASON_PREFIX) if PAYLOAD_SCHEMA in reasons else None
+        # Only tags that a detector can find in this action's payload are taken as recorded. The others are recomputed.
+        derivable: set[str] = set()
+        if action.phrases:
+            derivable.update(self.policy.output_policy.phrase_classes)
+        if action.reads_arguments:
+            derivable.update(TAGS)
+        recorded_tags = set(self.answers.list_paused_tags())
+        if decision is not None:
+            recorded_tags.update(decision.risk_tags)
+        tags = derivable & recorded_tags
+
+        if payload is not ERASED_PAYLOAD:
+            fault = base.fault
+        elif PAYLOAD_SCHEMA in reasons:
+            fault = reasons[PAYLOAD_SCHEMA].removeprefix(SCHEMA_REASON_PREFIX)
+        else:
+            fault = None
         risk_tags = tuple(sorted({*merge_tags(action, intent.risk_tags), *tags}))
         self.answers.used_recorded |= action.reads_arguments or bool(tags) or fault is not None or has_redaction_mark
         return msgspec.structs.replace(base, fault=fault, has_redaction_mark=has_redaction_mark, risk_tags=risk_tags)
@@ -447,19 +458,51 @@ class _RecordedStateMachine(RunStateMachine):
         return self.answers.find_branch(step)
 
 
+def _rebuild_review(
+    recorded: ev.Result | ev.Quarantined, request: ev.ApprovalRequest | None, breaches: list[str]
+) -> Review:
+    """Return the review that led to a recorded event. ``request`` is the request to release a held output."""
+    # Breaches do not depend on the content, so a recorded breach is not believed unless the replay finds one too.
+    is_false_breach = recorded.rule == BREACH and not breaches
+    result = Review(
+        decision="QUARANTINE" if isinstance(recorded, ev.Quarantined) else recorded.output_safety_decision,
+        rule="" if is_false_breach else recorded.rule,
+        details=tuple(recorded.redaction_details),
+        redacted_details=() if request is None else tuple(request.redaction_details),
+        classes=tuple(recorded.classes),
+        reason=recorded.reason or "",
+        mark_contexts=tuple(recorded.mark_contexts),
+    )
+    if isinstance(recorded, ev.Result) and recorded.observed_decision is not None:
+        observed = Review(
+            decision=recorded.observed_decision, rule=recorded.rule, details=tuple(recorded.observed_details)
+        )
+        result = msgspec.structs.replace(result, observed=observed)
+    if breaches:
+        held = content_review.hold_if_breached(result, breaches)
+        result = msgspec.structs.replace(held, details=result.details, redacted_details=result.redacted_details)
+    return result
+
+
 def _collect_check_reasons(decision: ev.Decision) -> dict[str, str]:
     """Return what the built-in checks of a payload have found, by the name of the check."""
-    rules = [*decision.rules, *([] if decision.observed is None else decision.observed.rules)]
+    rules = list(decision.rules)
+    if decision.observed is not None:
+        rules += decision.observed.rules
     return {rule.id: rule.reason or "" for rule in rules if rule.layer == ACTIONS_LAYER}
 
 
 def _is_review(event: ev.Event, grant_id: str) -> bool:
+    """Return whether an event records the review of this grant's output, or the refusal of its content."""
     if isinstance(event, ev.Refused):
         return event.ref == grant_id and event.code in CONTENT_FAULTS
     return isinstance(event, (ev.Result, ev.Quarantined)) and event.grant_id == grant_id
 
 
 def _with_key_id(sealed: ev.Sealed | None, key_id: str) -> ev.Sealed | None:
-    """Return an envelope from the log with the key id and algorithm that it must have."""
+    """Return an envelope from the log with the key id and algorithm that it must have.
+
+    The ciphertext cannot be recomputed, but these two fields can. If the log has other values, the comparison fails.
+    """
     algorithm = AES_256_GCM if key_id else NONE
     return None if sealed is None else msgspec.structs.replace(sealed, key_id=key_id, algorithm=algorithm)

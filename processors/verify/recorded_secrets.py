@@ -1,4 +1,12 @@
-"""The control of a step that is run again. Where a secret is missing, it answers as the journal says. Pure."""
+"""The `Control` of a step that is run again. Where the step needs a secret that is missing, the journal answers.
+
+An auditor must be able to verify a log without secrets that would also let them forge it. For example, an agent with an
+HMAC key signs with a secret that it shares with the gate. The auditor cannot check that signature, so `ReplayControl`
+treats it as valid unless the journal has refused it with `bad_signature`. The rest of the step runs as usual.
+
+Such answers are added to `ReplayControl.assumed`, here as `agent_signature`, so that the report does not present them
+as checked. This module is pure.
+"""
 
 from __future__ import annotations
 
@@ -48,6 +56,7 @@ class ReplayControl(Control):
     def __init__(
         self, control: Control, processor: str, events: Sequence[Journal], get_draw: Callable[[], RecordedDraw | None]
     ) -> None:
+        # Share the compiled policy and the keys of `control`. Building them again for every step would be slow.
         vars(self).update(vars(control))
         self._is_overruled = isinstance(control, OverruledControl)
         self._lacks_master = processor in MASTER_HOLDERS and (self._is_overruled or not self._masters)
@@ -56,12 +65,13 @@ class ReplayControl(Control):
         self.hours = RecordedHours(events)
         self.detector_version = events[0].detector_version
         self.assumed: set[Assumption] = set()
-        self.substitutes: Mapping[Callable[..., Any], Callable[..., Any]] = (
-            {eligibility.match_aliases: self._match_aliases, logins.can_open_names: self._can_open_names}
-            if self.names_key is None
-            else {}
-        )
-        """What is called in place of a function that reads sealed content."""
+        self.substitutes: Mapping[Callable[..., Any], Callable[..., Any]] = {}
+        """For a function that reads encrypted content, the function that is called in its place."""
+        if self.names_key is None:
+            self.substitutes = {
+                eligibility.match_aliases: self._match_aliases,
+                logins.can_open_names: self._can_open_names,
+            }
         self.accepts_signature = False
         """Whether the input's signature is assumed valid, because the bytes that it covers were removed."""
 
@@ -71,14 +81,21 @@ class ReplayControl(Control):
             self.assumed.add("agent_signature")
             return self._build_recorded_verifier()
         verifier = super().get_verifier(key_id, at_ms)
-        if verifier is not None and self._is_overruled:  # the thief's services had keys of their own
+        if verifier is None:
+            return None
+        if self._is_overruled:  # The thief's services had keys of their own, which are not known here.
             return self._build_recorded_verifier()
-        return _FixedVerifier(is_valid=True) if verifier is not None and self.accepts_signature else verifier
+        if self.accepts_signature:
+            return _FixedVerifier(is_valid=True)
+        return verifier
 
     def _build_recorded_verifier(self) -> Verifier:
-        return _FixedVerifier(not any(isinstance(one, Refused) and one.code == "bad_signature" for one in self._events))
+        """Return a verifier that accepts the signature unless the journal says that it was invalid."""
+        was_refused = any(isinstance(event, Refused) and event.code == "bad_signature" for event in self._events)
+        return _FixedVerifier(is_valid=not was_refused)
 
     def _has_derived_key(self, key_id: str) -> bool:
+        """Return whether ``key_id`` is the HMAC key of an agent, which is derived from the master key."""
         kind, name = parse_principal(key_id)
         agent = self.policy.get_agent(name) if kind == "agent" and self.is_ready else None
         return agent is not None and agent.key.kind == "hmac" and MEMBER_SEPARATOR not in key_id
@@ -103,7 +120,10 @@ class ReplayControl(Control):
         return self.hours.is_within(name, hours, at_ms)
 
     def can_write(self, topic: str, size_bytes: int) -> bool:
-        """Return what Kafka told the gate. A false no could only have kept a job from running."""
+        """Return whether Kafka let the gate write to the topic, according to the journal.
+
+        This is safe to take as recorded: a forged refusal could only have kept a job from running.
+        """
         if not any(isinstance(event, Closed) and event.by == BY_KAFKA for event in self._events):
             return True
         self.assumed.add("topic_missing")
@@ -114,7 +134,10 @@ class ReplayControl(Control):
         epoch, recorded = self.state.epoch, self.get_draw()
         if recorded is None or epoch is None or (recorded.epoch and self.epoch_key(epoch) is not None):
             return super().draw(kind, name, probability)
-        return (epoch.number, probability, recorded.drawn) if recorded.epoch == epoch.number else (0, Decimal(1), True)
+        if recorded.epoch == epoch.number:
+            return epoch.number, probability, recorded.drawn
+        # A step that lacks the epoch's key records epoch 0 and always draws. No other record is accepted here.
+        return 0, Decimal(1), True
 
     def _match_aliases(self, ctx: DeskContext, person: str, matches: Callable[[str], bool]) -> bool:
         if person not in ctx.control.desk.accounts:
@@ -125,6 +148,7 @@ class ReplayControl(Control):
     def _can_open_names(self, ctx: DeskContext, event: LoginChecked) -> bool:
         self.assumed.add("names_key")
         return any(
-            isinstance(one, LoginAccepted) or (isinstance(one, Refused) and one.code != "malformed")
-            for one in self._events
+            isinstance(recorded_event, LoginAccepted)
+            or (isinstance(recorded_event, Refused) and recorded_event.code != "malformed")
+            for recorded_event in self._events
         )

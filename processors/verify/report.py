@@ -1,4 +1,12 @@
-"""The result of `verify`: how many events were computed again, and every fault."""
+"""The result of `verify`: how many events were recomputed, what had to be assumed, and every fault.
+
+A clean report must not claim more than was checked. So each verified event is counted in one of four categories, and
+each assumption is counted with its reason. For example, a decision whose payload was erased is counted like this, and
+not under ``recomputed``:
+
+    report.erased     {"Decision": 1}
+    report.assumed    {"content_erased": 1}
+"""
 
 from __future__ import annotations
 
@@ -52,10 +60,17 @@ class TreeReport(msgspec.Struct):
 class VerifyReport(msgspec.Struct):
     """The number of verified events by class, and the faults.
 
-    ``recomputed`` events are what their inputs give. So are ``erased`` ones and those ``without_key``, but their
-    payload cannot be read, so its facts were taken from the journal. ``as_recorded`` ones contain something that was
-    made of content (a review, an edit, a command's effects): that was taken as recorded, and only the rest was
-    compared. ``assumed`` says why: for each code of `ASSUMPTIONS`, how often it applied.
+    Attributes:
+        recomputed: Events that the step writes again from its input alone.
+        erased: Events that were recomputed with facts from the journal, because the payload is erased.
+        without_key: Events that were recomputed with facts from the journal, because a key is not available here.
+        as_recorded: Events with a part that was derived from content, such as a review, an edit or the effects of
+            a command. That part was taken as recorded, and only the rest was compared.
+        assumed: How often each code of `ASSUMPTIONS` applied.
+        records: How many records were read, not counting those before a checkpoint.
+        pending: How many inputs are still waiting for their answer.
+        faults: The first `FAULTS_MAX` faults.
+        faults_count: The number of all faults.
     """
 
     recomputed: dict[str, int] = {}
@@ -163,15 +178,17 @@ def get_class_name(codec: Codec, record: Record) -> str:
 
 
 def iter_events(codec: Codec, records: Iterable[Record], cls: type[E]) -> Iterator[E]:
-    """Yield the events of one class in these records. Of every other schema only one record is decoded."""
+    """Yield the events of one class in these records. To save time, other schemas are decoded only once each."""
     other_schemas: set[bytes] = set()
     for record in records:
-        if (schema := record.value[:SCHEMA_BYTES]) not in other_schemas:
-            event = codec.decode_or_none(record.value)
-            if isinstance(event, cls):
-                yield event
-            elif event is not None:
-                other_schemas.add(schema)
+        schema = record.value[:SCHEMA_BYTES]
+        if schema in other_schemas:
+            continue
+        event = codec.decode_or_none(record.value)
+        if isinstance(event, cls):
+            yield event
+        elif event is not None:
+            other_schemas.add(schema)
 
 
 def describe_difference(expected: Any, actual: Any) -> str:
@@ -189,7 +206,7 @@ RecordIdentity = tuple[str, bytes, bytes]
 
 
 class ExpectedRecord(msgspec.Struct, array_like=True):
-    """How often a record must be in the log, and how it was computed: one of the report's fields."""
+    """How often a record must be in the log. ``category`` is the field of the report that counts it."""
 
     count: int = 0
     found_count: int = 0
@@ -201,10 +218,10 @@ class ExpectedRecord(msgspec.Struct, array_like=True):
     written_ms: tuple[int, int] | None = None
     """The first and last append time of the journal events of the steps that wrote it, if known."""
 
-    def add(self, category: str = RECOMPUTED, fresh: bool = False, written_ms: int | None = None) -> None:
-        """Expect it once more. ``written_ms`` is the append time of its journal."""
+    def add(self, category: str = RECOMPUTED, is_recent: bool = False, written_ms: int | None = None) -> None:
+        """Expect the record once more. ``written_ms`` is the append time of its step's journal events."""
         self.count += 1
-        self.may_be_pending = self.may_be_pending or fresh
+        self.may_be_pending = self.may_be_pending or is_recent
         if category != RECOMPUTED:
             self.category = category
         if written_ms is not None:

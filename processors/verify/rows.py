@@ -1,7 +1,9 @@
-"""Verify ClickHouse: every record of the log has exactly one row, with the right content.
+"""Verify ClickHouse: every record of the log has exactly one row per table, with the right content.
 
-The rows are made again from the records, as the projector does it, and compared column by column. A hash alone is not
-enough: somebody who changes a decision in ClickHouse can leave the hash as it is.
+People search and read reports in ClickHouse, not in Kafka, so changing a row would mislead them although the log is
+intact. For example, somebody could change a decision from `ALLOW` to `DENY` in ClickHouse and leave the row's hash as
+it is. Comparing hashes would miss that. So the rows are built again from the records, as the projector builds them, and
+compared column by column. That change is then reported as `row_altered`.
 """
 
 from __future__ import annotations
@@ -25,10 +27,14 @@ PartitionOffsets = Mapping[tuple[str, int], int]
 
 
 class RowReport(msgspec.Struct):
-    """What was compared. Faults are in the report of the whole log.
+    """How many rows were compared, and how many could not be. Faults are in the report of the whole log.
 
-    ``unprojected`` records have no row yet. ``newer`` rows belong to records that came after the log was read, ``aged``
-    rows to records that Kafka no longer has. ``expired`` records are older than the retention, and have no row.
+    Attributes:
+        rows: Rows that were compared with their record.
+        unprojected: Records that the projector has not copied yet.
+        newer: Rows whose records were written after the log was read.
+        aged: Rows whose records Kafka has deleted.
+        expired: Records that have no row because they are older than the retention in ClickHouse.
     """
 
     rows: int = 0
@@ -67,7 +73,9 @@ class RowVerifier:
         self._report = report
         self._records = store_records(records)
         self._unmatched: DiskDict[tuple[str, Position], None] = DiskDict(tuple[str, Position], None)
+        """The table and position of each row that must exist and has not been seen yet."""
         self._past_end: DiskLists[str, Position] = DiskLists(str, Position)
+        """By table, the positions of rows that lie beyond the part of the log that was read."""
         self.counts = RowReport()
         for record in self._records:
             position = (record.topic, record.partition, record.offset)
@@ -88,7 +96,8 @@ class RowVerifier:
     def compare_rows(self, table: str, rows: Iterable[Sequence[Any]]) -> None:
         """Compare rows, each with the columns of `list_columns`, times in milliseconds. Pass each row once."""
         for row in rows:
-            topic, partition, offset = position = (str(row[0]), int(row[1]), int(row[2]))
+            topic, partition, offset = str(row[0]), int(row[1]), int(row[2])
+            position = (topic, partition, offset)
             record = self._records.get_record(position)
             if (table, position) in self._unmatched and record is not None:
                 del self._unmatched[table, position]
@@ -114,18 +123,18 @@ class RowVerifier:
 
         Records from before ``kept_from_ms`` need no row, except policies and commands.
         """
-        for (topic, partition, offset), table in (
-            (position, name) for name in self._past_end for position in self._past_end.iter_values(name)
-        ):
-            if offset < end_offsets.get((topic, partition), 0):
-                self.counts.newer += 1
-            else:
-                message = f"`{table}` has a row for an offset after the end of the log"
-                self._report.add_fault("row_foreign", (topic, partition, offset), message)
+        for table in self._past_end:
+            for topic, partition, offset in self._past_end.iter_values(table):
+                if offset < end_offsets.get((topic, partition), 0):
+                    self.counts.newer += 1
+                else:
+                    message = f"`{table}` has a row for an offset after the end of the log"
+                    self._report.add_fault("row_foreign", (topic, partition, offset), message)
         for table, (topic, partition, offset) in self._unmatched:
             record = self._records.get_record((topic, partition, offset)) if kept_from_ms else None
             if record is not None and record.timestamp_ms < kept_from_ms and topic not in PERMANENT_TOPICS:
-                self.counts.expired += table == EVENTS
+                if table == EVENTS:  # A record can have rows in two tables, and is counted once.
+                    self.counts.expired += 1
             elif offset < self._covered.get((topic, partition), 0):
                 message = f"`{table}` has no row for this record, though it was projected"
                 self._report.add_fault("row_missing", (topic, partition, offset), message)
@@ -138,10 +147,12 @@ class RowVerifier:
         expected_row = rows.event if table == EVENTS else rows.typed
         if list(expected_row) == list(row):
             return
-        names, kind = list_columns(table), EVENT_COLUMN_NAMES.index("type")
-        is_undecodable = table == EVENTS and row[kind] == UNDECODABLE
-        # Its `body` is only our sentence about the error.
-        ignored = "body" if is_undecodable and expected_row[kind] == UNDECODABLE else None
+        names = list_columns(table)
+        type_index = EVENT_COLUMN_NAMES.index("type")
+        is_undecodable = table == EVENTS and row[type_index] == UNDECODABLE
+        ignored = None
+        if is_undecodable and expected_row[type_index] == UNDECODABLE:
+            ignored = "body"  # It has only our message about the error, and another version may word that differently.
         differing = [
             f"`{name}`"
             for name, expected, actual in zip(names, expected_row, row, strict=True)
@@ -156,9 +167,12 @@ class RowVerifier:
 
 
 def _is_equal(expected: Any, actual: Any) -> bool:
-    """ClickHouse writes a large float as its shortest digits and then zeros, which JSON reads as another number."""
+    """Return whether a value that was read from ClickHouse as JSON is the expected one."""
     if isinstance(expected, float) and not math.isfinite(expected):
-        return actual is None  # JSON has no such numbers. Only a refused record can have one
+        return actual is None  # JSON has no NaN or infinity. Only a refused record can contain them.
     if isinstance(expected, list) and isinstance(actual, list):
         return len(expected) == len(actual) and all(map(_is_equal, expected, actual))
-    return bool(expected == (float(actual) if isinstance(expected, float) and isinstance(actual, int) else actual))
+    if isinstance(expected, float) and isinstance(actual, int):
+        # ClickHouse writes a large float as its shortest digits followed by zeros, which is a slightly different int.
+        return expected == float(actual)
+    return bool(expected == actual)

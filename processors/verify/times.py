@@ -1,7 +1,14 @@
-"""Check append times, which tell auditors when something happened. Pure.
+"""Check that Kafka's append times are plausible, because auditors read from them when something happened.
 
-No step writes them, so they cannot be computed again. But a broker's clock only goes forward, no event is appended
-before the time it names, and one transaction is written at one time.
+The broker sets these times and no step does, so they cannot be recomputed. But three things hold in an honest log,
+apart from the allowed clock skew of two hours:
+
+- The times within a partition do not go backwards.
+- No event is appended before the time that it names in ``at_ms``.
+- The records of one transaction are appended at the same time.
+
+For example, a grant that was backdated by a day is reported, because its append time is far from that of the journal
+events of the same step. This module is pure.
 """
 
 from __future__ import annotations
@@ -22,11 +29,12 @@ class AppendTimeChecker:
         self._reported_ms: dict[tuple[str, int], int] = {}
 
     def check(self, record: Record, event: Any) -> None:
-        """Check the next event of a partition. After an outage, the time it names may be long before its append time.
+        """Check the next event of a partition. A clock that was set back is reported only once.
 
-        A clock that was set back is reported once.
+        An event may be appended long after the time that it names. That is normal after an outage.
         """
-        partition, appended_ms = (record.topic, record.partition), record.timestamp_ms
+        partition = (record.topic, record.partition)
+        appended_ms = record.timestamp_ms
         at_ms: int = event.at_ms
         previous_ms = self._previous_ms.get(partition, appended_ms)
         self._previous_ms[partition] = appended_ms
@@ -38,7 +46,10 @@ class AppendTimeChecker:
 
 
 def check_append_time(record: Record, written_ms: tuple[int, int] | None, report: VerifyReport) -> None:
-    """Check that a record was appended together with its journal, at ``written_ms`` (first and last)."""
+    """Check that a record was appended at about the same time as the journal events of its step.
+
+    ``written_ms`` has the first and last append time of those events, or is None if they are not known.
+    """
     if written_ms is None:
         return
     first, last = written_ms

@@ -1,11 +1,17 @@
-"""Verify a log: compute again everything the steps wrote, from their inputs and in the order of their journals.
+"""Verify a whole log: recompute everything that the steps wrote, and check that nobody else wrote in their name.
 
-For each key of each processor, the journal is read in ``seq`` order. Each group of events names an input as its cause.
-The same step runs again on that input, with a fresh state and the control of the recorded offset. Its output must be in
-the log, apart from wording. Then the other way round: a record on a topic that only steps write, and that no step
-produces, was written by somebody else.
+The check goes in two directions:
 
-The log is kept in a temporary file. Both halves are split into tasks, which run on several cores.
+1. Every step is run again on its recorded input, with the policy and pauses of its recorded control offset
+   (`journal.py`). Everything that it writes must be in the log, apart from wording. This finds records that were
+   changed or removed.
+2. Every record on a topic that only steps write must have been produced by one of those runs. This finds records that
+   were added.
+
+For example, somebody with access to Kafka writes a grant for a job that the gate has denied. No step produces that
+grant, so the report has the fault `foreign`: "no step wrote this record: somebody else did".
+
+The log is kept in a temporary file. Both directions are split into tasks, which run on several cores.
 """
 
 from __future__ import annotations
@@ -97,13 +103,22 @@ class _CheckResult(msgspec.Struct):
 
 
 class Verifier:
-    """Verifies one tenant's log.
+    """Verifies one tenant's log. An auditor passes None for every secret.
 
-    ``starts`` are the log start offsets of the partitions, where known; ``operators`` sign commands, ``monitors``
-    incidents; ``master`` is the key from which the agents' keys derive; ``services`` are gates, desk and pools;
-    ``keys`` decrypt envelopes; ``audit_master`` gives the keys of epochs of sampled audit not yet revealed;
-    ``former_masters`` are those before each renewal. An auditor passes None for every secret.
-    With ``log_keys``, today's last, the log's tree is checked, also against the ``earlier`` signed checkpoints.
+    Args:
+        codec: Decodes the records.
+        tenant: The tenant's name.
+        partitions: The number of partitions of the tenant's topics.
+        master: The secret from which the agents' keys derive.
+        operators: The public keys that may sign commands.
+        start_offsets: The first offset that each partition still has, where known.
+        monitors: The public keys that may report incidents.
+        services: The public keys of the gates, the desk and the pools.
+        keys: Decrypts payloads and outputs.
+        audit_master: The secret from which the keys of sampling epochs derive, for epochs that are not revealed yet.
+        former_masters: The values that ``master`` had before each renewal, oldest first.
+        log_keys: Every key that the log has had, the current one last. The Merkle tree is checked only with these.
+        earlier: Signed checkpoints from elsewhere, which the tree must continue.
     """
 
     def __init__(
@@ -157,7 +172,7 @@ class Verifier:
         report, folder = VerifyReport(), TempFolder()
         self._log = self._prepare(end_offsets, report)
         self._replays = self._replay_all(self._log, folder.path, report.records)
-        self._fold_replays(report)
+        self._merge_replays(report)
         self._history.check_snapshots(self._next_checkpoint.reported_offsets, report)
         for checked in run_tasks(self._list_checks(), report.records):
             report.merge(checked.report)
@@ -173,7 +188,7 @@ class Verifier:
         return self._next_checkpoint
 
     def _prepare(self, end_offsets: Offsets | None, report: VerifyReport) -> ReplayInput:
-        """Count and hash the new records, and fold the control topics."""
+        """Count the new records, apply the control topics, and return what the replays need."""
         records, since = self._records, self._since
         if since.events_ahead:
             records.add(since.events_ahead)
@@ -210,6 +225,7 @@ class Verifier:
         )
 
     def _check_starts(self, report: VerifyReport) -> None:
+        """Report a topic that is kept forever and has lost its first records."""
         for (topic, partition), start in self._starts.items():
             if start > 0 and get_topic_spec(topic).retention_ms == FOREVER:
                 report.add_fault(
@@ -242,7 +258,7 @@ class Verifier:
         waiting = self._since.processors.get(processor.name, ProcessorCheckpoint()).waiting
         return sorted(partitions | {record.partition for record in waiting})
 
-    def _fold_replays(self, report: VerifyReport) -> None:
+    def _merge_replays(self, report: VerifyReport) -> None:
         """Add the results of the replays to the report and to the next checkpoint."""
         for processor in PROCESSORS:
             before = self._since.processors.get(processor.name) or ProcessorCheckpoint()
@@ -251,10 +267,10 @@ class Verifier:
             )
         for result in self._replays:
             report.merge(result.report)
-            folded = self._next_checkpoint.processors[result.processor]
-            folded.keys |= result.checkpoint.keys
-            folded.answered |= result.checkpoint.answered
-            folded.waiting += result.checkpoint.waiting
+            merged = self._next_checkpoint.processors[result.processor]
+            merged.keys |= result.checkpoint.keys
+            merged.answered |= result.checkpoint.answered
+            merged.waiting += result.checkpoint.waiting
             self._next_checkpoint.events_ahead += result.events_ahead
         self._next_checkpoint.reported_offsets = sorted(
             set(self._since.reported_offsets).union(*[replayed.reported_offsets for replayed in self._replays])
@@ -265,26 +281,24 @@ class Verifier:
     def _list_checks(self) -> list[Callable[[], _CheckResult]]:
         """List what is left to check after the replays. No check depends on another."""
         present = self._records.partitions
-        written = {identity[0] for identity, _ in self._since.pending_records}.union(
-            *[result.topics for result in self._replays]
-        )
-        topics = {*present, *written} - {processor.journal_topic for processor in PROCESSORS}
-        grants = [
-            (topic, partition) for topic in present if topic.startswith(GRANTS_PREFIX) for partition in present[topic]
-        ]
-        return [
-            *([self._check_tree] if self._log_keys else []),
-            self._check_erasures,
-            self._check_classes,
-            *[
-                partial(self._check_topic, name)
-                for name in sorted(topics)
-                if name in written or name.startswith(WRITTEN_BY_STEPS)
-            ],
-            *[partial(self._check_grants, *topic_partition) for topic_partition in grants if self._gates],
-            self._check_started,
-            self._check_timers,
-        ]
+        written = {topic for (topic, _, _), _ in self._since.pending_records}
+        for result in self._replays:
+            written |= result.topics
+        journals = {processor.journal_topic for processor in PROCESSORS}
+
+        checks: list[Callable[[], _CheckResult]] = []
+        if self._log_keys:
+            checks.append(self._check_tree)
+        checks += [self._check_erasures, self._check_classes]
+        for topic in sorted({*present, *written} - journals):
+            if topic in written or topic.startswith(WRITTEN_BY_STEPS):
+                checks.append(partial(self._check_topic, topic))
+        if self._gates:
+            for topic, partitions in present.items():
+                if topic.startswith(GRANTS_PREFIX):
+                    checks += [partial(self._check_grants, topic, partition) for partition in partitions]
+        checks += [self._check_started, self._check_timers]
+        return checks
 
     def _check_tree(self) -> _CheckResult:
         report, before = VerifyReport(), copy.deepcopy(self._since.tree)
@@ -296,8 +310,13 @@ class Verifier:
         """Report each key that was erased without a command, at the first event that needed it."""
         report = VerifyReport()
         reported: DiskDict[str, None] = DiskDict(str, None)
-        for unexplained in (result.open_unexplained_erasures() for result in self._replays if result.has_unreported):
-            for key_id in (candidate for candidate in unexplained if candidate not in reported):
+        for result in self._replays:
+            if not result.has_unexplained_erasures:
+                continue
+            unexplained = result.open_unexplained_erasures()
+            for key_id in unexplained:
+                if key_id in reported:
+                    continue
                 reported[key_id] = None
                 message = f"key `{key_id}` was erased, but the log has no accepted `erase` command for its agent or job"
                 report.add_fault("erased", next(unexplained.iter_values(key_id)), message)
@@ -306,9 +325,8 @@ class Verifier:
     def _check_classes(self) -> _CheckResult:
         """Check the topics that no step reads or writes."""
         report = VerifyReport()
-        for record in self._records.iter_records(
-            *[topic for topic in self._records.partitions if not get_topic_spec(topic).types]
-        ):
+        unused_topics = [topic for topic in self._records.partitions if not get_topic_spec(topic).types]
+        for record in self._records.iter_records(*unused_topics):
             report.add_fault("foreign", record, "this topic must be empty")
         for record in self._records.iter_records(*NOT_RECOMPUTED):
             if get_class_name(self._codec, record) not in get_topic_spec(record.topic).types:
@@ -317,11 +335,9 @@ class Verifier:
 
     def _iter_written(self, topic: str) -> Iterator[WrittenRecord]:
         """Yield each `WrittenRecord` of a topic: those that the last checkpoint still expects, then the new ones."""
-        yield from (
-            (key, value, category, False, None, None)
-            for (to, key, value), category in self._since.pending_records
-            if to == topic
-        )
+        for (pending_topic, key, value), category in self._since.pending_records:
+            if pending_topic == topic:
+                yield key, value, category, False, None, None
         for result in self._replays:
             if topic in result.topics:
                 yield from result.open_written().iter_values(topic)
@@ -329,36 +345,44 @@ class Verifier:
     def _index_expected(self, topic: str) -> DiskDict[bytes, ExpectedRecord]:
         """Index the records that must be on a topic, by `_hash_record`."""
         table: DiskDict[bytes, ExpectedRecord] = DiskDict(bytes, ExpectedRecord)
-        for key, value, category, fresh, written_ms, source in self._iter_written(topic):
+        for key, value, category, is_recent, written_ms, source in self._iter_written(topic):
             digest = _hash_record(key, value)
             expected = table.get(digest) or ExpectedRecord()
-            expected.add(category, fresh, written_ms)
+            expected.add(category, is_recent, written_ms)
             expected.source = source
             table[digest] = expected
         return table
 
     def _check_topic(self, topic: str) -> _CheckResult:
         """Compare a topic with what the steps write to it."""
-        report, table = VerifyReport(), self._index_expected(topic)
-        # Where others write, too, only records that a step must have written are checked.
-        shared = not topic.startswith(WRITTEN_BY_STEPS)
+        report = VerifyReport()
+        table = self._index_expected(topic)
+        # On a topic that others write too, such as `job.intents`, a record that no step has produced is normal.
+        only_steps_write = topic.startswith(WRITTEN_BY_STEPS)
+
+        # First match the records whose bytes are exactly the expected ones.
         unmatched: DiskDict[Position, None] = DiskDict(Position, None)
         for record in self._records.iter_records(topic):
-            if not shared:
+            if only_steps_write:
                 check_partition(record, 1 if get_topic_spec(topic).single_partition else self._partitions, report)
             is_expected = self._match(table, _hash_record(record.key, record.value), record, report)
             if not is_expected and not self._check_erased_request(record, report):
                 unmatched[get_position(record)] = None
+
+        # Then match the remaining records apart from their wording, which is slower because they must be decoded.
         reworded = self._index_unmatched(topic, table) if unmatched else None
-        for record in filter(None, map(self._records.get_record, unmatched) if reworded or not shared else ()):
-            if not (reworded and self._match_reworded(table, reworded, record, report)) and not shared:
-                is_copy = _hash_record(record.key, record.value) in table
-                explanation = "it was written twice" if is_copy else "somebody else did"
-                report.add_fault("foreign", record, f"no step wrote this record: {explanation}")
-        return _CheckResult(
-            report,
-            pending_records=[] if self._has_unread_deletions(topic) else self._report_missing(topic, table, report),
-        )
+        if reworded or only_steps_write:
+            for record in filter(None, map(self._records.get_record, unmatched)):
+                if reworded and self._match_reworded(table, reworded, record, report):
+                    continue
+                if only_steps_write:
+                    is_copy = _hash_record(record.key, record.value) in table
+                    explanation = "it was written twice" if is_copy else "somebody else did"
+                    report.add_fault("foreign", record, f"no step wrote this record: {explanation}")
+
+        if self._has_unread_deletions(topic):  # The records that were not found may be among the deleted ones.
+            return _CheckResult(report)
+        return _CheckResult(report, pending_records=self._report_missing(topic, table, report))
 
     def _check_erased_request(self, record: Record, report: VerifyReport) -> bool:
         """Return whether a record is the key service's `RequestErased`, and report it if no erasure explains it."""
@@ -402,10 +426,12 @@ class Verifier:
         report: VerifyReport,
     ) -> bool:
         """Count a record as an expected one that differs only in our wording."""
-        if (event := self._codec.decode_or_none(record.value)) is None:
+        event = self._codec.decode_or_none(record.value)
+        if event is None:
             return False
         for value in values.get(_hash_record(record.key, encode_without_wording(event)), ()):
-            digest, expected = _hash_record(record.key, value), self._codec.decode(value)
+            digest = _hash_record(record.key, value)
+            expected = self._codec.decode(value)
             is_same = expected != event and self._log.is_reworded(self._codec, expected, event, table[digest].source)
             if is_same and self._match(table, digest, record, report):
                 report.assume("wording")
@@ -420,7 +446,8 @@ class Verifier:
         for key, value, *_ in self._iter_written(topic):
             digest = _hash_record(key, value)
             expected = table.get(digest) or ExpectedRecord()
-            if not (missing_count := expected.count - expected.found_count):
+            missing_count = expected.count - expected.found_count
+            if not missing_count:
                 continue
             del table[digest]
             if expected.may_be_pending:
@@ -433,8 +460,11 @@ class Verifier:
 
     def _check_grants(self, topic: str, partition: int) -> _CheckResult:
         """Check the gate's signature on every grant that a step wrote."""
-        report, physical_topic = VerifyReport(), to_kafka_name(self._tenant, topic)
-        get_expected, state = cache(partial(self._index_expected, topic)), self._history.latest
+        report = VerifyReport()
+        physical_topic = to_kafka_name(self._tenant, topic)
+        state = self._history.latest
+        # A grant that no step wrote is reported by `_check_topic`. The index is built only if a signature is invalid.
+        get_expected = cache(partial(self._index_expected, topic))
         for record in self._records.iter_records(topic, partition=partition):
             keys = build_key_lookup(
                 self._gates, state.members, record.timestamp_ms, "gate", renewals_ms=state.renewals_ms
@@ -452,10 +482,13 @@ class Verifier:
             terms = {"pool": grant.pool, "granted_seq": grant.seq, "plan_hash": grant.plan_hash}
             granted[grant.grant_id, grant.agent_id, grant.job_id, grant.attempt] = terms
         for record in self._records.iter_records("job.starts"):
-            if not isinstance(started := self._codec.decode_or_none(record.value), Started):
+            started = self._codec.decode_or_none(record.value)
+            if not isinstance(started, Started):
                 continue
             terms = granted.get((started.grant_id, started.agent_id, started.job_id, started.attempt), {})
-            if names := ", ".join(f"`{name}`" for name in terms if getattr(started, name) != terms[name]):
+            differing = [name for name, value in terms.items() if getattr(started, name) != value]
+            if differing:
+                names = ", ".join(f"`{name}`" for name in differing)
                 report.add_fault("start", record, f"its {names} differs from grant `{started.grant_id}`")
         return _CheckResult(report)
 
@@ -465,7 +498,8 @@ class Verifier:
         has_fired: DiskDict[TimerKey, bool] = DiskDict(TimerKey, bool)
         has_fired.update(dict.fromkeys(self._since.timers, False))
         for record in self._records.iter_records("timer.requests"):
-            if isinstance(event := self._codec.decode_or_none(record.value), TimerRequest):
+            event = self._codec.decode_or_none(record.value)
+            if isinstance(event, TimerRequest):
                 has_fired[event.owner, record.key, event.key, event.timer_id, event.fire_at_ms] = False
         for record in self._records.iter_records(*[f"timer.fired.{owner}" for owner in TIMER_OWNERS]):
             fired = self._codec.decode_or_none(record.value)
@@ -479,18 +513,21 @@ class Verifier:
                 report.add_fault("foreign", record, message)
         if self._newest_ms is None:
             return _CheckResult(report)
-        due_ms = self._newest_ms - CLOCK_SKEW_MS_MAX
-        return _CheckResult(
-            report, timers=[timer for timer in has_fired if timer[4] >= due_ms and not has_fired[timer]]
-        )
+        # The next run must know the timers that can still fire. Those that were due hours ago are dropped.
+        oldest_due_ms = self._newest_ms - CLOCK_SKEW_MS_MAX
+        waiting: list[TimerKey] = []
+        for timer in has_fired:
+            *_, fire_at_ms = timer
+            if fire_at_ms >= oldest_due_ms and not has_fired[timer]:
+                waiting.append(timer)
+        return _CheckResult(report, timers=waiting)
 
     def _has_unread_deletions(self, topic: str) -> bool:
         """Check whether Kafka has deleted records of a topic that were never read."""
-        return any(
-            start > self._since.ends.get(topic_partition, 0)
-            for topic_partition, start in self._starts.items()
-            if topic_partition[0] == topic
-        )
+        for (name, partition), start in self._starts.items():
+            if name == topic and start > self._since.ends.get((name, partition), 0):
+                return True
+        return False
 
 
 def _hash_record(key: bytes, value: bytes) -> bytes:

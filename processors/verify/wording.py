@@ -1,7 +1,15 @@
-"""Compare two events although their sentences are worded differently. Pure.
+"""Compare two events while ignoring how Sluicegate's own sentences are worded.
 
-Only fields that the schemas mark with `WORDING` may differ, and only where both have a sentence: a single word is a
-code. A sentence that the step has quoted, from its input or from the policy, is not our wording and must be the same.
+A new release may improve a message, and logs from older releases must still verify. For example, a recorded reason
+"nobody answered in time" matches a recomputed reason "no reviewer answered in time".
+
+The tolerance is narrow, so that it cannot hide a forgery:
+
+- Only fields that the schemas mark with `WORDING` may differ.
+- Both events must have a sentence in that field. A single word, such as `expired`, is a code and must be the same.
+- A sentence that the step has quoted from its input or from the policy, such as a reviewer's reason, must be the same.
+
+This module is pure.
 """
 
 from __future__ import annotations
@@ -15,13 +23,17 @@ import msgspec
 
 from sluicegate.schemas.records import WORDING
 
-_SENTENCE: Final = " "
-"""Stands for any sentence."""
+_PLACEHOLDER: Final = " "
+"""The placeholder for a removed sentence. It contains a space, so no single word can be mistaken for it."""
 
 
-def _is_marked(kind: Any) -> bool:
-    parts = get_args(kind)
-    return WORDING in parts[1:] if get_origin(kind) is Annotated else any(map(_is_marked, parts))
+def _is_marked(annotation: Any) -> bool:
+    """Return whether a type annotation has the `WORDING` mark, also inside a union such as ``X | None``."""
+    arguments = get_args(annotation)
+    if get_origin(annotation) is Annotated:
+        _, *metadata = arguments
+        return WORDING in metadata
+    return any(_is_marked(argument) for argument in arguments)
 
 
 @cache
@@ -30,36 +42,45 @@ def list_wording_fields(cls: type[msgspec.Struct]) -> frozenset[str]:
     return frozenset(field.name for field in msgspec.structs.fields(cls) if _is_marked(field.type))
 
 
-def _split(value: Any, sentences: list[str]) -> Any:
-    """Return a value as plain data without its sentences, which go into ``sentences``."""
+def _extract_sentences(value: Any, sentences: list[str]) -> Any:
+    """Return a value as plain data with a placeholder for each sentence, and append the sentences to ``sentences``."""
     if isinstance(value, list):
-        return [_split(item, sentences) for item in value]
+        return [_extract_sentences(item, sentences) for item in value]
     if not isinstance(value, msgspec.Struct):
         return value
     marked = list_wording_fields(type(value))
     fields: list[Any] = [type(value).__name__]
     for name in value.__struct_fields__:
         inner = getattr(value, name)
-        if name in marked and inner is not None and _SENTENCE in inner:
+        is_sentence = name in marked and inner is not None and " " in inner
+        if is_sentence:
             sentences.append(inner)
-            fields.append(_SENTENCE)
+            fields.append(_PLACEHOLDER)
         else:
-            fields.append(_split(inner, sentences))
+            fields.append(_extract_sentences(inner, sentences))
     return fields
 
 
 def encode_without_wording(event: msgspec.Struct) -> bytes:
-    """Return bytes that two events share exactly if they differ at most in their sentences."""
-    return msgspec.msgpack.encode(_split(event, []))
+    """Return bytes that are equal for two events if and only if the events differ at most in their sentences."""
+    return msgspec.msgpack.encode(_extract_sentences(event, []))
 
 
 def is_reworded(expected: msgspec.Struct, recorded: msgspec.Struct, is_quoted: Callable[[str], bool]) -> bool:
-    """Check whether two events differ at most in sentences, none of which ``is_quoted`` in the expected one."""
-    ours: list[str] = []
-    theirs: list[str] = []
-    if msgspec.msgpack.encode(_split(expected, ours)) != msgspec.msgpack.encode(_split(recorded, theirs)):
+    """Return whether two events differ at most in their wording.
+
+    ``is_quoted`` says whether a sentence of the expected event is a quotation, which must not differ.
+    """
+    expected_sentences: list[str] = []
+    recorded_sentences: list[str] = []
+    expected_rest = msgspec.msgpack.encode(_extract_sentences(expected, expected_sentences))
+    recorded_rest = msgspec.msgpack.encode(_extract_sentences(recorded, recorded_sentences))
+    if expected_rest != recorded_rest:
         return False
-    return not any(one != other and is_quoted(one) for one, other in zip(ours, theirs, strict=True))
+    for expected_sentence, recorded_sentence in zip(expected_sentences, recorded_sentences, strict=True):
+        if expected_sentence != recorded_sentence and is_quoted(expected_sentence):
+            return False
+    return True
 
 
 def iter_texts(value: Any) -> Iterator[str]:
@@ -68,8 +89,11 @@ def iter_texts(value: Any) -> Iterator[str]:
         yield value
     elif isinstance(value, msgspec.Struct):
         yield from iter_texts(msgspec.structs.astuple(value))
-    elif isinstance(value, (list, tuple, dict)):
-        for inner in value.values() if isinstance(value, dict) else value:
+    elif isinstance(value, dict):
+        for inner in value.values():
+            yield from iter_texts(inner)
+    elif isinstance(value, (list, tuple)):
+        for inner in value:
             yield from iter_texts(inner)
 
 
