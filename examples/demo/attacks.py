@@ -40,9 +40,9 @@ class Attacks:
     def __init__(self, demo: DemoRunner, broker_log: Path, granted_job_id: str) -> None:
         self._demo, self._settings, self._granted_job_id = demo, demo.settings, granted_job_id
         self._log, self._log_start = broker_log, broker_log.stat().st_size
-        match = demo.find(Grant, job_id=granted_job_id)
-        assert match is not None, f"`{granted_job_id}` has no grant to copy"
-        self._grant = match[1]
+        found = demo.find(Grant, job_id=granted_job_id)
+        assert found is not None, f"`{granted_job_id}` has no grant to copy"
+        self._grant = found[1]
 
     def _expect_acl_denial(self, description: str, login: str, topic: str, attempt: Callable[[], object]) -> None:
         """Make the attempt, and print the broker's log line about the denial."""

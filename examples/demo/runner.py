@@ -81,10 +81,10 @@ class DemoRunner:
 
     def expect(self, cls: type[T], *, longer_sec: float = 0, **fields: Any) -> T | None:
         """Wait for the first event of this class with these field values and print it; None if it does not appear."""
-        match = self.find(cls, longer_sec=longer_sec, **fields)
-        if match is None:
+        found = self.find(cls, longer_sec=longer_sec, **fields)
+        if found is None:
             return None
-        record, event = match
+        record, event = found
         self.print_line(f"{record.topic}/{record.partition}/{record.offset}", describe_event(event))  # type: ignore[arg-type]
         return event
 

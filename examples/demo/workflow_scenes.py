@@ -59,8 +59,8 @@ def large_refund(demo: DemoRunner) -> str:
     with Runs(demo.settings, "supporter") as runs:
         _start(demo, runs, "refund-1400", 1400)
         demo.expect(StepChanged, run_id="refund-1400", step="second-opinion", word="requested")
-        match = demo.find(ApprovalRequest, job_id=job_id)
-        rules = [] if match is None else [f"{rule.layer}/{rule.id}" for rule in match[1].rules]
+        found = demo.find(ApprovalRequest, job_id=job_id)
+        rules = [] if found is None else [f"{rule.layer}/{rule.id}" for rule in found[1].rules]
         demo.print_line("the request lists", ", ".join(rules))
         if len(rules) < 2:
             demo.report_missing("one request for the workflow's approval and the gate's own rule")

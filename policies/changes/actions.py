@@ -140,7 +140,7 @@ def _diff_entry(section: int, old: Json, new: Json, usage: _RuleUsage) -> Iterat
     if "payload_schema" in new and "payload_schema" not in old:
         yield Change(section, f"{subject}: payloads are now checked against a schema")
         del rest[1]["payload_schema"]
-    old_value, new_value = (settings.pop("retry", None) for settings in rest)
+    old_value, new_value = (entry.pop("retry", None) for entry in rest)
     if old_value != new_value:
         retry_texts = {"safe": "it is retried automatically", "ask": "a person is asked", None: "there is no setting"}
         text = f"`retry`: if the worker is lost, {retry_texts[new_value]}; before, {retry_texts[old_value]}"

@@ -50,12 +50,12 @@ class DeclaredFact(msgspec.Struct, frozen=True):
             return None
         if self.of_many is None:
             return self._validate(read_path(payload, self.steps))
-        actual = [self._validate(value) for value in read_all(payload, self.steps)]
-        if any(value is None or value.__class__ is bool for value in actual):
+        values = [self._validate(value) for value in read_all(payload, self.steps)]
+        if any(value is None or value.__class__ is bool for value in values):
             return None
-        if not actual:
+        if not values:
             return 0 if self.of_many == "sum" else None
-        return self._validate(_AGGREGATES[self.of_many](actual))
+        return self._validate(_AGGREGATES[self.of_many](values))
 
     def _validate(self, value: Any) -> FactValue:
         """Return the value, clamped to the range that time windows support, or None if it is invalid."""
@@ -86,8 +86,8 @@ class TextFact(msgspec.Struct, frozen=True):
 
 
 def _has_values(payload: Any, required: tuple[tuple[PathSteps, Any], ...]) -> bool:
-    actual = [(read_path(payload, steps), expected) for steps, expected in required]
-    return all(value.__class__ is expected.__class__ and value == expected for value, expected in actual)
+    pairs = [(read_path(payload, steps), expected) for steps, expected in required]
+    return all(value.__class__ is expected.__class__ and value == expected for value, expected in pairs)
 
 
 def iter_values(value: Any, steps: PathSteps, path: PathSteps = ()) -> Iterator[tuple[PathSteps, Any]]:

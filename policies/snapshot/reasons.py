@@ -134,18 +134,18 @@ def find_reasons(
     rest, judgement = judge({*subject.risk_tags} - derived)
     tags = []
     for tag in sorted(derived, key=lambda tag: (tag not in ROUTINE_TAGS, tag)):
-        wider, verdict = judge({*rest.risk_tags, tag})
-        rules = _get_stopping_rules(verdict)
+        wider, wider_judgement = judge({*rest.risk_tags, tag})
+        rules = _get_stopping_rules(wider_judgement)
         # While a rule asks anyway, nothing shows whether a later one would ask about a serious tag.
         if _subtract(rules, _get_stopping_rules(judgement)) or (rules and tag not in ROUTINE_TAGS):
             tags.append(tag)
         else:
-            rest, judgement = wider, verdict
+            rest, judgement = wider, wider_judgement
     base, entries = _add_hidden_rules(policy, rest, _get_stopping_rules(judgement)), []
     fallbacks = _find_next_rules(policy, rest, base)
     for tag in tags:
-        wider, verdict = judge({*rest.risk_tags, tag})
-        rules = _add_hidden_rules(policy, wider, _get_stopping_rules(verdict))
+        wider, wider_judgement = judge({*rest.risk_tags, tag})
+        rules = _add_hidden_rules(policy, wider, _get_stopping_rules(wider_judgement))
         # A rule about the amount may stand before the one about this tag, which asks when the amount is small.
         behind = _subtract(_find_next_rules(policy, wider, base), fallbacks)
         entries.append(Reason(tag, (*_subtract(rules, (*base, *behind)), *behind) or rules or tuple(asking)))

@@ -352,7 +352,7 @@ def _defer_nothing(ctx: StepContext[ProcessorState], event: Event) -> bool:
 
 
 def _do_nothing(ctx: StepContext[ProcessorState]) -> None:
-    """Do nothing; the default ``finish`` hook."""
+    """Do nothing. This is the default for ``before_handler`` and ``after_handler``."""
 
 
 def _refuse_unprocessable(ctx: StepContext[ProcessorState], event: Event | None, code: str, message: str) -> None:

@@ -105,7 +105,7 @@ class ReviewerDuty(msgspec.Struct, kw_only=True, omit_defaults=True):
 
     def get_claims(self, at_ms: int) -> dict[str, int]:
         """Return the requests that the person holds at a time, and until when."""
-        return {request: until_ms for request, until_ms in self.claims.items() if until_ms > at_ms}
+        return {request_id: until_ms for request_id, until_ms in self.claims.items() if until_ms > at_ms}
 
     def get_rest_end_ms(self, at_ms: int) -> int:
         """Return the end of the person's break; 0 if they have none."""

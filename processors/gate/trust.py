@@ -274,22 +274,22 @@ def _load_trust(ctx: GateContext, domain: str) -> Trust | None:
         trust = Trust(level=initial_level, version=version)
     elif trust.version != version:
         _reset_for_version(ctx, trust, domain, version, initial_level)
-    command = ctx.control.state.find_level_override(ctx.key, domain)
-    if command is not None and command.offset > trust.set_offset:
-        trust.set_offset = command.offset
+    override = ctx.control.state.find_level_override(ctx.key, domain)
+    if override is not None and override.offset > trust.set_offset:
+        trust.set_offset = override.offset
         for change in terms.apply_event(
-            trust, TrustEvent(ctx.at_ms * 1_000, "level_set", command.level), None, terms.slice_micros
+            trust, TrustEvent(ctx.at_ms * 1_000, "level_set", override.level), None, terms.slice_micros
         ):
-            reason = change.reason if command.reason is None else command.reason
-            _journal_level_change(ctx, trust, domain, msgspec.structs.replace(change, reason=reason), by=command.by)
+            reason = change.reason if override.reason is None else override.reason
+            _journal_level_change(ctx, trust, domain, msgspec.structs.replace(change, reason=reason), by=override.by)
     ctx.put(_entry_name(domain), trust)
     return trust
 
 
 def _is_outdated(ctx: GateContext, stored: LevelView | Trust, domain: str) -> bool:
     """Return whether there is a new agent version or a new `set_level` command to apply."""
-    command = ctx.control.state.find_level_override(ctx.key, domain)
-    is_set = command is not None and command.offset > stored.set_offset
+    override = ctx.control.state.find_level_override(ctx.key, domain)
+    is_set = override is not None and override.offset > stored.set_offset
     return is_set or stored.version != ctx.control.get_agent_version(ctx.key)
 
 

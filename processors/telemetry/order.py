@@ -36,7 +36,11 @@ class JournalEntry(NamedTuple):
 
 
 class CausalOrder:
-    """Releases each event after its cause. Reading begins at ``starts``; the log then ended at ``ends``."""
+    """Releases each event after its cause.
+
+    ``start_offsets`` say where reading begins in each partition. ``end_offsets`` say where the log ended at that time,
+    so an event from those offsets on is marked as new.
+    """
 
     def __init__(
         self, codec: Codec, start_offsets: Mapping[PartitionKey, int], end_offsets: Mapping[PartitionKey, int]

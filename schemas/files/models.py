@@ -120,10 +120,10 @@ def _explain_wrong_type(source: Source, kind: str, value: Any) -> tuple[str, str
         fix += ", without quotes"
     if value is None or isinstance(value, dict | list):
         return f"expected {expected}, found {_describe_value(value)}", fix
-    actual = (
+    found_clause = (
         "" if source.secret else f", found {'the text ' if isinstance(value, str) else ''}`{_describe_value(value)}`"
     )
-    return f"expected {expected}{actual}", fix
+    return f"expected {expected}{found_clause}", fix
 
 
 def _describe_value(value: Any) -> str:

@@ -208,8 +208,8 @@ def _find_workspace(settings: Path) -> Path | None:
 def _write_settings_file(file: Path, new_hooks: dict[str, dict[str, Any]]) -> None:
     """Write the file of `--settings`. In the user's own settings this replaces the hooks of single projects."""
     write_hooks(file, new_hooks)
-    settings, script = _get_user_files()
-    if file.resolve() == settings.resolve():
+    user_settings_file, script = _get_user_files()
+    if file.resolve() == user_settings_file.resolve():
         script.unlink(missing_ok=True)
 
 

@@ -104,10 +104,10 @@ def prepare(
             raise
         folder_bundle = None
     # Without an admin, the folder's pools and agents need not exist if another policy stays active.
-    expected = folder_bundle if prefer != "active" or is_self_managed(settings) else None
+    required_bundle = folder_bundle if prefer != "active" or is_self_managed(settings) else None
     with_pools, agents = settings, tuple[str, ...]()
-    if expected is not None:
-        policy = compile_bundle(expected)
+    if required_bundle is not None:
+        policy = compile_bundle(required_bundle)
         with_pools, agents = _make_policy_keys(settings, policy), _list_login_agents(policy)
     with out.show_progress(lambda: "waiting for Kafka and its topics"):
         broker = start_broker(with_pools, agents, out)
@@ -121,7 +121,7 @@ def prepare(
         bundle = folder_bundle if publishes else active
         assert bundle is not None
         policy = compile_bundle(bundle)
-        if expected is None or expected.snapshot_digest != bundle.snapshot_digest:
+        if required_bundle is None or required_bundle.snapshot_digest != bundle.snapshot_digest:
             with_pools = _make_policy_keys(with_pools, policy)
             provision_tenant(with_pools, _list_login_agents(policy), out)
         _update_members(with_pools, state, out)

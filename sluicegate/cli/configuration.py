@@ -17,10 +17,10 @@ def load_settings(*, offline: bool = False) -> Settings:
     """
     from sluicegate.streams.settings import Settings
 
-    loaded = Settings()
+    settings = Settings()
     if not offline:
-        loaded.check_format()
-    return loaded
+        settings.check_format()
+    return settings
 
 
 def resolve_actor(settings: Settings, kind: str, name_option: str) -> str:

@@ -245,8 +245,8 @@ class Agent(SigningClient):
         """Write a withdrawal; ``reason`` is encrypted. Most callers want `Pending.cancel`."""
         now_ms, tenant = wall_clock.now_ms(), self._settings.tenant
         job_args = (self._signer, tenant, self.agent_id, job_id)
-        context = seal_cancel_reason(*job_args, reason, keys=self.keys, now_ms=now_ms)
-        withdrawal = Withdrawal(job_id=job_id, agent_id=self.agent_id, context=context)
+        sealed_reason = seal_cancel_reason(*job_args, reason, keys=self.keys, now_ms=now_ms)
+        withdrawal = Withdrawal(job_id=job_id, agent_id=self.agent_id, context=sealed_reason)
         return self._publish(withdrawal, derive_id("withdrawal", self.agent_id, job_id), ())
 
     def _publish(self, event: Event, record_id: str, extra_headers: Headers) -> RecordMetadata:

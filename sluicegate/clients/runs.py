@@ -165,8 +165,8 @@ class Runs(SigningClient):
         command_id = f"command-{uuid.uuid4().hex}"
         now_ms, tenant = wall_clock.now_ms(), self._settings.tenant
         run_args = (self._signer, tenant, self.agent_id, run_id)
-        context = seal_cancel_reason(*run_args, reason, keys=self._keys, now_ms=now_ms)
-        event = RunCommand(run_id=run_id, command_id=command_id, action="cancel", context=context)
+        sealed_reason = seal_cancel_reason(*run_args, reason, keys=self._keys, now_ms=now_ms)
+        event = RunCommand(run_id=run_id, command_id=command_id, action="cancel", context=sealed_reason)
         self._write(TRIGGERS, run_id, event, command_id)
 
     def result(self, run_id: str, timeout_sec: float = RESULT_SEC) -> RunResult:
@@ -276,15 +276,15 @@ def send_run_command(
         deadline = time.monotonic() + COMMAND_TIMEOUT_SEC
         while time.monotonic() <= deadline:
             for record in tail.poll(POLL_SEC):
-                response = codec.decode_known_fields(record.value, record.headers)
-                if isinstance(response, (RunChanged, Refused)) and (
-                    response.cause.partition,
-                    response.cause.offset,
+                answer = codec.decode_known_fields(record.value, record.headers)
+                if isinstance(answer, (RunChanged, Refused)) and (
+                    answer.cause.partition,
+                    answer.cause.offset,
                 ) == (
                     published.partition,
                     published.offset,
                 ):
-                    return response
+                    return answer
     finally:
         tail.close()
         publisher.close()

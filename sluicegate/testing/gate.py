@@ -200,8 +200,8 @@ class Gate:
             reason: Why.
         """
         signer = agent_key(job.agent)
-        context = seal_cancel_reason(signer, TENANT, job.agent, job.id, reason)
-        event = Withdrawal(job_id=job.id, agent_id=job.agent, context=context)
+        sealed_reason = seal_cancel_reason(signer, TENANT, job.agent, job.id, reason)
+        event = Withdrawal(job_id=job.id, agent_id=job.agent, context=sealed_reason)
         self._tenant.signed(signer, "job.intents", job.agent, event)
         self.run()
 

@@ -440,10 +440,10 @@ def check_renewal_signer(tenant: str, record: Record, event: KeysRenewed, keys: 
 
 def _check_signer(tenant: str, record: Record, by: str, keys: VerifierLookup) -> str | None:
     topic = to_kafka_name(tenant, record.topic)
-    result = verify_record(record.headers, topic, record.key, record.value, record.timestamp_ms, keys)
-    if result.code is not None:
-        return result.code
-    return None if result.principal is not None and result.principal.key_id == by else "wrong_signer"
+    checked = verify_record(record.headers, topic, record.key, record.value, record.timestamp_ms, keys)
+    if checked.code is not None:
+        return checked.code
+    return None if checked.principal is not None and checked.principal.key_id == by else "wrong_signer"
 
 
 def _refuse(state: ControlState, command_id: str, code: str) -> ControlState:

@@ -218,19 +218,19 @@ def verify_record(
 
     Codes: ``unsigned``, ``unknown_key``, ``bad_signature``, ``stale``, ``ahead``.
     """
-    result = check_signature(headers, topic, key, value, keys)
-    if result.code is not None:
-        return result
+    checked = check_signature(headers, topic, key, value, keys)
+    if checked.code is not None:
+        return checked
     issued_at_ms = int(dict(headers)[ISSUED_AT])
     if appended_at_ms - issued_at_ms > STALE_AFTER_MS:
         return SignatureCheck(
-            result.principal, "stale", "issued more than 24 hours before it was appended; submit it again"
+            checked.principal, "stale", "issued more than 24 hours before it was appended; submit it again"
         )
     if issued_at_ms - appended_at_ms > AHEAD_MAX_MS:
         return SignatureCheck(
-            result.principal, "ahead", "issued more than 5 minutes in the future; correct the signer's clock"
+            checked.principal, "ahead", "issued more than 5 minutes in the future; correct the signer's clock"
         )
-    return result
+    return checked
 
 
 def check_signature(headers: Headers, topic: str, key: bytes, value: bytes, keys: VerifierLookup) -> SignatureCheck:

@@ -201,8 +201,8 @@ class Follower:
                         self._tail = None
                         self._follow(tail)
                 except Exception as error:  # no event is skipped; meanwhile `failure` says that the sink is behind
-                    expected = isinstance(error, SluicegateError)
-                    log.warning("cannot follow `%s`, trying again: %s", self._sink.topics, error, exc_info=not expected)
+                    is_known = isinstance(error, SluicegateError)
+                    log.warning("cannot follow `%s`, trying again: %s", self._sink.topics, error, exc_info=not is_known)
                     if isinstance(error, DamagedState) and self._begin_rebuild():
                         continue  # at once, so that those who wait get their answer and no error
                     self._fail(error)

@@ -99,19 +99,19 @@ def test_the_pods_of_the_chart_go_on_with_the_same_data(token: str, tmp_path: Pa
     """After SIGTERM, new containers get the chart's commands, variables and names, and secrets of mode 0440."""
     assert output(token, "before") == {"echo": {"name": "before"}}
     services = {}
-    for role, actual in specs(render_chart(roles={"web": {"tlsSecret": "page"}}), "StatefulSet").items():
+    for role, spec in specs(render_chart(roles={"web": {"tlsSecret": "page"}}), "StatefulSet").items():
         (folder := tmp_path / role).mkdir()
         for name in ("enrolment.yaml", *(("tls.crt", "tls.key") if role in ("web", "api") else ())):
             (folder / name).write_text(compose("exec", role, "cat", name))
             (folder / name).chmod(0o440)
-        command, environment = first_pod(actual)
-        mounts = actual["template"]["spec"]["containers"][0]["volumeMounts"]
+        command, environment = first_pod(spec)
+        mounts = spec["template"]["spec"]["containers"][0]["volumeMounts"]
         services[role] = {
             "command": command[1:],
             "environment": environment,
             "group_add": [str(os.getgid())],
             "volumes": [f"{folder}:{mount['mountPath']}:ro" for mount in mounts if mount.get("readOnly")],
-            "networks": {"default": {"aliases": [actual["serviceName"]]}},
+            "networks": {"default": {"aliases": [spec["serviceName"]]}},
         }
     (tmp_path / "chart.json").write_text(json.dumps({"services": services}))
     compose("stop")

@@ -56,10 +56,10 @@ def bodies(records: Sequence[Record]) -> dict[bytes, list[dict[str, Any]]]:
 
 def assert_exactly_once(records: Sequence[Record], inputs: int) -> None:
     """Each input was counted once: no seq missing or doubled in any key, no cause met twice."""
-    reply = bodies(records)
-    for key, found in reply.items():
-        assert [body["seq"] for body in found] == list(range(1, len(found) + 1)), key
-    causes = [tuple(body["cause"]) for found in reply.values() for body in found]
+    bodies_by_key = bodies(records)
+    for key, key_bodies in bodies_by_key.items():
+        assert [body["seq"] for body in key_bodies] == list(range(1, len(key_bodies) + 1)), key
+    causes = [tuple(body["cause"]) for key_bodies in bodies_by_key.values() for body in key_bodies]
     assert len(causes) == len(set(causes))
     assert len(causes) == inputs
 

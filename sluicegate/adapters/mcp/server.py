@@ -65,12 +65,12 @@ class Server(ABC):
 
     async def ask(self, request: Message) -> Message:
         """Send a request and return the response. A cancellation is forwarded. Raises NoAnswer."""
-        response = self._pending[request["id"]] = asyncio.Future[Message | NoAnswer]()
+        future = self._pending[request["id"]] = asyncio.Future[Message | NoAnswer]()
         try:
             # No timeout for a subscription: it is answered only when it ends.
             async with asyncio.timeout(None if request["method"] == "subscriptions/listen" else RESPONSE_TIMEOUT_SEC):
                 await self.send(request)
-                answer = await response
+                answer = await future
         except TimeoutError:
             await self._cancel(request)
             answer = NoAnswer(f"the MCP server has not answered within {RESPONSE_TIMEOUT_SEC:g} s")
@@ -98,8 +98,8 @@ class Server(ABC):
                 self._resolve(message["id"], message)
 
     def _resolve(self, request_id: Any, answer: Message | NoAnswer) -> None:
-        if (response := self._pending.pop(request_id, None)) and not response.done():
-            response.set_result(answer)
+        if (future := self._pending.pop(request_id, None)) and not future.done():
+            future.set_result(answer)
 
 
 class StdioServer(Server):

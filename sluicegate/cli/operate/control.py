@@ -201,10 +201,10 @@ def _print_stop_answer(out: Output, job: StopAnswered | RunningAttempt, label: s
 
 
 def _print_unanswered(out: Output, answers: StopReport) -> None:
-    for job in answers.silent:
-        _print_stop_answer(out, job, "no answer")
-    for job in answers.unclear:
-        _print_stop_answer(out, job, "running, perhaps outside the scope")
+    for attempt in answers.silent:
+        _print_stop_answer(out, attempt, "no answer")
+    for attempt in answers.unclear:
+        _print_stop_answer(out, attempt, "running, perhaps outside the scope")
     if answers.unclear:
         out.say("workers do not report topics and tags; stop such a job by `agent:` or `job:` to be sure")
     if answers.answers or answers.silent:

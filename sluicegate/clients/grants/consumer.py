@@ -52,10 +52,10 @@ def find_signature_fault(
     """
     topic = to_kafka_name(tenant, record.topic)
     keys = build_key_lookup(gates, members, record.timestamp_ms, "gate", renewals_ms=renewals_ms)
-    result = check_signature(record.headers, topic, record.key, record.value, keys)
-    if result.code is None and result.principal is not None and result.principal.kind == "gate":
+    checked = check_signature(record.headers, topic, record.key, record.value, keys)
+    if checked.code is None and checked.principal is not None and checked.principal.kind == "gate":
         return None
-    return "grant_unsigned", f"it is not signed by a gate that this worker trusts ({result.code or 'wrong_signer'})"
+    return "grant_unsigned", f"it is not signed by a gate that this worker trusts ({checked.code or 'wrong_signer'})"
 
 
 class GrantConsumer:

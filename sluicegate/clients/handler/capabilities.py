@@ -103,9 +103,9 @@ def plan_enforcement(
     if isinstance(credential_set, Refuse):
         return credential_set
     for name in sorted(constraints):
-        problem = _check_constraint(name, constraints[name], payload, handler)
-        if problem is not None:
-            return problem
+        refusal = _check_constraint(name, constraints[name], payload, handler)
+        if refusal is not None:
+            return refusal
     amounts = handler.spends | set(handler.limits)
     network = constraints.get(NETWORK)
     by_handler = {name for name in handler.enforces & set(constraints) if name not in amounts}

@@ -21,8 +21,8 @@ PACKAGE_DIR: Final = resources.files("sluicegate.web")
 @cache
 def read_static_file(name: str) -> bytes | None:
     """Return the content of a static file; None if there is no such file."""
-    match = next((file for file in (PACKAGE_DIR / "static").iterdir() if file.name == name), None)
-    return None if match is None else match.read_bytes()
+    path = next((file for file in (PACKAGE_DIR / "static").iterdir() if file.name == name), None)
+    return None if path is None else path.read_bytes()
 
 
 @cache

@@ -251,8 +251,8 @@ class RequestContext:
             theme=theme if (theme := self.request.cookies.get(THEME_COOKIE)) in THEMES else "",
             down_services=self.app_state.get_down_services() if self.person else (),
             outbox=[
-                (decision, self.app_state.desk.find(decision.request_ids[0], reader=decision.person))
-                for decision in (self.app_state.outbox.list_entries(self.person.id) if self.person else ())
+                (entry, self.app_state.desk.find(entry.request_ids[0], reader=entry.person))
+                for entry in (self.app_state.outbox.list_entries(self.person.id) if self.person else ())
             ],
             **context,
         )
