@@ -496,7 +496,7 @@ def _find_request_fault(
     """Return how a request differs from the one that the gate opens for a decision, or None."""
     decision, intent, control = judged.decision, judged.intent, judged.control
     # The id is all that ties a signed verdict to one job: another job can have the same hash.
-    # It depends on how many requests the job has had. No event records that, so each number is tried.
+    # It depends on how many requests the job has had. A proof does not say, so each number is tried.
     possible_ids = (derive_request_id(intent, number, decision.seq - 1) for number in range(1, RECORDS_MAX))
     if request.request_id not in possible_ids or (request.kind, request.job_hash) != ("intent", decision.job_hash):
         return "is about another job"

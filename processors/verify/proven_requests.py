@@ -99,7 +99,7 @@ def _iter_ids(records: ProvenRecords, request: ev.ApprovalRequest) -> Iterator[s
         if not intents:
             return
         for last_seq in _list_opening_seqs(records, request):
-            # The id also depends on how many requests the job has had. No event records that, so each number is tried.
+            # The id also depends on how many requests the job has had. A proof does not say, so each number is tried.
             for number in range(1, RECORDS_MAX):
                 yield derive_request_id(intents[0], number, last_seq)
 
