@@ -3,21 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import secrets
 import sys
-import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator, Mapping, Sequence
-from contextlib import aclosing, closing, contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext
 from contextvars import ContextVar
 from dataclasses import fields
-from typing import Any, Final, Generic, NoReturn, Self, TypedDict, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Self, TypedDict, TypeVar, Unpack
 
-import httpcore2
-
-from sluicegate.adapters.async_pool import AsyncPool
-from sluicegate.adapters.connection import Exchange, RetryableResponse, make_connection
 from sluicegate.adapters.conversations import add_conversation
 from sluicegate.adapters.lifecycle import (
     RELAYED_TRACEPARENT,
@@ -30,8 +24,10 @@ from sluicegate.adapters.lifecycle import (
     run_lifecycle,
 )
 from sluicegate.adapters.status import Failed, Refused, Status, Unreported, message_of
-from sluicegate.adapters.transport import TRANSPORT_ERRORS
 from sluicegate.schemas.traceparent import TRACEPARENT, current_traceparent
+
+if TYPE_CHECKING:
+    from sluicegate.adapters.api_requests import Exchange
 
 __all__ = ["AsyncClient", "Client", "Failed", "Refused", "Status", "Unreported", "constraints", "message_of", "new_id"]
 
@@ -41,7 +37,6 @@ _STATUS_FIELDS: Final = {field.name for field in fields(Status)} - {"error", "pe
 _CONSTRAINTS: Final[ContextVar[dict[str, Any]]] = ContextVar("constraints")
 
 Answer = TypeVar("Answer")
-Pool = TypeVar("Pool")
 Output = TypeVar("Output")
 
 
@@ -114,36 +109,17 @@ def _parse_status(body: dict[str, Any]) -> Status:
     return Status(**{name: body[name] for name in _STATUS_FIELDS & body.keys()})  # a newer API may send more fields
 
 
-def _send_with(pool: httpcore2.ConnectionPool, exchange: Exchange) -> dict[str, Any]:
-    while True:
-        try:
-            with closing(pool.handle_request(exchange.request)) as response:
-                response.read()
-            return exchange.parse_response(response)
-        except (*TRANSPORT_ERRORS, RetryableResponse) as error:
-            time.sleep(exchange.compute_backoff(error))
-
-
 class _Operations(ABC, Generic[Answer, Output]):
     def __init__(
         self, url: str | None = None, token: str | None = None, *, ca_file: str | None = None, retry_sec: float = 10
     ) -> None:
-        self._connection, self._retry_sec = make_connection(url, token, ca_file), retry_sec
-        self.url = self._connection.url
+        # Imported here, so that a program which defines gated functions loads httpx2 only if it calls one.
+        from sluicegate.adapters.api_requests import Transports, load_api_settings
+
+        self._api, self._retry_sec = load_api_settings(url, token, ca_file), retry_sec
+        self.url = self._api.url
         """The address of the agent API."""
-        self._pools: dict[int, Any] = {}  # by process id: a forked child must not read its parent's responses
-
-    def _open_pool(self, make_pool: Callable[..., Pool]) -> Pool:
-        """This process's connection pool, which is made at its first use."""
-        pid = os.getpid()
-        if pid not in self._pools:
-            self._pools.setdefault(pid, make_pool(**self._connection.pool))
-        pool: Pool = self._pools[pid]
-        return pool
-
-    def _close_pool(self) -> None:
-        if pool := self._pools.pop(os.getpid(), None):
-            pool.close()
+        self._transports = Transports(self._api.endpoint)
 
     @abstractmethod
     def _request_status(self, request: Request) -> Answer: ...
@@ -152,11 +128,13 @@ class _Operations(ABC, Generic[Answer, Output]):
     def _drive(self, lifecycle: Lifecycle, run: Callable[[Any], Output]) -> Answer: ...
 
     def _build_exchange(self, request: Request) -> Exchange:
-        connection = self._connection
+        from sluicegate.adapters.api_requests import Exchange
+
+        api = self._api
         if TRACEPARENT.fullmatch(traceparent := RELAYED_TRACEPARENT.get() or current_traceparent()):
-            connection = connection._replace(headers=connection.headers | {"traceparent": traceparent})
+            api = api._replace(headers=api.headers | {"traceparent": traceparent})
         params = add_conversation(request.params) if request.path == "/v1/jobs" else request.params
-        return Exchange(request.method, request.path, params, connection, self._retry_sec * request.retry_factor)
+        return Exchange(request.method, request.path, params, api, self._retry_sec * request.retry_factor)
 
     def call(
         self,
@@ -452,7 +430,7 @@ class Client(_Operations[Status, Any]):
 
     def close(self) -> None:
         """Close the connections. Jobs stay as they are."""
-        self._close_pool()
+        self._transports.close_for_process()
 
     def __enter__(self) -> Self:
         return self
@@ -461,8 +439,7 @@ class Client(_Operations[Status, Any]):
         self.close()
 
     def _send(self, request: Request) -> dict[str, Any]:
-        exchange = self._build_exchange(request)
-        return _send_with(self._open_pool(httpcore2.ConnectionPool), exchange)
+        return self._build_exchange(request).send(self._transports.get_for_process())
 
     def _request_status(self, request: Request) -> Status:
         return _parse_status(self._send(request))
@@ -503,8 +480,8 @@ class AsyncClient(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
         return await self._send(_TOOLS_REQUEST)
 
     async def aclose(self) -> None:
-        """Close the connections. Jobs stay as they are."""
-        self._close_pool()
+        """Close the connections of this event loop; those of another loop close when it ends. Jobs stay as they are."""
+        await self._transports.close_for_loop()
 
     async def __aenter__(self) -> Self:
         return self
@@ -513,14 +490,7 @@ class AsyncClient(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
         await self.aclose()
 
     async def _send(self, request: Request) -> dict[str, Any]:
-        exchange, pool = self._build_exchange(request), self._open_pool(AsyncPool)
-        while True:
-            try:
-                async with aclosing(await pool.send(exchange.request)) as response:
-                    await response.aread()
-                return exchange.parse_response(response)
-            except (*TRANSPORT_ERRORS, RetryableResponse) as error:
-                await asyncio.sleep(exchange.compute_backoff(error))
+        return await self._build_exchange(request).send_async(await self._transports.get_for_loop())
 
     async def _request_status(self, request: Request) -> Status:
         if request.retry_factor:
@@ -533,8 +503,8 @@ class AsyncClient(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
         return _parse_status(body)
 
     def _send_and_close(self, exchange: Exchange) -> dict[str, Any]:
-        with httpcore2.ConnectionPool(**self._connection.pool) as pool:
-            return _send_with(pool, exchange)
+        with self._api.endpoint.open_transport() as transport:
+            return exchange.send(transport)
 
     async def _drive(self, lifecycle: Lifecycle, run: Callable[[Any], Awaitable[Any]]) -> Status:
         step = next(lifecycle)

@@ -44,7 +44,10 @@ Lifecycle = Generator[Request | Status, Any, Status]
 
 def build_job_request(job_id: str, method: str, suffix: str = "", retry_factor: float = 1, **params: Any) -> Request:
     """Build a request about a job that exists."""
-    return Request(method, f"/v1/jobs/{quote(job_id, safe='')}{suffix}", params, retry_factor)
+    segment = quote(job_id, safe="")
+    if segment in (".", ".."):  # httpx2 would resolve these as in a file path, and so call another route
+        segment = segment.replace(".", "%2E")
+    return Request(method, f"/v1/jobs/{segment}{suffix}", params, retry_factor)
 
 
 class _OpenCalls:

@@ -15,7 +15,7 @@ from typing import Any
 from uuid import UUID
 
 import anyio
-import httpcore2
+import httpx2
 import pytest
 from conformance import make_png
 from fixtures_api import HELD, ApiTenant
@@ -38,9 +38,9 @@ def api(api_tenant: ApiTenant) -> Iterator[Client]:
 
 def inject_faults(monkeypatch: pytest.MonkeyPatch, faults: list[Any]) -> None:
     """Let each request reach the agent API, then replace its response with the next fault, unless that is None."""
-    send = httpcore2.ConnectionPool.handle_request
+    send = httpx2.HTTPTransport.handle_request
 
-    def handle(transport: httpcore2.ConnectionPool, request: httpcore2.Request) -> httpcore2.Response:
+    def handle(transport: httpx2.HTTPTransport, request: httpx2.Request) -> httpx2.Response:
         answer, fault = send(transport, request), faults.pop(0) if faults else None
         if fault is not None:
             answer.close()
@@ -48,7 +48,7 @@ def inject_faults(monkeypatch: pytest.MonkeyPatch, faults: list[Any]) -> None:
             raise fault
         return fault or answer
 
-    monkeypatch.setattr(httpcore2.ConnectionPool, "handle_request", handle)
+    monkeypatch.setattr(httpx2.HTTPTransport, "handle_request", handle)
 
 
 def test_lost_responses_are_retried_and_the_job_runs_once(api: Client, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -56,14 +56,14 @@ def test_lost_responses_are_retried_and_the_job_runs_once(api: Client, monkeypat
     ran: list[Any] = []
     inject_faults(
         monkeypatch,
-        [httpcore2.ReadError(""), httpcore2.Response(503), httpcore2.Response(429), None, httpcore2.ReadError("")],
+        [httpx2.ReadError(""), httpx2.Response(503), httpx2.Response(429), None, httpx2.ReadError("")],
     )
     assert (api.call(READ, 1, ran.append, wait_sec=0).ok, ran) == (True, [1])
 
 
 def test_a_lost_report_says_that_the_job_has_run(api: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """A `Retry-After` beyond the client's limit is not waited for."""
-    inject_faults(monkeypatch, [None, httpcore2.Response(429, headers={"Retry-After": "3600"})])
+    inject_faults(monkeypatch, [None, httpx2.Response(429, headers={"Retry-After": "3600"})])
     with pytest.raises(Unreported, match="has run"):
         api.call(READ, {}, str)
 
@@ -95,8 +95,11 @@ def test_an_api_with_its_own_ca_is_trusted_only_if_the_ca_is_configured(
     with api_tenant.other_api("ca", SLUICEGATE_API_TLS_CERT=cert, SLUICEGATE_API_TLS_KEY=key) as (url, _):
         with pytest.raises(Unavailable, match="SLUICEGATE_CA_FILE"):
             Client(url, api_tenant.token).tools()
+        with pytest.raises(Unavailable, match="SLUICEGATE_CA_FILE"):
+            asyncio.run(AsyncClient(url, api_tenant.token).tools())
         monkeypatch.setenv("SLUICEGATE_CA_FILE", cert)
         assert Client(url, api_tenant.token).tools()["agent_id"] == "bot"
+        assert asyncio.run(AsyncClient(url, api_tenant.token).tools())["agent_id"] == "bot"
 
 
 def test_no_proxy_gets_the_token_of_a_local_api(api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch) -> None:

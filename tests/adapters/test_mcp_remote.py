@@ -9,17 +9,15 @@ from contextlib import asynccontextmanager
 from typing import Any
 from urllib.parse import urlsplit
 
-import httpcore2
+import httpx2
 import pytest
 from mcp_remote import FakeMcpServer, serving
 
-from sluicegate.adapters.async_pool import AsyncPool
 from sluicegate.adapters.client import Client
 from sluicegate.adapters.mcp import listing, remote
 from sluicegate.adapters.mcp.messages import encode_line, make_notification, parse_json
 from sluicegate.adapters.mcp.remote import HttpServer
 from sluicegate.adapters.mcp.server import NoAnswer, StdioServer
-from sluicegate.adapters.transport import read_events
 from sluicegate.schemas.errors import BadInput
 
 HELLO: dict[str, Any] = {"protocolVersion": "2025-11-25", "capabilities": {"roots": {}}, "clientInfo": {"name": "ours"}}
@@ -76,14 +74,14 @@ def test_a_call_that_may_have_run_is_not_sent_again(toy: FakeMcpServer) -> None:
 
 def test_a_refused_connection_is_tried_again(toy: FakeMcpServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """The server is restarting and cannot have received the call."""
-    send, refusals = AsyncPool.send, [httpcore2.ConnectError("refused")] * 2
+    send, refusals = httpx2.AsyncHTTPTransport.handle_async_request, [httpx2.ConnectError("refused")] * 2
 
     async def refusing(client: Any, request: Any, **more: Any) -> Any:
-        if b"tools/call" in b"".join(request.stream) and refusals:
+        if b"tools/call" in request.content and refusals:
             raise refusals.pop()
         return await send(client, request, **more)
 
-    monkeypatch.setattr(AsyncPool, "send", refusing)
+    monkeypatch.setattr(httpx2.AsyncHTTPTransport, "handle_async_request", refusing)
     monkeypatch.setattr(remote, "RETRY_DELAY_SEC", 0)
     assert ("result" in call(toy.url), refusals) == (True, [])
 
@@ -113,19 +111,39 @@ def test_a_login_in_the_url_and_a_cookie_of_the_server_are_sent(toy: FakeMcpServ
 
 @pytest.mark.parametrize("end", [b"\n", b"\r\n", b"\r"])
 @pytest.mark.parametrize("chunk_bytes", [1, 2, 3, 1_000])
-def test_events_are_read_however_the_stream_is_chunked(end: bytes, chunk_bytes: int) -> None:
+def test_events_are_read_however_the_stream_is_chunked(
+    monkeypatch: pytest.MonkeyPatch, end: bytes, chunk_bytes: int
+) -> None:
     """With comments, several lines of data and a last event that never ends. One above the limit ends the stream."""
-    stream = b"\xef\xbb\xbfid: 7\n: ping\ndata:a\ndata: \xc3\xa4\n\nevent: m\ndata: b\n\ndata: cut".replace(b"\n", end)
+    monkeypatch.setattr(remote, "MESSAGE_BYTES_MAX", 1_000)
+    monkeypatch.setattr(remote, "RETRY_DELAY_SEC", 0)
 
-    async def read(content: bytes, bytes_max: int) -> list[tuple[str, bytes]]:
+    async def read(stream: bytes) -> tuple[list[str], list[str]]:
+        """Return the methods of the messages that arrive, and the event ids from which the proxy resumes."""
+        content, methods, resumed_from = stream.replace(b"\n", end), list[str](), list[str]()
+
         async def chunks() -> AsyncIterator[bytes]:
             for start in range(0, len(content), chunk_bytes):
                 yield content[start : start + chunk_bytes]
 
-        return [event async for event in read_events(httpcore2.Response(200, content=chunks()), bytes_max)]
+        async def answer(_: object, request: httpx2.Request) -> httpx2.Response:
+            if request.method == "GET":
+                resumed_from.append(request.headers["Last-Event-ID"])
+                return httpx2.Response(404)
+            return httpx2.Response(200, headers={"Content-Type": "text/event-stream"}, content=chunks())
 
-    assert asyncio.run(read(stream, 1_000)) == [("7", "a\nä".encode()), ("", b"b")]
-    assert asyncio.run(read(b"data: " + b"x" * 3_000 + end * 2, 1_000)) == []
+        monkeypatch.setattr(httpx2.AsyncHTTPTransport, "handle_async_request", answer)
+        async with HttpServer("http://127.0.0.1:1", {}) as server:
+            server.on_message = lambda message: methods.append(message["method"])
+            with pytest.raises(NoAnswer):
+                await server.request("tools/list")
+        return methods, resumed_from
+
+    first = b'\xef\xbb\xbfid: 7\n: ping\ndata:{"method":\ndata: "\xc3\xa4"}\n\n'
+    second = b'event: m\ndata: {"method": "b"}\n\n'
+    too_large = b'data: {"method": "%b"}\n\n' % (b"x" * 3_000)
+    assert asyncio.run(read(first + second + b'data: {"method": "cut"}')) == (["ä", "b"], ["7"])
+    assert asyncio.run(read(too_large + second)) == ([], [])
 
 
 def test_proxy_variables_count_except_for_loopback(toy: FakeMcpServer, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from sluicegate.adapters.connection import make_connection
+from sluicegate.adapters.api_requests import load_api_settings
 from sluicegate.schemas.catalogue import list_versions
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.streams.contract.registry import ServerRegistry
@@ -34,7 +34,7 @@ def setting(name: str) -> Callable[[str], object]:
 USES: dict[str, Callable[[str], Any]] = {
     "registry": lambda url: ServerRegistry(url).get_id(list_versions("Intent")[-1]),
     "clickhouse": lambda url: AuditStore(url, "default"),
-    "api": lambda url: make_connection(url, "token", None),
+    "api": lambda url: load_api_settings(url, "token", None),
     "a list": lambda url: Settings(registry_url=[url]),
     **{name: setting(name) for name in Settings.model_fields if name.endswith(("_url", "_dsn", "bootstrap"))},
 }

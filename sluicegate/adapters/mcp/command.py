@@ -18,6 +18,7 @@ from string import Template
 from typing import Any, Final
 
 from sluicegate.adapters.client import WAIT_SEC, AsyncClient
+from sluicegate.adapters.endpoint import parse_url
 from sluicegate.adapters.lifecycle import LOGGER
 from sluicegate.adapters.mcp.jobs import ToolJobs
 from sluicegate.adapters.mcp.messages import MESSAGE_BYTES_MAX, encode_line
@@ -25,7 +26,6 @@ from sluicegate.adapters.mcp.notes import CallNoteStore, hash_json
 from sluicegate.adapters.mcp.proxy import Proxy
 from sluicegate.adapters.mcp.remote import HttpServer
 from sluicegate.adapters.mcp.server import RESPONSE_TIMEOUT_SEC, Server, StdioServer
-from sluicegate.adapters.transport import parse_url
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.schemas.files.names import RESULT_TOOL, to_topic_segment
 from sluicegate.schemas.urls import mask_url

@@ -8,12 +8,12 @@ import json
 from collections.abc import Iterator, Mapping
 from contextlib import aclosing, suppress
 from typing import Any, Final, NamedTuple, Self
-from urllib.parse import SplitResult, urljoin, urlsplit
+from urllib.parse import SplitResult, unquote, urljoin, urlsplit
 
-import httpcore2
+import httpx2
 
-from sluicegate.adapters.async_pool import AsyncPool
 from sluicegate.adapters.client import new_id
+from sluicegate.adapters.endpoint import REQUEST_ERRORS, USER_AGENT, Endpoint, parse_url
 from sluicegate.adapters.mcp.messages import (
     MESSAGE_BYTES_MAX,
     VERSION,
@@ -25,14 +25,6 @@ from sluicegate.adapters.mcp.messages import (
     parse_json,
 )
 from sluicegate.adapters.mcp.server import END_SEC_MAX, RESPONSE_TIMEOUT_SEC, NewSession, NoAnswer, Server
-from sluicegate.adapters.transport import (
-    TRANSPORT_ERRORS,
-    build_pool_options,
-    get_header,
-    make_request,
-    parse_url,
-    read_events,
-)
 
 CONNECT_SEC_MAX: Final = 10.0
 RETRY_DELAY_SEC: Final = 1.0
@@ -46,6 +38,17 @@ def _encode_header(value: Any) -> str:
     if text.isascii() and text.isprintable() and text == text.strip() and not text.startswith("=?base64?"):
         return text
     return f"=?base64?{base64.b64encode(text.encode(errors='replace')).decode()}?="
+
+
+def _drop_non_ascii(text: str) -> str:
+    """Return a value that the server has sent, without the characters that cannot be sent back in a header."""
+    return text.encode("ascii", "ignore").decode()
+
+
+def _get_header(response: httpx2.Response, name: str) -> str:
+    """Return the first header of this name, or an empty string if there is none."""
+    values = response.headers.get_list(name)
+    return _drop_non_ascii(values[0]) if values else ""
 
 
 def _iter_param_headers(schema: Any, arguments: Any) -> Iterator[tuple[str, Any]]:
@@ -85,8 +88,13 @@ class HttpServer(Server):
         super().__init__(url, *headers.values())  # headers may select the account
         self._url = urlsplit(url)
         self._headers = {**headers, "Accept": "application/json, text/event-stream", "Content-Type": "application/json"}
+        if self._url.username is not None:
+            login = f"{unquote(self._url.username)}:{unquote(self._url.password or '')}"
+            self._headers["Authorization"] = f"Basic {base64.b64encode(login.encode()).decode()}"
         # No keep-alive: if a reused connection breaks, nobody knows whether the server got the call.
-        self._http = AsyncPool(**build_pool_options(self._url, idle_max=0))
+        self._endpoint = Endpoint(self._url, idle_connections_max=0)
+        self._transports: dict[str, httpx2.AsyncHTTPTransport] = {}
+        """The transport for each scheme. There are two if the server redirects from `http` to `https`."""
         self._cookies: dict[str, str] = {}
         """A load balancer may use cookies to pin a session to one server. All requests go to one origin."""
         self._schemas: dict[str, Any] = {}
@@ -103,9 +111,10 @@ class HttpServer(Server):
         if self._listener is not None:
             self._listener.cancel()
         if SESSION in self._session:
-            with suppress(*TRANSPORT_ERRORS, NoAnswer, TimeoutError):
+            with suppress(*REQUEST_ERRORS, NoAnswer, TimeoutError):
                 await asyncio.wait_for(self._exchange(None, "DELETE", self._session), END_SEC_MAX)
-        self._http.close()
+        for transport in list(self._transports.values()):
+            await transport.aclose()
 
     async def ask(self, request: Message) -> Message:
         try:
@@ -129,7 +138,7 @@ class HttpServer(Server):
             await self._post(request_id, message, {} if method == "initialize" else self._session)
         except NoAnswer as error:
             self._resolve(request_id, error)
-        except TRANSPORT_ERRORS as error:  # its text may quote a header
+        except REQUEST_ERRORS as error:  # its text may quote a header
             is_untrusted = "CERTIFICATE_VERIFY_FAILED" in str(error)
             reason = "untrusted certificate; name your CA in SSL_CERT_FILE" if is_untrusted else type(error).__name__
             self._resolve(request_id, NoAnswer(f"the MCP server gave no answer: {reason}"))
@@ -189,24 +198,39 @@ class HttpServer(Server):
             headers.update(_iter_param_headers(self._schemas.get(params["name"]), params["arguments"]))
         return {name: _encode_header(value) for name, value in headers.items() if value is not None}
 
-    async def _open(self, method: str, headers: dict[str, str], message: Message | None) -> httpcore2.Response:
+    async def _send_once(
+        self, method: str, url: SplitResult, headers: dict[str, str], content: bytes | None
+    ) -> httpx2.Response:
+        """Send one HTTP request and return when the response's headers have arrived. The caller closes the response."""
+        defaults = {"User-Agent": USER_AGENT}
+        if self._cookies:
+            defaults["Cookie"] = "; ".join(self._cookies.values())
+        # In lower case, a later header replaces an earlier one however the user has spelled its name.
+        all_headers = {name.lower(): value for name, value in (defaults | self._headers | headers).items()}
+        timeout = httpx2.Timeout(RESPONSE_TIMEOUT_SEC, connect=CONNECT_SEC_MAX)
+        request = httpx2.Request(
+            method, url.geturl(), headers=all_headers, content=content, extensions={"timeout": timeout.as_dict()}
+        )
+        if url.scheme not in self._transports:
+            self._transports[url.scheme] = self._endpoint.open_async_transport(url.scheme)
+        response = await self._transports[url.scheme].handle_async_request(request)
+        response.request = request  # `EventSource` needs it, and a transport does not set it
+        for cookie in map(_drop_non_ascii, response.headers.get_list("Set-Cookie")):
+            self._cookies[cookie.partition("=")[0]] = cookie.partition(";")[0]
+        return response
+
+    async def _open(self, method: str, headers: dict[str, str], message: Message | None) -> httpx2.Response:
+        """As `_send_once`, but follow redirects within the origin, and connect again while the server restarts."""
         url, content = self._url, None if message is None else encode_line(message)
         for tries_left in reversed(range(TRIES_MAX)):
-            cookies = {"Cookie": "; ".join(self._cookies.values())} if self._cookies else {}
-            all_headers = cookies | self._headers | headers
             try:
-                request = make_request(method, url, all_headers, content, CONNECT_SEC_MAX, RESPONSE_TIMEOUT_SEC)
-                response = await self._http.send(request)
-            except httpcore2.ConnectError:
+                response = await self._send_once(method, url, headers, content)
+            except httpx2.ConnectError:
                 if not (tries_left and self._initialize_params):
                     raise
                 await asyncio.sleep(RETRY_DELAY_SEC)
                 continue
-            set_cookies = (
-                value.decode("ascii", "ignore") for name, value in response.headers if name.lower() == b"set-cookie"
-            )
-            self._cookies |= {cookie.partition("=")[0]: cookie.partition(";")[0] for cookie in set_cookies}
-            if response.status not in (307, 308) or not (location := get_header(response, "Location")):
+            if response.status_code not in (307, 308) or not (location := _get_header(response, "Location")):
                 return response
             await response.aclose()
             url = _resolve_redirect(url, location)
@@ -217,30 +241,32 @@ class HttpServer(Server):
     ) -> _Reply:
         """Send an HTTP request, and read until the JSON-RPC request ``request_id`` is answered."""
         async with aclosing(await self._open(method, headers, message)) as response:
-            if response.status < 300 and get_object(message).get("method") == "initialize":
-                session = get_header(response, SESSION)
+            if response.status_code < 300 and get_object(message).get("method") == "initialize":
+                session = _get_header(response, SESSION)
                 self._session = {SESSION: session} if session else {}
-            if get_header(response, "Content-Type").startswith("text/event-stream"):
+            if _get_header(response, "Content-Type").startswith("text/event-stream"):
                 last_event = headers.get("Last-Event-ID", "")
-                with suppress(httpcore2.NetworkError, httpcore2.RemoteProtocolError):  # a broken stream can be resumed
-                    async for event_id, data in read_events(response, MESSAGE_BYTES_MAX):
-                        last_event = event_id or last_event
-                        self._receive(parse_json(data))
+                response.encoding = "utf-8-sig"  # an event stream is always UTF-8, and may begin with a byte order mark
+                # A stream ends where it breaks or has an event that is too large. The caller may then resume it.
+                with suppress(httpx2.NetworkError, httpx2.RemoteProtocolError, httpx2.SSEError):
+                    async for event in httpx2.EventSource(response, max_event_size=MESSAGE_BYTES_MAX):
+                        last_event = _drop_non_ascii(event.id).strip() or last_event
+                        self._receive(parse_json(event.data))
                         if request_id is not None and request_id not in self._pending:
                             break
-                return _Reply(response.status, last_event)
+                return _Reply(response.status_code, last_event)
             content = bytearray()
-            async for chunk in response.aiter_stream():
+            async for chunk in response.aiter_bytes():
                 content += chunk
                 if len(content) > MESSAGE_BYTES_MAX:
                     break
-            return _Reply(response.status, body=parse_json(bytes(content)))
+            return _Reply(response.status_code, body=parse_json(bytes(content)))
 
     async def _listen(self) -> None:
         """Read the stream of server-initiated messages, for as long as the server offers one."""
         with suppress(NoAnswer):
             while True:
-                with suppress(*TRANSPORT_ERRORS):
+                with suppress(*REQUEST_ERRORS):
                     if (await self._exchange(None, "GET", self._session)).status != 200:
                         return
                 await asyncio.sleep(RETRY_DELAY_SEC)
