@@ -17,7 +17,6 @@ from typing import Annotated, Any, Final, Literal
 from pydantic import Field, ValidationError, field_validator
 from pydantic_settings import BaseSettings, NoDecode, PydanticBaseSettingsSource, SettingsConfigDict
 
-from sluicegate.schemas import former_names
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.files.faults import suggest
 from sluicegate.schemas.files.reading import read_source
@@ -192,8 +191,9 @@ class Settings(BaseSettings):
     """Time that each broker spends on the requests of each login of the tenant, in percent of one thread."""
 
     def __init__(self, **values: Any) -> None:
+        _reject_removed_variables()
         try:
-            super().__init__(**_use_new_names(values))
+            super().__init__(**values)
         except ValidationError as error:
             raise BadInput(_explain_errors(error)) from None
 
@@ -359,7 +359,6 @@ class _FileSource(PydanticBaseSettingsSource):
             raise BadInput(f"settings file `{path}` cannot be read ({error.strerror})") from None
         source = read_source(str(path), content, may_be_empty=True, secret=b"enrolment" in content or b"://" in content)
         values: Any = source.root.to_plain() if source.root is not None else {}
-        values = {former_names.SETTINGS.get(name, name): value for name, value in values.items()}
         for name in values:
             if check_names and name not in Settings.model_fields:
                 source.add_fault(
@@ -393,10 +392,13 @@ def _explain_errors(error: ValidationError) -> str:
     return "; ".join(lines)
 
 
-def _use_new_names(arguments: dict[str, Any]) -> dict[str, Any]:
-    """Return the arguments under their current names, with the variables that have a former name."""
-    values = {former_names.SETTINGS.get(name, name): value for name, value in arguments.items()}
-    for old, new in former_names.SETTINGS.items():
-        if (value := os.environ.get(f"SLUICEGATE_{old.upper()}")) and f"SLUICEGATE_{new.upper()}" not in os.environ:
-            values.setdefault(new, value)
-    return values
+def _reject_removed_variables() -> None:
+    """Raise BadInput if a setting of the agent API is given only in a variable that no longer exists.
+
+    Unknown variables are normally ignored. Ignoring `SLUICEGATE_DOOR_TLS_CERT` would start the agent API without the
+    certificate that the operator has configured.
+    """
+    for suffix in ("HOST", "PORT", "URL", "TLS_CERT", "TLS_KEY"):
+        removed, current = f"{PREFIX}DOOR_{suffix}", f"{PREFIX}API_{suffix}"
+        if os.environ.get(removed) and current not in os.environ:
+            raise BadInput(f"the variable `{removed}` no longer exists; rename it to `{current}`")

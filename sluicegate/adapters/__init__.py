@@ -5,8 +5,6 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
-from sluicegate.schemas import former_names
-
 if TYPE_CHECKING:
     from sluicegate.adapters.client import AsyncClient, Client, Failed, Status, constraints
     from sluicegate.adapters.conversations import conversation
@@ -18,7 +16,6 @@ _MODULES: Final = {"conversation": "conversations", "gated": "function"}
 
 def __getattr__(name: str) -> Any:
     """Import on first use, so that a command which only drafts a policy loads no HTTP client."""
-    name = former_names.ADAPTERS.get(name, name)
     if name not in __all__:
         raise AttributeError(name)
     return getattr(import_module(f"sluicegate.adapters.{_MODULES.get(name, 'client')}"), name)

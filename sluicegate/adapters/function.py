@@ -69,7 +69,6 @@ def gated(
     enforces: Collection[str] = (),
     client: Client | AsyncClient | None = None,
     work_sec: float = WAIT_SEC,
-    door: Client | AsyncClient | None = None,
     **options: Unpack[JobOptions],
 ) -> _Decorator:
     """Make each call of a function, plain or `async`, a job. Its arguments by name are the payload.
@@ -80,7 +79,6 @@ def gated(
         enforces: The constraints that the function enforces. If a job has any other, the function is not called.
         client: The client of the agent API; by default the first call makes one from the environment.
         work_sec: How many seconds a call waits at least for a worker.
-        door: The former name of `client`.
         **options: More about the job, such as `question` and `context`; see `JobOptions`.
 
     Returns:
@@ -101,7 +99,7 @@ def gated(
     """
     if callable(topic):
         raise BadInput('`@gated` needs a topic; write `@gated("job.refund.pay")`')
-    return _make_decorator(topic, client or door, enforces, {"wait_sec": wait_sec, "work_sec": work_sec, **options})
+    return _make_decorator(topic, client, enforces, {"wait_sec": wait_sec, "work_sec": work_sec, **options})
 
 
 def _make_decorator(

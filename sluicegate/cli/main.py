@@ -105,12 +105,10 @@ for policy_command in (
 ):
     policy.command()(policy_command)
 policy.command("sign-off")(activation.sign_off)
-policy.command("test", hidden=True)(offline.run_cases)
 app.add_typer(policy, name="policy", rich_help_panel=RULES)
 agents.app.command()(autonomy.level)
 app.add_typer(agents.app, name="agents", rich_help_panel=RULES)
 app.add_typer(control.app, name="control", rich_help_panel=RULES)
-audit.app.command(hidden=True)(offline.draw)
 app.add_typer(audit.app, name="audit", rich_help_panel=CHECK)
 app.add_typer(clickhouse.app, name="clickhouse", rich_help_panel=CHECK)
 app.command(rich_help_panel=CHECK)(verify)
@@ -120,20 +118,6 @@ app.command(rich_help_panel=CHECK)(keys.backup)
 app.command(rich_help_panel=CHECK)(keys.restore)
 app.add_typer(keys.app, name="keys", rich_help_panel=CHECK)
 app.command("dead-letters", rich_help_panel=CHECK)(dead_letters)
-
-for group, command in (("output", offline.review), ("autonomy", offline.score)):  # older spellings, which keep working
-    older = typer.Typer(no_args_is_help=True, help="Deprecated alias.")
-    older.callback()(lambda: None)
-    older.command(help=command.__doc__)(command)
-    app.add_typer(older, name=group, hidden=True)
-
-
-def _translate_old_syntax(arguments: Sequence[str]) -> list[str]:
-    """Translate old syntax that scripts still use: `job ... --agent WHO` and `audit timeline JOB`."""
-    args = list(arguments)
-    if args[:1] == ["job"]:
-        return ["--as" if arg == "--agent" else arg for arg in args]
-    return ["audit", "job", *args[2:]] if args[:2] == ["audit", "timeline"] else args
 
 
 @cache
@@ -163,7 +147,7 @@ def _warn_of_full_disk(error: Unavailable) -> None:
 
 def run(arguments: Sequence[str] | None = None) -> int:
     """Run one command line and return its exit code. Errors are printed as one line on stderr."""
-    args = _translate_old_syntax(sys.argv[1:] if arguments is None else arguments)
+    args = list(sys.argv[1:] if arguments is None else arguments)
     try:
         if args and args[0] in LIGHT_COMMANDS:
             return run_light(args[0], args[1:])

@@ -291,13 +291,6 @@ class DeskActions:
         terms = {"permit": permit, "queue": queue, "excluded": [*excluded]}
         return self._send_permit_command("give", agent_id, permit_id, timeout_sec, **terms)
 
-    look = record_access
-    """The former name of `record_access`."""
-    rest = start_break
-    """The former name of `start_break`."""
-    back = end_break
-    """The former name of `end_break`."""
-
     def _send_handling(
         self,
         request_id: str,

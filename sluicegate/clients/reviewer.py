@@ -400,9 +400,6 @@ class Reviewer(DeskActions):
             raise BadInput(f"request `{high_risk_id}` is high-risk; approve it on its own")
         return self._decide_many("approve", requests, reason, timeout_sec, summary_only)
 
-    find = submit_finding
-    """The former name of `submit_finding`."""
-
     def _load_batch(self, request_ids: Iterable[str]) -> list[Request]:
         unique_ids = list(dict.fromkeys(request_ids))
         if not 0 < len(unique_ids) <= BATCH_MAX:
@@ -620,9 +617,3 @@ class AsyncReviewer(AsyncClient[Reviewer]):
     """As `Reviewer.revoke_permit`."""
     give_permit = _to_async(Reviewer.give_permit)
     """As `Reviewer.give_permit`."""
-    find = submit_finding
-    """The former name of `submit_finding`."""
-    rest = start_break
-    """The former name of `start_break`."""
-    back = end_break
-    """The former name of `end_break`."""

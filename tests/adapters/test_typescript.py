@@ -173,6 +173,11 @@ def test_a_tool_without_a_function_must_be_declared(chat: Chat) -> None:
     assert chat.run(("ask", {}), bare=True, workers=["ask"], topics={"ask": "job.worker.read"}) == [{"worker_got": {}}]
 
 
+def test_the_removed_option_door_is_an_error(chat: Chat) -> None:
+    """If it were ignored, the tools would run as the agent whose token is in the environment."""
+    assert (chat.run(chat.pay, door="a client", waitSec=0), chat.ran) == (None, [])
+
+
 def test_any_output_is_reported(chat: Chat) -> None:
     """A large output and a lone surrogate arrive. For a cycle, the model gets the JSON path."""
     large, circle, half = chat.run(*[("read", {"effect": effect}) for effect in ("large", "circle", "half")])

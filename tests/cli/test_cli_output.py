@@ -56,14 +56,7 @@ def test_every_command_explains_itself(words: tuple[str, ...], capsys: pytest.Ca
         command = command.commands[word]
     assert command.help
     for parameter in command.params:
-        assert getattr(parameter, "hidden", False) or getattr(parameter, "help", None), parameter.name
-
-
-@pytest.mark.parametrize("words", [["job", "submit", "--agent", "x", "--help"], ["audit", "timeline", "j", "--help"]])
-def test_older_command_aliases_still_work(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    """They mean `job submit --as x` and `audit job j`."""
-    assert run(words) == 0
-    assert "Usage: sluicegate" in capsys.readouterr().out
+        assert getattr(parameter, "help", None), parameter.name
 
 
 def test_every_command_takes_json() -> None:

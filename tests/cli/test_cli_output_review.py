@@ -1,4 +1,4 @@
-"""`sluicegate output review`: reviewing an output from the command line, without a broker."""
+"""`sluicegate policy explain --output`: reviewing an output from the command line, without a broker."""
 
 from __future__ import annotations
 
@@ -40,8 +40,8 @@ class Workspace:
         return str(path)
 
     def answer(self, *args: str, code: int = 0) -> dict[str, Any]:
-        """The one object on stdout of `output review --json`."""
-        assert run(["output", "review", *args, "--json"]) == code
+        """The one object on stdout with `--json`. The last argument is the file with the output."""
+        assert run(["policy", "explain", *args[:-1], "--output", args[-1], "--json"]) == code
         out = self.capsys.readouterr().out
         assert out.count("\n") == 1
         document = json.loads(out)
@@ -50,7 +50,7 @@ class Workspace:
 
     def run_as_text(self, *args: str, code: int = 0) -> str:
         """What people see."""
-        assert run(["output", "review", *args]) == code
+        assert run(["policy", "explain", *args[:-1], "--output", args[-1]]) == code
         return self.capsys.readouterr().out
 
 
@@ -199,7 +199,7 @@ def test_review_needs_neither_kafka_nor_clickhouse(workspace: Workspace) -> None
     file = workspace.write("o.json", {"ssn": "536-22-8471"})
     program = (
         "import sys\nfrom sluicegate.cli.main import run\n"
-        f"code = run(['output', 'review', '--json', {file!r}])\n"
+        f"code = run(['policy', 'explain', '--json', '--output', {file!r}])\n"
         "roots = {name.split('.')[0] for name in sys.modules}\n"
         "sys.exit(code or len(roots & {'confluent_kafka', 'quixstreams', 'faust', 'clickhouse_connect', 'chdb'}))\n"
     )

@@ -1,4 +1,4 @@
-"""`policy check` through the command line: faults, cases, differences; and the older spelling `policy test`."""
+"""`policy check` through the command line: faults, cases, differences."""
 
 from __future__ import annotations
 
@@ -99,33 +99,28 @@ CASES = """cases:
 
 
 def test_cases_beside_a_bundle_pass(workspace: PolicyWorkspace) -> None:
-    """PASS, the case and the time for each; exit 0."""
+    """The JSON has each case and its time; exit 0."""
     workspace.write("p/cases/bills.yaml", CASES)
-    answer, _ = workspace.json("test", "p")
-    assert (answer["ok"], answer["passed"], answer["failed"]) == (True, 2, 0)
+    answer, _ = workspace.json("check", "p")
+    assert answer["ok"] is True
     assert [(case["file"], case["name"], case["ok"], case["reason"]) for case in answer["cases"]] == [
         ("bills.yaml", "a small bill is paid", True, None),
         ("bills.yaml", "a large bill waits", True, None),
     ]
     assert all(case["duration_ms"] > 0 for case in answer["cases"])
-    assert run(["policy", "test", "p"]) == 0
-    out = workspace.capsys.readouterr().out.splitlines()
-    assert out[0].startswith("PASS bills.yaml: a small bill is paid (")
-    assert out[0].endswith(" ms)")
-    assert out[-1].startswith("2 passed, 0 failed in ")
 
 
 def test_a_failed_case_is_reported_with_its_reason(workspace: PolicyWorkspace) -> None:
     """The output has FAIL, the expected and the actual decision, and the reason. The exit code is 1."""
     workspace.write("p/cases/bills.yaml", CASES.replace("total: 500", "total: 50").replace("a large", "a \u202elarge"))
-    answer, _ = workspace.json("test", "p", code=1)
-    assert (answer["ok"], answer["passed"], answer["failed"]) == (False, 1, 1)
+    answer, _ = workspace.json("check", "p", code=1)
+    assert (answer["ok"], [case["ok"] for case in answer["cases"]]) == (False, [True, False])
     assert answer["cases"][1]["reason"].startswith("expected REQUIRE_APPROVAL, got ALLOW; ")
-    assert run(["policy", "test", "p"]) == 1
+    assert run(["policy", "check", "p"]) == 1
     out = workspace.capsys.readouterr().out
     assert "FAIL bills.yaml: a \\u202elarge bill waits (" in out
     assert "     expected REQUIRE_APPROVAL, got ALLOW" in out
-    assert "1 passed, 1 failed" in out
+    assert "1 failed case" in out
 
 
 def test_cases_are_no_part_of_the_bundle(workspace: PolicyWorkspace) -> None:
@@ -133,7 +128,6 @@ def test_cases_are_no_part_of_the_bundle(workspace: PolicyWorkspace) -> None:
     before = workspace.json("check", "p")[0]
     workspace.write("p/cases/bills.yaml", CASES)
     assert workspace.json("check", "p")[0]["snapshot"] == before["snapshot"]
-    assert workspace.json("test", "p")[0]["policy_snapshot"] == before["snapshot"]
 
 
 def test_check_runs_the_cases(workspace: PolicyWorkspace) -> None:
@@ -154,28 +148,25 @@ def test_check_runs_the_cases(workspace: PolicyWorkspace) -> None:
     assert (answer["ok"], answer["faults"][0]["file"]) == (False, "bills.yaml")
 
 
-def test_a_bundle_without_cases_is_unusable(workspace: PolicyWorkspace) -> None:
-    """No folder, an empty one, a file that holds none or a wrong one: exit 2, since nothing was tested."""
-    _, err = workspace.json("test", "p", code=2)
-    assert "put cases there" in err
-    (workspace.root / "p" / "cases").mkdir()
-    workspace.json("test", "p", code=2)
+def test_a_file_without_usable_cases_fails_the_check(workspace: PolicyWorkspace) -> None:
+    """The file has no case, or a misspelled key."""
     workspace.write("p/cases/bills.yaml", "cases: []\n")
-    workspace.json("test", "p", code=2)
+    workspace.json("check", "p", code=1)
     workspace.write("p/cases/bills.yaml", CASES.replace("expect", "expects"))
-    answer, err = workspace.json("test", "p", code=2)
-    assert "bills.yaml:4:5: error: unknown key `expects`; did you mean `expect`?" in err
-    assert len(answer["faults"]) == 4
+    assert len(workspace.json("check", "p", code=1)[0]["faults"]) == 4
+    assert run(["policy", "check", "p"]) == 1
+    assert "bills.yaml:4:5: error: unknown key `expects`; did you mean `expect`?" in workspace.capsys.readouterr().out
 
 
 def test_a_broken_bundle_is_not_tested(workspace: PolicyWorkspace) -> None:
     """Faults, exit 1, no case runs."""
     workspace.write("p/cases/bills.yaml", CASES)
     workspace.write("p/broken.yaml", BROKEN)
-    answer, err = workspace.json("test", "p", code=1)
+    answer, _ = workspace.json("check", "p", code=1)
     assert answer["ok"] is False
-    assert "cases" not in answer
-    assert "broken.yaml:2:41" in err
+    assert answer["cases"] == []
+    assert run(["policy", "check", "p"]) == 1
+    assert "broken.yaml:2:41" in workspace.capsys.readouterr().out
 
 
 # --- differences

@@ -6,13 +6,11 @@ import hashlib
 import hmac
 import json
 from decimal import Decimal
-from pathlib import Path
 from typing import Any
 
 import pytest
 from project_sources import CORPUS
 
-from sluicegate.cli.main import run
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.policies.snapshot.subject import build_audit_subject
@@ -112,43 +110,3 @@ def test_the_share_that_is_drawn_is_the_probability() -> None:
     """20,000 jobs at 0.1: within four standard deviations of 2,000."""
     count = sum(is_drawn(KEY, "a", f"job-{number}", Decimal("0.1")) for number in range(20_000))
     assert abs(count - 2_000) < 4 * (20_000 * 0.1 * 0.9) ** 0.5
-
-
-def test_audit_draw_prints_each_job_in_order(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """It prints one object per line, with exactly these keys. Only a drawn job has a queue, chosen by category."""
-    (tmp_path / "actions.yaml").write_text(ACTIONS)
-    jobs = tmp_path / "jobs.jsonl"
-    lines = [
-        {"job_id": "1", "agent_id": "a", "topic": "job.pay.x", "payload": {"total": 9000}},
-        {"job_id": "2", "agent_id": "a", "topic": "job.y", "risk_tags": ["read"], "facts": {"amount_usd": 1}},
-        {"job_id": "3", "agent_id": "a", "topic": "job.y", "facts": {"first_time_action": True}},
-    ]
-    jobs.write_text("\n".join(map(json.dumps, lines)) + "\n")
-    options = ["--policies", str(ARTICLE), "--policies", str(tmp_path / "actions.yaml"), "--key", KEY.hex()]
-    assert run(["audit", "draw", *options, "--json", str(jobs)]) == 0
-    answers = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
-    whole = {"probability": 1.0, "mandatory": True, "drawn": True}
-    assert answers[0] == {"job_id": "1", "stratum": "prod", **whole, "queue": "finance-approvers"}
-    assert answers[2] == {"job_id": "3", "stratum": "other", **whole, "queue": "ops-review"}
-    assert answers[1]["probability"] == 0.05
-    assert not answers[1]["mandatory"]
-    assert answers[1]["queue"] == ("ops-review" if answers[1]["drawn"] else None)
-    assert run(["audit", "draw", *options[:-1], "xyz", str(jobs)]) == 2
-    assert "not in hex" in capsys.readouterr().err
-    jobs.write_text('{"job_id": "1"}\n')
-    assert run(["audit", "draw", *options, str(jobs)]) == 2
-
-
-def test_autonomy_score_prints_the_level_changes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """It prints one object per line, with at, agent, level, change and reason. An invalid history exits with 2."""
-    events = tmp_path / "events.jsonl"
-    line = {"at": "2026-11-01T00:00:00Z", "agent_id": "a"}
-    events.write_text(json.dumps({**line, "event": "level_set", "level": 2}) + "\n")
-    bundle = ["--policies", str(ARTICLE.parent / "graduated-autonomy.yaml")]
-    assert run(["autonomy", "score", *bundle, "--json", str(events)]) == 0
-    assert json.loads(capsys.readouterr().out) == {**line, "level": 2, "change": "set", "reason": "set by a person"}
-    assert run(["autonomy", "score", "--policies", str(ARTICLE), str(events)]) == 2
-    assert "autonomy_levels" in capsys.readouterr().err
-    events.write_text("{}\n")
-    assert run(["autonomy", "score", *bundle, "--json", str(events)]) == 2
-    assert capsys.readouterr().out == ""

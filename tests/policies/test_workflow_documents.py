@@ -209,12 +209,12 @@ def test_check_and_draw_find_subworkflows_in_the_same_folder(
     for name, text in {"outer": OUTER, "inner": INNER, "broken": "name: [", "same": OUTER}.items():
         (tmp_path / f"{name}.yaml").write_text(text)
     outer = str(tmp_path / "outer.yaml")
-    assert run(["workflow", "check", outer]) == 0
+    assert run(["policy", "check", outer]) == 0
     assert capsys.readouterr().out == "ok: outer, 11 steps, started by outer.begins\n"
     assert run(["workflow", "simulate", "--draw", outer]) == 0
     assert capsys.readouterr().out.startswith("flowchart TD\n")
     (tmp_path / "inner.yaml").unlink()
-    assert run(["workflow", "check", "--json", outer]) == 1
+    assert run(["policy", "check", "--json", outer]) == 1
     answer = json.loads(capsys.readouterr().out)
     assert [(fault["line"], fault["message"]) for fault in answer["faults"]] == [(7, "there is no workflow `inner`")]
 
@@ -226,8 +226,8 @@ def test_what_is_no_workflow_is_unusable_input(tmp_path: Path, capsys: pytest.Ca
     captured = capsys.readouterr()
     assert json.loads(captured.out)["ok"] is False
     assert "this is not a workflow; give a file with `name`, `trigger` and `steps`" in captured.err
-    assert run(["workflow", "check", str(tmp_path)]) == 2
-    assert run(["workflow", "check", str(tmp_path / "none.yaml")]) == 2
+    assert run(["workflow", "simulate", "--draw", str(tmp_path)]) == 2
+    assert run(["policy", "check", str(tmp_path / "none.yaml")]) == 2
 
 
 def test_the_examples_of_the_guide_are_sound() -> None:

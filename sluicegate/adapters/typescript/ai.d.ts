@@ -22,8 +22,6 @@ export interface GateOptions<Name extends PropertyKey> {
   onError?: (error: unknown) => void;
   fields?: CallOptions["fields"];
   client?: Client;
-  /** @deprecated The former name of `client`. */
-  door?: Client;
 }
 
 /**

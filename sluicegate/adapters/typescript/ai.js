@@ -51,7 +51,9 @@ function gateInPlace(tools, name) {
 
 export function gated(group, tools, options = {}) {
   const { runId, topics = {}, ungated = [], workers = [], enforces = {}, waitSec = Infinity, signal } = options;
-  const { client = options.door ?? new Client(), onError = console.error } = options;
+  // If this removed option were ignored, the tools would run as the agent in the environment, under its policy.
+  if (options.door) throw new ClientError("settings", "the option `door` no longer exists; rename it to `client`");
+  const { client = new Client(), onError = console.error } = options;
   if (!runId) throw new ClientError("settings", "give `runId`, the id of the conversation");
   const fields = { correlation_id: runId, ...options.fields };
   const names = Object.keys(tools).filter((name) => !ungated.includes(name));

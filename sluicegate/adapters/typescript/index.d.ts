@@ -135,6 +135,3 @@ export function ok(status: Status): boolean;
 export function textOf(status: Status): string;
 /** For the model: a text instead of an error, whose own text names hosts and limits. */
 export function messageOf(error: unknown): string;
-
-/** The former names. */
-export { Client as Door, ClientError as DoorError, type ClientOptions as DoorOptions };

@@ -306,5 +306,3 @@ function encoded(value) {
     throw new ClientError("not_json", `not JSON (${error.message}); use objects, arrays, strings, numbers and booleans`);
   }
 }
-
-export { Client as Door, ClientError as DoorError }; // their former names

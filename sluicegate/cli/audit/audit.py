@@ -30,7 +30,6 @@ def job(
     proof: Annotated[Path | None, Option(metavar="FILE", help="Write the job's proof into this new file.")] = None,
     payload: Annotated[bool, Option("--payload", help="With --proof: add the payload, in clear.")] = False,
     agent: Annotated[str, Option(help="With --proof: whose job, if several agents used the id.")] = "",
-    evidence: Annotated[Path | None, Option(hidden=True)] = None,  # the former name of --proof
     log: Annotated[
         Path | None, Option(metavar="FILE", help="With --proof: read a file of `verify --copy` instead of Kafka.")
     ] = None,
@@ -45,8 +44,8 @@ def job(
     without Kafka and without a secret. Exit code 1: there is no event about the job.
     """
     out = Output(as_json)
-    if (file := proof or evidence) is not None:
-        write_proof(out, job, file, agent, log, with_payload=payload)
+    if proof is not None:
+        write_proof(out, job, proof, agent, log, with_payload=payload)
         return
     if payload:
         raise BadInput("--payload goes with --proof; to see a payload, use `sluicegate approvals show`")

@@ -14,7 +14,7 @@ from sluicegate.cli.configuration import load_settings, resolve_actor
 from sluicegate.cli.jobs.runs import control_run, format_run_id
 from sluicegate.cli.options import AsAgent, JsonOption, ReasonOption, WaitOption
 from sluicegate.cli.output import Output
-from sluicegate.cli.policy.loading import check_workflows, errors_as_json, load_workflow, read_text_file
+from sluicegate.cli.policy.loading import errors_as_json, load_workflow, read_text_file
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.safe_text import escape_line
 
@@ -112,9 +112,6 @@ def simulate(
     out.print_json({"outcome": simulation.outcome, "steps": simulation.steps})
     out.print_table(("at_sec", "step", "event"), [(step.at_sec, step.step, step.event) for step in simulation.steps])
     out.say(f"{escape_line(definition.name)}: {simulation.outcome}")
-
-
-app.command("check", hidden=True)(check_workflows)
 
 
 def parse_payload(text: str) -> dict[str, Any]:

@@ -22,7 +22,6 @@ LINES_SHOWN: Final = 20
 def archive(
     to: Annotated[Path | None, Option(metavar="FOLDER", help="The folder. Default: the setting `archive_dir`.")] = None,
     check: Annotated[bool, Option("--check", help="Also compare the archive with Kafka, record by record.")] = False,
-    since: Annotated[str, Option(hidden=True)] = "",
     as_json: JsonOption = False,
 ) -> None:
     """Copy new records from Kafka into the archive.
@@ -32,8 +31,6 @@ def archive(
     checkpoints cover the archive, too, so `verify` finds a change in that part, and --check in the rest. Exit code 1:
     records were lost before this run, or differ from Kafka's. 2: a file of the archive is damaged.
     """
-    if since:
-        raise BadInput("the archive has no hash of its own any more; use `sluicegate verify --against CHECKPOINT`")
     out = Output(as_json)
     settings = load_settings()
     folder = to or settings.archive_path.parent

@@ -14,7 +14,6 @@ from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import AsOperator, JsonOption, PreferOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.cli.policy.acknowledgements import print_refusals
-from sluicegate.schemas import former_names
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.formatting import format_time
 from sluicegate.schemas.safe_text import escape_line
@@ -29,10 +28,9 @@ ROLES: Final = ("agent", "worker", "reviewer", "tickets", "operator", "auditor",
 
 
 def _parse_role(text: str) -> str:
-    role = former_names.SERVICES.get(text, text)
-    if role not in ROLES:
+    if text not in ROLES:
         raise typer.BadParameter(f"`{text}` is no role; use one of {', '.join(ROLES)}")
-    return role
+    return text
 
 
 RoleArgument = Annotated[

@@ -8,7 +8,6 @@ import typer
 from typer import Argument, Option
 
 from sluicegate.cli.configuration import load_settings
-from sluicegate.schemas import former_names
 from sluicegate.streams.contract.services import SERVICES
 
 _NAMES: Final = ", ".join(SERVICES)
@@ -29,5 +28,6 @@ def run(
     """
     from sluicegate.processors.run import run_processor
 
-    (name, *others), settings = [former_names.SERVICES.get(name, name) for name in names], load_settings()
+    name, *others = names
+    settings = load_settings()
     raise typer.Exit(run_processor(name, settings, instance or settings.instance("0"), others))

@@ -22,7 +22,6 @@ from sluicegate.cli.operate.background import (
 )
 from sluicegate.cli.options import AsOperator, JsonOption, PreferOption
 from sluicegate.cli.output import Output
-from sluicegate.schemas import former_names
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.services import SHARED_PROCESSES, STARTED_LATER
 from sluicegate.streams.keys.logins import API_LOGIN, OPERATOR
@@ -152,7 +151,6 @@ def _parse_instances(text: str) -> tuple[str, int]:
     from sluicegate.infra.supervisor import PROCESSORS
 
     name, _, number = text.partition("=")
-    name = former_names.SERVICES.get(name, name)
     names = [each for each in PROCESSORS if each != "projector"]
     if name == "projector" and number != "1":
         raise BadInput("only one `projector` can run, because only one process can open the embedded store")
@@ -232,7 +230,6 @@ def _print_all_ready(out: Output, prepared: PreparedTenant, supervisor: Supervis
         "api": api_url,
         "schema_registry": registry_url,
         "clickhouse": clickhouse_url,
-        "door": api_url,  # the former name of this field, kept for existing scripts
         "processes": {
             f"{state.name}.{state.instance}": {"pid": state.pid, "health_port": state.health_port, "log": state.log}
             for state in supervisor.status()

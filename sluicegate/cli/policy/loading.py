@@ -5,15 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING
 
 import typer
-from typer import Argument
 
 from sluicegate.admin.policy_folder import quote_path, resolve_policy_folder
 from sluicegate.cli import output
 from sluicegate.cli.configuration import load_settings
-from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.files.faults import reject_ineffective_keys
@@ -126,11 +124,8 @@ def print_fault(out: Output, fault: Fault) -> None:
     out.say(f"    fix: {escape_line(fault.fix)}")
 
 
-def check_workflows(
-    files: Annotated[list[Path], Argument(metavar="FILE...", help="Files of workflows.")],
-    as_json: JsonOption = False,
-) -> None:
-    """Check workflows: the same as `sluicegate policy check FILE...`."""
+def check_workflows(files: Sequence[Path], as_json: bool) -> None:
+    """Check files of workflows for `sluicegate policy check`, and print the result."""
     out = Output(as_json)
     with errors_as_json(out):
         workflows = _read_workflows(files)

@@ -1,4 +1,4 @@
-"""The commands that need only policies and files: check, explain, and older spellings of their parts.
+"""The commands that need only policies and files: `check`, `explain` and `schema`.
 
 With ``--json`` stdout holds exactly one object, whatever happens; everything else goes to stderr. Exit code 0: done,
 whatever the decision. 1: there are faults, or a case fails. 2: the input is unusable.
@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
-from typer import Argument, Option
+from typer import Option
 
 from sluicegate.admin.policy_folder import format_folder_argument, is_built_in
 from sluicegate.cli import output
@@ -142,32 +142,6 @@ def run_case_files(paths: Sequence[Path], bundle: Bundle) -> tuple[list[dict[str
     return results, ()
 
 
-def run_cases(
-    folder: Annotated[Path, Argument(help="A folder of policies with a folder `cases`.")],
-    as_json: JsonOption = False,
-) -> None:
-    """Run and print every test case of the policies, as `sluicegate policy check` does. Exit code 1: one fails."""
-    from sluicegate.policies.parsing.faults import PolicyFaults
-
-    out = Output(as_json)
-    with errors_as_json(out):
-        if not (folder / CASES_FOLDER).is_dir():
-            raise BadInput(f"no folder `{folder / CASES_FOLDER}`; put cases there, in files of YAML")
-        bundle, _ = load_policy(out, [folder])
-        results, faults = run_case_files([folder], bundle)
-        if faults:
-            raise PolicyFaults(faults)
-    for result in results:
-        print_case(out, result)
-    failed = sum(not result["ok"] for result in results)
-    counts = {"ok": not failed, "passed": len(results) - failed, "failed": failed}
-    out.print_json({**counts, "policy_snapshot": bundle.snapshot_name, "cases": results})
-    took_ms = sum(result["duration_ms"] for result in results)
-    out.say(f"{counts['passed']} passed, {failed} failed in {took_ms:.1f} ms, by {bundle.snapshot_name}")
-    if failed:
-        raise typer.Exit(output.NEGATIVE)
-
-
 def explain(
     policies: PoliciesOption = None,
     intent: Annotated[Path | None, Option(metavar="FILE", help="Explain the decision on this intent.")] = None,
@@ -184,12 +158,17 @@ def explain(
 ) -> None:
     """Explain what the policies decide on an intent, or on a worker's output. Needs no Kafka.
 
+    An output is reviewed by the rules of `output-policy.yaml` among the policies, or else by the shipped rules. An
+    output that is not JSON or cannot be scanned is held (QUARANTINE). With --output, --json prints `job_id` (null),
+    `output_safety_decision`, `original_fields_redacted`, `redaction_details`, `policy_snapshot`, and `document`, which
+    is null for a held output.
+
     Exit code 0: done, whatever the decision; 1: the output would be held.
     """
     if (intent is None) == (returned is None):
         raise BadInput("give either --intent FILE or --output FILE")
     if returned is not None:
-        review(returned, policies, topic, audience, as_json)
+        _explain_output(returned, policies, topic, audience, as_json)
     if intent is None:
         return
     out = Output(as_json)
@@ -213,20 +192,8 @@ def explain(
     print_explanation(out, intent_document, explanation)
 
 
-def review(
-    file: Annotated[Path, Argument(metavar="FILE", help="The output: JSON as a worker returns it.")],
-    policies: PoliciesOption = None,
-    topic: TopicOption = "",
-    audience: AudienceOption = "customer",
-    as_json: JsonOption = False,
-) -> None:
-    """Explain what is released of an output: the same as `sluicegate policy explain --output FILE`.
-
-    The rules are those of `output-policy.yaml` among the policies, or else the shipped ones. An output that is not JSON
-    or cannot be scanned is QUARANTINE. Exit code 0: ALLOW or REDACT. 1: QUARANTINE. With --json: `job_id` (null),
-    `output_safety_decision`, `original_fields_redacted`, `redaction_details`, `policy_snapshot`, and `document`, which
-    is null for QUARANTINE.
-    """
+def _explain_output(file: Path, policies: list[Path] | None, topic: str, audience: str, as_json: bool) -> None:
+    """Print what output review would release of the output in a file."""
     out = Output(as_json)
     with errors_as_json(out):
         audience_name = _parse_audience(audience)
@@ -286,69 +253,6 @@ def _print_review(out: Output, result: Review, snapshot: str) -> None:
         out.print_table(("field", "reason", "action"), rows)
     if result.document is not None:
         out.say(to_json(_review_to_dict(result, snapshot)["document"]))
-
-
-def draw(
-    jobs: Annotated[Path, Argument(metavar="JOBS", help="Finished jobs, one JSON object a line.")],
-    key: Annotated[str, Option(help="The epoch's key in hex.", show_default=False)],
-    policies: PoliciesOption = None,
-    as_json: JsonOption = False,
-) -> None:
-    """Show for each job how likely it is to be sampled, and whether it is."""
-    from sluicegate.policies.snapshot.subject import build_audit_subject
-    from sluicegate.policies.trust.histories import read_jobs
-    from sluicegate.policies.trust.sampling import is_drawn
-
-    out = Output(as_json)
-    secret = _parse_hex_key(key)
-    _, policy = load_policy(out, policies)
-    terms = policy.audit
-    if terms is None:
-        raise BadInput("the policies have no `audit`; give a document with it with --policies")
-    rows = []
-    for job, facts in read_jobs(str(jobs), read_text_file(jobs)):
-        subject = build_audit_subject(policy, job, facts)
-        inclusion = terms.inclusion(job.topic, frozenset(subject.risk_tags), subject.facts)
-        sampled = is_drawn(secret, job.agent_id, job.job_id, inclusion.probability)
-        queue = terms.choose_queue(policy.get_action(job.topic).category) if sampled else None
-        fields = {"job_id": job.job_id, "stratum": inclusion.stratum, "probability": float(inclusion.probability)}
-        out.print_json({**fields, "mandatory": inclusion.mandatory, "drawn": sampled, "queue": queue})
-        cells = (
-            "mandatory" if inclusion.mandatory else str(inclusion.probability),
-            "drawn" if sampled else "not drawn",
-        )
-        rows.append((escape_line(job.job_id), inclusion.stratum, *cells, queue))
-    out.print_table(("job", "stratum", "probability", "drawn", "queue"), rows, "no jobs")
-
-
-def _parse_hex_key(text: str) -> bytes:
-    try:
-        key = bytes.fromhex(text)
-    except ValueError:
-        key = b""
-    if not key:
-        raise BadInput("--key is not in hex; give the epoch's key as hex digits")
-    return key
-
-
-def score(
-    events: Annotated[Path, Argument(metavar="EVENTS", help="A history, one JSON object a line.")],
-    policies: PoliciesOption = None,
-    as_json: JsonOption = False,
-) -> None:
-    """Show every change of level that a history of events causes, in order."""
-    from sluicegate.policies.trust.histories import read_events, replay_events
-
-    out = Output(as_json)
-    _, policy = load_policy(out, policies)
-    if policy.autonomy is None:
-        raise BadInput("the policies have no `autonomy_levels`; give a document with them with --policies")
-    rows = []
-    for event, change in replay_events(policy.autonomy, read_events(str(events), read_text_file(events))):
-        fields = {"at": event.at, "agent_id": event.agent_id, "level": change.level, "change": change.change}
-        out.print_json({**fields, "reason": change.reason})
-        rows.append((event.at, escape_line(event.agent_id), change.level, change.change, change.reason))
-    out.print_table(("at", "agent", "level", "change", "reason"), rows, "no level changes")
 
 
 def schema(*, as_json: JsonOption = False) -> None:

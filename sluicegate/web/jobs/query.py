@@ -26,8 +26,6 @@ CHOICES: Final[Mapping[str, Mapping[str, str]]] = {
         "waited": N_("Longest wait"),
     },
 }
-_OLD_STATES: Final = {"held": "paused", "granted": "queued"}
-"""The former names of states, which links from earlier versions still use."""
 TEXT_PARAMS: Final = ("words", "agent", "topic", "conversation", "rule", "reviewer")
 PARAM_NAMES: Final = (*TEXT_PARAMS, *CHOICES, "amount_above", "day", "from", "to", "after")
 _AMOUNT: Final = re.compile(r"(-?(?:\d{1,15}|[1-9]\d{0,2}(?:[., ]\d{3}){1,4}))(?:[.,](\d{1,2}))?", re.ASCII)
@@ -37,8 +35,6 @@ _CURSOR: Final = re.compile(r"(-?\d+(?:\.\d+)?(?:e[+-]\d+)?)_(\d{1,15})_(\d{1,15
 
 def parse_query(params: Mapping[str, str]) -> JobQuery:
     """Parse non-empty query parameters. A day is taken in the user's time zone. Raises BadInput."""
-    if params.get("outcome") in _OLD_STATES:
-        params = {**params, "outcome": _OLD_STATES[params["outcome"]]}
     for name, text in params.items():
         allowed = CHOICES.get(name, (text,))
         if name not in PARAM_NAMES:  # a filter that is ignored would give a wrong answer

@@ -2,14 +2,6 @@
 {{- $ports := dict "keys" 7443 "projector" 7444 "web" 8443 "api" 8444 }}
 {{- $prefixes := dict "keys" "keys" "projector" "audit" "web" "web" "api" "api" }}
 
-{{- /* Values under the former name of a role count for the new one. */}}
-{{- range $old, $new := dict "door" "api" "watch" "timers" }}
-  {{- if hasKey $.Values.roles $old }}
-    {{- $_ := set $.Values.roles $new (mergeOverwrite (get $.Values.roles $new | default dict) (get $.Values.roles $old)) }}
-    {{- $_ := unset $.Values.roles $old }}
-  {{- end }}
-{{- end }}
-
 {{- range $role, $own := .Values.roles }}
 {{- $v := mergeOverwrite (deepCopy $.Values.defaults) $own }}
 {{- if $v.replicas }}
