@@ -155,7 +155,8 @@ def test_a_file_without_usable_cases_fails_the_check(workspace: PolicyWorkspace)
     workspace.write("p/cases/bills.yaml", CASES.replace("expect", "expects"))
     assert len(workspace.json("check", "p", code=1)[0]["faults"]) == 4
     assert run(["policy", "check", "p"]) == 1
-    assert "bills.yaml:4:5: error: unknown key `expects`; did you mean `expect`?" in workspace.capsys.readouterr().out
+    out = workspace.capsys.readouterr().out
+    assert "bills.yaml:4:5: error: unknown key `expects`\n    expects\n    fix: did you mean `expect`?" in out
 
 
 def test_a_broken_bundle_is_not_tested(workspace: PolicyWorkspace) -> None:
