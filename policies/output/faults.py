@@ -3,7 +3,7 @@
 A misspelt class, an invalid pattern or an unreachable rule would silently weaken output review. For example,
 `detect: {crad: quarantine}` would never hold a card number. These checks report such mistakes before publication.
 
-    >>> from sluicegate.schemas.files.reading import read_source
+    >>> from sluicegate.files.reading import read_source
     >>> source = read_source("output-policy.yaml", b"default: {detect: {crad: quarantine}}")
     >>> check_output_policy(source, source.root.to_plain())
     >>> [fault.message for fault in source.faults]

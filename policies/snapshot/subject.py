@@ -182,11 +182,3 @@ def build_subject_from_file(
         overrides=overrides,
         session=Session(**intent.session.model_dump()),
     )
-
-
-def build_audit_subject(policy: CompiledPolicy, job: IntentDocument, overrides: Mapping[str, FactValue]) -> Subject:
-    """Return the subject of a finished job, for its audit. Missing computed facts are false or 0."""
-    computed: dict[str, FactValue] = dict.fromkeys(COMPUTED_FACTS, 0)
-    computed.update({name: False for name, value in COMPUTED_FACTS.items() if value.__class__ is bool})
-    computed.update({window.name: 0 for window in policy.windows})
-    return build_subject_from_file(policy, job, overrides, computed=computed)

@@ -29,7 +29,7 @@ RELAYED_TRACEPARENT: Final = ContextVar("traceparent", default="")
 LOGGER: Final = logging.getLogger("sluicegate.adapters")
 
 
-class Request(NamedTuple):
+class JobRequest(NamedTuple):
     """A request about a job. ``retry_factor`` multiplies the client's time for retries."""
 
     method: str
@@ -38,13 +38,16 @@ class Request(NamedTuple):
     retry_factor: float = 1
 
 
-Lifecycle = Generator[Request | Status, Any, Status]
+Lifecycle = Generator[JobRequest | Status, Any, Status]
 """It yields a request to send, or a permission to run."""
 
 
-def build_job_request(job_id: str, method: str, suffix: str = "", retry_factor: float = 1, **params: Any) -> Request:
+def build_job_request(job_id: str, method: str, suffix: str = "", retry_factor: float = 1, **params: Any) -> JobRequest:
     """Build a request about a job that exists."""
-    return Request(method, f"/v1/jobs/{quote(job_id, safe='')}{suffix}", params, retry_factor)
+    segment = quote(job_id, safe="")
+    if segment in (".", ".."):  # httpx2 would resolve these as in a file path, and so call another route
+        segment = segment.replace(".", "%2E")
+    return JobRequest(method, f"/v1/jobs/{segment}{suffix}", params, retry_factor)
 
 
 class _OpenCalls:
@@ -72,7 +75,7 @@ class _Output(NamedTuple):
     """A tool's output: its original value, the request that reports it as JSON, and what it raised."""
 
     value: Any
-    report: Request
+    report: JobRequest
     error: Exception | None
     is_lost: bool = False
     """Whether the value could not be described, so that the report has only a note."""
@@ -145,7 +148,7 @@ def obtain_permission(
             body = submission | start_params | {"job_id": job_id, "wait_sec": budget.compute_wait_sec()}
             if types is not None:
                 body["payload_types"] = types if len(json.dumps(types)) <= TYPES_CHARS_MAX else OPAQUE
-            status = yield Request("POST", "/v1/jobs", body)
+            status = yield JobRequest("POST", "/v1/jobs", body)
         while wait_sec := budget.compute_wait_sec(status):
             status = yield build_job_request(status.job_id, "POST", "/start", wait_sec=wait_sec, **resume_params)
     except (Exception, GeneratorExit):
@@ -186,7 +189,7 @@ def run_lifecycle(permitting: Lifecycle, budget: WaitBudget, enforces: Collectio
     return dataclasses.replace(status, output=value, error=output.error, permitted_here=is_permitted)
 
 
-def _withdraw_cancelled(job_id: str, claim: str) -> Generator[Request, Any, None]:
+def _withdraw_cancelled(job_id: str, claim: str) -> Generator[JobRequest, Any, None]:
     try:
         yield build_job_request(job_id, "DELETE", retry_factor=0)
     except Refused as error:
@@ -226,7 +229,7 @@ def _restore_arguments(permission: Status) -> Any:
     return restore(permission.payload, encode_arguments(original)[0], original, is_output=False)
 
 
-def _run(permission: Status, enforces: Collection[str]) -> Generator[Request | Status, Any, _Output]:
+def _run(permission: Status, enforces: Collection[str]) -> Generator[JobRequest | Status, Any, _Output]:
     job_id = permission.job_id
     if names := ", ".join(find_unenforced(permission.constraints, enforces)):
         LOGGER.warning("job `%s` has not run; if its tool keeps %s, say so with `enforces`", job_id, names)
@@ -253,7 +256,7 @@ def _run(permission: Status, enforces: Collection[str]) -> Generator[Request | S
     return _build_output(job_id, value)
 
 
-def _send_report(job_id: str, report: Request) -> Lifecycle:
+def _send_report(job_id: str, report: JobRequest) -> Lifecycle:
     status: Status
     try:
         try:

@@ -16,8 +16,8 @@ import yaml
 from sluicegate.policies.documents.models import AutonomyDocument
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.trust.autonomy import AutonomyTerms, EProcess
-from sluicegate.policies.trust.histories import read_events, replay_events
 from tests.support.effort import scale_tries
+from tests.support.policies.histories import read_events, replay_events
 from tests.support.project_sources import CORPUS
 
 CASES = yaml.safe_load((CORPUS / "autonomy.yaml").read_text())["cases"]

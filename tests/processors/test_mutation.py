@@ -44,7 +44,6 @@ NO_PART_OF_JUDGING: Final = {
         "path_problem",
         "suggest_window_fix",
         "schema_problem",
-        "build_audit_subject",
         "build_subject_from_file",
     ),
 }

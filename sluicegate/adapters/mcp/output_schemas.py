@@ -1,7 +1,7 @@
 """Whether a result that review has changed still fits its tool's `outputSchema`. Pure.
 
 A client discards a result that violates the schema. The server's own result was valid, so only the changes are
-checked. That needs no validator, which the light install does not have.
+checked. That needs no validator, which an install without extras lacks.
 """
 
 from __future__ import annotations

@@ -47,7 +47,7 @@ JOB_TOPICS: Final = ("job.decisions", "job.starts", "job.outputs", "job.results"
 
 
 @dataclass
-class Job:
+class LoadJob:
     """When it was submitted; after how many seconds its agent had the decision and the result; what went wrong."""
 
     job_id: str
@@ -77,7 +77,7 @@ class Load:
         self._plain = Producer({**cluster.connection, "enable.idempotence": True}, logger=LOGGER)
         self.ended_until = 0.0
         """All jobs that began by then have ended."""
-        self.jobs: list[Job] = []
+        self.jobs: list[LoadJob] = []
         self._delivered: list[tuple[float, float]] = []
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
@@ -87,7 +87,7 @@ class Load:
         for partition, agent in itertools.cycle(enumerate(self._agents)):
             if self._stop.wait(1 / self._jobs_per_sec):
                 return
-            job = Job(f"job-{len(self.jobs)}", time.monotonic())
+            job = LoadJob(f"job-{len(self.jobs)}", time.monotonic())
             self.jobs.append(job)
             caller = self._clients[partition] if self._clients and not len(self.jobs) % API_EVERY else agent
             job.is_by_api = caller is not agent
@@ -171,7 +171,7 @@ def _connect(settings: Settings, agent_id: str) -> Client:
     return Client(f"http://127.0.0.1:{settings.api_port}", token, retry_sec=JOB_SEC_MAX)
 
 
-def _follow(caller: Agent | Client, reviewer: Reviewer | None, job: Job) -> None:
+def _follow(caller: Agent | Client, reviewer: Reviewer | None, job: LoadJob) -> None:
     """With a reviewer, the job has a topic that waits for approval."""
     topic = "job.report.read" if reviewer is None else HELD_TOPIC
     payload = {"report": job.job_id, "number": 0, "returns": "clean", "review_choice": ""}
@@ -193,7 +193,7 @@ def _follow(caller: Agent | Client, reviewer: Reviewer | None, job: Job) -> None
     job.result_sec = time.monotonic() - job.began
 
 
-def _approve(reviewer: Reviewer | None, job: Job) -> None:
+def _approve(reviewer: Reviewer | None, job: LoadJob) -> None:
     if reviewer is not None:
         (request,) = until(lambda: [one for one in reviewer.requests() if one.job_id == job.job_id], str, JOB_SEC_MAX)
         answer = reviewer.approve(request.request_id, "fine", timeout_sec=JOB_SEC_MAX)

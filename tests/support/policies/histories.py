@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Annotated, Any, Final
 
 from pydantic import AfterValidator, AwareDatetime, Field, TypeAdapter, model_validator
@@ -11,7 +11,8 @@ from pydantic import AfterValidator, AwareDatetime, Field, TypeAdapter, model_va
 from sluicegate.files.models import InvalidValue, StrictModel, validate_source
 from sluicegate.files.reading import read_lines
 from sluicegate.policies.parsing.faults import PolicyFaults
-from sluicegate.policies.rules.evaluate import FactValue
+from sluicegate.policies.rules.evaluate import FactValue, Subject
+from sluicegate.policies.rules.facts import COMPUTED_FACTS
 from sluicegate.policies.rules.intents import BoundedName, IntentDocument, extract_facts
 from sluicegate.policies.trust.autonomy import (
     AutonomyTerms,
@@ -117,3 +118,11 @@ def replay_events(terms: AutonomyTerms, events: list[EventLine]) -> Iterator[tup
         trust_event = TrustEvent(parse_micros(event.at), event.event, event.level or 0)
         for change in terms.apply_event(score, trust_event, job):
             yield event, change
+
+
+def build_audit_subject(policy: CompiledPolicy, job: IntentDocument, overrides: Mapping[str, FactValue]) -> Subject:
+    """Return the subject of a finished job, for its audit. Missing computed facts are false or 0."""
+    computed: dict[str, FactValue] = dict.fromkeys(COMPUTED_FACTS, 0)
+    computed.update({name: False for name, value in COMPUTED_FACTS.items() if value.__class__ is bool})
+    computed.update({window.name: 0 for window in policy.windows})
+    return build_subject_from_file(policy, job, overrides, computed=computed)
