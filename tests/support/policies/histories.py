@@ -14,6 +14,8 @@ from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.rules.evaluate import FactValue, Subject
 from sluicegate.policies.rules.facts import COMPUTED_FACTS
 from sluicegate.policies.rules.intents import BoundedName, IntentDocument, extract_facts
+from sluicegate.policies.snapshot.compile import CompiledPolicy
+from sluicegate.policies.snapshot.subject import build_subject_from_file
 from sluicegate.policies.trust.autonomy import (
     AutonomyTerms,
     LevelTransition,
