@@ -27,7 +27,8 @@ def list_own_imports(source: str) -> set[str]:
     statements = set()
     for node in ast.walk(parsed(source)):
         if isinstance(node, ast.ImportFrom):
-            statements |= {f"from {node.module} import {alias.name}" for alias in node.names}
+            statements.add(f"import {node.module}")
+            statements |= {f"from {node.module} import {alias.name}" for alias in node.names if alias.name != "*"}
         elif isinstance(node, ast.Import):
             statements |= {f"import {alias.name}" for alias in node.names}
     return {statement for statement in statements if statement.split()[1].partition(".")[0] in OWN_PACKAGES}
