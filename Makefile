@@ -13,7 +13,7 @@ unexport PYTHONDONTWRITEBYTECODE
 SHA256SUM = $(if $(shell sha256sum --version 2>/dev/null | grep GNU),sha256sum,shasum -a 256)
 
 .DEFAULT_GOAL := help
-.PHONY: docs help install install-dev demo play browser node test test-core test-system test-adapters coverage test-page test-platform tools check bench campaign lock
+.PHONY: docs help install install-dev demo play browser node test test-core test-slow test-system test-adapters coverage test-page test-platform tools check bench campaign lock
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -72,10 +72,13 @@ TESTS := $(BIN)/python -m pytest --numprocesses=2 --dist=loadfile --no-loadscope
 OWN_TARGETS := --ignore=tests/adapters --ignore=tests/web/browser --ignore=tests/infra/platform
 
 test: $(DEV_STAMP) ## the quick tests; they need only Python (TEST_FLAGS="-k word" chooses some)
-	$(TESTS) tests $(OWN_TARGETS) -m 'not system' $(TEST_FLAGS)
+	$(TESTS) tests $(OWN_TARGETS) -m 'not system and not slow' $(TEST_FLAGS)
 
 test-core: $(DEV_STAMP) ## those of them that need no Kafka
-	$(TESTS) tests $(OWN_TARGETS) -m 'not system and not kafka' $(TEST_FLAGS)
+	$(TESTS) tests $(OWN_TARGETS) -m 'not system and not slow and not kafka' $(TEST_FLAGS)
+
+test-slow: $(DEV_STAMP) ## single parts against a real Kafka, ClickHouse or sandbox, and the exhaustive checks
+	$(TESTS) tests $(OWN_TARGETS) -m 'slow and not system' $(TEST_FLAGS)
 
 test-system: $(DEV_STAMP) ## whole tenants as processes: `up`, the demo, the documents' commands, crashes
 	$(TESTS) tests $(OWN_TARGETS) -m system $(TEST_FLAGS)
@@ -83,8 +86,8 @@ test-system: $(DEV_STAMP) ## whole tenants as processes: `up`, the demo, the doc
 test-adapters: $(DEV_STAMP) node ## the adapters, each with its real framework; needs Node.js
 	$(TESTS) tests/adapters $(TEST_FLAGS)
 
-coverage: $(DEV_STAMP) ## `make test` with a report of the lines that it does not run, also in build/coverage
-	$(MAKE) test TEST_FLAGS="--cov --cov-report=term --cov-report=html:build/coverage $(TEST_FLAGS)"
+coverage: $(DEV_STAMP) ## the lines that neither `make test` nor `make test-slow` runs, also in build/coverage
+	$(TESTS) tests $(OWN_TARGETS) -m 'not system' --cov --cov-report=term --cov-report=html:build/coverage $(TEST_FLAGS)
 
 # One process: all files share one browser and one `make play`.
 test-page: $(DEV_STAMP) browser ## the web UI in Chromium (SLUICEGATE_PICTURES=FOLDER keeps pictures of it)

@@ -34,6 +34,8 @@ __all__ = [
 ]
 
 CAMPAIGN_TEST_SEC_MAX = 4 * 3_600
+SLOW_FIXTURES = frozenset({"broker", "clickhouse_dsn", "any_isolation", "sandboxed", "unsandboxed"})
+"""The fixtures that start Kafka, ClickHouse or a handler's sandbox."""
 OBJECTS_BETWEEN_COLLECTIONS = 50_000
 """With Python's 700, the garbage collector takes a quarter of a test process's time."""
 
@@ -63,10 +65,16 @@ def _collected_garbage() -> Iterator[None]:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leave the long tests out unless they were asked for.
+    """Mark the tests that start a server as `slow`, and leave the campaign out unless it was asked for.
 
     Tests with a broker mostly wait and the others use the CPU, so interleaving them keeps all test processes busy.
     """
+    for item in items:
+        starts_server = item.get_closest_marker("kafka") or SLOW_FIXTURES.intersection(
+            getattr(item, "fixturenames", ())
+        )
+        if starts_server and not item.get_closest_marker("quick"):
+            item.add_marker(pytest.mark.slow)
     if config.getoption("--clickhouse"):
         items[:] = [item for item in items if "clickhouse_dsn" in getattr(item, "fixturenames", ())]
     if config.getoption("--campaign"):

@@ -22,7 +22,7 @@ jobs:
       fail-fast: false
       matrix:
         python: ["3.11", "3.12", "3.13"]
-        targets: [test, test-system]
+        targets: [test, test-slow, test-system]
         include:
           - { python: "3.11", targets: check docs }
           - { python: "3.11", targets: test-adapters }
@@ -82,4 +82,5 @@ jobs:
         with:
           python-version: "3.13"
       - run: make test TEST_FLAGS="-k 'without_linux or test_policies or test_schemas or test_testing_kit'"
+      - run: make test-slow TEST_FLAGS="-k 'without_linux or test_policies or test_schemas'"
       - run: make test-system TEST_FLAGS="-k 'without_linux or test_tutorial'"

@@ -24,6 +24,8 @@ from sluicegate.infra.embedded import ensure_tenant
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.settings import Settings
 
+pytestmark = pytest.mark.slow
+
 
 def run(folder: Path, *args: str, **variables: str) -> subprocess.CompletedProcess[str]:
     command, environment = [sys.executable, "-m", "sluicegate.cli.main", *args], os.environ | variables

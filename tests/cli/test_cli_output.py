@@ -123,6 +123,7 @@ def test_an_unknown_command_is_unusable_input(tmp_path: Path) -> None:
     assert call("frobnicate", cwd=tmp_path).returncode == 2
 
 
+@pytest.mark.slow
 def test_no_colour_when_not_on_a_terminal(tmp_path: Path) -> None:
     """Nothing that is piped holds an escape sequence or a closing line for people at a terminal."""
     from sluicegate.admin.policy_folder import get_built_in_folder

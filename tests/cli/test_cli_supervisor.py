@@ -21,6 +21,9 @@ from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.settings import Settings, settings_to_env
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
+
 CHILD = """
 import json, os, pathlib, signal, sys, time
 

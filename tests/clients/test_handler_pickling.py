@@ -25,6 +25,8 @@ from sluicegate.worker.handlers import Handlers
 from sluicegate.worker.runtime import Worker
 from tests.support.handlers.handler_world import make_call_message
 
+pytestmark = pytest.mark.slow
+
 
 def value_of(handler: Callable[[Call], Any], payload: Any = None) -> bytes:
     """What a handler returns from a zygote of its own."""

@@ -20,6 +20,9 @@ from sluicegate.worker.handler.frames import (
 )
 from tests.support.handlers.handler_world import HandlerWorld
 
+pytestmark = pytest.mark.slow
+
+
 LIMIT = EnforcedLimits(budget={"max_affected_rows": 200})
 
 

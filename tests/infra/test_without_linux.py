@@ -17,6 +17,9 @@ from tests.support.waiting import until
 from tests.support.watchdog_programs import BEGIN, HANDLED, READY
 from tests.support.without_linux import environment_without_linux
 
+pytestmark = pytest.mark.slow
+
+
 IMPORT_ALL = """
 import importlib, os, time
 assert not hasattr(os, "memfd_create") and not hasattr(time, "CLOCK_BOOTTIME") and not os.path.exists("/proc/self")

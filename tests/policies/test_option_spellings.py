@@ -67,6 +67,7 @@ def iter_spellings(entry: ProgramEntry) -> Iterator[tuple[list[str], list[str]]]
         yield [flag, name, value], [flag + name[1] + value]
 
 
+@pytest.mark.slow
 @each_entry
 def test_joined_options_mean_what_separate_ones_mean(entry: ProgramEntry) -> None:
     """Clusters, attached values and `--name=value`. Only an ambiguous word may count as more serious."""

@@ -89,6 +89,7 @@ def _names(documents: dict[str, Any], path: tuple[Any, ...]) -> set[str]:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [15, pytest.param(400, marks=pytest.mark.campaign)])
 @pytest.mark.parametrize("folder", FOLDERS, ids=lambda path: path.name)
 def test_every_random_edit_of_a_shipped_bundle_is_named(folder: Path, count: int) -> None:
@@ -136,6 +137,7 @@ def _as_written(bundle: Bundle) -> Bundle:
     return parse_documents(dict(bundle.documents))
 
 
+@pytest.mark.slow
 def test_swapping_the_bundles_swaps_additions_and_removals() -> None:
     """Random pairs and the shipped bundles: what is added one way is removed the other way."""
     rng = random.Random(5)

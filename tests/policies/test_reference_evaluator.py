@@ -89,6 +89,7 @@ EXPECTED: Final = (
 )
 
 
+@pytest.mark.slow
 def test_a_second_evaluator_agrees_on_random_pairs() -> None:
     """On 2,000 pairs both give the same decision, rules, constraints, absent facts and observed judgement."""
     shown = agree(81, SHORT_PAIRS)

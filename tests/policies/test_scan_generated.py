@@ -23,6 +23,7 @@ def test_at_most_one_password_in_a_hundred_leaks() -> None:
     assert Counter(trial.has_leaked for trial in trials)[True] <= len(trials) // 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("view", VIEWS)
 def test_a_password_that_looks_like_syntax_is_found_in_every_format(view: str) -> None:
     """These start like a placeholder or a call, or contain what usually ends a value."""

@@ -15,6 +15,9 @@ from tests.bench.dirty_documents import ENCODINGS
 from tests.bench.honest.large import LARGE
 from tests.support.growth import scales_linearly
 
+pytestmark = pytest.mark.slow
+
+
 DETECTORS = Detectors.build()
 CARD = "4111111111111111"
 

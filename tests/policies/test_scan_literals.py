@@ -153,6 +153,7 @@ def test_honest_text_is_left_alone(text: str) -> None:
     assert {name: rest for name, view in VIEWS.items() if (rest := leaves(view(text))) != view(text)} == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("template", SETTINGS)
 def test_a_password_that_is_written_out_does_not_leave(template: str) -> None:
     """Whatever it looks like, and wherever its name stands."""

@@ -91,6 +91,7 @@ def test_no_secret_is_left_when_a_file_is_printed(run_dir: Path) -> None:
             assert [part for part in parts if part[-16:] in released] == [], (reader, name)
 
 
+@pytest.mark.slow
 def test_no_secret_is_left_when_a_file_is_encoded(run_dir: Path) -> None:
     """The key store and a backup count as a whole."""
     with closing(sqlite3.connect(run_dir / "keystore.db")) as store:

@@ -25,6 +25,9 @@ from sluicegate.policies.calls.shell import read_shell
 from sluicegate.policies.documents.calls import ProgramsDocument
 from tests.support.effort import scale_tries
 
+pytestmark = pytest.mark.slow
+
+
 STUBS: Final = ("p0", "p1", "p2", "p3")
 """`p0` fails, and the others succeed."""
 KNOWLEDGE: Final = Knowledge(

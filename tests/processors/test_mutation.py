@@ -19,6 +19,9 @@ import yaml
 from tests.support.mutation import BASELINE, BROKEN, KILLED, SURVIVED, TIMED_OUT, Mutant, mutants_of, task_of
 from tests.support.project_sources import ROOT
 
+pytestmark = pytest.mark.slow
+
+
 SUPPORT: Final = ROOT / "tests" / "support"
 POLICIES: Final = ROOT / "policies"
 PACKAGE: Final = "sluicegate.policies"

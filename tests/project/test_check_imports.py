@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from scripts.check_imports import find_unresolved, list_own_imports
+
+pytestmark = pytest.mark.slow
 
 
 def test_pyright_reports_a_missing_module_and_a_missing_name() -> None:

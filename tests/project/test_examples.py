@@ -10,6 +10,9 @@ import pytest
 
 from tests.support.example_programs import EXAMPLES, run_example
 
+pytestmark = pytest.mark.slow
+
+
 NO_PROGRAMS: Final = {"__init__.py", "local.py", "play.py"}
 PROGRAMS: Final = sorted(path.name for path in EXAMPLES.glob("*.py") if path.name not in NO_PROGRAMS)
 

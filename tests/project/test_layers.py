@@ -15,6 +15,9 @@ import pytest
 
 from tests.support.project_sources import ROOT, eager_imports, module_of, parsed, reached
 
+pytestmark = pytest.mark.slow
+
+
 ENGINES: Final = frozenset({"quixstreams", "rocksdict", "faust", "mode", "aiokafka"})
 STORES: Final = frozenset({"clickhouse_connect", "chdb"})
 SERVICES: Final = frozenset({"confluent_kafka"}) | ENGINES | STORES

@@ -22,6 +22,9 @@ from packaging.requirements import Requirement
 from sluicegate.schemas.events import EVENT_TYPES
 from tests.support.project_sources import NAMESPACE, ROOT, module_of, package_folders, pyproject, reached
 
+pytestmark = pytest.mark.slow
+
+
 NOT_SHIPPED: Final = ("infra/deploy/", "sluicegate/adapters/typescript/", "__pycache__/")
 LOCK: Final = (ROOT / "requirements.lock").read_text()
 COPIED: Final = ("pyproject.toml", "README.md", "LICENSE")

@@ -91,6 +91,7 @@ def find_class_gaps(path: str, shown: Any) -> Iterator[str]:
         yield from (f"Attributes lacks `{name}`" for name in fields if name not in described)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", [path for path in ENTRIES if path not in ERRORS])
 def test_a_public_name_is_documented(path: str) -> None:
     """Arguments with their units, the return value, the errors that it raises itself, and an example."""

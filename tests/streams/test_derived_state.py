@@ -176,6 +176,7 @@ def shortened(count: int, path: Path) -> None:
     os.truncate(path, max(0, path.stat().st_size - count))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", [*FILE_DAMAGES, *(partial(shortened, count) for count in (40, 80, 120))])
 def test_a_state_store_never_claims_an_offset_whose_writes_it_has_lost(tmp_path: Path, damage: Damage) -> None:
     """RocksDB opens without a word if its manifest is shortened. The gate would forget jobs, and grant them again."""

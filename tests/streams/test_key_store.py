@@ -283,6 +283,7 @@ def path_seeds(root: bytes, digits: str) -> set[bytes]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, *[pytest.param(seed, marks=pytest.mark.campaign) for seed in range(2, 150)]])
 def test_a_kill_at_any_moment_loses_no_key_and_undoes_no_erasure(store: KeyStore, path: Path, seed: int) -> None:
     """Erased keys stay erased and are not on the disk. Other keys are unchanged, and the file is intact."""

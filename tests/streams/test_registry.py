@@ -19,6 +19,8 @@ from sluicegate.schemas.events import Intent
 from sluicegate.streams.contract.registry import FileRegistry, ServerRegistry, get_registry
 from tests.support.worlds.world import World
 
+pytestmark = pytest.mark.slow
+
 
 class Server:
     """A registry in memory: registers a schema once, gives it back by id."""

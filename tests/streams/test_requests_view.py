@@ -100,6 +100,7 @@ class ComparedDesk(DeskMachine):
         assert rows == {name: (entry.outcome or "", entry.by) for name, entry in entries.items()}
 
 
+@pytest.mark.slow
 def test_the_view_agrees_with_the_desk_whatever_people_do() -> None:
     """Queues, deadlines, claims, verdicts, second reviews, breaks and delegations."""
     assert CLOSED_RETENTION_MS == RESOLVED_RETENTION_MS

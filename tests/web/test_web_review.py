@@ -267,6 +267,7 @@ def test_only_small_still_raster_images_are_images() -> None:
     assert [other for other in others if parse_image(other)] == []
 
 
+@pytest.mark.slow
 def test_an_image_is_as_secret_as_its_payload(web_ui: WebUi) -> None:
     """Somebody without a key gets none, and no cache keeps it."""
     text = web_ui.browser("ken").get(f"/requests/{refund(web_ui, 2, rich(1))}").text

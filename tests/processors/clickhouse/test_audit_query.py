@@ -20,6 +20,9 @@ from sluicegate.schemas.errors import BadInput, Unavailable
 from tests.support.fixtures.clickhouse import embedded_store, project, record, rows, sample
 from tests.support.servers.clickhouse_server import running_server
 
+pytestmark = pytest.mark.slow
+
+
 ANSWERED: Final = {
     "select 1; ": [[1]],
     "SELECT type, count() AS n FROM events GROUP BY type ORDER BY type": [["Decision", 2], ["Intent", 1]],

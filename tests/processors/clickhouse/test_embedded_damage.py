@@ -13,6 +13,8 @@ from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.errors import DamagedState
 from tests.support.crashes.damage import Damage, deleted, emptied, garbage, truncated
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def intact(tmp_path_factory: pytest.TempPathFactory) -> Path:

@@ -19,6 +19,9 @@ from sluicegate.streams.contract.topics import TOPICS
 from tests.support.fixtures.clickhouse import SECRET, embedded_store, project, record, rows, sample
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
+
 TABLE_NAMES: Final = """
     acknowledged approval_requests attempt_ended attempt_opened closed commands dead_letters decisions ended
     grant_refused granted grants held incidents intents lapsed noted outputs progressed refused repeated

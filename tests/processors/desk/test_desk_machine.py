@@ -8,6 +8,7 @@ from hypothesis.stateful import run_state_machine_as_test
 from tests.support.worlds.desk_machine import DeskMachine, machine_settings
 
 
+@pytest.mark.slow
 def test_the_desks_invariants_hold_in_every_order() -> None:
     """Each request is resolved once, by enough different people. Limits, cooldowns, exclusions and deadlines hold."""
     run_state_machine_as_test(DeskMachine, settings=machine_settings(25, 30))

@@ -226,6 +226,7 @@ def test_an_agent_that_has_learned_nothing_is_in_cold_start_and_says_so() -> Non
     assert decision.features
 
 
+@pytest.mark.slow
 def test_a_strange_refund_is_held_after_the_cold_start_and_verify_recomputes_it() -> None:
     """300 results teach what is usual; a hundredfold amount is not."""
     world = World(files(anomaly=ANOMALY))

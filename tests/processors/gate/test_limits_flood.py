@@ -99,6 +99,7 @@ def test_the_others_are_on_every_partition() -> None:
     assert {choose_partition(name.encode(), 3) for name in OTHERS} == {0, 1, 2}
 
 
+@pytest.mark.slow
 def test_others_are_judged_as_without_the_flood(world: World, limits: dict[str, int]) -> None:
     """Every field of every decision and the number of grants and requests, as in a world without the flooder."""
     quiet = run(limits, flooded=False)
@@ -146,6 +147,7 @@ def test_what_is_refused_leaves_no_entry(world: World, limits: dict[str, int]) -
     assert sum(len(value) for value in entries.values()) < 2_000 * (len(taken) + 1)
 
 
+@pytest.mark.slow
 def test_the_log_of_a_flood_verifies(world: World) -> None:
     """It is recomputed from the log, refusals and all."""
     assert world.verify().faults == []

@@ -81,6 +81,7 @@ def learned(world: World) -> LearnedBaseline:
     return learn_baseline(world.records(), CODEC)
 
 
+@pytest.mark.slow
 def test_an_agent_that_is_new_is_judged_by_the_baseline_of_all(world: World, learned: LearnedBaseline) -> None:
     """Its first strange intent is held, the score says that it is pooled, and verify recomputes it."""
     assert score(pay(world, "before", "reader", unusual_payment())) == (0.0, "cold_start")

@@ -72,6 +72,7 @@ def test_nothing_is_written_while_nothing_happens(log: SignedLog) -> None:
     assert_one_history(log)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arrival", ["never", "at once", "after its successor's"])
 @pytest.mark.parametrize("fatal_write", range(1, 7))
 def test_a_projector_that_dies_in_any_write_leaves_no_fork(

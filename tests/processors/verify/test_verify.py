@@ -86,6 +86,7 @@ def test_the_untouched_log_is_clean(world: World) -> None:
     assert report.recomputed["Decision"] == 3
 
 
+@pytest.mark.slow
 def test_every_altered_field_is_found(world: World) -> None:
     """One field of one record, for every field of every class on every topic that steps write."""
     checked = 0
@@ -183,6 +184,7 @@ def test_a_forged_snapshot_is_a_fault_until_a_gate_has_refused_it(world: World) 
 DAY_MS: Final = 24 * 3_600_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("topic", ["job.decisions", "job.results", "approval.events"])
 @pytest.mark.parametrize("moved_ms", [-DAY_MS, DAY_MS])
 def test_a_moved_append_time_is_found(world: World, topic: str, moved_ms: int) -> None:

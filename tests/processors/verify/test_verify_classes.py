@@ -47,6 +47,7 @@ def places(world: World, records: list[Record]) -> set[Position]:
     return {(fault.topic, fault.partition, fault.offset) for fault in world.verify(records).faults}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CLASSES)
 def test_an_altered_event_is_named(specimens: dict[str, Specimen], name: str) -> None:
     """Alter the first field that is specific to the class. `verify` must report that exact position."""

@@ -33,6 +33,9 @@ from tests.support.worlds.proven_approvals import build_files as build_wire_file
 from tests.support.worlds.tree_world import KEY, SignedLog
 from tests.support.worlds.world import CODEC, PEOPLE, World
 
+pytestmark = pytest.mark.slow
+
+
 Changes = Sequence[tuple[type | tuple[type, ...], dict[str, Any]]]
 ENDS: Final = (ev.Resolved, ev.Resolution)
 AUDIT_ALL: Final = {"audit-policy.yaml": "audit: { sampling: { rate: 1.0, strategy: uniform }, due_sec: 60 }"}

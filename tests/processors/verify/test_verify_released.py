@@ -6,6 +6,7 @@ import subprocess
 from pathlib import Path
 
 import msgspec
+import pytest
 
 from sluicegate.schemas.catalogue import list_released
 from sluicegate.schemas.events import EVENT_TYPES
@@ -55,6 +56,7 @@ def test_this_version_can_record_its_logs(tmp_path: Path) -> None:
     assert encrypted.without_key["Decision"] > 5
 
 
+@pytest.mark.slow
 def test_a_next_version_verifies_them(tmp_path: Path) -> None:
     """It would have found a secret that 0.3.0 let pass, and says so."""
     command: list[Path | str] = [

@@ -91,6 +91,7 @@ def compared(
     audit_store.close()
 
 
+@pytest.mark.slow
 def test_an_untouched_audit_store_matches_the_log(compared: Compared, monkeypatch: pytest.MonkeyPatch) -> None:
     """Every record has a row in `events` and, if it is readable, one in its class's table.
 

@@ -87,6 +87,13 @@ class FoldedDesk:
         self._index = index
         self._fold, self._version = DeskFold(), 0
         self._changed = threading.Condition()
+        self._is_closed = False
+
+    def close(self) -> None:
+        """Wake whoever waits for a change, as the real view does."""
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify_all()
 
     def apply(self, *events: Event) -> None:
         """Apply events to the fold and the index."""
@@ -201,7 +208,7 @@ class FoldedDesk:
 
     def await_change(self, since: int, timeout_sec: float) -> int:
         with self._changed:
-            self._changed.wait_for(lambda: self._version > since, timeout_sec)
+            self._changed.wait_for(lambda: self._version > since or self._is_closed, timeout_sec)
             return self._version
 
     def requests(self, queue: str | None = None, *, reader: str | None = None) -> list[Request]:
@@ -376,6 +383,7 @@ class WebUi:
 
     def close(self) -> None:
         """End the thread that waits for changes."""
+        self.desk.close()  # first, or every test would wait a second for that thread
         self.changes.close()
         self.index.close()
         self.sender.close()
