@@ -54,7 +54,9 @@ class Instance:
     def _start(self) -> None:
         self._ready_file.unlink(missing_ok=True)
         environment = {**os.environ, **self._tenant.tenant.environment, "CRASH_FILE": str(self.crash_file)}
-        self._process = ForkedProcess("crash_api", ("run", "api", "--instance", self._name), environment, self._log)
+        self._process = ForkedProcess(
+            "tests.support.crashes.crash_api", ("run", "api", "--instance", self._name), environment, self._log
+        )
 
     def wait_until_ready(self) -> None:
         def is_ready() -> bool:

@@ -78,7 +78,7 @@ class Process:
 
     def __init__(self, settings: Settings, name: str, instance: str, kind: str = "") -> None:
         self.name, self.instance, self.label = name, instance, f"{name}.{instance}"
-        self._module = "crash_process" if kind else "sluicegate.cli.main"
+        self._module = "tests.support.crashes.crash_process" if kind else "sluicegate.cli.main"
         self._arguments = (*([kind] if kind else ["run", name]), "--instance", instance)
         self._environment = {**os.environ, **settings_to_env(settings)}
         self._ready_file = get_ready_path(settings.run_dir, name, instance)
