@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import math
-import threading
 from decimal import Decimal
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from sluicegate.schemas.errors import BadInput
+from sluicegate.worker.handler import budget
 from sluicegate.worker.handler.budget import Ledger, to_json_number
 from sluicegate.worker.handler.call import BudgetExceeded
+from tests.support.races import Race
 
 
 def test_a_spend_says_what_is_left() -> None:
@@ -92,26 +94,18 @@ def test_an_unknown_name_is_not_an_unlimited_budget(name: str) -> None:
         Ledger({"max_amount_usd": 100}).spend(name, 1)
 
 
-def test_threads_cannot_spend_the_same_twice() -> None:
-    """Spends from several threads together never exceed the limit."""
-    ledger = Ledger({"max_affected_rows": 1_000})
-    taken = []
-
-    def spend() -> None:
-        for _ in range(500):
-            try:
-                ledger.spend("max_affected_rows", 1)
-            except BudgetExceeded:
-                return
-            taken.append(1)
-
-    threads = [threading.Thread(target=spend) for _ in range(4)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    assert len(taken) == 1_000
-    assert ledger.get_remaining("max_affected_rows") == 0
+def test_threads_cannot_spend_the_same_twice(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A spend that arrives between another thread's check and its deduction is checked against the new remainder."""
+    ledger, race = Ledger({"max_affected_rows": 100}), Race()
+    monkeypatch.setattr(ledger, "_lock", race.watch(ledger._lock))
+    monkeypatch.setattr(budget, "_EXACT", SimpleNamespace(subtract=race.pause_before(budget._EXACT.subtract)))
+    first, second = race.run(
+        lambda: ledger.spend("max_affected_rows", 60), lambda: ledger.spend("max_affected_rows", 60)
+    )
+    assert first.result() == 40
+    with pytest.raises(BudgetExceeded, match="allows 40 more, not 60"):
+        second.result()
+    assert ledger.get_remaining("max_affected_rows") == 40
 
 
 @pytest.mark.parametrize(("amount", "expected"), [("60", 60), ("0.1", 0.1), ("1E+308", 10**308), ("0", 0)])
