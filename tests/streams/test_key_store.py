@@ -9,18 +9,19 @@ import sqlite3
 import stat
 import subprocess
 import sys
-import threading
 import time
+from contextlib import AbstractContextManager
 from pathlib import Path
 
 import pytest
 
 from sluicegate.schemas.errors import BadInput, InvariantBroken, KeyErased, SealingError, Unavailable
-from sluicegate.schemas.key_ids import job_digits, job_key, quarantine_key
+from sluicegate.schemas.key_ids import CLASSES, job_digits, job_key, quarantine_key
 from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.streams.keys import store as key_store
 from sluicegate.streams.keys.request import ErasedUnit
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
+from tests.support.races import Race
 
 OCTOBER_MS, NOVEMBER_MS = 1_792_000_000_000, 1_795_000_000_000
 WHY = ("asked to by the customer", "operator/omar")
@@ -329,40 +330,70 @@ def test_an_erasure_is_seen_by_other_processes_at_their_next_call(store: KeyStor
     assert store.leaf(key_of("k"))
 
 
-def test_processes_that_begin_at_once_agree_on_a_key(path: Path) -> None:
-    """One process creates the file and the unit. With two seeds for one unit, one process's data would be lost."""
-    program = "print(store.leaf(sys.argv[2], create=True).hex())"
-    actual: list[str] = []
-    threads = [threading.Thread(target=lambda: actual.append(run(program, path, key_of("j")))) for _ in range(4)]
-    for thread in threads:
-        thread.start()
-    for item in threads:
-        item.join()
-    assert len(actual) == 4
-    assert len(set(actual)) == 1
+@pytest.mark.parametrize("transactions_before", [0, 1], ids=["the tables", "the unit"])
+def test_processes_that_begin_at_once_agree_on_a_key(
+    store: KeyStore, path: Path, monkeypatch: pytest.MonkeyPatch, transactions_before: int
+) -> None:
+    """Another process creates the tables or the unit just after this process has found them missing.
+
+    With two seeds for one unit, one process's data would be lost.
+    """
+    transaction = store._file.transaction
+    begun: list[sqlite3.Connection] = []
+    keys_of_other: list[str] = []
+
+    def let_other_go_first(connection: sqlite3.Connection) -> AbstractContextManager[None]:
+        if len(begun) == transactions_before:
+            keys_of_other.append(run("print(store.leaf(sys.argv[2], create=True).hex())", path, key_of("j")).strip())
+        begun.append(connection)
+        return transaction(connection)
+
+    monkeypatch.setattr(store._file, "transaction", let_other_go_first)
+    key = store.leaf(key_of("j"), create=True)
+    assert keys_of_other == [key.hex()]
+    assert len(seeds_in(path)) == len(CLASSES)
 
 
-def test_threads_share_a_store(store: KeyStore) -> None:
-    """Readers and erasers in one process: each key is whole or erased, nothing else is raised."""
-    store.leaf(key_of("keep"), create=True)
-    actual: list[bytes] = []
-    raised: list[Exception] = []
+@pytest.fixture
+def race(store: KeyStore, monkeypatch: pytest.MonkeyPatch) -> Race:
+    """A race for the lock of a store that has the keys of one month."""
+    store.leaf(key_of("j"), create=True)
+    race = Race()
+    monkeypatch.setattr(store, "_lock", race.watch(store._lock))
+    return race
 
-    def work(number: int) -> None:
-        try:
-            for item in range(20):
-                store.erase_job("t", "support", f"{number}-{item}", *WHY)
-                actual.append(store.leaf(key_of("keep")))
-        except Exception as error:  # noqa: BLE001  # whatever it is, the test shows it
-            raised.append(error)
 
-    threads = [threading.Thread(target=work, args=(number,)) for number in range(4)]
-    for thread in threads:
-        thread.start()
-    for item in threads:
-        item.join()
-    assert raised == []
-    assert set(actual) == {store.leaf(key_of("keep"))}
+def test_a_thread_never_sees_half_an_erasure(store: KeyStore, race: Race, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Threads share one connection. A reader inside the eraser's transaction would report the key as lost."""
+    monkeypatch.setattr(store, "_record_erasure", race.pause_before(store._record_erasure))
+    erasure, read = race.run(lambda: store.erase_job("t", "support", "j", *WHY), lambda: store.leaf(key_of("j")))
+    assert erasure.exception() is None
+    with pytest.raises(KeyErased):
+        read.result()
+
+
+def test_two_threads_can_erase_at_once(store: KeyStore, race: Race, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Both erasures are recorded, and other jobs keep their keys."""
+    kept = store.leaf(key_of("keep"))
+    monkeypatch.setattr(store, "_record_erasure", race.pause_before(store._record_erasure))
+    first, second = race.run(
+        lambda: store.erase_job("t", "support", "j", *WHY), lambda: store.erase_job("t", "support", "k", *WHY)
+    )
+    assert (first.exception(), second.exception()) == (None, None)
+    assert {erasure.job_digits for erasure in store.erasures("t")} == {job_digits("j"), job_digits("k")}
+    assert store.leaf(key_of("keep")) == kept
+
+
+def test_a_reading_thread_does_not_cache_a_key_that_is_being_erased(
+    store: KeyStore, race: Race, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """If the erasure ran between reading a seed and caching it, the store would go on issuing the erased key."""
+    store.close()  # empties the cache, so that the reader has to read the file
+    monkeypatch.setattr(store._wrapping, "unwrap", race.pause_before(store._wrapping.unwrap))
+    read, erasure = race.run(lambda: store.leaf(key_of("j")), lambda: store.erase_job("t", "support", "j", *WHY))
+    assert (read.exception(), erasure.exception()) == (None, None)
+    with pytest.raises(KeyErased):
+        store.leaf(key_of("j"))
 
 
 def test_a_forked_process_opens_the_file_anew(store: KeyStore) -> None:

@@ -17,6 +17,7 @@ import pytest
 from sluicegate.processors.keys import service as key_service
 from sluicegate.processors.keys.service import KeyService, NonceCache
 from sluicegate.schemas.errors import BadInput, KeyErased, SealingError, Unavailable
+from sluicegate.schemas.events import KeysMade
 from sluicegate.schemas.key_ids import job_key, quarantine_key
 from sluicegate.streams.keys import keyrings as key_client
 from sluicegate.streams.keys.client import KeyClient, read_endpoint
@@ -32,6 +33,7 @@ from sluicegate.streams.keys.request import (
     sign_request,
 )
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
+from tests.support.races import Race
 from tests.support.servers.key_service import (
     KEN,
     MONITOR,
@@ -313,7 +315,7 @@ def test_an_answer_that_holds_no_key_is_an_error(world: KeyServiceWorld, monkeyp
 
 
 def test_concurrent_clients_get_the_right_keys(world: KeyServiceWorld) -> None:
-    """The service's threads share the store, and the month's keys are created once."""
+    """Each of many clients that ask together gets the key of its own job."""
     actual: dict[str, bytes] = {}
 
     def ask(job: str) -> None:
@@ -325,6 +327,21 @@ def test_concurrent_clients_get_the_right_keys(world: KeyServiceWorld) -> None:
     for item in threads:
         item.join()
     assert actual == {f"j{number}": world.store.leaf(key_of(f"j{number}")) for number in range(16)}
+
+
+def test_concurrent_first_requests_of_a_month_log_its_keys_once(
+    world: KeyServiceWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The second request arrives when the month's keys are in the store, but not yet in the log."""
+    race, manager = Race(), world.manager
+    monkeypatch.setattr(manager, "_lock", race.watch(manager._lock))
+    monkeypatch.setattr(world.log, "write", race.pause_before(world.log.write))
+    first, second = race.run(
+        lambda: world.keyring(SUPPORT, may_create=True).leaf_to_seal(key_of("j")),
+        lambda: world.keyring(SUPPORT, may_create=True).leaf_to_seal(key_of("k")),
+    )
+    assert (first.result(), second.result()) == (world.store.leaf(key_of("j")), world.store.leaf(key_of("k")))
+    assert [type(event) for event in world.log._events] == [KeysMade]
 
 
 SERVICE = """

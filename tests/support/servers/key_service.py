@@ -58,8 +58,9 @@ class KeyServiceWorld:
         self.carried: dict[str, set[str]] = {}
         self.ahead_ms = 0
         self.log = MemoryKeyLog([])
+        self.manager = KeyManager(self.store, self.log, TENANT, b"m" * 32)
         self.answers = KeyResponder(
-            KeyManager(self.store, self.log, TENANT, b"m" * 32),
+            self.manager,
             TENANT,
             VERIFIERS.get,
             lambda request_id, person_id: (request_id, person_id) in self.viewed,
