@@ -346,11 +346,17 @@ def test_a_call_whose_output_does_not_fit_into_the_log_has_not_failed(api_world:
 
 
 def test_agents_take_turns_with_their_large_outputs(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An agent with many reports delays another by only one review. A repeated report is reviewed once."""
-    reviewed = []
+    """An agent with many reports delays another by only one review. A repeated report is reviewed once.
+
+    Reviews never overlap, because they share one pipe, from which an agent could read another agent's result.
+    """
+    reviewed, in_progress, overlapping = [], set[bytes](), list[bytes]()
 
     async def note(_: object, request: bytes) -> bytes:
-        await asyncio.sleep(0)
+        overlapping.extend(in_progress)
+        in_progress.add(request)
+        await asyncio.sleep(0)  # lets every other review begin that is not waiting for a lock
+        in_progress.remove(request)
         reviewed.append(request[-2:])
         return msgspec.msgpack.encode(Review(decision="ALLOW", rule=""))
 
@@ -362,6 +368,7 @@ def test_agents_take_turns_with_their_large_outputs(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(large_review.ReviewProcess, "_exchange", note)
     asyncio.run(report_all())
     assert reviewed == b"a1 b1 a2 a3".split()
+    assert overlapping == []
 
 
 def test_a_workers_review_of_its_own_output_counts_for_nothing() -> None:

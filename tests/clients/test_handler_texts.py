@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import fcntl
 import json
+import os
 import struct
+from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
 
 from sluicegate.grants.decision import EnforcedLimits
+from sluicegate.worker.handler.call import Channel
 from sluicegate.worker.handler.frames import (
     FRAME_BYTES_MAX,
     BadFrame,
@@ -15,10 +20,12 @@ from sluicegate.worker.handler.frames import (
     Note,
     Returned,
     Spend,
+    SpendResponse,
     decode_message,
     encode_frame,
 )
 from tests.support.handlers.handler_world import HandlerWorld
+from tests.support.races import Race
 
 LIMIT = EnforcedLimits(budget={"max_affected_rows": 200})
 
@@ -147,6 +154,55 @@ def test_a_handler_that_exceeds_its_budget_fails(sandboxed: HandlerWorld) -> Non
 def test_a_raced_budget_is_spent_once(any_isolation: HandlerWorld, name: str) -> None:
     """Four concurrent spenders together get the budget exactly once."""
     assert any_isolation.run(name, limits=LIMIT).value == 200
+
+
+ACCEPTED, REFUSED = SpendResponse(remaining="50"), SpendResponse(refused="only 50 are left", exceeded=True)
+
+
+@pytest.fixture
+def channel() -> Iterator[Channel]:
+    """A handler's channel whose pipe holds the worker's responses to two spends: `ACCEPTED`, then `REFUSED`."""
+    request_read, request_write = os.pipe()
+    response_read, response_write = os.pipe()
+    os.write(response_write, encode_frame(ACCEPTED) + encode_frame(REFUSED))
+    with closing(Channel(request_write, response_read)) as channel:
+        yield channel
+    for descriptor in (request_read, request_write, response_read, response_write):
+        os.close(descriptor)
+
+
+def test_a_thread_cannot_take_the_response_to_another_spend(channel: Channel, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the thread whose spend was refused would go ahead. Counting the accepted spends does not show that."""
+    race = Race()
+    monkeypatch.setattr(channel, "_thread_lock", race.watch(channel._thread_lock))
+    monkeypatch.setattr(channel, "receive", race.pause_before(channel.receive))
+    first, second = race.run(lambda: channel.spend("rows", "150"), lambda: channel.spend("rows", "200"))
+    assert (first.result(), second.result()) == (ACCEPTED, REFUSED)
+
+
+def test_a_fork_cannot_take_the_response_to_another_spend(channel: Channel, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A forked process that spends between its parent's request and the response finds the channel locked."""
+    receive, lockf = channel.receive, fcntl.lockf
+    found_locked, exit_codes = 7, list[int]()
+
+    def fork_and_receive() -> bytes:
+        monkeypatch.setattr(channel, "receive", receive)
+        child = os.fork()
+        if child == 0:
+            try:
+                # The parent waits for the child, so the child must report a taken lock instead of waiting for it.
+                monkeypatch.setattr(fcntl, "lockf", lambda fd, operation: lockf(fd, operation | fcntl.LOCK_NB))
+                channel.reset_after_fork()
+                channel.spend("rows", "200")
+            except (BlockingIOError, PermissionError):  # POSIX allows either error for a taken lock
+                os._exit(found_locked)
+            finally:
+                os._exit(0)
+        exit_codes.append(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+        return receive()
+
+    monkeypatch.setattr(channel, "receive", fork_and_receive)
+    assert (channel.spend("rows", "150"), exit_codes) == (ACCEPTED, [found_locked])
 
 
 def test_a_copy_of_the_handler_has_the_same_ledger(sandboxed: HandlerWorld) -> None:

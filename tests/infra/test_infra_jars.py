@@ -4,12 +4,16 @@ import hashlib
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
+from filelock import FileLock
 
+from sluicegate.infra import jars as jars_module
 from sluicegate.infra.jars import LOCK_PATH, JarRefused, ensure_kafka_jars, read_lock
 from sluicegate.infra.java import find_java
 from sluicegate.schemas.errors import Unavailable
+from tests.support.races import Race
 
 COORDINATES = "org.slf4j:slf4j-simple:1.7.36"
 
@@ -50,6 +54,20 @@ def test_two_processes_that_fetch_at_once_both_get_whole_jars(small_lock: Path, 
     assert hashlib.sha256(path.read_bytes()).hexdigest() == read_lock(small_lock)[0].sha256
     assert sum("fetching" in error for _, error in answers) == 1
     assert [path.name for path in path.parent.iterdir() if path.is_dir()] == []
+
+
+def test_a_caller_that_arrives_during_a_download_does_not_download_again(
+    small_lock: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The second caller waits for the file lock, and then finds the jar in the cache."""
+    race = Race()
+    fetch = Mock(wraps=race.pause_before(jars_module._fetch))
+    monkeypatch.setattr(jars_module, "FileLock", lambda path: race.watch(FileLock(path)))
+    monkeypatch.setattr(jars_module, "_fetch", fetch)
+    cache = tmp_path / "cache"
+    first, second = race.run(lambda: ensure_kafka_jars(small_lock, cache), lambda: ensure_kafka_jars(small_lock, cache))
+    assert first.result() == second.result()
+    assert fetch.call_count == 1
 
 
 def test_a_jar_that_is_not_the_locked_one_is_not_used(tmp_path: Path) -> None:

@@ -14,12 +14,14 @@ from typing import Any
 import msgspec
 import pytest
 
+from sluicegate.schemas import codec as codec_module
 from sluicegate.schemas.catalogue import list_versions
-from sluicegate.schemas.codec import MAGIC, Codec
+from sluicegate.schemas.codec import MAGIC, Codec, get_decoder
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.schemas.events import EVENT_TYPES, Event, TimerFired
 from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.contract.registry import FileRegistry, get_registry
+from tests.support.races import Race
 
 NAMES = sorted(EVENT_TYPES)
 CODEC = Codec(get_registry(""))
@@ -98,6 +100,27 @@ def test_threads_may_decode_the_first_event_of_a_type_concurrently() -> None:
             [sys.executable, "-c", FIRST_USES], check=False, input=values, capture_output=True, text=True
         )
         assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_no_thread_decodes_a_type_while_another_prepares_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """This overlap is what crashes msgspec. The test above hits it by chance, and this test forces it."""
+    event = events_of("TimerFired", 1)[0]
+    value, fresh, race = CODEC.encode(event), Codec(FileRegistry()), Race()
+    make_decoder = race.pause_before(msgspec.msgpack.Decoder)
+    steps: list[str] = []
+
+    def prepare(cls: type[Event]) -> object:
+        steps.append("begin")
+        decoder = make_decoder(cls)
+        steps.append("end")
+        return decoder
+
+    get_decoder.cache_clear()
+    monkeypatch.setattr(codec_module, "_DECODER_LOCK", race.watch(codec_module._DECODER_LOCK))
+    monkeypatch.setattr(msgspec.msgpack, "Decoder", prepare)
+    first, second = race.run(lambda: fresh.decode(value), lambda: fresh.decode(value))
+    assert first.result() == second.result() == event
+    assert steps == ["begin", "end", "begin", "end"]
 
 
 @pytest.mark.parametrize("name", NAMES)
