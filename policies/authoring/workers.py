@@ -1,6 +1,7 @@
-"""Check, before anything is granted, that the known workers can enforce the constraints of the rules. Pure.
+"""Find constraints that no worker can enforce, for `sluicegate policy check --workers FILE`.
 
-A worker's manifest is what `Worker.manifest()` gives; a file of them is a list:
+A worker refuses a grant with a constraint that it cannot enforce. This check finds the mistake before the policy is
+published. The file lists one manifest for each worker, as `Worker.manifest()` returns it:
 
     - pool: default
       credentials: ["", read_only, dry_run+read_only]
@@ -8,10 +9,15 @@ A worker's manifest is what `Worker.manifest()` gives; a file of them is a list:
         - topics: job.support.refund
           constraints: { max_amount_usd: argument, max_runtime_sec: worker, path_allowlist: handler }
 
-A job goes to the pool of its action, where a worker runs the first handler that matches its topic. That handler, or
-another worker of the pool with the same topics, must enforce every constraint of the rule. Otherwise the grant would be
-refused, so this check reports an error. Rules that need a tag are checked only against actions that
-carry it, if there are any: an agent that adds the tag to another job only restricts its own job.
+If the rule `refunds` also sets `max_output_bytes`, the check reports:
+
+    no worker enforces `max_output_bytes` of `refunds` for `job.support.refund` in pool `default`
+
+A job goes to the pool of its action, where a worker runs the first handler that matches the job topic. That handler, or
+another worker of the pool with the same topics, must enforce every constraint of the rule.
+
+A rule that requires a risk tag is checked only against the actions with that tag, if there are any. An agent can add
+the tag to another job, but then it only restricts its own job.
 """
 
 from __future__ import annotations
@@ -36,7 +42,7 @@ from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.schemas.ids import AGENT_POOL
 
 STATES_MAX: Final = 100_000
-"""How many states are searched for a topic that several patterns match; above it they count as overlapping."""
+"""How many states `_have_common_topic` searches. If there are more, it assumes that the patterns overlap."""
 SHOWN_MAX: Final = 3
 """How many handlers one fault names."""
 NETWORK: Final = "network_allowlist"
@@ -45,6 +51,7 @@ HARMLESS_FALSE: Final = frozenset({"read_only", "dry_run"})
 
 Enforcer = Literal["worker", "argument", "budget", "handler"]
 Path = tuple[str | int, ...]
+"""The keys and indexes that lead to a value in a YAML file, such as `("rules", 0, "constraints")`."""
 AllowlistCheck = Callable[[Sequence[str]], str | None]
 """Returns what is wrong with a `network_allowlist` for its worker, or None."""
 
@@ -128,8 +135,11 @@ def check_workers(
             path = (*use.path, name)
             if (use.file, path) in reported:
                 continue
-            problem = check_allowlist(value) if name == NETWORK else None
-            fault = (problem, "correct the entry") if problem else _find_enforcement_gap(bundle, use, name, workers)
+            fault: tuple[str, str] | None
+            if name == NETWORK and (problem := check_allowlist(value)):
+                fault = (problem, "correct the entry")
+            else:
+                fault = _find_enforcement_gap(bundle, use, name, workers)
             if fault is not None:
                 reported.add((use.file, path))
                 source.add_fault(path, *fault, at_key=True)
@@ -138,6 +148,7 @@ def check_workers(
 
 
 def _iter_constraint_uses(bundle: Bundle) -> Iterator[_ConstraintUse]:
+    """Yield the constraints of each rule in the layers and autonomy levels, and each use of the default constraints."""
     lists: list[tuple[str, Path, str, list[docs.Rule]]] = [
         (named.file, ("rules",), layer, named.document.rules) for layer, named in bundle.layers.items()
     ]
@@ -159,9 +170,14 @@ def _iter_constraint_uses(bundle: Bundle) -> Iterator[_ConstraintUse]:
 
 def _iter_default_use(bundle: Bundle, name: str, match: Match) -> Iterator[_ConstraintUse]:
     constraints = bundle.settings.default_constraints
-    file = next((file_name for file_name in bundle.documents if docs.get_file_stem(file_name) == "bundle"), None)
+    file = _find_file(bundle, "bundle")
     if constraints and file is not None:
         yield _ConstraintUse(file, ("default_constraints",), name, match, constraints)
+
+
+def _find_file(bundle: Bundle, stem: str) -> str | None:
+    """Return the name of the bundle's file with this stem, such as `actions.yaml` for `actions`."""
+    return next((name for name in bundle.documents if docs.get_file_stem(name) == stem), None)
 
 
 def _find_enforcement_gap(
@@ -169,20 +185,23 @@ def _find_enforcement_gap(
 ) -> tuple[str, str] | None:
     """Return (message, fix) when a handler may get the constraint and no worker can enforce it."""
     kind = bundle.constraint_types[name]
-    lacking: dict[str, None] = {}
+    lacking: dict[str, None] = {}  # used as a set that keeps its order
     for scope in _list_scopes(bundle, use.match):
         candidates = _list_candidates(scope, workers)
         enforcing = [other for other in candidates if _can_enforce(other, name, kind, use.constraints)]
         for candidate in candidates:
+            if candidate in enforcing:
+                continue
             topics = candidate.handler.topics
-            alternatives = (other for other in enforcing if other.worker != candidate.worker)
-            if candidate not in enforcing and not any(
-                _have_common_topic(scope.rule, scope.action, topics, other.handler.topics) for other in alternatives
-            ):
+            alternatives = (other.handler.topics for other in enforcing if other.worker != candidate.worker)
+            has_alternative = any(_have_common_topic(scope.rule, scope.action, topics, other) for other in alternatives)
+            if not has_alternative:
                 lacking[f"`{topics}` in pool `{scope.pool}`"] = None
     if not lacking:
         return None
-    handlers_text = ", ".join(list(lacking)[:SHOWN_MAX]) + (", ..." if len(lacking) > SHOWN_MAX else "")
+    handlers_text = ", ".join(list(lacking)[:SHOWN_MAX])
+    if len(lacking) > SHOWN_MAX:
+        handlers_text += ", ..."
     return f"no worker enforces `{name}` of `{use.name}` for {handlers_text}", _suggest_fix(name, kind, use.constraints)
 
 
@@ -207,26 +226,31 @@ def _can_enforce(candidate: _Candidate, name: str, kind: ConstraintType, constra
         return True
     if not value:
         return False
+    # A flag that is true can also be enforced by credentials with fewer rights, such as the set `dry_run+read_only`.
     enabled = {flag for flag, flag_value in constraints.items() if flag_value is True}
     unhandled = {flag for flag in enabled if enforcers.get(flag) != "handler"}
     return any("+".join(sorted(names)) in candidate.credentials for names in (enabled, unhandled))
 
 
 def _list_scopes(bundle: Bundle, match: Match) -> list[_TopicScope]:
+    """Return the topics that a rule applies to, by action and pool, except for jobs that an agent runs itself."""
     entries = [entry for entry in bundle.actions.actions if not entry.is_only_title]
+    # An action needs at least one tag from each of these sets.
     required_tags = [set(match.risk_tags or ()), *({tag} for tag in match.risk_tags_all or ())]
     tagged_entries = [
         entry for entry in entries if all(not tags or tags & set(entry.risk_tags) for tags in required_tags)
     ]
-    needs_tags = any(required_tags)
+    only_tagged = any(required_tags) and bool(tagged_entries)
+    checked_entries = tagged_entries if only_tagged else entries
     scopes: list[_TopicScope] = []
     for rule in match.topics or ["*"]:
-        for entry in tagged_entries if tagged_entries and needs_tags else entries:
+        for entry in checked_entries:
             for action in entry.topics:
                 if _have_common_topic(rule, action):
-                    scopes.append(_TopicScope(rule, action, _resolve_pool(entries, entry, rule, action)))  # noqa: PERF401
+                    pool = _resolve_pool(entries, entry, rule, action)
+                    scopes.append(_TopicScope(rule, action, pool))
         has_action = any(_covers(action, rule) for entry in entries for action in entry.topics)
-        if not has_action and not (tagged_entries and needs_tags):
+        if not has_action and not only_tagged:
             scopes.append(_TopicScope(rule, "*", DEFAULT_POOL))  # topics without an action
     return [scope for scope in dict.fromkeys(scopes) if scope.pool != AGENT_POOL]
 
@@ -241,7 +265,7 @@ def _resolve_pool(entries: Iterable[docs.ActionEntry], current: docs.ActionEntry
 
 
 def _list_candidates(scope: _TopicScope, workers: Sequence[Manifest]) -> list[_Candidate]:
-    """Return the handlers that may get such a job. Handlers behind a wider one of the same worker never get it."""
+    """Return the handlers that may get a job of this scope. Each worker runs only its first handler that matches."""
     candidates: list[_Candidate] = []
     for number, worker in enumerate(workers):
         if worker.pool != scope.pool:
@@ -249,25 +273,29 @@ def _list_candidates(scope: _TopicScope, workers: Sequence[Manifest]) -> list[_C
         earlier: list[str] = []
         for handler in worker.handles:
             topics = (handler.topics, scope.rule, scope.action)
-            if _have_common_topic(*topics) and not any(
-                _covers(wide, pattern) for wide in earlier for pattern in topics
-            ):
+            is_shadowed = any(_covers(wide, pattern) for wide in earlier for pattern in topics)
+            if not is_shadowed and _have_common_topic(*topics):
                 candidates.append(_Candidate(number, frozenset(worker.credentials), handler))
             earlier.append(handler.topics)
     return candidates
 
 
 def _check_handled(sources: Mapping[str, Source], bundle: Bundle, workers: Sequence[Manifest]) -> None:
-    file = next((file_name for file_name in bundle.documents if docs.get_file_stem(file_name) == "actions"), None)
+    """Add a warning for each topic in `actions.yaml` that no handler in its pool matches."""
+    file = _find_file(bundle, "actions")
+    if file is None:
+        return
     entries = bundle.actions.actions
-    for index, entry in enumerate(entries if file is not None else ()):
-        for number, action in enumerate(() if entry.is_only_title else entry.topics):
+    for index, entry in enumerate(entries):
+        if entry.is_only_title:
+            continue
+        for number, action in enumerate(entry.topics):
             pool = _resolve_pool(entries, entry, action, action)
             if not _list_candidates(_TopicScope(action, action, pool), workers):
                 message = f"no handler in pool `{pool}` handles `{action}`"
                 path = ("actions", index, "topics", number)
                 fix = "register one, or give the action another pool"
-                sources[file or ""].add_fault(path, message, fix, severity="warning")
+                sources[file].add_fault(path, message, fix, severity="warning")
 
 
 def _covers(wide: str, narrow: str) -> bool:
@@ -276,21 +304,32 @@ def _covers(wide: str, narrow: str) -> bool:
 
 
 def _have_common_topic(*patterns: str) -> bool:
-    """Return whether some topic matches all of these patterns: a search over the positions in each."""
+    """Return whether some topic matches all of these patterns.
+
+        >>> _have_common_topic("job.*.refund", "job.support.*")
+        True
+        >>> _have_common_topic("job.*.refund", "job.*.deploy")
+        False
+
+    The search builds such a topic one character at a time. A state holds the position reached in each pattern.
+    """
     pending = [(0,) * len(patterns)]
     seen = set(pending)
     while pending and len(seen) <= STATES_MAX:
         state = pending.pop()
         next_chars = [pattern[position : position + 1] for pattern, position in zip(patterns, state, strict=True)]
-        if not any(next_chars):
+        if not any(next_chars):  # every pattern is at its end
             return True
+        # A `*` may end here without taking another character.
         successors = [
             (*state[:index], state[index] + 1, *state[index + 1 :])
             for index, char in enumerate(next_chars)
             if char == "*"
         ]
-        if all(next_chars) and len({*next_chars} - {"*"}) == 1:
+        # Or all patterns take the same character. A pattern that is at a `*` keeps its position.
+        literal_chars = set(next_chars) - {"*"}
+        if all(next_chars) and len(literal_chars) == 1:
             successors.append(tuple(position + (char != "*") for position, char in zip(state, next_chars, strict=True)))
         pending += [successor for successor in successors if successor not in seen]
         seen.update(successors)
-    return bool(pending)
+    return bool(pending)  # states are left only if the search stopped at `STATES_MAX`

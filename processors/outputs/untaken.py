@@ -1,4 +1,4 @@
-"""Watches the grants that no worker has taken yet, so that a job whose pool has no worker still ends. Pure.
+"""Watches the grants that no worker has taken yet, so that a job whose pool has no worker still ends.
 
 Normally a worker reports that a grant has lapsed. Only the worker can be sure that it has not started the job, so a
 timer must not end the attempt at the grant's start-by time: the worker's `Started` may be in the log and not read yet.
@@ -6,6 +6,13 @@ But Kafka deletes a grant after seven days, and from then on no worker will ever
 
 A timer for each grant would keep a week of jobs in the timer service. Instead, a grant is listed here from its arrival
 until a worker takes it, and each agent has one timer, which is set for the oldest listed grant.
+
+`step.py` uses the list like this:
+
+    watch(ctx, "job-1", "grant-1", give_up_at_ms)   # the gate grants two jobs
+    watch(ctx, "job-2", "grant-2", give_up_at_ms)
+    forget(ctx, "job-1")                            # a worker starts the first job
+    pop_due(ctx)                                    # when the timer fires: [("job-2", "grant-2")]
 """
 
 from __future__ import annotations
@@ -66,8 +73,9 @@ def pop_due(ctx: OutputsContext) -> list[tuple[str, str]]:
 
 
 def _wake_by(ctx: OutputsContext, at_ms: int) -> None:
-    """Make sure that the agent's timer fires no later than this."""
-    if not ctx.state.untaken_check_ms or at_ms < ctx.state.untaken_check_ms:
+    """Make sure that the agent's timer fires no later than ``at_ms``."""
+    has_timer = ctx.state.untaken_check_ms != 0
+    if not has_timer or at_ms < ctx.state.untaken_check_ms:
         ctx.state.untaken_check_ms = at_ms
         ctx.set_timer(TIMER, at_ms)
 

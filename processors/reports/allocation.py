@@ -1,9 +1,19 @@
-"""How to spread the same number of samples so that they estimate the error rate best. Pure.
+"""Suggest sampling rates that estimate the error rate best, without giving reviewers more jobs to audit.
+
+A *stratum* is a group of jobs with one sampling rate, such as the jobs with one risk tag. Suppose that reviewers found
+24 of 48 payments wrong, and none of 48 searches. Of the next 100 samples, most should then be payments:
+
+    >>> deviations = {"payment": compute_deviation(24, 48), "search": compute_deviation(0, 48)}
+    >>> rates = compute_neyman_rates({"payment": 1000, "search": 1000}, deviations, samples=Decimal(100))
+    >>> {stratum: float(round(rate, 3)) for stratum, rate in rates.items()}
+    {'payment': 0.078, 'search': 0.022}
 
 This is Neyman allocation (On the two different aspects of the representative method, 1934): a stratum's sampling rate
 is proportional to the standard deviation of its findings. The error share is estimated as (wrong + 1) / (judged + 2)
-(Laplace), which is never 0, so a stratum without errors keeps some samples. Rates are at most 1; the rest goes to the
-other strata in the same proportion.
+(Laplace), which is never 0, so a stratum without errors keeps some samples. A rate cannot exceed 1. The samples that
+a stratum cannot use go to the other strata in the same proportion.
+
+*Mandatory* jobs are audited whatever the rate is, so they are left out. `audit.py` puts the result in the audit report.
 """
 
 from __future__ import annotations
@@ -24,7 +34,11 @@ _ONE: Final = Decimal(1)
 
 
 class StratumShare(msgspec.Struct, frozen=True, kw_only=True):
-    """One stratum, without its mandatory jobs. ``expected`` is the number of samples in a period like this one."""
+    """One stratum, without its mandatory jobs.
+
+    ``rate`` is the current sampling rate, and ``expected`` is the number of samples that this rate gives in a period
+    like this one. ``suggested`` and ``suggested_expected`` are the same two numbers for the suggested rate.
+    """
 
     stratum: str
     jobs: int
@@ -59,10 +73,17 @@ class Allocation(msgspec.Struct, frozen=True, kw_only=True):
 def compute_current_rates(
     terms: AuditTerms | None, scale: Decimal, finished: Sequence[FinishedJob]
 ) -> dict[str, Decimal]:
-    """Return the current sampling rate of each stratum, by the active policy, or else that of its last job."""
+    """Return the current sampling rate of each stratum.
+
+    The active policy gives the rate. A stratum that the policy does not name gets the rate of its last job.
+    """
     rates: dict[str, Decimal] = {}
     for job in finished:
-        if not job.event.mandatory and (job.event.epoch or job.event.stratum not in rates):
+        if job.event.mandatory:
+            continue
+        # In epoch 0 there is no sampling key, so every job is sampled. That rate of 1 must not replace a real rate.
+        had_sampling_key = job.event.epoch != 0
+        if had_sampling_key or job.event.stratum not in rates:
             rates[job.event.stratum] = job.probability
     if terms is None:
         return dict(sorted(rates.items()))
@@ -103,19 +124,24 @@ def compute_allocation(
 ) -> Allocation:
     """Return the allocation over the strata, without mandatory jobs."""
     optional = [job for job in finished if not job.event.mandatory]
-    jobs, judged, wrong = (dict.fromkeys(sorted({job.event.stratum for job in optional}), 0) for _ in range(3))
+    strata = sorted({job.event.stratum for job in optional})
+    jobs = dict.fromkeys(strata, 0)
+    judged = dict.fromkeys(strata, 0)
+    wrong = dict.fromkeys(strata, 0)
     for job in optional:
         jobs[job.event.stratum] += 1
         judged[job.event.stratum] += job.judged
         wrong[job.event.stratum] += job.wrong
     deviations = {name: compute_deviation(wrong[name], judged[name]) for name in jobs}
     samples = sum((rates[name] * count for name, count in jobs.items()), Decimal(0))
-    exact_rates = compute_neyman_rates(jobs, deviations, samples) if samples else {name: Decimal(0) for name in jobs}
+    exact_rates = dict.fromkeys(strata, Decimal(0))
+    if samples:
+        exact_rates = compute_neyman_rates(jobs, deviations, samples)
     suggested = {name: _round(rate) for name, rate in exact_rates.items()}
     stratified = terms is not None and terms.stratified
-    rate, weights = (
-        _to_policy_values(terms, rates, suggested) if terms is not None and stratified and samples else (None, None)
-    )
+    rate, weights = None, None
+    if terms is not None and stratified and samples:
+        rate, weights = _to_policy_values(terms, rates, suggested)
     return Allocation(
         expected=float(_round(samples)),
         mandatory=len(finished) - len(optional),
@@ -151,7 +177,10 @@ def _to_policy_values(
     base = suggested.get(OTHER_STRATUM) or terms.rate
     if not base:
         return None, None
-    weights = {tag: float(_round(_EXACT.divide(suggested.get(tag, rates[tag]), base))) for tag in sorted(terms.weights)}
+    weights = {}
+    for tag in sorted(terms.weights):
+        tag_rate = suggested.get(tag, rates[tag])  # a tag without jobs in the period keeps its current rate
+        weights[tag] = float(_round(_EXACT.divide(tag_rate, base)))
     return float(terms.rate if terms.normalised else base), weights
 
 

@@ -1,4 +1,18 @@
-"""A whole tenant in memory: the real steps of gate, output review, desk and workflows, with a clock of its own."""
+"""A whole tenant in memory: the real steps of the gate, output review, desk and workflows, with a simulated clock.
+
+Users test their policies with `sluicegate.testing.Gate`, which wraps a `Tenant`. Our own tests use the subclass `World`
+in `tests/support/worlds/world.py`. Both write events, call `run` to let the steps process them, and read the log:
+
+    >>> rules = "rules: [{ id: everything, match: { topics: ['*'] }, decision: allow }]"
+    >>> bundle = bundle_for_tests((("rules.yaml", rules),), agents=("helper",), people=("ken",))
+    >>> tenant = Tenant()
+    >>> tenant.publish(bundle, settings={})
+    >>> tenant.run()
+    >>> [command.kind for _, command in tenant.read_by_type(Command)]
+    ['upgrade', 'activate']
+
+Time passes only in `advance_ms`, which also does the work of the timer service.
+"""
 
 from __future__ import annotations
 
@@ -54,6 +68,7 @@ PARTITIONS: Final = 3
 MASTER: Final = b"sluicegate.testing: agents' keys!"
 """The master key from which the agents' keys are derived. Test keys are public and protect nothing."""
 AUDITS: Final = b"sluicegate.testing: sampled audit"
+"""The master key from which the keys that choose jobs for a sampled audit are derived."""
 OPERATOR: Final = Ed25519Signer("operator/test", hashlib.sha256(b"operator").digest())
 GATE: Final = Ed25519Signer("gate/gate", hashlib.sha256(b"gate").digest())
 DESK: Final = Ed25519Signer("desk/desk", hashlib.sha256(b"desk").digest())
@@ -61,6 +76,7 @@ WORKERS: Final = Ed25519Signer("pool/default", hashlib.sha256(b"pool").digest())
 SERVICES: Final = {signer.key_id: Ed25519Verifier(signer.public()) for signer in (GATE, DESK, WORKERS)}
 """The keys whose resolutions and reports the steps accept."""
 SIGNERS: Final = {"desk": DESK, "pool": WORKERS}
+"""The test key for each role that `REQUIRED_SIGNERS` names."""
 E = TypeVar("E")
 
 
@@ -78,8 +94,9 @@ def person_key(person_id: str) -> Ed25519Signer:
 def bundle_for_tests(texts: tuple[tuple[str, str], ...], agents: tuple[str, ...], people: tuple[str, ...]) -> Bundle:
     """Build a bundle from (file name, text) pairs, with further agents and people, and test keys for everybody.
 
-    It needs no sign-off: a test's policy is active at once. Raises PolicyFaults.
+    The bundle's `sign_off` is removed, so that a test's policy is active at once. Raises PolicyFaults.
     """
+    # The round trip through JSON makes a deep copy that can be edited.
     documents: dict[str, Any] = json.loads(json.dumps(dict(parse_bundle(dict(texts)).documents)))
     agent_entries = _get_or_add_document(documents, "agents", {"agents": []})["agents"]
     listed_ids = {agent["id"] for agent in agent_entries}
@@ -106,7 +123,10 @@ def _get_or_add_document(documents: dict[str, Any], stem: str, default: dict[str
 
 
 class ControlSource:
-    """The control state of one processor, always fresh. Only gate and workflows hold the agents' master key."""
+    """Gives one processor the current policy, the pauses and its keys.
+
+    As in production, only the gate and the workflows processor hold the agents' master key.
+    """
 
     def __init__(self, tenant: Tenant, processor: str) -> None:
         self._tenant = tenant
@@ -140,7 +160,7 @@ class Tenant:
     master = MASTER
     """The master key from which the agents' keys are derived."""
     former_masters: tuple[bytes, ...] = ()
-    """Those from before each renewal."""
+    """The earlier master keys, one for each renewal of the keys."""
     audit_master = AUDITS
     """The master key from which the sampling keys of audits are derived."""
     operator: Signer = OPERATOR
@@ -156,7 +176,9 @@ class Tenant:
         self.log = MemoryLog(partitions=PARTITIONS, clock_ms=clock_ms)
         self.fold = ControlFold(CODEC, TENANT, dict(self.trusted), load_snapshot_terms)
         self.numbers = 0
+        """How many ids `new_id` has issued."""
         self._states: dict[int, ControlState] = {}
+        """A cache with one entry: the control state, under the number of records that it was computed from."""
         processors: tuple[Processor[Any], ...] = (
             gate.PROCESSOR,
             outputs.PROCESSOR,
@@ -171,6 +193,7 @@ class Tenant:
         self._decoded: dict[str, list[tuple[Record, Event]]] = {}
         self._timers: list[TimerRequest] = []
         self._timers_read = 0
+        # An empty log starts at an earlier logic version. Tests run the current version.
         if self.state().can_upgrade:
             self.command("upgrade", logic_version=LOGIC_VERSION, detector_version=DETECTOR_VERSION)
 
@@ -217,7 +240,11 @@ class Tenant:
         return self.log.produce(topic, key.encode(), value, headers, partition=partition)
 
     def write_unsigned(self, topic: str, key: str, event: Event, headers: Headers = ()) -> Record:
-        """Write an event that no person, agent or operator signs. On a service's own topic, that service signs it."""
+        """Write an event without the signature of a person, an agent or an operator.
+
+        Some topics accept only events that the desk or a worker has signed. On such a topic, that service's test key
+        signs the event, unless the caller gives ``headers``.
+        """
         if not headers and topic in REQUIRED_SIGNERS:
             return self.signed(SIGNERS[REQUIRED_SIGNERS[topic]], topic, key, event)
         return self.log.produce(topic, key.encode(), CODEC.encode(event), headers)
@@ -258,7 +285,7 @@ class Tenant:
         self.write_unsigned(TIMER_FIRED_PREFIX + timer.owner, timer.key, fired)
 
     def select_active_timers(self, timers: list[TimerRequest]) -> list[TimerRequest]:
-        """Return the timers that are not waiting for a command."""
+        """Return the timers that may fire. The timer of a paused job waits for a command that may end the pause."""
         if all(timer.after_control_offset is None for timer in timers):
             return timers
         records = reversed(self.log.records(COMMANDS))
@@ -267,6 +294,7 @@ class Tenant:
         return [timer for timer in timers if not is_asleep(timer.after_control_offset, wake_offset)]
 
     def _pop_due_timer(self, until_ms: int) -> TimerRequest | None:
+        """Remove and return the earliest timer that is due by ``until_ms``, or None if no timer is due."""
         requests = [event for _, event in self.read_by_type(TimerRequest)]
         self._timers += requests[self._timers_read :]
         self._timers_read = len(requests)
@@ -280,9 +308,8 @@ class Tenant:
 
     def read_by_type(self, cls: type[E]) -> list[tuple[Record, E]]:
         """Return every event of this class with its record, oldest first."""
-        topics = (
-            name for name in list_topic_names(tuple(self.policy.pools)) if cls.__name__ in get_topic_spec(name).types
-        )
+        all_topics = list_topic_names(tuple(self.policy.pools))
+        topics = [name for name in all_topics if cls.__name__ in get_topic_spec(name).types]
         return [(record, event) for record, event in self.read(*topics) if isinstance(event, cls)]
 
     def read(self, *topics: str) -> list[tuple[Record, Event]]:
@@ -290,6 +317,7 @@ class Tenant:
         entries: list[tuple[Record, Event]] = []
         for topic in topics:
             decoded = self._decoded.setdefault(topic, [])
-            decoded += [(record, CODEC.decode(record.value)) for record in self.log.records(topic)[len(decoded) :]]
+            new_records = self.log.records(topic)[len(decoded) :]
+            decoded += [(record, CODEC.decode(record.value)) for record in new_records]
             entries += decoded
         return sorted(entries, key=lambda entry: entry[0].timestamp_ms)

@@ -1,8 +1,24 @@
 """The key store: one SQLite file outside Kafka. Erasing a key makes everything that it encrypted unreadable.
 
-``keystore.db`` (0600) in the run folder has one seed for each erasure unit (tenant, agent, month) and class of keys, or
-the seeds that remain after an erasure (`schemas/key_tree.py`). Erased keys are removed from the disk, too (`file.py`).
-Only the key service opens it. During an upgrade older processes do, too; a change takes effect at everyone's next call.
+The log keeps its records, so this is how a job's payload is erased:
+
+    store = KeyStore(path, make=True)
+    key_id = job_key("default", "helper", now_ms, "refund-17").text
+    store.leaf(key_id, create=True)   # the job's key, 32 bytes
+    store.erase_job("default", "helper", "refund-17", reason="the customer asked", by="ken")
+    store.leaf(key_id)                # raises KeyErased; the agent's other jobs keep their keys
+
+The code uses these terms (see also `schemas/key_ids.py` and `schemas/key_tree.py`):
+
+- A *unit* is all keys of one tenant, agent and month.
+- A unit has one tree of keys for each *class*: `job`, and `quarantine` for held outputs.
+- A *seed* is a node of a tree. All keys below the node are derived from it. A new tree stores only its root seed.
+- A *leaf* is the key of one job. The job's *digits*, ten hex digits of the hash of its id, are the path to the leaf.
+- To *puncture* a tree is to replace a seed with seeds that give every key except the erased one.
+
+The file is ``keystore.db`` (mode 0600) in the run folder. `file.py` removes erased seeds from the disk, too.
+Normally only the key service opens the file. During an upgrade, processes of the earlier version also open it. Each
+process sees the changes of the others at its next call.
 """
 
 from __future__ import annotations
@@ -41,6 +57,7 @@ NODES_MAX: Final = 10_000
 """Maximum number of seeds that a process keeps in memory."""
 REASON_CHARS_MAX: Final = 1_000
 _NODES: Final = "SELECT prefix, seed FROM seeds WHERE unit = ? AND class = ? AND prefix IN (?,?,?,?,?,?,?,?,?,?,?)"
+"""Selects the seeds on the path to one leaf. The eleven prefixes are the root and one for each of the ten digits."""
 _ADD_UNIT: Final = "INSERT INTO units(tenant, agent, month, created_at_ms) VALUES(?,?,?,?) ON CONFLICT DO NOTHING"
 _ADD_ERASURE: Final = "INSERT INTO erased(unit, class, job, reason, by_whom, at_ms) VALUES(?,?,?,?,?,?)"
 _UNITS: Final = """SELECT id, agent, month FROM units WHERE tenant = ?1 AND (?2 IS NULL OR agent = ?2 OR agent GLOB ?3)
@@ -90,9 +107,9 @@ class KeyStore:
             self._file.get_connection()
 
     def leaf(self, key_id: str, create: bool = False) -> bytes:
-        """The key with this id, 32 bytes; with ``create`` a missing unit is made.
+        """Return the key with this id, 32 bytes. With ``create``, a missing unit is created.
 
-        Raises KeyErased, which says when, by whom and why; NoSuchKey for a missing unit.
+        Raises KeyErased, which says when, by whom and why the key was erased. Raises NoSuchKey for a missing unit.
         """
         return derive_key(parse_key_id(key_id), self.seed, create)
 
@@ -142,7 +159,9 @@ class KeyStore:
             return connection.serialize()
 
     def wrap(self, kms: str) -> None:
-        """Re-encrypt the seeds under the newest version of this KMS key; if empty, of the store's current key, if any.
+        """Re-encrypt the seeds under the newest version of the KMS key ``kms``.
+
+        If ``kms`` is empty, the KMS key that the store already uses is meant, if the store has one.
 
         Raises Unavailable if the KMS does not answer or refuses; then nothing has changed.
         """
@@ -181,22 +200,26 @@ class KeyStore:
         *,
         output_only: bool = False,
     ) -> tuple[ErasedUnit, ...]:
-        """Erase the keys of one job, in every unit of an agent or of all (None), or in these months only.
+        """Erase the keys of one job.
 
-        ``output_only`` erases only the keys of its quarantined outputs. Other jobs keep their keys, unless they share
-        all ten digits. A second call changes nothing. Raises BadInput if there is no such unit, if there are too many,
-        or if `PUNCTURES_MAX` jobs of a unit were already erased.
+        A job id does not say which unit has its key, so the job is erased in every unit of the agent. If ``agent_id``
+        is None, it is erased in the units of all agents. ``months`` restricts the erasure to these months.
+        ``output_only`` erases only the keys of the job's quarantined outputs.
+
+        Other jobs keep their keys, unless the hashes of their ids have the same ten digits. A second call changes
+        nothing. Raises BadInput if no unit matches, if more than `UNITS_MAX` units match, or if `PUNCTURES_MAX` jobs of
+        a unit were already erased.
         """
-        digits, classes = job_digits(job_id), (QUARANTINE,) if output_only else CLASSES
+        digits = job_digits(job_id)
+        classes = (QUARANTINE,) if output_only else CLASSES
         with self._erasure(tenant, agent_id, months, reason) as (connection, units, erased_seeds):
-            was_erased = {
+            already_erased = {
                 unit.id: not self._puncture_job(connection, unit, classes, digits, erased_seeds) for unit in units
             }
             key_class = QUARANTINE if output_only else None
-            self._record_erasure(
-                connection, [unit for unit in units if not was_erased[unit.id]], key_class, digits, reason, by
-            )
-        return _to_erased_units(units, was_erased)
+            newly_erased = [unit for unit in units if not already_erased[unit.id]]
+            self._record_erasure(connection, newly_erased, key_class, digits, reason, by)
+        return _to_erased_units(units, already_erased)
 
     def erase_agent(
         self, tenant: str, agent_id: str, reason: str, by: str, months: Collection[str] = ()
@@ -207,11 +230,10 @@ class KeyStore:
         has no keys there.
         """
         with self._erasure(tenant, agent_id, months, reason) as (connection, units, erased_seeds):
-            was_erased = {unit.id: not _erase_unit(connection, unit.id, erased_seeds) for unit in units}
-            self._record_erasure(
-                connection, [unit for unit in units if not was_erased[unit.id]], None, None, reason, by
-            )
-        return _to_erased_units(units, was_erased)
+            already_erased = {unit.id: not _erase_unit(connection, unit.id, erased_seeds) for unit in units}
+            newly_erased = [unit for unit in units if not already_erased[unit.id]]
+            self._record_erasure(connection, newly_erased, key_class=None, job=None, reason=reason, by=by)
+        return _to_erased_units(units, already_erased)
 
     # --- reading
 
@@ -252,8 +274,9 @@ class KeyStore:
             raise InvariantBroken(
                 f"the key store `{self._file.path}` no longer has key `{key_id.text}`; restore it from a backup"
             )
-        erased_at = datetime.datetime.fromtimestamp(row[0] / 1000, datetime.UTC).isoformat(timespec="seconds")
-        return Seed(row[3] or ROOT, None, f"at {erased_at} by `{row[1]}`: {row[2]}", row[0])
+        at_ms, by, reason, digits = row  # `digits` is None if the whole unit was erased
+        erased_at = datetime.datetime.fromtimestamp(at_ms / 1000, datetime.UTC).isoformat(timespec="seconds")
+        return Seed(prefix=digits or ROOT, seed=None, erased=f"at {erased_at} by `{by}`: {reason}", erased_at_ms=at_ms)
 
     # --- writing
 
@@ -269,7 +292,11 @@ class KeyStore:
     def _erasure(
         self, tenant: str, agent_id: str | None, months: Collection[str], reason: str
     ) -> Iterator[tuple[sqlite3.Connection, list[_Unit], list[bytes]]]:
-        """A transaction over the chosen units. The body lists erased seeds; the file is then searched for them."""
+        """Open a transaction, and yield the connection, the chosen units and an empty list.
+
+        The caller adds each seed that it deletes to the list. After the commit, the file is searched for these seeds,
+        and rebuilt if a copy of one remains.
+        """
         check_erasure(reason, months)
         erased_seeds: list[bytes] = []
         with self._lock, self._file.translate_errors():
@@ -283,10 +310,12 @@ class KeyStore:
     def _select_units(
         self, connection: sqlite3.Connection, tenant: str, agent_id: str | None, months: Collection[str]
     ) -> list[_Unit]:
-        rows = connection.execute(
-            _UNITS, (tenant, agent_id, f"{WORKFLOW}*" if agent_id == WORKFLOW else None)
-        ).fetchall()
-        units = [unit for unit in [_Unit(*row) for row in rows] if not months or unit.month in months]
+        # The agent id `workflow/` stands for all workflows.
+        agent_pattern = f"{WORKFLOW}*" if agent_id == WORKFLOW else None
+        rows = connection.execute(_UNITS, (tenant, agent_id, agent_pattern)).fetchall()
+        units = [_Unit(*row) for row in rows]
+        if months:
+            units = [unit for unit in units if unit.month in months]
         if not units and agent_id != WORKFLOW:  # a step that failed before its job was made has left no key
             agent_text = "any agent" if agent_id is None else f"agent `{agent_id}`"
             months_text = f" in {', '.join(sorted(months))}" if months else ""
@@ -366,8 +395,8 @@ def _erase_unit(connection: sqlite3.Connection, unit: int, erased_seeds: list[by
     return connection.execute("DELETE FROM seeds WHERE unit = ?", (unit,)).rowcount > 0
 
 
-def _to_erased_units(units: Sequence[_Unit], was_erased: Mapping[int, bool]) -> tuple[ErasedUnit, ...]:
-    return tuple([ErasedUnit(unit.agent_id, unit.month, was_erased[unit.id]) for unit in units])
+def _to_erased_units(units: Sequence[_Unit], already_erased: Mapping[int, bool]) -> tuple[ErasedUnit, ...]:
+    return tuple([ErasedUnit(unit.agent_id, unit.month, already_erased[unit.id]) for unit in units])
 
 
 class StoreKeyring(LeafKeyring):

@@ -1,4 +1,17 @@
-"""A server that is reached by streamable HTTP: with a session before revision 2026-07-28, and without one since."""
+"""The MCP proxy's connection to a remote MCP server, over the protocol's "streamable HTTP" transport.
+
+    async with HttpServer("https://tools.example.com/mcp", {"Authorization": "Bearer ..."}) as server:
+        await server.request("initialize", protocolVersion="2025-11-25", capabilities={}, clientInfo={"name": "me"})
+        await server.send(make_notification("notifications/initialized"))
+        response = await server.request("tools/list")
+
+`HttpServer` is an HTTP client: it stands for the remote server, as `StdioServer` stands for a local process. It
+protects against running a tool twice, so it resends a message only if the server cannot have run it. It also keeps
+credentials from other hosts, by refusing redirects to another origin.
+
+Before MCP revision 2026-07-28, `initialize` may start a session, which this module renews when the server ends it.
+From that revision on there are no sessions, and each request repeats its revision, method and name in headers.
+"""
 
 from __future__ import annotations
 
@@ -34,6 +47,7 @@ SESSION, REVISION = "Mcp-Session-Id", "MCP-Protocol-Version"
 
 
 def _encode_header(value: Any) -> str:
+    """Return the value as the text of a header. Text that a header cannot carry unchanged is wrapped in Base64."""
     text = value if isinstance(value, str) else json.dumps(value)
     if text.isascii() and text.isprintable() and text == text.strip() and not text.startswith("=?base64?"):
         return text
@@ -65,16 +79,18 @@ def _resolve_redirect(url: SplitResult, location: str) -> SplitResult:
     """Return a redirect's target. Raises NoAnswer for another origin, which must not get credentials or data."""
     target = parse_url(urljoin(url.geturl(), location)) or urlsplit("")
     moved = url._replace(path=target.path, query=target.query)
-    if target.hostname == url.hostname and (target.scheme, target.port) == (url.scheme, url.port):
+    is_same_host = target.hostname == url.hostname
+    if is_same_host and (target.scheme, target.port) == (url.scheme, url.port):
         return moved
-    if target.hostname == url.hostname and target.port is url.port is None:  # behind a TLS proxy, servers say `http`
+    # A server behind a TLS proxy redirects to `http`, although it is reached by `https`.
+    if is_same_host and target.port is None and url.port is None:
         return moved._replace(scheme="https")
     where = f"{target.scheme}://{target.netloc.rpartition('@')[2]}"
     raise NoAnswer(f"the MCP server redirects to `{where}`; if you trust that, give the URL there")
 
 
 class _Reply(NamedTuple):
-    """The HTTP status, the id of the last event of a stream, and the JSON of another body."""
+    """An HTTP response. An event stream sets ``last_event``, the id of its last event. Any other sets ``body``."""
 
     status: int
     last_event: str = ""
@@ -126,19 +142,22 @@ class HttpServer(Server):
         if request["method"] == "tools/list":
             self._schemas |= {tool["name"]: tool.get("inputSchema") for tool in extract_tools(response)}
         elif request["method"] == "initialize" and (revision := get_object(response, "result").get("protocolVersion")):
-            self._initialize_params, self._session[REVISION] = get_object(request, "params"), _encode_header(revision)
+            self._initialize_params = get_object(request, "params")
+            self._session[REVISION] = _encode_header(revision)
         return response
 
     async def send(self, message: Message) -> None:
-        request_id, method = message.get("id") if "method" in message else None, message.get("method")
+        method = message.get("method")
+        # Only a request waits for an answer. A response also has an id, but no method.
+        request_id = message.get("id") if "method" in message else None
         try:
             if request_id is not None and method != "initialize":
                 async with self._renew_lock:
-                    pass
+                    pass  # wait until a renewal of the session has finished
             await self._post(request_id, message, {} if method == "initialize" else self._session)
         except NoAnswer as error:
             self._resolve(request_id, error)
-        except REQUEST_ERRORS as error:  # its text may quote a header
+        except REQUEST_ERRORS as error:  # the error's text may quote a secret header, so it is not passed on
             is_untrusted = "CERTIFICATE_VERIFY_FAILED" in str(error)
             reason = "untrusted certificate; name your CA in SSL_CERT_FILE" if is_untrusted else type(error).__name__
             self._resolve(request_id, NoAnswer(f"the MCP server gave no answer: {reason}"))
@@ -150,24 +169,33 @@ class HttpServer(Server):
     async def _post(self, request_id: Any, message: Message, session: dict[str, str]) -> None:
         reply = await self._exchange(request_id, "POST", session | self._build_routing_headers(message), message)
         if request_id in self._pending and await self._has_session_ended(request_id, session, reply):
-            await asyncio.shield(
-                self._renew_session(session)
-            )  # the next request could not use a half-initialized session
+            # Finish the renewal even if this request is cancelled: a half-initialized session is unusable.
+            await asyncio.shield(self._renew_session(session))
             raise NewSession("the MCP server ends each session at once")
-        while (
-            reply.last_event and request_id in self._pending
-        ):  # a server may close the stream and send the rest on a new one
+        # A server may close the stream and send the rest on a new stream.
+        while reply.last_event and request_id in self._pending:
             await asyncio.sleep(RETRY_DELAY_SEC)
             reply = await self._exchange(request_id, "GET", self._session | {"Last-Event-ID": reply.last_event})
-        # An error may lack the id, and the client needs its code to try another revision.
-        self._receive(reply.body | {"id": request_id} if "code" in get_object(reply.body, "error") else reply.body)
+        body = reply.body
+        if "code" in get_object(body, "error"):
+            # An error may lack the id, and the client needs the error's code to try another revision.
+            body = body | {"id": request_id}
+        self._receive(body)
         if request_id in self._pending:
-            advice = "give its credentials with --header" if reply.status in (401, 403) else "check its URL"
-            advice = "try again later" if reply.status == 429 or reply.status > 500 else advice
+            if reply.status in (401, 403):
+                advice = "give its credentials with --header"
+            elif reply.status == 429 or reply.status > 500:
+                advice = "try again later"
+            else:
+                advice = "check its URL"
             raise NoAnswer(f"the MCP server gave no answer: HTTP {reply.status}; {advice}")
 
     async def _has_session_ended(self, request_id: Any, session: dict[str, str], reply: _Reply) -> bool:
-        """Check for an ended session: 404 by the standard, often 400. If it may be a tool's error, a ping decides."""
+        """Return whether the reply means that the server has ended the session.
+
+        The standard says that the server then answers 404, but many servers answer 400. A tool's own error can have the
+        same status. When in doubt, send a ping: if the ping gets that status too, the session has ended.
+        """
         if SESSION not in session or reply.status not in (400, 404):
             return False
         if reply.status == 404 and get_object(reply.body).get("id") != request_id:
@@ -177,7 +205,7 @@ class HttpServer(Server):
 
     async def _renew_session(self, ended: dict[str, str]) -> None:
         async with self._renew_lock:
-            if self._session is not ended:
+            if self._session is not ended:  # another request has already renewed the session
                 return
             response: Message = {}
             with suppress(NoAnswer):
@@ -189,6 +217,7 @@ class HttpServer(Server):
             self.on_message(make_notification("notifications/tools/list_changed"))
 
     def _build_routing_headers(self, message: Message) -> dict[str, str]:
+        """Return the headers that a request needs from revision 2026-07-28 on. An earlier request needs none."""
         params = get_object(message, "params")
         if VERSION not in get_object(params, "_meta"):
             return {}
@@ -221,12 +250,15 @@ class HttpServer(Server):
 
     async def _open(self, method: str, headers: dict[str, str], message: Message | None) -> httpx2.Response:
         """As `_send_once`, but follow redirects within the origin, and connect again while the server restarts."""
-        url, content = self._url, None if message is None else encode_line(message)
+        url = self._url
+        content = None if message is None else encode_line(message)
         for tries_left in reversed(range(TRIES_MAX)):
             try:
                 response = await self._send_once(method, url, headers, content)
             except httpx2.ConnectError:
-                if not (tries_left and self._initialize_params):
+                # A server that has answered `initialize` before is probably restarting.
+                was_initialized = bool(self._initialize_params)
+                if tries_left == 0 or not was_initialized:
                     raise
                 await asyncio.sleep(RETRY_DELAY_SEC)
                 continue

@@ -1,4 +1,14 @@
-"""`sluicegate audit job --proof` writes the proof of one job, and `sluicegate verify --proof` checks it."""
+"""Write and check the proof of one job, so that an outsider can audit the job without access to the log.
+
+A *proof* is a file with the job's records and the hashes that connect them to a signed checkpoint of the log:
+
+    sluicegate audit job refund-17 --proof refund-17.json      # the operator: `write_proof`
+    sluicegate keys public > log.key                           # the operator sends this key separately
+    sluicegate verify --proof refund-17.json --key log.key     # the outsider: `verify_proof`
+
+This module reads the files and prints the result. The checks are in `processors/verify/proof.py`, and docs/proofs.md
+describes the format. Slow imports are inside the functions, so that other commands start quickly.
+"""
 
 from __future__ import annotations
 
@@ -20,21 +30,29 @@ if TYPE_CHECKING:
     from sluicegate.streams.log.notes import NoteKey
 
 FILE_BYTES_MAX: Final = 256 * 1024 * 1024
-_UNTOLD: Final = (
-    *(
-        "ApprovalRequest",
-        "Verdict",
-        "Viewed",
-        "Handling",
-        "Resolution",
-        "Question",
-        "RequestAnswered",
-        "RequestWithdrawn",
-    ),
-    *("Started", "Confirmation", "LoginChecked", "TimerFired", "Compared", "ComparisonAnswered", "RequestTitled"),
-    *("PermitCommandForwarded", "Progressed"),
+_OMITTED_EVENTS: Final = (
+    "ApprovalRequest",
+    "Verdict",
+    "Viewed",
+    "Handling",
+    "Resolution",
+    "Question",
+    "RequestAnswered",
+    "RequestWithdrawn",
+    "Started",
+    "Confirmation",
+    "LoginChecked",
+    "TimerFired",
+    "Compared",
+    "ComparisonAnswered",
+    "RequestTitled",
+    "PermitCommandForwarded",
+    "Progressed",
 )
-"""Inputs whose answers tell the same, and internal events. --json has them."""
+"""The event types that the printed history of a job leaves out. --json includes them.
+
+Each is either internal, or an input whose content is repeated by the event that answers it.
+"""
 
 
 def write_proof(out: Output, job: str, file: Path, agent: str, log: Path | None, *, with_payload: bool) -> None:
@@ -61,9 +79,12 @@ def write_proof(out: Output, job: str, file: Path, agent: str, log: Path | None,
     except OSError as error:
         raise BadInput(f"`{file}` cannot be written ({error.strerror}); give another file") from None
     out.print_json({"job_id": job, "agent_id": proof.agent_id, "records": len(proof.records), "file": str(file)})
-    content = "and the PAYLOAD in clear" if with_payload else "but no readable payload"
-    if with_payload and any(has_plain_content(event) for _, event in decode_records(proof)):
+    if not with_payload:
+        content = "but no readable payload"
+    elif any(has_plain_content(event) for _, event in decode_records(proof)):
         content = "and, since it is not encrypted, the PAYLOAD and any OUTPUT in clear, also one that is held"
+    else:
+        content = "and the PAYLOAD in clear"
     out.say(
         f"{escape_line(str(file))} has {len(proof.records)} records of job {escape_line(job)}, the whole policy, "
         f"{content}"
@@ -75,7 +96,7 @@ def write_proof(out: Output, job: str, file: Path, agent: str, log: Path | None,
 
 
 def read_file(path: Path) -> bytes:
-    """Return the content of a file from somebody else. Raises BadInput."""
+    """Return the content of an untrusted file. Raises BadInput if the file is unreadable or too large."""
     try:
         with path.open("rb") as file:
             content = file.read(FILE_BYTES_MAX + 1)
@@ -87,7 +108,7 @@ def read_file(path: Path) -> bytes:
 
 
 def read_keys(path: Path) -> list[NoteKey]:
-    """Return the keys of logs in a file. Raises BadInput."""
+    """Return the public keys in a file that holds the output of `sluicegate keys public`. Raises BadInput."""
     from sluicegate.streams.log.notes import parse_keys
 
     content = read_file(path)
@@ -96,7 +117,7 @@ def read_keys(path: Path) -> list[NoteKey]:
 
 
 def verify_proof(out: Output, file: Path, key_file: Path | None) -> None:
-    """Check a proof and tell its story. Exits 1 if it has a fault."""
+    """Check a proof and print the history of its job. Exits 1 if a check fails."""
     from sluicegate.processors.clickhouse.tables import to_stored_body
     from sluicegate.processors.verify.proof import check_proof, parse_proof
     from sluicegate.streams.contract.engine import get_position
@@ -135,9 +156,12 @@ def _print_story(out: Output, report: ProofReport) -> None:
     from sluicegate.text.formatting import format_time
 
     for record, event in report.entries:
-        if type(event).__name__ not in _UNTOLD and getattr(event, "action", None) != "look":
-            time, mark = format_time(record.timestamp_ms), "*" if get_position(record) in report.unchecked else " "
-            out.say(f"{time} {mark} {describe_event(_shorten(event))}{_format_facts(event)}")
+        is_view = getattr(event, "action", None) == "look"  # a reviewer only viewed the request
+        if is_view or type(event).__name__ in _OMITTED_EVENTS:
+            continue
+        time = format_time(record.timestamp_ms)
+        unchecked_mark = "*" if get_position(record) in report.unchecked else " "
+        out.say(f"{time} {unchecked_mark} {describe_event(_shorten(event))}{_format_facts(event)}")
     for payload in report.payloads:
         whose = "after a reviewer's edit" if payload.is_edited else "in the words of the agent"
         out.say(f"\nthe payload, {whose}: {escape_line(json.dumps(payload.value, ensure_ascii=False))}")
@@ -171,4 +195,8 @@ def _format_facts(event: Event) -> str:
 def _format_value(value: float | None) -> str:
     from sluicegate.policies.rules.windows import OVERFLOW_VALUE
 
-    return "unknown" if value is None else "above every limit" if value == OVERFLOW_VALUE else format(value, ".15g")
+    if value is None:
+        return "unknown"
+    if value == OVERFLOW_VALUE:
+        return "above every limit"
+    return format(value, ".15g")

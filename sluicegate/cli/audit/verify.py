@@ -1,4 +1,17 @@
-"""`sluicegate verify`: recompute what the processors wrote from what they read, and compare ClickHouse with it."""
+"""The command `sluicegate verify`, which detects changed records by recomputing every decision from the log.
+
+    sluicegate verify                                  # the live log, and ClickHouse if it is available
+    sluicegate verify --copy log.jsonl                 # the same, and write a copy for an auditor
+    sluicegate verify --log log.jsonl --key log.key    # the auditor checks that copy
+
+The last line of the report starts with `clean: everything matches`, or gives the number of mismatches ("faults").
+
+This module checks the options and prints the report. `sluicegate/admin/verify_log.py` reads the live log, and
+`processors/verify/` recomputes it. Slow imports are inside the functions, so that other commands start quickly.
+
+*Checkpoint* has two meanings here. A *signed checkpoint* is the projector's signature over the log up to some record;
+--against reads those. The *checkpoint file* of --checkpoint records how far an earlier run of this command got.
+"""
 
 from __future__ import annotations
 
@@ -77,17 +90,18 @@ def verify(
     store_report: RowReport | None = None
     kafka_gaps: list[str] = []
     if log is None:
-        live_log: Log[StoredRecords] | None
+        live_log: Log[StoredRecords] | None  # None if only the new records were read
         kafka_gaps = _warn_of_kafka_gaps(out, settings)
         if copy is not None:
             _ask_for_checkpoint(settings)
         if checkpoint is None:
             report, live_log = verify_whole(settings, out, trust)
         else:
-            report, live_log = verify_since(settings, checkpoint, whole or bool(use_clickhouse), out, trust)
+            needs_whole_log = whole or bool(use_clickhouse)
+            report, live_log = verify_since(settings, checkpoint, needs_whole_log, out, trust)
         if copy is not None and live_log is not None:
             _write_log_copy(out, settings, copy, live_log)
-        if live_log is not None and (_has_projector(settings) if use_clickhouse is None else use_clickhouse):
+        if live_log is not None and _should_compare_clickhouse(settings, use_clickhouse):
             try:
                 store_report = _compare_clickhouse(out, settings, live_log, report)
             except Unavailable as error:
@@ -104,15 +118,25 @@ def verify(
         out.suggest("give the copy to an auditor" if copy or log else "sluicegate verify --copy log.jsonl")
 
 
+def _should_compare_clickhouse(settings: Settings, use_clickhouse: bool | None) -> bool:
+    """Follow --clickhouse or --no-clickhouse. Without either option, compare if the projector is available."""
+    if use_clickhouse is None:
+        return _has_projector(settings)
+    return use_clickhouse
+
+
 def _has_projector(settings: Settings) -> bool:
-    """Whether this host can ask an audit service. An enrolled auditor cannot."""
+    """Return whether this host can query the projector. A host that is enrolled as an auditor cannot."""
     if settings.is_auditor:
         return False
     return bool(settings.audit_url or settings.clickhouse_dsn or (settings.run_dir / ENDPOINT_FILE).exists())
 
 
 def _ask_for_checkpoint(settings: Settings) -> None:
-    """Let the projector sign the last seconds, if it answers. The report says what is not covered."""
+    """Ask the projector for a new signed checkpoint, so that the newest records of a copy are signed, too.
+
+    An error is ignored, because the report says how many records no checkpoint covers.
+    """
     from sluicegate.clients.auditor import Auditor
 
     if _has_projector(settings):
@@ -141,14 +165,13 @@ def _check_options(
 
 
 def _read_checkpoints(paths: Iterable[Path]) -> list[str]:
-    """Return the signed checkpoints in these files and folders. Raises BadInput for a file without a whole one."""
+    """Return the signed checkpoints in these files and folders. Raises BadInput if a file has no complete one."""
     from sluicegate.streams.log.notes import find_checkpoints
 
     notes: list[str] = []
     advice = "give only proofs, and what `sluicegate audit checkpoint` printed"
     for path in paths:
-        inner = (file for file in path.rglob("*") if file.is_file())
-        files = sorted(file for file in inner if not any(part[0] == "." for part in file.relative_to(path).parts))
+        files = _list_visible_files(path)
         if path.is_dir() and not files:
             raise BadInput(f"`{path}` holds no checkpoint; {advice}")
         for file in files or [path]:
@@ -163,8 +186,18 @@ def _read_checkpoints(paths: Iterable[Path]) -> list[str]:
     return list(dict.fromkeys(notes))
 
 
+def _list_visible_files(folder: Path) -> list[Path]:
+    """Return the files below a folder, without hidden files and folders. The list is empty if it is not a folder."""
+    files = []
+    for file in folder.rglob("*"):
+        is_hidden = any(part.startswith(".") for part in file.relative_to(folder).parts)
+        if file.is_file() and not is_hidden:
+            files.append(file)
+    return sorted(files)
+
+
 def _to_text(content: bytes) -> str:
-    """Return a file's text; of a JSON object, such as a proof, its field `checkpoint`."""
+    """Return the field `checkpoint` if the content is a JSON object, such as a proof. Otherwise return all its text."""
     try:
         return str(json.loads(content)["checkpoint"])
     except (ValueError, LookupError, TypeError, RecursionError):
@@ -180,10 +213,8 @@ def _warn_of_kafka_gaps(out: Output, settings: Settings) -> list[str]:
 
     if is_self_managed(settings):
         return []
-    pools = {
-        *settings.pools,
-        *(name.removeprefix(GRANTS_PREFIX) for name in list_log_topics(settings) if name.startswith(GRANTS_PREFIX)),
-    }
+    grant_topics = [name for name in list_log_topics(settings) if name.startswith(GRANTS_PREFIX)]
+    pools = {*settings.pools, *(name.removeprefix(GRANTS_PREFIX) for name in grant_topics)}
     return warn_of_gaps(out, settings.model_copy(update={"pools": tuple(pools)}))
 
 
@@ -201,14 +232,14 @@ def _report_to_dict(report: VerifyReport, store_report: RowReport | None) -> dic
         "assumed": report.assumed,
         "overruled_ms": report.overruled_ms,
         "tree": report.tree,
-        "reading_room": store_report,
+        "reading_room": store_report,  # the comparison with ClickHouse
         "faults_count": report.faults_count,
         "faults": report.faults,
     }
 
 
 def verify_live(settings: Settings) -> VerifyReport:
-    """Verify the tenant's log on the broker."""
+    """Verify the tenant's log on the broker. Tests call this; the command calls `verify_whole` itself."""
     from sluicegate.admin.verify_log import verify_whole
 
     return verify_whole(settings, Output(as_json=True))[0]
@@ -306,20 +337,32 @@ def _print_report(
         position = fault.topic if fault.offset < 0 else f"{fault.topic}/{fault.partition}/{fault.offset}"
         out.say(f"fault [{escape_line(fault.kind)}] at {escape_line(position)}: {escape_line(fault.message)}")
     out.print_omitted(report.faults_count, FAULTS_SHOWN)
-    unproven = 0 if report.tree is None else report.tree.unsigned + report.tree.expired
-    but = f", but {format_count(unproven, 'record')} cannot be compared with a checkpoint" if unproven else ""
+    if report.clean:
+        out.say(f"clean: everything matches{_format_caveats(report)}")
+    else:
+        out.say(format_count(report.faults_count, "fault"))
+
+
+def _format_caveats(report: VerifyReport) -> str:
+    """Return what a clean report could not confirm, as ", but A and B". The text is empty if there is nothing."""
+    caveats = []
+    if report.tree is not None and (unproven := report.tree.unsigned + report.tree.expired):
+        caveats.append(f"{format_count(unproven, 'record')} cannot be compared with a checkpoint")
     if late := report.assumed.get("late_command"):
-        but += f"{' and' if but else ', but'} {format_count(late, 'event')} may have ignored a command"
-    if other := report.assumed.get("time_zone"):
-        but += f"{' and' if but else ', but'} {format_count(other, 'decision')} used another local time"
-    out.say(f"clean: everything matches{but}" if report.clean else format_count(report.faults_count, "fault"))
+        caveats.append(f"{format_count(late, 'event')} may have ignored a command")
+    if other_zone := report.assumed.get("time_zone"):
+        caveats.append(f"{format_count(other_zone, 'decision')} used another local time")
+    if not caveats:
+        return ""
+    return ", but " + " and ".join(caveats)
 
 
 def _print_tree(out: Output, tree: TreeReport, *, is_copy: bool, is_clean: bool) -> None:
     signed_at = f", of {format_time(tree.signed_at_ms)}," if tree.signed_at_ms else ""
-    out.say(
-        f"the last checkpoint{signed_at} covers {tree.size} records" if tree.size else "NO CHECKPOINT covers this log"
-    )
+    if tree.size:
+        out.say(f"the last checkpoint{signed_at} covers {tree.size} records")
+    else:
+        out.say("NO CHECKPOINT covers this log")
     if tree.size and is_copy:
         out.say("this says nothing about later records: no key is needed to cut a copy off at a checkpoint")
     if tree.unsigned:

@@ -1,4 +1,14 @@
-"""The labels of job states, and the URL of a job."""
+"""The labels, colours and URL with which the web UI shows a job, so that every page shows a job in the same way.
+
+    >>> _(OUTCOMES["lapsed"])
+    'Never started'
+    >>> TONES["denied"]
+    'bad'
+
+`N_` only marks a label for translation. Call `_` where the label is shown, to get the reader's language. A new label
+needs its German in `sluicegate/web/messages/`. Templates reach this module as `job_text`. The texts about an approval
+request are in `ui_text.py`.
+"""
 
 from __future__ import annotations
 
@@ -22,18 +32,21 @@ OUTCOMES: Final = {
     "unknown": N_("Effect unknown"),
     "refused": N_("Not accepted"),
 }
+"""The label for each value of `JobRow.outcome`."""
 TONES: Final = {
     "queued": "accent",
     **dict.fromkeys(("paused", "waiting", "REQUIRE_APPROVAL"), "wait"),
     **dict.fromkeys(("succeeded", "ALLOW", "ALLOW_WITH_CONSTRAINTS"), "good"),
     **dict.fromkeys(("failed", "denied", "unknown", "refused", "DENY"), "bad"),
 }
+"""The name of the colour for an outcome (lower case) or a decision (upper case). Other outcomes are neutral."""
 DECISIONS: Final = {
     "ALLOW": N_("Allowed by policy"),
     "ALLOW_WITH_CONSTRAINTS": N_("Allowed by policy, within limits"),
     "REQUIRE_APPROVAL": N_("Policy asks for approval"),
     "DENY": N_("Denied by policy"),
 }
+"""The label for each value of `JobRow.decision`."""
 BASIS_LABELS: Final = {
     "policy": N_("Allowed by policy"),
     "observe": N_("Let through in observe mode"),
@@ -44,11 +57,14 @@ BASIS_LABELS: Final = {
     "timeout": N_("Let through because nobody answered in time"),
     "person": N_("Approved by a person"),
 }
+"""The labels for `JobRow.basis`, which says why the job was allowed to run."""
 
 
 def format_key_facts(job: JobRow) -> list[str]:
     """Format the amount and the number of affected people, where the action declares them."""
-    texts = [_("Amount unreadable")] if job.amount_unreadable else []
+    texts = []
+    if job.amount_unreadable:
+        texts.append(_("Amount unreadable"))
     if job.amount_usd is not None:
         texts.append(format_usd(job.amount_usd))
     if job.affected_users is not None:
@@ -59,6 +75,7 @@ def format_key_facts(job: JobRow) -> list[str]:
 def build_job_url(job: JobRow, **params: str) -> str:
     """Return the job's URL. The time distinguishes it from the agent's other jobs with the same id."""
     query = urlencode({"agent": job.agent, "at": job.at_ms, **params})
-    if job.job_id in (".", "..") or not job.job_id.isprintable():  # these do not survive in a path
+    # A browser resolves `.` and `..` in a path. Such ids, and ids with unprintable characters, go into the query.
+    if job.job_id in (".", "..") or not job.job_id.isprintable():
         return f"/jobs?job={quote(job.job_id, safe='')}&{query}"
     return f"/jobs/{quote(job.job_id, safe='')}?{query}"
