@@ -291,7 +291,7 @@ def _check_handled(sources: Mapping[str, Source], bundle: Bundle, workers: Seque
             continue
         for number, action in enumerate(entry.topics):
             pool = _resolve_pool(entries, entry, action, action)
-            if not _list_candidates(_TopicScope(action, action, pool), workers):
+            if pool != AGENT_POOL and not _list_candidates(_TopicScope(action, action, pool), workers):
                 message = f"no handler in pool `{pool}` handles `{action}`"
                 path = ("actions", index, "topics", number)
                 fix = "register one, or give the action another pool"

@@ -205,3 +205,9 @@ def test_a_workers_own_manifest_is_read(workspace: PolicyWorkspace) -> None:
     (workspace.root / "workers.json").write_text(json.dumps(made_by))
     answer, _ = workspace.json("check", "p", "--workers", "workers.json")
     assert (answer["ok"], answer["faults"]) == (True, [])
+
+
+def test_an_action_that_the_agent_runs_needs_no_handler(workspace: PolicyWorkspace) -> None:
+    """Its jobs never reach a worker, so the advice to register a handler was false."""
+    workspace.write("p/actions.yaml", ACTIONS + '  - { topics: ["notes.read"], run_by: agent }\n')
+    assert faults(workspace, WORKERS, 0) == []

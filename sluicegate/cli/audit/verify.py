@@ -74,7 +74,7 @@ def verify(
     The log's signed checkpoints, grants, approvals and results are checked, too, and each row in ClickHouse is
     compared. It trusts the public keys of this run folder or enrolment, or the one in --key. It needs no secret, and
     says what it had to take as recorded without one. With --checkpoint only new records are read, and ClickHouse is not
-    compared. Exit code 1: something does not match.
+    compared, unless you add --whole or --clickhouse. Exit code 1: something does not match.
     """
     out = Output(as_json)
     if proof is not None:

@@ -11,10 +11,10 @@ import pytest
 from tests.support.fixtures.api import ApiTenant
 
 FUNCTION, LANGCHAIN, OPENAI, PYDANTIC = KINDS = (
-    "scripted_run:FunctionRun",
-    "scripted_langchain:LangChainRun",
-    "scripted_openai:OpenAIRun",
-    "scripted_pydantic:PydanticRun",
+    "tests.support.adapters.scripted_run:FunctionRun",
+    "tests.support.adapters.scripted_langchain:LangChainRun",
+    "tests.support.adapters.scripted_openai:OpenAIRun",
+    "tests.support.adapters.scripted_pydantic:PydanticRun",
 )
 
 
