@@ -57,6 +57,8 @@ _GIT_MARKER: Final = "head"
 """Git takes any folder with a file `HEAD` for a repository, and runs the commands in its `config` and `hooks`."""
 _MISLEADING_WORD: Final = re.compile(r"[.~].*|-.+|.*[*?\[].*")
 """Matches a word that has a special meaning when it stands alone: `..`, `.env`, `~`, `-rf`, `*.py`."""
+_OPEN_LAST_WORD: Final = re.compile(r"\s-?(?:/|\Z)")
+"""Finds a name that ends in a space, or in a space and a dash: `a /b.py`, `a -`."""
 _NETWORK_DEVICES: Final = ("/dev/tcp", "/dev/udp")
 _STREAMS: Final = frozenset({"/dev/null", "/dev/stdout", "/dev/stderr", "/dev/stdin", "/dev/fd/1", "/dev/fd/2"})
 NAMES_MAX: Final = 64
@@ -321,6 +323,9 @@ class FileRules:
         """
         relative = _fold_relative(path, place)
         if '"' in relative or "\\" in relative or relative.count("'") > 1:  # `xargs` removes quotes
+            return True
+        # A later call could append to such a name: `for f in a*; do touch "$f-pre=sh"; done`. Folding hides the space.
+        if _OPEN_LAST_WORD.search(path.removeprefix(place.workspace or "")):
             return True
         run_names = {name for folder in self.list_run_folders(place) for name in fold_path(folder.path).split("/")}
         for name in relative.split("/"):

@@ -58,6 +58,7 @@ quotes inside a value.
 """
 _NEXT_FIELD: Final = re.compile(
     rb"(?:[;,&]|&amp;)(?>[A-Z]?[a-z]{3,}(?:[_A-Z][a-z]+)*|[A-Z]{3,}(?:_[A-Z]+)*)=|;(?:[A-Z][a-z]{2,})\Z|"
+    rb"(?:;[HST]:[\w-]+){1,3};;|"  # the other fields of a QR code for Wi-Fi
     rb"</[A-Za-z][\w:.-]{2,}+>|\\?\"[\]}]*+,[{\[]?\\?\"[A-Za-z_][\w-]{2}|\\?\"[\]}]++,?\Z"
 )
 """Matches the start of whatever follows an unquoted value: `;Database=`, `</password>`, `","user`."""
@@ -121,10 +122,12 @@ _OTHER_VALUE: Final = re.compile(
 """Matches other values that mix kinds of characters in a line about a password: `12:30:45`, `ann@shop.de`."""
 NAMED_DIGEST: Final = re.compile(rb"\b(?i:sha[0-9]+|md5|h1)[=:-][\w+/-]{22}")
 """Finds a digest after the name of its algorithm, as lock files list them: `auth.py,sha256=L4_CDCQ7...`."""
+_DIGEST_OR_REDIRECTION: Final = re.compile(rb"\\?\"?sha[0-9]{3}-[\w+/]{43}|>>?[a-z_/-]+\.[a-z]{3}\Z")
+"""Matches what can stand in a password's place and is none: `"sha256-..."` after `Password.dll`, or `>output.txt`."""
 _FIELD: Final = re.compile(rb"([A-Za-z_.-]{2,})=[\w./:-]*\W?")
 """Matches a field of a log line: `status=ok`. Group 1 is its name."""
-_IN_LINE: Final = rb"\b[^\n\x00\x01]*? "
-"""Matches the arguments between a program's name and one of its options, within one line."""
+_IN_LINE: Final = rb"\b[^\n\x00\x01]*? [\"']?"
+"""Matches the arguments between a program's name and one of its options, which may be in quotes, within one line."""
 _BEFORE_VALUE: Final = tuple(
     re2.compile(b"(?i)" + pattern)  # one by one: together, each match could read to the end of a long line again
     for pattern in (
@@ -152,10 +155,11 @@ _BEFORE_VALUE: Final = tuple(
         rb"passw(?:or)?d\]?[\"']\)(?:\s*\.should\([^()\x00\n]*\))?\s*\.(?:type|fill|send_?keys)\(",
         rb"\bstats auth [\w.@-]+:",
         rb"\b(?:creds|credentials|login)\b[^\n\x00\x01]{0,60}?(?: are| is|:) [\w.@-]+ / ",
-        rb"\b(?:7z[ar]?|(?:un)?rar)%b(?-i:-p)|\b(?:un)?zip%b(?-i:-P) " % (_IN_LINE, _IN_LINE),
-        rb"\b[xw]l?freerdp%b/p:|\bssh-keygen%b(?-i:-[NP]) |\bsnmp[a-z]+%b(?-i:-[AX]) " % ((_IN_LINE,) * 3),
-        rb"\bnet user [\w.@-]+ |\b(?:set)?user [\w.@-]+ on >",  # Windows, and Redis's access lists
-        rb"\bwifi:(?:[tsh]:[^;\n\x00]*;)+p:",  # the text of a QR code
+        rb"\b(?:7z[arz]?|(?:un)?rar)%b(?-i:-p)|\b(?:un)?zip%b(?-i:-P) " % (_IN_LINE, _IN_LINE),
+        rb"freerdp[0-9]?%b/p:|\bschtasks%b/rp " % (_IN_LINE, _IN_LINE),
+        rb"\bssh-keygen%b(?-i:-[NP]) |\bsnmp[a-z]+%b(?-i:-[AX]) " % (_IN_LINE, _IN_LINE),
+        rb"\bnet user (?:[\w.@-]+|\"[\w .@-]+\") |\b(?:set)?user [\w.@-]+ on >",  # Windows, and Redis's access lists
+        rb"\bwifi:(?:[tsh]:[^;\n\x00]*;)*p:",  # the text of a QR code
         rb"\bpassword (?:for|to) [^\n\x00]{1,120}:[ \t]*\r?\n\s*",  # as Elasticsearch and Jenkins print it
         rb"(?m:^)\"[\w.@-]+\" ",  # PgBouncer's list of users
         rb"(?m:^)[\w.@\"-]+[ \t]+(?:l2tpd|pptpd)[ \t]+",  # `chap-secrets`
@@ -270,6 +274,8 @@ def read_generated(data: bytes, start: int, *, is_expected: bool = False) -> Spa
     """
     run = _read_run(data, start)
     if len(run) < GENERATED_CHARS_MIN:  # this only saves time, since source code is full of `token=None`
+        return None
+    if _DIGEST_OR_REDIRECTION.match(run):
         return None
     opening = _OPENING.match(run)
     if opening and is_appended_variable(data, start + opening.end()):

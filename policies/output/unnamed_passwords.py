@@ -137,13 +137,13 @@ _OTHER_VALUES: Final = {
     "an email address": rb"@[\w.-]{2,}\.(?:[a-z]{2,3}|local)\b|\A<?[0-9]{5,}\+\w+\Z",
     "a user's handle": rb"\A\(?@[A-Za-z-]+[0-9]*\)?\Z",
     "a URL or a path": rb"[a-z]{2}://|\A//|/[a-z_.-]{3,}/|\?\w+=\w+&\w+=|&\w+=.*&\w+=",
-    "base64": rb"\A[\w+/-]{14,}==?\Z|;base64,|=\\?\">\Z|%3D\Z|=\?[\w-]+\?[bqBQ]\?",
+    "base64": rb"\A(?:\w:)?[\w+/-]{14,}==?\Z|;base64,|=\\?\">\Z|%3D\Z|=\?[\w-]+\?[bqBQ]\?",
     "escapes": rb"(?:%[0-9A-Fa-f]{2}.*){2}|(?:\\x[0-9A-Fa-f]{2}.*){2}|\\u[0-9A-F]{4}|\\[nr]\Z|\[[0-9;]+m",
     "a format or a usage line": rb"(?:%[A-Za-z][:/-]?){3}|\[-\w\|",
     "a list of characters": rb"ABCDEF|#\$%&|a-z0-9|\[0-[0-9]\]|\[\^.{1,8}\][*+]|\[\w+\]\?\[",
     "a whole regular expression": rb"\As/.*/.*/|\A/?\^.*[$/],?\Z|\A/.*/g,?\Z|\A\(?r'[(^\\]",
     "a part of one": rb"\(\?(?:P?<|[:=!])|(?:\\[bdswS.].*){2}|\\\(.*\\\)|\(\w+\|\w+\||\|\w\|\w\|",
-    "HTML or XML": rb"</h[1-6]>|<br/>|<div>|\A<(?:[a-z]{1,2}|(?:[A-Z][a-z]+){2,})>|\A[a-z]+=\"\w+\Z",
+    "HTML or XML": rb"</h[1-6]>|<br/>|<div>|\A<(?:[a-z]{1,2}|(?:[A-Z][a-z]+){2,})>|\A[A-Za-z]+=\"\w+(?:\"/?>|\Z)",
     "Markdown or reStructuredText": rb"\A:[a-z]+:`|`\]\[[0-9]\]|\(``|\A\*\"\w+\"\*",
     "a call": rb"\A\w+\(+[\w,*]+\)+\.?\Z|\w\)\.[A-Z][a-z]+\(|\A:\w+\(\*?[a-z]+\)",
     "other code": rb"\A\+?\\[a-z]{3,}\\|\A<[\w/]+\.h>|<[uif](?:8|16|32|64)>|\"=>|\A\\\"\w+\\?\Z",
@@ -278,9 +278,11 @@ def _get_required_bits(value: bytes, before: bytes, after: bytes) -> float:
     if not has_symbol:  # it may be an identifier, so a word in another field of a document says too little
         before, after = before.rpartition(ENTRY_SEPARATOR)[2], after.partition(ENTRY_SEPARATOR)[0]
     surroundings = (before + b" " + after).lower()
+    if not has_symbol and value.islower():
+        return math.inf  # generated names look like this, such as the pod `api-9rtd4nbfld-lwh9v` beside `login-...`
     if _PASSWORD_WORD.search(surroundings):
         return NEAR_PASSWORD_BITS_MIN
-    if _SERVICE_WORD.search(surroundings) and (has_symbol or not value.islower()):
+    if _SERVICE_WORD.search(surroundings):
         return NEAR_SERVICE_BITS_MIN
     if not has_symbol:
         return math.inf

@@ -281,7 +281,7 @@ programs:
     arguments: write...
   - commands: [mktemp]
     effect: none
-    options: -d -q -u -t --suffix=
+    options: -d -q -u -t --suffix=/[\w.-]*/
     arguments: "/(/tmp/)?\\w[\\w.-]*/..."
   - commands: [touch]
     options: -a -m -c -t= -d= -r=

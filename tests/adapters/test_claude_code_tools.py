@@ -180,6 +180,14 @@ def test_no_other_spelling_of_an_edit_gets_an_answer(project: Project, names: tu
     assert len(project.run(*(("Edit", guess) for guess in guesses)).results) == 1
 
 
+def test_a_guess_from_another_working_folder_gets_no_answer(project: Project) -> None:
+    """The hook learns only the folder in which the batch has ended."""
+    (project.folder / ".aws").mkdir()
+    (project.folder / ".aws/config").write_text("KEY=a\n")
+    guess: Use = ("Edit", {"file_path": "config", "old_string": "KEY=b", "new_string": "x"})
+    assert project.run([bash("cd .aws"), guess, bash(f"cd {project.folder}")]).results == []
+
+
 @pytest.mark.parametrize("in_background", [False, True])
 def test_a_subagents_guess_ends_its_parents_turn(project: Project, in_background: bool) -> None:
     """Otherwise the parent could tell a wrong guess by the missing report. The user's next prompt begins a new turn."""

@@ -251,6 +251,8 @@ def test_a_name_that_xargs_would_turn_into_other_paths_waits(profile: str) -> No
         ]
 
     assert list_running(list_writes(names + harmless), policy) == list_writes(harmless)
+    in_steps: list[Call] = ["mkdir 'a /'", "touch 'a -'", "mkdir -p 'a -/b'", "mktemp --suffix=' --pre=sh' aXXX"]
+    assert list_running([*in_steps, "mktemp --suffix=.json"], policy) == ["mktemp --suffix=.json"]
 
 
 @each_profile

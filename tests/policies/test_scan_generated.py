@@ -98,6 +98,11 @@ def test_a_password_needs_no_punctuation_in_its_own_place(template: str) -> None
         "user ann opened the document 1BxiMVs0XRA5nFMd",
         "authlib/common/errors.py,sha256=L4_CDCQ7M08lrnM17QJWrLXoIeqatzRT6WcFno4FKtE,1667\n" * 2,
         "github.com/sethvargo/go-password v0.2.0 h1:BTDl4CC/gjf/axHMaDQtw507ogrXLci6XRiLc7i/UHI=",
+        "api-9rtd4nbfld-lwh9v   1/1   Running\nlogin-5xk2bq7zjw-m4t8r   1/1   Running",
+        "R:passwd\nZ:Q1r+bLonZkAyBix/HLgSeDsez22Zs=",
+        '<File Name="Login.dll"><Block Size="1893"/></File>',
+        '"App.Password.dll": "sha256-BTDl4CC/gjf/axHMaDQtw507ogrXLci6XRiLc7i/UHI=",',
+        "net user guest >output.txt",
         "#ifdef CURL_DISABLE_VERBOSE_STRINGS",
     ],
 )

@@ -151,13 +151,15 @@ def normalize_rejected_edit(tool_input: Any) -> dict[str, str]:
     """Return the path of an edit as Claude Code has understood it, or no path at all if that is not certain.
 
     Hooks get a call's arguments after Claude Code has corrected them, except for a call that it has rejected. For
-    example, it opens `.env` for `{"path": ".env "}`.
+    example, it opens `/shop/.env` for `{"path": "/shop/.env "}`. A relative path is never certain, because other calls
+    of the same batch may have changed the working folder before and after the edit.
     """
     arguments = tool_input if isinstance(tool_input, dict) else {}
     paths = [value for name, value in arguments.items() if "path" in name.lower() or "file" in name.lower()]
     if len(paths) != 1 or not isinstance(paths[0], str) or not paths[0].isprintable():
         return {}
-    return dict.fromkeys(("file_path", "notebook_path"), paths[0].strip())
+    path = paths[0].strip()
+    return dict.fromkeys(("file_path", "notebook_path"), path) if path.startswith(("/", "~/")) else {}
 
 
 def extract_output(use: ToolUse) -> Any:
