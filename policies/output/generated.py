@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from itertools import chain
 from typing import Final
 
 import re2
@@ -160,7 +161,7 @@ _BEFORE_VALUE: Final = tuple(
         rb"\bssh-keygen%b(?-i:-[NP]) |\bsnmp[a-z]+%b(?-i:-[AX]) " % (_IN_LINE, _IN_LINE),
         rb"\bnet user (?:[\w.@-]+|\"[\w .@-]+\") |\b(?:set)?user [\w.@-]+ on >",  # Windows, and Redis's access lists
         rb"\bwifi:(?:[tsh]:[^;\n\x00]*;)*p:",  # the text of a QR code
-        rb"\bpassword (?:for|to) [^\n\x00]{1,120}:[ \t]*\r?\n\s*",  # as Elasticsearch and Jenkins print it
+        rb"\b(?:secret|password) 0 |\bchpasswd:\s[^|\x00]{0,60}\|\s+[\w.-]+:",  # Cisco, and cloud-init
         rb"(?m:^)\"[\w.@-]+\" ",  # PgBouncer's list of users
         rb"(?m:^)[\w.@\"-]+[ \t]+(?:l2tpd|pptpd)[ \t]+",  # `chap-secrets`
     )
@@ -179,6 +180,13 @@ _PIPED_TO_LOGIN: Final = re2.compile(rb"\becho (?:-n )?()[!-~]+ \| (?:[\w .@:/=-
 
 The empty group marks where the password starts.
 """
+_PIPED_TO_CHPASSWD: Final = re2.compile(rb"\becho [\"']?[\w.-]+:()[!-~]+ \| (?:sudo )?chpasswd")
+"""The same for a user and a password: `echo root:hunter2 | chpasswd`."""
+_ANNOUNCED_ABOVE: Final = re2.compile(rb"(?:Password|following password) (?:for|to) [^\n\x00]{1,120}:\s*\n\s*")
+"""Matches a sentence that announces a password in a later line, as Elasticsearch and Jenkins print it."""
+_EXPORT_HEADER: Final = b"url,username,password"
+_BEFORE_EXPORTED_VALUE: Final = re2.compile(rb"https?://[^\s,]+,[\w.@+-]*,")
+"""Matches the address and the user in a row of the passwords that a browser has exported as CSV."""
 _GO_HOST: Final = re2.compile(rb"@(?:tcp[46]?|unix)\(")
 """Matches the start of the host in a connection string of Go's MySQL driver: `@tcp(`."""
 _GO_USER: Final = re.compile(rb"(?:\A|[\"'=:])[A-Za-z_][\w-]*+:")
@@ -195,9 +203,10 @@ def find_generated(data: bytes) -> Iterator[Span]:
     for match in _LOGIN_BEFORE_HOST.finditer(data):
         if span := _read_before_host(data, match.end()):
             yield span
-    for match in _PIPED_TO_LOGIN.finditer(data):
+    for match in chain(_PIPED_TO_LOGIN.finditer(data), _PIPED_TO_CHPASSWD.finditer(data)):
         if span := read_generated(data, match.end(1), is_expected=True):
             yield span
+    yield from _find_below_headings(data)
     for match in _GO_HOST.finditer(data):
         if span := _read_go_login(data, match.start()):
             yield span
@@ -208,6 +217,19 @@ def find_generated(data: bytes) -> Iterator[Span]:
         if span is not None and not is_qualified_name and _is_name_of_secret(data, match.end(1)):
             yield span
     yield from _find_after_mentions(data)
+
+
+def _find_below_headings(data: bytes) -> Iterator[Span]:
+    """Find the passwords that an earlier line announces: a sentence, or the header of a browser's export."""
+    for match in _ANNOUNCED_ABOVE.finditer(data):
+        # The sentence says that no code follows, although it may look like a line of Python that ends in a colon.
+        value = _read_run(data, match.end())
+        if is_generated(value, is_expected=True):
+            yield match.end(), match.end() + len(value)
+    if _EXPORT_HEADER in data:
+        for match in _BEFORE_EXPORTED_VALUE.finditer(data):
+            if span := read_generated(data, match.end(), is_expected=True):
+                yield span
 
 
 def _find_after_mentions(data: bytes) -> Iterator[Span]:

@@ -13,9 +13,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
+from sluicegate import Worker
 from sluicegate.clients.agent import Agent
 from sluicegate.streams.settings import Settings
-from sluicegate.worker.runtime import Worker
 
 THREADS: Final = 16
 IN_FLIGHT: Final = 64
