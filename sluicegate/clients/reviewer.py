@@ -21,13 +21,14 @@ from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.events import FindingKind, Permit, Severity, Verdict, VerdictKind, Viewed
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.paths import write_edits
-from sluicegate.schemas.payload import SALT_BYTES, edit_payload, hash_payload
-from sluicegate.schemas.sealing import Keyring
+from sluicegate.schemas.payload import NONE, SALT_BYTES, edit_payload, hash_payload
+from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.streams.contract.wall_clock import now_ms
+from sluicegate.streams.keys.client import KeyClient, create_key_client
 from sluicegate.streams.keys.folder import load_person_signer
 from sluicegate.streams.keys.identity import Signer
-from sluicegate.streams.keys.keyrings import create_keyring
+from sluicegate.streams.keys.keyrings import ServiceKeyring
 from sluicegate.streams.keys.titles import create_title_reader
 
 if TYPE_CHECKING:
@@ -91,6 +92,8 @@ class Reviewer(DeskActions):
         self._payload_fault = payload_fault
         self._settings = settings
         self._keyrings: dict[str, Keyring] = {}
+        self._key_client: KeyClient | None = None
+        """All keyrings share it. With a client for each, every request that was read would keep a socket open."""
         self._lock = threading.Lock()
 
     def __enter__(self) -> Self:
@@ -101,6 +104,8 @@ class Reviewer(DeskActions):
 
     def close(self) -> None:
         """Close the connections, unless the view is shared."""
+        if self._key_client is not None:
+            self._key_client.close()
         if self._owns_view:
             self.desk_view.close()
 
@@ -488,13 +493,14 @@ class Reviewer(DeskActions):
 
     def keys(self, request_id: str) -> Keyring:
         """Return the keyring for a request's texts. Call `record_access` before you show what you decrypt with it."""
+        if self._settings.sealing == NONE:
+            return NoKeyring()
         with self._lock:
+            self._key_client = self._key_client or create_key_client(self._settings, self._signer)
             if request_id not in self._keyrings:
                 while len(self._keyrings) >= KEYRINGS_MAX:
                     del self._keyrings[next(iter(self._keyrings))]
-                self._keyrings[request_id] = create_keyring(
-                    self._settings, self._signer, request_id=request_id, records_looks=True
-                )
+                self._keyrings[request_id] = ServiceKeyring(self._key_client, request_id=request_id, records_looks=True)
             return self._keyrings[request_id]
 
     def _add_edits(self, verdict: Verdict, edits: Mapping[str, Any]) -> None:

@@ -113,6 +113,12 @@ class KeyClient:
             raise result
         return result
 
+    def close(self) -> None:
+        """Close the idle connections. A later request opens a new one."""
+        with self._lock:
+            while self._idle:
+                self._idle.pop()[2].close()
+
     def _take_idle_connection(self, endpoint: str) -> http.client.HTTPConnection | None:
         with self._lock:
             while self._idle:
