@@ -151,7 +151,7 @@ _BEFORE_VALUE: Final = tuple(
         rb"\bsmbclient%b-U ?[\w.@/-]+%%" % _IN_LINE,
         rb"password>\s*<value>|assword:? ?\"\s+send (?:-- )?",
         rb"(?:\b(?:set|with)\w{0,24}|\.)password\(",
-        rb"credentials?\([^(),\x00\n]+, *|plainauth\((?:[^(),\x00\n]+, *){2}",
+        rb"credentials?\(\\?[\"'][^(),\x00\n]+, *|plainauth\((?:[^(),\x00\n]+, *){2}",
         rb"\bconnection\(\w+, *[\"'](?:cn|uid)=[^\"'\x00\n]+[\"'], *",
         rb"passw(?:or)?d\]?[\"']\)(?:\s*\.should\([^()\x00\n]*\))?\s*\.(?:type|fill|send_?keys)\(",
         rb"\bstats auth [\w.@-]+:",

@@ -103,6 +103,7 @@ def test_a_password_needs_no_punctuation_in_its_own_place(template: str) -> None
         '<File Name="Login.dll"><Block Size="1893"/></File>',
         '"App.Password.dll": "sha256-BTDl4CC/gjf/axHMaDQtw507ogrXLci6XRiLc7i/UHI=",',
         "net user guest >output.txt",
+        "def rotate_root_credentials(self, mount_point=DEFAULT_MOUNT_POINT):",
         "#ifdef CURL_DISABLE_VERBOSE_STRINGS",
     ],
 )
