@@ -24,6 +24,9 @@ from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.streams.settings import Settings
 from tests.support.fixtures.clickhouse import embedded_store, project, record, sample
 
+pytestmark = pytest.mark.slow  # it starts a ClickHouse of its own
+
+
 DATABASE: Final = "sluicegate_escapes"
 CANARY: Final = "/tmp/sluicegate-canary"  # noqa: S108  # the tests check that it is never created
 SECRET: Final = "daemon:"
