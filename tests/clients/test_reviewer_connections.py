@@ -19,7 +19,7 @@ def test_all_requests_share_one_connection(world: KeyServiceWorld, tmp_path: Pat
     port = int(world.service.endpoint.rpartition(":")[2])
 
     def count_connections() -> int:
-        return sum(1 for found in psutil.Process().net_connections() if found.raddr and found.raddr.port == port)
+        return sum(port in found.raddr for found in psutil.Process().net_connections())
 
     key_id = key_of("j")
     key = world.keyring(SUPPORT, may_create=True).leaf_to_seal(key_id)
