@@ -367,12 +367,11 @@ def _answers_guess_about_secret(ctx: RequestContext, event: HookEvent, use: Tool
     policy, agent_id = ctx.catalogue.policy, ctx.jobs.agent_id
     session = ctx.catalogue.select_needed(use.topic, _build_session(ctx, event), ctx.jobs.run_folders)
     payload = normalize_rejected_edit(use.tool_input)
+    tags = () if payload else ("secrets",)  # an uncertain path may be that of a secret
     subject = build_subject(
-        policy, topic=use.topic, agent_id=agent_id, risk_tags=(), payload=payload, confidence=None, session=session
+        policy, topic=use.topic, agent_id=agent_id, risk_tags=tags, payload=payload, confidence=None, session=session
     )
-    # A path that the gate cannot read may be that of a secret.
-    may_be_secret = "secrets" in subject.risk_tags or any(effect.kind == "unreadable" for effect in subject.effects)
-    return may_be_secret and policy.judge(subject).decision in ("REQUIRE_APPROVAL", "DENY")
+    return "secrets" in subject.risk_tags and policy.judge(subject).decision in ("REQUIRE_APPROVAL", "DENY")
 
 
 async def post_tool_batch(ctx: RequestContext, event: BatchEvent) -> HookAnswer:
