@@ -39,8 +39,6 @@ def create_keyring(
     signer: Signer | Callable[[], Signer],
     *,
     may_create: bool = False,
-    request_id: str | None = None,
-    records_looks: bool = False,
     retry_sec: float = 0.0,
     timeout_sec: float = TIMEOUT_SEC,
 ) -> Keyring:
@@ -51,9 +49,7 @@ def create_keyring(
     if settings.sealing == NONE:
         return NoKeyring()
     client = create_key_client(settings, signer() if callable(signer) else signer, timeout_sec)
-    return ServiceKeyring(
-        client, may_create=may_create, request_id=request_id, records_looks=records_looks, retry_sec=retry_sec
-    )
+    return ServiceKeyring(client, may_create=may_create, retry_sec=retry_sec)
 
 
 class ServiceKeyring(LeafKeyring):
