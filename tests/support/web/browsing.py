@@ -10,7 +10,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import AbstractContextManager, closing
 from pathlib import Path
 from typing import Any, Final, Literal
 
@@ -163,6 +163,15 @@ def outcome(deployer: Agent, job_id: str) -> Any:
 
 def address(page: Page) -> str:
     return page.url.split("/", 3)[0] + "//" + page.url.split("/", 3)[2]
+
+
+def expect_new_page(page: Page) -> AbstractContextManager[object]:
+    """Wait, at the end of a `with` block, until the browser has loaded another document.
+
+    Playwright's `expect_navigation` is not enough. It also returns for `history.replaceState`, which our pages call
+    whenever they have scrolled, so a test would continue while its form is still being sent.
+    """
+    return page.expect_event("load")
 
 
 def session_headers(page: Page) -> dict[str, str]:

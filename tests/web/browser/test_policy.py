@@ -18,7 +18,7 @@ from sluicegate.web.services.replay import build_report
 from sluicegate.web.site.permissions import ActivePolicy
 from tests.bench.page.history import generate_history as history
 from tests.support.web import web_world
-from tests.support.web.browsing import LogIn, address, find_accessibility_faults
+from tests.support.web.browsing import LogIn, address, expect_new_page, find_accessibility_faults
 from tests.support.web.policy_world import PublishingTenant
 
 REPORT_MS = 90_000
@@ -26,7 +26,7 @@ REPORT_MS = 90_000
 
 def press(page: Page, name: str) -> None:
     """Press a button by keyboard, because an arriving report moves the buttons below it."""
-    with page.expect_navigation():
+    with expect_new_page(page):
         page.get_by_role("button", name=name).press("Enter")
 
 
