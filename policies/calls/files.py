@@ -327,6 +327,12 @@ class FileRules:
         # A later call could append to such a name: `for f in a*; do touch "$f-pre=sh"; done`. Folding hides the space.
         if _OPEN_LAST_WORD.search(path.removeprefix(place.workspace or "")):
             return True
+        # `sed -i d $(ls *.py)` edits `CLAUDE.md` if a file is named `a CLAUDE.md b.py`.
+        parts = relative.split()
+        if len(parts) > 1 and any(
+            self._data.match(part) or self._classify_guarded("write", part, is_root=False) for part in parts
+        ):
+            return True
         run_names = {name for folder in self.list_run_folders(place) for name in fold_path(folder.path).split("/")}
         for name in relative.split("/"):
             words = name.split()

@@ -143,6 +143,10 @@ class InvocationReader:
         """The expansions that can be empty, such as `$(git ls-files -m)`, each identified by its position."""
         self.emptied: Collection[Hashable] = ()
         """The expansions that are assumed to be empty in the current reading of the call."""
+        self.may_split_names = False
+        """Whether the call splits the name of a file at spaces, as an unquoted variable and `xargs` do."""
+        self.splits_names = False
+        """Whether such names are assumed to contain a space in the current reading of the call."""
         self._has_changed_shell = False
         """Whether programs now get a variable that is not known to be harmless, or the input of an `exec <`."""
         self._created: set[str] = set()
@@ -187,6 +191,21 @@ class InvocationReader:
         """Note that the expansion at a position can be empty, and return whether it is empty in the current reading."""
         self.possibly_empty[position] = None
         return position in self.emptied
+
+    def split_names(self, texts: Sequence[str]) -> list[str]:
+        """Return the words that paths become when they are split at spaces, in the current reading of the call.
+
+        A wildcard can match a name with spaces. The part after a space is a path of its own, relative to the working
+        folder. It counts as one harmless word, because `FileRules` holds each call that would create a worse name.
+        """
+        words = []
+        for text in texts:
+            words.append(text)
+            if _has_wildcard(text):
+                self.may_split_names = True
+                if self.splits_names:
+                    words.append(SAFE_WORD)
+        return words
 
     def resolve(self, text: str, folders: Folders) -> Folders:
         """Return the paths that a word may name, one for each possible working folder. None is an unknown path."""
@@ -814,6 +833,8 @@ class InvocationReader:
         # Other input may have quotes or backslashes, which `xargs` interprets in its own way.
         if stdin is not None and (stdin.is_list or re.fullmatch(r"[\w./~ \n-]*", stdin.text)):
             texts = stdin.text.replace(SEPARATOR, " ").split()
+            if not any(name == "-0" for name, _ in match.options):
+                texts = self.split_names(texts)
         else:
             texts = [UNKNOWN, UNKNOWN]
         inputs = [words[-1]._replace(text=text, is_pattern=True) for text in texts]

@@ -71,6 +71,8 @@ _KINDS_WHEN_EMPTY: Final = ("secrets", "gate_settings", "option_name", "unknown_
 
 If all kinds counted, every argument that can be missing, as in `ps -p $!`, would make a call wait for a reviewer.
 """
+_KINDS_WHEN_SPLIT: Final = ("delete", "delete_outside")
+"""The kinds of effect that count when a command is read again with file names that contain spaces."""
 _HARMLESS_SET: Final = re.compile(r"[-+][euxv]+|[-+][eux]*o|pipefail|errexit|nounset|xtrace")
 """Matches the arguments of `set` that do not change how words are expanded, as in `set -euo pipefail`."""
 
@@ -145,6 +147,8 @@ class _ShellReader:
         try:
             self._read_script(text, frozenset([self._place.cwd]))
             self._read_with_empty_expansions(text)
+            if self._programs.may_split_names:
+                self._read_with_split_names(text)
         except TooLong:
             self._programs.add("too_long", Value(""))
         return [*self._programs.effects]
@@ -155,14 +159,28 @@ class _ShellReader:
         For example, `grep -r x $(git ls-files -m)` searches the working folder if no file has changed. The limit on
         work bounds the number of combinations.
         """
+        expansions = [*self._programs.possibly_empty]
+        for count in range(1, len(expansions) + 1):
+            for emptied in combinations(expansions, count):
+                self._programs.emptied = emptied
+                self._read_again(text, _KINDS_WHEN_EMPTY)
+        self._programs.emptied = ()
+
+    def _read_with_split_names(self, text: str) -> None:
+        """Read the command again, assuming that each file name that it does not quote contains a space.
+
+        For example, `for f in build/*; do rm -rf $f; done` deletes `src` if there is a file `build/a src`.
+        """
+        self._programs.splits_names = True
+        self._read_again(text, _KINDS_WHEN_SPLIT)
+
+    def _read_again(self, text: str, kinds: Sequence[str]) -> None:
+        """Read the command under another assumption, and add only the effects of these kinds."""
         programs, effects = self._programs, self._programs.effects
-        expansions = [*programs.possibly_empty]
+        programs.effects = {}
         try:
-            for count in range(1, len(expansions) + 1):
-                for emptied in combinations(expansions, count):
-                    programs.emptied, programs.effects = emptied, {}
-                    self._read_script(text, frozenset([self._place.cwd]))
-                    effects |= {effect: None for effect in programs.effects if effect.kind in _KINDS_WHEN_EMPTY}
+            self._read_script(text, frozenset([self._place.cwd]))
+            effects |= {effect: None for effect in programs.effects if effect.kind in kinds}
         finally:
             programs.effects = effects
 
@@ -572,6 +590,7 @@ class _ShellReader:
             if splits and (is_array or not _is_quoted(part)):
                 # An unknown text may contain spaces, so it counts as two unknown words.
                 text = re.sub(r"[ \t\n]+", SEPARATOR, text).replace(UNKNOWN, UNKNOWN + SEPARATOR + UNKNOWN)
+                text = SEPARATOR.join(self._programs.split_names(text.split(SEPARATOR)))
             pieces.append(text)
         return "".join(pieces), is_pattern
 
