@@ -37,7 +37,7 @@ files:
     .circleci, .vscode/tasks.json, .vscode/settings.json, .devcontainer, .npmrc, .yarnrc, .yarnrc.yml,
     "lefthook.y*ml", Jenkinsfile, .github/actions, .buildkite, "azure-pipelines.y*ml",
     .claude/agents, .claude/commands, .claude/skills, "~/.*rc", "~/.*profile", "~/.zshenv", "~/.config", "~/.local/bin",
-    # Claude Code reads these, and each file that they name with `@`, without any hook.
+    # Claude Code reads these, and each file that they name with `@`, without any tool call.
     CLAUDE.md, CLAUDE.local.md, AGENTS.md, .claude/rules,
     # Claude Code copies the ignored files that this one names into each new worktree, also out of the run folder.
     .worktreeinclude,

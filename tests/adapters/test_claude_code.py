@@ -267,16 +267,4 @@ def test_half_an_emoji_is_reviewed_like_any_other_text(project: Project) -> None
     answer = hook("PostToolUse", "a", tool_response={"stdout": f"{REDACTED} \ud83d"})
     assert answer["hookSpecificOutput"]["updatedToolOutput"] == {"stdout": "[REDACTED] \ud83d"}
     assert hook("PostToolUseFailure", "b", error="cut \ud83d") == {"continue": True}
-
-
-@pytest.mark.parametrize("is_off", [False, True])
-def test_the_note_about_a_changed_file_can_be_turned_off(project: Project, is_off: bool) -> None:
-    """No hook sees that note, so docs/agents.md names Claude Code's variable. Our own notes still arrive with it."""
-    (file := project.folder / "card").write_text(f"a=1\ncard={REDACTED}\n")
-    # The time is set, because Claude Code notices a change by it.
-    change = bash("sed -i 's/=/ = /' card && touch -d '1 minute' card")
-    edit: Use = ("Edit", {"file_path": str(file), "old_string": "a=1", "new_string": "a=2"})
-    steps = ("Read", {"file_path": str(file)}), edit, change, bash("true")
-    model = project.run(*steps, CLAUDE_CODE_DISABLE_ATTACHMENTS="1" if is_off else "")
-    assert (file.read_text()[:5], REDACTED in model.read) == ("a = 2", not is_off)
-    assert "PostToolUse:Read hook additional context" in model.read
+    assert hook("Attachment", "c", type="file", text=f"{REDACTED} \ud83d")["text"] == "[REDACTED] \ud83d"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
 import sys
 from pathlib import Path
 from typing import Final
@@ -209,15 +208,6 @@ def test_the_denial_of_an_edit_of_a_secret_file_reaches_the_model(project: Proje
     (project.folder / ".env").write_text("KEY=a\n")
     edit = {"file_path": str(project.folder / ".env"), "old_string": "KEY=a", "new_string": "KEY=b"}
     assert MESSAGES["denied"] in project.run(("Edit", edit)).results[0]
-
-
-@pytest.mark.parametrize("is_off", [False, True])
-def test_only_a_variable_keeps_the_git_status_from_the_model(project: Project, is_off: bool) -> None:
-    """No hook sees the subjects of recent commits, which Claude Code gives to each new conversation and subagent."""
-    commit = "git init -q && git -c user.name=a -c user.email=a@b.invalid commit -q --allow-empty -F card"
-    subprocess.run(["sh", "-c", commit], cwd=project.folder, check=True)
-    model = project.run(SUBAGENT, flags="go", CLAUDE_CODE_DISABLE_GIT_INSTRUCTIONS="1" if is_off else "")
-    assert (REDACTED in model.read) != is_off
 
 
 def test_a_slow_mcp_tool_leaks_nothing(project: Project) -> None:

@@ -24,16 +24,22 @@ class Notification(NamedTuple):
     """Without the ids and the path at its beginning, which look like secrets to a detector."""
     tool_use_id: str | None = None
     mcp_tool_name: str | None = None
+    head: str = ""
+    """The beginning that was left out of ``text``."""
 
 
 def parse_notification(prompt: str) -> Notification | None:
     """Return the task notification in a prompt, or None if the prompt is something else."""
-    if not _NOTIFICATION.search(prompt):
+    start = _NOTIFICATION.search(prompt)
+    if start is None:
         return None
-    if (head := _NOTIFICATION_HEAD.match(prompt)) is None:
+    head = _NOTIFICATION_HEAD.match(prompt, start.start())
+    if head is None:
         return Notification(unescape(prompt))
+    # In an attachment, a warning of Claude Code comes before the notification.
+    text = prompt[: head.start()] + prompt[head.end() :]
     mcp_tool_name = head["tool"] and f"{MCP}{head['server']}__{head['tool']}"
-    return Notification(unescape(prompt[head.end() :]), head["tool_use_id"], mcp_tool_name)
+    return Notification(unescape(text), head["tool_use_id"], mcp_tool_name, head[0])
 
 
 def find_project_folder(transcript_path: str, cwd: str) -> str | None:

@@ -67,6 +67,15 @@ class PromptEvent(HookEvent):
     """What the user has written. Later calls of the session pass it on. Task notifications come here too."""
 
 
+class AttachmentEvent(HookEvent):
+    """A text that Claude Code is about to add to the conversation by itself."""
+
+    type: Name
+    """Claude Code's name for the kind of text, such as `edited_text_file`."""
+    text: str
+    """What the model would read."""
+
+
 class ToolUse(HookRequestModel):
     """One call of a tool."""
 
@@ -145,6 +154,17 @@ class HookAnswer(HookResponseModel):
     """Drops a prompt, so that the model never reads it."""
     reason: str | None = Field(default=None, exclude_if=_is_none)
     """For the user: why the prompt is dropped."""
+
+
+class AttachmentAnswer(HookResponseModel):
+    """What the model reads of an attachment."""
+
+    text: str | None = Field(default=None, exclude_if=_is_none)
+    """The text that replaces the attachment. Absent if the attachment has passed review."""
+    system_message: str | None = Field(default=None, exclude_if=_is_none)
+    """For the user only."""
+    should_continue: Literal[True] = Field(default=True, alias="continue")
+    """Always present, so that a client can tell this answer from that of another server."""
 
 
 def normalize_rejected_edit(tool_input: Any) -> dict[str, str]:

@@ -54,6 +54,7 @@ check_settings() {
   for file in "$1/.claude/settings.json" "$1/.claude/settings.local.json"; do
     [ -f "$file" ] && case $(tr -d '[:space:]' <"$file") in
       *'"disableAllHooks":true'*) block "$file has disableAllHooks, so a new session would not be gated; remove it" ;;
+      *'"sluicegate@skills-dir":false'*) block "$file turns off the plugin sluicegate@skills-dir; remove that line" ;;
       *@PATH@*) block "$file has a second set of hooks; run: sluicegate hooks remove --settings '$file'" ;;
     esac
   done

@@ -25,7 +25,7 @@ from sluicegate.api.models import JobStatus, Report
 from sluicegate.api.operations import Operation, RequestContext, choose_tool_payload, report_output
 from sluicegate.api.problems import explain_error, to_invalid_request
 from sluicegate.api.status import MESSAGES, WITHHELD, build_job_status
-from sluicegate.clients.jobs.loggable import LoggableValue, make_loggable
+from sluicegate.clients.jobs.loggable import LoggableValue, make_loggable, restore
 from sluicegate.files.names import tool_topic
 from sluicegate.integrations.claude_code.conversations import (
     Notification,
@@ -34,6 +34,8 @@ from sluicegate.integrations.claude_code.conversations import (
     parse_notification,
 )
 from sluicegate.integrations.claude_code.hook_models import (
+    AttachmentAnswer,
+    AttachmentEvent,
     BatchEvent,
     HookAnswer,
     HookEvent,
@@ -63,6 +65,12 @@ EXPOSED: Final = (
 DROPPED: Final = (
     "Sluicegate dropped the notification of a background task, because its text did not pass output review. "
     "The model has not been told. Ask it to read the task's output, which is then reviewed as usual."
+)
+ATTACHMENT_WITHHELD: Final = (
+    "Sluicegate has withheld a note of Claude Code here, because it did not pass output review."
+)
+NOTIFICATION_WITHHELD: Final = (
+    "The rest of this notification did not pass output review. Read the task's output with a tool, which is reviewed."
 )
 NO_RESULT: Final = "Claude Code gave no result: it refused the call, the call was interrupted, or its output was lost"
 _BAD_ARGUMENT_CODES: Final = ("unfit_payload", "not_json", "too_large")
@@ -431,6 +439,34 @@ async def user_prompt_submit(ctx: RequestContext, event: PromptEvent) -> HookAns
     return _mark_turn_ended(HookAnswer()) if job is not None and await _is_error_exposed(ctx, job) else HookAnswer()
 
 
+async def review_attachment(ctx: RequestContext, event: AttachmentEvent) -> AttachmentAnswer:
+    """Review a text that Claude Code adds to the conversation by itself, such as the git status.
+
+    No hook of Claude Code sees such a text, so the mod that `sluicegate hooks install` sets up sends it here. The text
+    is reviewed like the output of `Read`, but it belongs to no job and is not logged. A text that review would hold is
+    withheld at once.
+    """
+    if event.type == "queued_command":
+        notification = parse_notification(event.text)
+        # Without a notification, this is a message that the user wrote while the model was working.
+        if notification is None or await _passes_review(ctx, event, notification):
+            return AttachmentAnswer()
+        return AttachmentAnswer(text=f"{notification.head}\n{NOTIFICATION_WITHHELD}")
+
+    jobs, policy, topic = ctx.jobs, ctx.catalogue.policy, tool_topic("claude", "Read")
+    if policy.is_review_observed(topic, jobs.agent_id):
+        return AttachmentAnswer()
+    attachment = make_loggable(event.text)
+    review = await jobs.run_in_thread(policy.review_output, attachment.content, topic, jobs.tenant)
+    if review.decision == "ALLOW":
+        return AttachmentAnswer()
+    redacted = None if review.document is None else restore(json.loads(review.document), attachment)
+    if isinstance(redacted, str):
+        return AttachmentAnswer(text=redacted)
+    for_user = f"Claude Code's note of the type `{event.type}` was withheld from the model: {review.reason}"
+    return AttachmentAnswer(text=ATTACHMENT_WITHHELD, system_message=for_user)
+
+
 async def _close_jobs(ctx: RequestContext, jobs: list[TrackedJob], *, withdraws: bool) -> HookAnswer:
     async def close(job: TrackedJob) -> None:
         with suppress(Declined):  # the job's state has changed meanwhile
@@ -478,4 +514,5 @@ HOOK_OPERATIONS: Final = (
     Operation("POST", f"{_PATH}/UserPromptSubmit", user_prompt_submit, PromptEvent, HookAnswer),
     Operation("POST", f"{_PATH}/Stop", end_turn, HookEvent, HookAnswer, submits_output=True),
     Operation("POST", f"{_PATH}/SessionEnd", end_session, HookEvent, HookAnswer, submits_output=True),
+    Operation("POST", f"{_PATH}/Attachment", review_attachment, AttachmentEvent, AttachmentAnswer),
 )

@@ -2,6 +2,8 @@
 
 A project's hooks are kept outside its work tree; `hook_script` says how. With `--settings`, hooks of type
 `http` go into that file instead, and apply wherever Claude Code reads it.
+
+Hooks in the user's own settings come with a mod, which is a plugin that runs inside Claude Code. `mod.js` says why.
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ import shlex
 import shutil
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
@@ -31,6 +34,10 @@ EVENTS: Final = "PreToolUse PostToolUse PostToolUseFailure PostToolBatch UserPro
 WAIT_SEC_MAX: Final = 45
 """The agent API ends a request after 59 s, and needs part of that time after the wait."""
 TIMEOUT_SEC: Final = 60
+MOD_FOLDER: Final = "skills/sluicegate"
+"""Below the folder of the user's settings. Claude Code loads each plugin in `skills`, without a marketplace."""
+_WITHOUT_MOD: Final = "export CLAUDE_CODE_DISABLE_ATTACHMENTS=1 CLAUDE_CODE_DISABLE_GIT_INSTRUCTIONS=1"
+_MOD_MANIFEST: Final = {"name": "sluicegate", "description": "Reviews the context that Claude Code adds by itself."}
 
 
 def build_hook(
@@ -120,6 +127,27 @@ def _get_user_files() -> tuple[Path, Path]:
     return folder / "settings.json", folder / "hooks" / SCRIPT_NAME
 
 
+def _update_mod() -> None:
+    """Write the mod if the user's own settings have Sluicegate's hooks, and otherwise delete it. Raises OSError."""
+    settings = _get_user_files()[0]
+    folder = settings.parent / MOD_FOLDER
+    files = {
+        folder / "hooks/register.js": Path(__file__).with_name("mod.js").read_bytes(),
+        folder / "hooks/hooks.json": json.dumps({"modules": ["./register.js"]}).encode(),
+        folder / ".claude-plugin/plugin.json": json.dumps(_MOD_MANIFEST).encode(),
+    }
+    hooks = json.dumps(_read_settings(settings, needs_hooks=False)[0].get("hooks"))
+    if PATH in hooks or SCRIPT_NAME in hooks:
+        for file, content in files.items():
+            _write_file(file, content)
+        return
+    for file in files:
+        file.unlink(missing_ok=True)
+    for subfolder in (folder / "hooks", folder / ".claude-plugin", folder):
+        with suppress(OSError):  # a folder stays if it has files of the user, such as a skill of the same name
+            subfolder.rmdir()
+
+
 def read_projects() -> list[Project]:
     """Return the projects in which `hooks install` has run. Raises BadInput if the script is damaged, or OSError."""
     script = _get_user_files()[1]
@@ -156,6 +184,7 @@ def _replace_project(folder: Path, project: Project | None) -> list[str]:
             write_hooks(settings, {})
             notes.append(f"removed the hooks from {settings}, because no project is left")
         script.unlink(missing_ok=True)
+    _update_mod()
     if has_old_hooks:
         write_hooks(local, {})
         notes.append(f"removed the hooks that an earlier version wrote to {local}")
@@ -208,9 +237,13 @@ def _find_workspace(settings: Path) -> Path | None:
 def _write_settings_file(file: Path, new_hooks: dict[str, dict[str, Any]]) -> None:
     """Write the file of `--settings`. In the user's own settings this replaces the hooks of single projects."""
     write_hooks(file, new_hooks)
-    user_settings_file, script = _get_user_files()
-    if file.resolve() == user_settings_file.resolve():
-        script.unlink(missing_ok=True)
+    if _is_users_settings(file):
+        _get_user_files()[1].unlink(missing_ok=True)
+        _update_mod()
+
+
+def _is_users_settings(file: Path) -> bool:
+    return file.resolve() == _get_user_files()[0].resolve()
 
 
 def _install_in_file(url: str, args: argparse.Namespace) -> list[str]:
@@ -238,8 +271,12 @@ def _install(args: argparse.Namespace) -> str:
         lines.append("warning: the policy does not name its tools; `sluicegate policy draft --claude-code` adds them")
     if any(action["topic"].startswith(f"job.{SERVER}.") and action["observed"] for action in actions):
         lines.append("warning: observe mode only records and protects nothing yet; `sluicegate policy enforce` ends it")
-    lines.append("its notes about changed files pass no review; CLAUDE_CODE_DISABLE_ATTACHMENTS=1 turns them off")
-    lines.append("neither do its git status and commit subjects; CLAUDE_CODE_DISABLE_GIT_INSTRUCTIONS=1 turns them off")
+    if args.settings is None or _is_users_settings(args.settings):
+        mod = _get_user_files()[0].parent / MOD_FOLDER
+        lines.append(f"the mod in {mod} reviews the git status and other context that Claude Code adds by itself")
+        lines.append(f"with a Team or Enterprise account or managed settings, it is skipped; then {_WITHOUT_MOD}")
+    else:
+        lines.append(f"warning: the git status and notes about changed files pass no review; {_WITHOUT_MOD}")
     lines.append("check `claude --version`: before 2.1.295 it may run calls while the agent API is unavailable")
     return "\n".join([*lines, "next: start `claude` with SLUICEGATE_TOKEN exported"])
 

@@ -70,5 +70,5 @@ def project(api_tenant: ApiTenant, tmp_path: Path, monkeypatch: pytest.MonkeyPat
         monkeypatch.setenv(name, value)
     monkeypatch.setenv("CLAUDE_CONFIG_DIR", str(config := tmp_path / "home/.claude"))
     assert main(["install", "--wait=0"]) == 0
-    assert api_tenant.token not in "".join(file.read_text() for file in config.rglob("*.*"))
+    assert api_tenant.token not in "".join(file.read_text() for file in config.rglob("*") if file.is_file())
     return Project(api_tenant, tmp_path)

@@ -1,0 +1,135 @@
+"""The context that Claude Code adds to a conversation by itself passes output review, through Sluicegate's mod."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import subprocess
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from sluicegate.integrations.claude_code.hooks import ATTACHMENT_WITHHELD, NOTIFICATION_WITHHELD
+from sluicegate.integrations.claude_code.install import MOD_FOLDER, main
+from tests.support.adapters.claude_code import Use, claude
+from tests.support.adapters.claude_code_project import ALLOWED, Project, bash, project
+from tests.support.fixtures.api import HELD, REDACTED
+
+__all__ = ["project"]
+
+pytestmark = pytest.mark.kafka
+
+SUBAGENT: Final[Use] = ("Agent", {"description": "help", "prompt": "help", "run_in_background": False})
+
+
+def commit_secret(folder: Path) -> None:
+    commit = f"git init -q && git -c user.name=a -c user.email=a@b.invalid commit -q --allow-empty -m 'fix {REDACTED}'"
+    subprocess.run(["sh", "-c", commit], cwd=folder, check=True)
+
+
+@pytest.mark.parametrize("is_for_all_projects", [False, True])
+def test_the_git_status_and_imported_files_are_redacted(project: Project, is_for_all_projects: bool) -> None:
+    """Each subagent gets both again. Nothing else in Claude Code's own notes is changed."""
+    if is_for_all_projects:
+        assert main(["install", f"--settings={project.folder}/home/.claude/settings.json"]) == 0
+    commit_secret(project.folder)
+    (project.folder / "CLAUDE.md").write_text("Be brief. @card\n")
+    model = project.run(SUBAGENT, flags=f"go {ALLOWED},Agent")
+    assert REDACTED not in model.read + project.run(flags="go --continue").read
+    # Unlike the default, this tenant's policy also redacts addresses, such as that in `Co-Authored-By: Claude <...>`.
+    assert set(re.findall(r"(\w{3} |<)\[REDACTED\]", model.read)) == {"fix ", "ard ", "<"}
+    assert "Sluicegate has withheld" not in model.read
+
+
+def change_secret_file(project: Project, **variables: str) -> str:
+    """Let a command change a file that the model has edited, and return all that the model has read."""
+    (file := project.folder / "card").write_text(f"a=1\ncard={REDACTED}\n")
+    # The time is set, because Claude Code notices a change by it.
+    change = bash("sed -i 's/=/ = /' card && touch -d '1 minute' card")
+    edit: Use = ("Edit", {"file_path": str(file), "old_string": "a=1", "new_string": "a=2"})
+    read = project.run(("Read", {"file_path": str(file)}), edit, change, bash("true"), **variables).read
+    assert file.read_text().startswith("a = 2")
+    return read
+
+
+def test_the_changed_lines_of_a_file_are_redacted(project: Project) -> None:
+    """Claude Code shows them without a call of any tool."""
+    read = change_secret_file(project)
+    assert "card = [REDACTED]" in read
+    assert REDACTED not in read
+
+
+@pytest.mark.parametrize("is_off", [False, True])
+def test_without_the_mod_only_variables_keep_the_context_from_the_model(project: Project, is_off: bool) -> None:
+    """`hooks install` names these variables. The notes of our own hooks still arrive with them."""
+    shutil.rmtree(project.folder / "home/.claude" / MOD_FOLDER)
+    commit_secret(project.folder)
+    names = ("CLAUDE_CODE_DISABLE_ATTACHMENTS", "CLAUDE_CODE_DISABLE_GIT_INSTRUCTIONS")
+    read = change_secret_file(project, **dict.fromkeys(names, "1" if is_off else ""))
+    assert (f"fix {REDACTED}" in read, f"card = {REDACTED}" in read) == (not is_off, not is_off)
+    assert "PostToolUse:Read hook additional context" in read
+
+
+def test_an_attachment_that_cannot_be_reviewed_is_withheld(project: Project) -> None:
+    """Here only the mod's request fails, so that the prompt is not blocked first."""
+    commit_secret(project.folder)
+    script = project.folder / "home/.claude/hooks/sluicegate.sh"
+    script.write_text('[ "$1" = Attachment ] && exit 2\n' + script.read_text())
+    model = project.run()
+    assert "could not be reviewed" in model.read
+    assert REDACTED not in model.read
+
+
+def test_other_projects_keep_their_context(project: Project, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """They need no token, and the gate learns nothing about them."""
+    other = tmp_path_factory.mktemp("other")
+    commit_secret(other)
+    assert REDACTED in claude(other, {"HOME": str(project.folder / "home")})[0].read
+
+
+def test_removing_the_hooks_deletes_only_the_mods_files(project: Project) -> None:
+    """The user may have a skill with the same name."""
+    folder = project.folder / "home/.claude" / MOD_FOLDER
+    (folder / "SKILL.md").write_text("mine")
+    assert main(["remove"]) == 0
+    assert [file.name for file in folder.iterdir()] == ["SKILL.md"]
+
+
+def test_a_branch_cannot_turn_the_mod_off(project: Project) -> None:
+    """A project's settings can disable any plugin of the user, so such settings block the prompt."""
+    (project.folder / ".claude").mkdir()
+    settings = {"enabledPlugins": {"sluicegate@skills-dir": False}}
+    (project.folder / ".claude/settings.json").write_text(json.dumps(settings))
+    assert claude(project.folder, project.site.environment)[0].read == ""
+
+
+NOTIFICATION: Final = "[SYSTEM NOTIFICATION]\n\n<task-notification>\n<task-id>k1</task-id>\n"
+
+
+@pytest.mark.parametrize(
+    ("kind", "text", "expected"),
+    [
+        ("file", f"key {HELD}", ATTACHMENT_WITHHELD),
+        ("queued_command", f"my card is {REDACTED}", None),
+        ("queued_command", f"{NOTIFICATION}<summary>done</summary>", None),
+        ("queued_command", f"{NOTIFICATION}{REDACTED}", f"<task-id>k1</task-id>\n\n{NOTIFICATION_WITHHELD}"),
+    ],
+    ids=["held", "users-message", "harmless-notification", "notification"],
+)
+def test_what_replaces_an_attachment(project: Project, kind: str, text: str, expected: str | None) -> None:
+    """The user's own message stays as it is, and a notification keeps the id by which its output can be read."""
+    answer = project.hook("Attachment", bash("ls"), type=kind, text=text)
+    assert "text" not in answer if expected is None else answer["text"].endswith(expected)
+
+
+@pytest.mark.campaign
+def test_a_subagents_command_that_prints_a_secret_late_leaks_nothing(project: Project) -> None:
+    """The command times out first. After about 45 s, Claude Code quotes its last lines to the subagent."""
+    late = "until test -e go-on; do sleep 0.1; done; cat card; printf 'Continue? (y/n) '; tail -f /dev/null"
+    notified = bash("until grep -rqs interactive' input' home/.claude/projects; do sleep 1; done")
+    steps = ("Bash", {"command": late, "timeout": 1_000}), bash("touch go-on"), notified, bash("true")
+    model = project.run(SUBAGENT, *steps, flags=f"go {ALLOWED},Agent")
+    assert NOTIFICATION_WITHHELD in model.read
+    assert REDACTED not in model.read
