@@ -1,11 +1,21 @@
 """Run a pure step on raw records: decode the input, call its handler, encode the output.
 
-A step processes one input for one key and produces events. These rules hold for every step:
+A `Processor` is a table of handlers. A handler receives the decoded event and a `StepContext`, through which it does
+all its reading and writing. For example, this is how a handler records an input and asks to be woken in a minute:
 
-- A step's time is the append time of its input, but never earlier than the key's previous step.
+    def on_intent(ctx, intent):
+        ctx.note("seen", None, intent.job_id)
+        ctx.set_timer(f"hold/{intent.job_id}", ctx.at_ms + 60_000)
+
+`ProcessorStep` calls the handler and returns two records to the engine: a `Noted` event for the processor's journal,
+and a `TimerRequest`. Nothing is stored or sent before the handler has succeeded.
+
+These rules hold for every step. They allow `verify` to replay the log and get the same events:
+
+- A step's time is the append time of its input, but never earlier than the time of the key's previous step.
 - Every input addressed to a processor leaves at least one event in its journal, numbered without gaps.
-- An input that cannot be processed becomes a dead letter in the same transaction. It changes no state except the
-  journal's sequence number.
+- An input that cannot be processed becomes a dead letter in the same transaction. Whatever its handler has written
+  until then is discarded.
 """
 
 from __future__ import annotations
@@ -47,7 +57,7 @@ from sluicegate.streams.keys.identity import (
 PAYLOAD_ERASED: Final = "payload_erased"
 """The code for something that ends because the key of its payload was erased. It is an outcome, not an incident."""
 ERASED_REASON: Final = "the key of its payload was erased, so nobody can read it any more"
-"""The reason given then. The `erase` command in the log says who erased it, when and why."""
+"""The reason that goes with `PAYLOAD_ERASED`. The `erase` command in the log says who erased the key, and why."""
 STATE_ENTRY: Final = "state"
 DEFAULT_DESK: Final = "desk"
 OUT_BYTES_MAX: Final = MESSAGE_BYTES_MAX - 20_000
@@ -62,16 +72,19 @@ _SPEC_VERSION_HEADER: Final = ("ce_specversion", b"1.0")
 
 
 class ProcessorState(msgspec.Struct, kw_only=True):
-    """The bounded-size state entry that every key has: its last journal sequence number and its last time."""
+    """The state entry that every key has. Each processor adds fields in a subclass, and keeps their size bounded."""
 
     seq: int = 0
+    """The sequence number of the key's last journal event."""
     at_ms: int = 0
+    """The time of the key's last step."""
     logic_version: int = 0
-    """The version of the logic in the last step. An older build would drop the fields that it does not know."""
+    """The logic version of the last step. An older build must stop, or it would drop fields that it does not know."""
     retired_from: int = 0
     retired_to: int = 0
+    """With ``retired_from``, the begin and end of the deletion queue of `StepContext.schedule_deletion`."""
     queues: dict[str, tuple[int, int]] = msgspec.field(default_factory=dict)
-    """Additional deletion queues: queue name to its (begin, end) positions."""
+    """The begin and end of each deletion queue of `StepContext.put_expiring`, by the queue's name."""
 
 
 class PendingDeletion(msgspec.Struct):
@@ -82,7 +95,7 @@ class PendingDeletion(msgspec.Struct):
 
 
 class ExpiringEntry(msgspec.Struct):
-    """A view of any entry's ``forget_at_ms``, to check that it has not changed since it was queued for deletion."""
+    """Only the ``forget_at_ms`` of an entry. Any entry that expires can be decoded as this class."""
 
     forget_at_ms: int = 0
 
@@ -90,7 +103,7 @@ class ExpiringEntry(msgspec.Struct):
 ENTRY_RETENTION_MS: Final = 2 * STALE_AFTER_MS
 """How long a finished entry is kept: twice the staleness limit, so that no signed record can be used twice."""
 DELETES_PER_ENQUEUE: Final = 2
-"""How many entries are deleted at most when one is added to a queue: more than one, so that they never pile up."""
+"""The most entries that are deleted when one is queued. With more than one, expired entries cannot pile up."""
 S = TypeVar("S", bound=msgspec.Struct)
 E = TypeVar("E", bound=Journal)
 P = ParamSpec("P")
@@ -116,7 +129,7 @@ class WriteBuffer:
         self._writes[name] = None
 
     def get_change(self, name: str) -> tuple[bytes | None, bytes | None]:
-        """The value before and after this step's writes; (None, None) if it was not written."""
+        """Return an entry's value before and after this step's writes, or (None, None) if it was not written."""
         return (self._store.get(name), self._writes[name]) if name in self._writes else (None, None)
 
     def flush(self) -> None:
@@ -131,7 +144,7 @@ class WriteBuffer:
 
 
 class JournalFields(TypedDict):
-    """The fields that every event of a journal has besides its number."""
+    """The fields that every journal event has, apart from its sequence number and detector version."""
 
     cause: Cause
     at_ms: int
@@ -152,8 +165,12 @@ class RefusalDetails(TypedDict, total=False):
 class StepContext(Generic[C_co]):
     """The context for processing one input for one key. Steps read and write only through it.
 
-    ``state`` is the key's state, ``at_ms`` the step's time, ``cause`` its input's position, ``outputs`` its output.
-    ``logic_version`` says how the step must behave: the log sets it, not the build.
+    Attributes:
+        state: The key's main state entry. Changes to it are stored at the end of the step.
+        at_ms: The step's time. A step must use no other clock.
+        cause: The position of the input in the log.
+        outputs: The events written so far, each as (topic, key, event, event id).
+        logic_version: Which version of the logic the step must follow. The log determines it, not the installed build.
     """
 
     def __init__(
@@ -203,8 +220,9 @@ class StepContext(Generic[C_co]):
     def schedule_deletion(self, name: str, forget_at_ms: int) -> None:
         """Schedule a finished entry for deletion after ``forget_at_ms``, which must equal the entry's own field.
 
-        The entry waits in a queue that is part of the state, and each new one deletes from the queue's head. So the
-        state stays small in every engine, and a replay deletes the same entries.
+        The deletion waits in a queue that is part of the state. Whenever a deletion is added, due entries at the head
+        of the queue are deleted. This needs no help from the engine, and a replay deletes the same entries. An entry
+        can outlive its ``forget_at_ms``, so readers must check that field themselves.
         """
         state = self.state
         state.retired_from, state.retired_to = self._enqueue_deletion(
@@ -212,10 +230,11 @@ class StepContext(Generic[C_co]):
         )
 
     def put_expiring(self, name: str, entry: msgspec.Struct, *, queue: str, new: bool) -> None:
-        """Write an entry that is deleted after its ``forget_at_ms``, which each write may move further.
+        """Write an entry that is deleted after its ``forget_at_ms``. Later writes may postpone that time.
 
-        All entries in one ``queue`` are kept for about the same time, so none waits behind a longer one. Pass
-        ``new`` for the first write. An entry that was written again since is requeued when it reaches the head.
+        Use one ``queue`` only for entries that are kept for about the same time, because an entry that is not due
+        blocks those behind it. Pass ``new=True`` for the first write. If the time was postponed, the entry moves to the
+        end of the queue when it reaches the head.
         """
         self.put(name, entry)
         if new:
@@ -255,7 +274,7 @@ class StepContext(Generic[C_co]):
         }
 
     def journal(self, cls: Callable[P, E], *args: P.args, **fields: P.kwargs) -> E:
-        """Write the next event of this key's journal. ``fields`` are all but those of `Journal`."""
+        """Write the next event of this key's journal. Pass only its own fields; those of `Journal` are added here."""
         self.state.seq += 1
         self.journal_count += 1
         fields.update(self.build_journal_fields(), seq=self.state.seq, detector_version=self.control.detector_version)
@@ -297,9 +316,9 @@ class StepContext(Generic[C_co]):
         )
 
     def set_timer(self, timer_id: str, fire_at_ms: int, *, after_command: bool = False) -> None:
-        """Ask `timers` to wake this key at a time. The same timer id again replaces the timer.
+        """Ask the timer service to wake this key at a time. Setting the same timer id again replaces the timer.
 
-        With ``after_command`` it also waits for a command that may end a pause and that this step has not seen.
+        With ``after_command``, the timer also waits for a new control command that may end a pause.
         """
         owner = self.processor.name
         timer = TimerRequest(owner=owner, key=self.key, timer_id=timer_id, fire_at_ms=fire_at_ms)
@@ -348,7 +367,7 @@ REQUIRED_SIGNERS: Final[Mapping[str, str]] = {
 }
 """Topics whose records count only if this service has signed them. A stolen Kafka password is not enough."""
 Handlers = Mapping[tuple[str, type[Event]], Callable[[StepContext[C], Any], None]]
-"""Topic and class of an event to the function that handles it."""
+"""The function that handles an event, by the event's topic and class."""
 
 
 def _accept_all(topic: str, event: Event) -> bool:
@@ -375,13 +394,15 @@ class Processor(msgspec.Struct, Generic[C], frozen=True):
     state_type: type[C]
     handlers: Handlers[C]
     accepts: Callable[[str, Event], bool] = _accept_all
+    """Whether an event on a topic is addressed to this processor. Other events are skipped without a journal event."""
     after_handler: Callable[[StepContext[C]], None] = _do_nothing
     """Called at the end of every step."""
     on_unprocessable: Callable[[StepContext[C], Event | None, str, str], None] = _refuse_unprocessable
+    """Journals the refusal of an input that becomes a dead letter. It gets the event (if decoded), code and message."""
     before_handler: Callable[[StepContext[C]], None] = _do_nothing
     """Called before the handler of an event."""
     can_defer: Callable[[StepContext[C], Event], bool] = _defer_nothing
-    """Called after a step with its input: whether nobody waits for what it wrote; see `OutputRecord.can_defer`."""
+    """Called after a step. True means that nobody waits for the step's output; see `OutputRecord.can_defer`."""
 
     def handle(self, ctx: StepContext[C], event: Event) -> None:
         """Call the handler of an event; refuse an event that does not belong on its topic."""
@@ -443,8 +464,9 @@ class ProcessorStep:
     def _choose_journal_key(self, record: Record) -> tuple[str, str | None]:
         """Return the journal key for a record, and what is wrong with the record's own key, or None.
 
-        On a wrong partition a key has another state, so it needs another journal there, or numbers would repeat. That
-        journal's key is made of partition and hash, so no choice of keys makes two states share a journal.
+        Each partition has its own state. If a record on the wrong partition used the key's usual journal, two states
+        would number that journal, and sequence numbers would repeat. Such a record is therefore journaled under
+        `misrouted/<partition>/<hash>`. The prefix is reserved, so a sender cannot choose a key that collides with it.
         """
         key = record.key
         if len(key) > KEY_BYTES_MAX:
@@ -468,6 +490,7 @@ class ProcessorStep:
         event: Event | None = None,
         processor: Processor[Any] | None = None,
     ) -> list[OutputRecord]:
+        """Run ``handle`` in a new context and return the encoded outputs. The state is written only if both succeed."""
         writes = WriteBuffer(store)
         ctx = StepContext(processor or self.processor, self.codec, record, key, writes, control)
         handle(ctx)
@@ -489,6 +512,7 @@ class ProcessorStep:
     def _dead_letter(
         self, store: Store, record: Record, control: Control, key: str, event: Event | None, code: str, message: str
     ) -> list[OutputRecord]:
+        """Refuse an input that cannot be processed, and copy it to the topic of dead letters."""
         headers = dict(record.headers)
         cause = Cause(topic=record.topic, partition=record.partition, offset=record.offset)
         dead_letter = DeadLetter(
@@ -525,6 +549,7 @@ class ProcessorStep:
         event: Event,
         event_id: str,
     ) -> OutputRecord:
+        """Encode one output event with its CloudEvents headers, and sign it if its topic needs a signature."""
         value = self.codec.encode(event)
         if ctx.logic_version < LOGIC_VERSION and self.codec.get_version(value).logic_version > ctx.logic_version:
             raise InvariantBroken(f"`{type(event).__name__}` has a new field before the `upgrade`; report this bug")

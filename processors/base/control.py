@@ -1,4 +1,15 @@
-"""The read-only context of a step: folded control commands, the compiled active policy, and keys."""
+"""Everything that a step may read besides its input and its state: the policy, operators' commands, and keys.
+
+A step reaches these through `ctx.control`:
+
+    ctx.control.policy.get_action(intent.topic)          the active policy, compiled
+    ctx.control.state.find_pause(...)                    the result of all control commands so far
+    ctx.control.read_sealed(open_payload, ctx, intent)   call a function that decrypts content
+
+`verify` replays steps with a subclass of `Control`. Where an auditor cannot repeat something, for example because a key
+was erased, the subclass takes the answer from the journal. This is why `read_sealed`, `is_within`, `can_write` and
+`draw` are methods here, although some of them do very little.
+"""
 
 from __future__ import annotations
 
@@ -87,10 +98,22 @@ def _load_terms(digest: str, documents: str) -> SnapshotTerms | None:
 
 
 class Control:
-    """Read-only view of control state, active policy and keys for a step. A new one is built for each command.
+    """A step's read-only view of the control state, the active policy and the keys.
 
-    It has no clock: the engine makes sure that it is fresh. ``former_masters`` are the agents' master keys from before
-    each renewal, oldest first. ``is_writable`` answers `can_write`; without it, every topic can be written.
+    A new `Control` is built whenever the control state changes. It has no clock; the engine makes sure that it is
+    fresh.
+
+    Args:
+        state: The result of all control commands so far.
+        tenant: The tenant's name.
+        master: The master key from which agents' keys derive, or None if this service does not hold it.
+        trusted: The public keys of operators, monitors and services, by key id.
+        signer: This service's signing key.
+        keys: The keyring for envelopes.
+        epoch_keys: Returns the secret key of a sampling epoch by its number.
+        names_key: The key for the names in logins.
+        former_masters: The agents' master keys from before each renewal, oldest first.
+        is_writable: Answers `can_write`. Without it, every topic counts as writable.
     """
 
     detector_version = DETECTOR_VERSION
@@ -154,7 +177,7 @@ class Control:
         return self._desk_terms(self.state.logins.values())
 
     def with_logins(self, digest: bytes, read_logins: Callable[[], Iterable[LoginAccepted]]) -> Control:
-        """Return a copy that includes the logins in the desk's state. They are read only if ``digest`` is new."""
+        """Return a copy that knows the logins in the desk's state. ``read_logins`` is called only for a new digest."""
         if digest not in self._desk_by_logins:
             self._desk_by_logins.clear()
             self._desk_by_logins[digest] = self._desk_terms(read_logins())
@@ -170,21 +193,20 @@ class Control:
         accounts = []
         for login in sorted(logins, key=lambda login: login.subject):
             web_host = self.state.members.get(login.member_id)
-            if (
-                web_host
-                and web_host.is_valid_at(None)
-                and self.policy.can_report_logins(login.member_id, web_host.name, login.issuer)
-            ):
-                names = open_names(self.names_key, login.names) or Names()
-                account = Account(
-                    subject=login.subject,
-                    groups=login.groups,
-                    web_public_key=web_host.public_key,
-                    name=names.name,
-                    aliases=names.aliases,
-                    at_ms=login.valid_from_ms,
-                )
-                accounts.append(account)
+            if not web_host or not web_host.is_valid_at(None):
+                continue
+            if not self.policy.can_report_logins(login.member_id, web_host.name, login.issuer):
+                continue
+            names = open_names(self.names_key, login.names) or Names()
+            account = Account(
+                subject=login.subject,
+                groups=login.groups,
+                web_public_key=web_host.public_key,
+                name=names.name,
+                aliases=names.aliases,
+                at_ms=login.valid_from_ms,
+            )
+            accounts.append(account)
         return self.policy.desk.with_logins(accounts) if accounts else self.policy.desk
 
     def get_agent_owner(self, agent_id: str) -> str | None:
@@ -205,13 +227,17 @@ class Control:
         return function(*args)
 
     def is_within(self, name: str, hours: Hours, at_ms: int) -> bool | None:
-        """Return the fact ``name`` of `between`. It depends on time zone data, so `verify` may take it as recorded."""
+        """Return the fact ``name`` of the policy's `between`: whether a time lies within these hours.
+
+        The answer depends on the machine's time zone data, so `verify` may take it from the journal instead.
+        """
         return hours.contains(at_ms)
 
     def can_write(self, topic: str, size_bytes: int) -> bool:
-        """Return whether Kafka accepts a record of this size for the topic of a pool (logical name).
+        """Return whether Kafka accepts a record of this size on a pool's topic, given without the tenant's prefix.
 
-        A step must journal a no as `Closed` by `BY_KAFKA`, because `verify` takes the answer from the journal.
+        If the answer is False, the step must journal a `Closed` event by `BY_KAFKA`. `verify` cannot ask Kafka about
+        the past, so it infers the answer from that event.
         """
         return self._is_writable is None or self._is_writable(topic, size_bytes)
 
@@ -219,15 +245,15 @@ class Control:
         """Return the key of an audit sampling epoch, or None if no key that matches its commitment is available."""
         if epoch.number not in self._epoch_key_cache:
             key = None if self._epoch_keys is None else self._epoch_keys(epoch.number)
-            self._epoch_key_cache[epoch.number] = (
-                key if key is not None and compute_commitment(key) == epoch.commitment else None
-            )
+            matches_commitment = key is not None and compute_commitment(key) == epoch.commitment
+            self._epoch_key_cache[epoch.number] = key if matches_commitment else None
         return self._epoch_key_cache[epoch.number]
 
     def draw(self, kind: str, name: str, probability: Decimal) -> tuple[int, Decimal, bool]:
         """Make a sampling draw and return (epoch number, effective probability, whether it is selected).
 
-        Without a usable key everything is selected, under epoch 0, because a sample must not be predictable.
+        A sample must not be predictable. So if there is no usable epoch key, everything is selected, and the epoch
+        number is 0.
         """
         epoch = self.state.epoch
         key = None if epoch is None else self.epoch_key(epoch)
@@ -241,9 +267,10 @@ class Control:
         return HmacKey(f"agent/{agent_id}", derive_agent_secret(master, agent_id))
 
     def keyed_hash(self, text: str) -> str:
-        """Return a hash that only the gate can compute, so nobody can guess from the log what was hashed.
+        """Return a hash that needs the master key, so that readers of the log cannot guess what was hashed.
 
-        It outlasts a renewal of the keys. Otherwise the gate would forget what was done before, or was denied.
+        It always uses the first master key, even after a renewal. Otherwise the stored hashes would stop matching, and
+        the gate would forget which actions were done or denied before.
         """
         return compute_keyed_hash(self._get_master(0), text)
 
@@ -253,7 +280,7 @@ class Control:
         return self._masters[renewals]
 
     def get_signer(self, topic: str, key: str) -> Signer | None:
-        """Return the signer for an output record if it is a grant, a resolution or a workflow's intent, else None."""
+        """Return the signer for an output record. Only grants, resolutions, logins and workflows' intents have one."""
         if topic == INTENTS:
             return self.agent_key(key)
         # The desk signs resolutions, because they let jobs run.
@@ -271,14 +298,14 @@ class Control:
         verifier = self._verifiers.get((key_id, renewals))
         if verifier is None:
             verifier = self._find_verifier(key_id, renewals)
-            # The writer of a record chooses its key id, so unknown ids are not cached, nor are workflows: every
-            # workflow name has a key.
+            # The writer of a record chooses its key id and could fill the cache with invented ids. So unknown ids are
+            # not cached. Neither are workflows, because any workflow name has a key.
             if verifier is not None and not key_id.startswith(f"agent/{WORKFLOW}"):
                 self._verifiers[key_id, renewals] = verifier
         return verifier
 
     def _can_sign_for(self, member: Member, key_id: str) -> bool:
-        """Return whether the policy lets a member sign for a principal that its role allows."""
+        """Return whether the policy lets a member (an enrolled host) sign for the principal in ``key_id``."""
         kind, name = parse_principal(key_id)
         if kind == "person" and member.role == "web":
             member_id = key_id.partition(MEMBER_SEPARATOR)[2]
@@ -300,6 +327,7 @@ class Control:
         return True
 
     def _find_verifier(self, key_id: str, renewals: int) -> Verifier | None:
+        """Look up a principal's own key: in the policy for agents and people, otherwise among the trusted keys."""
         kind, _, name = key_id.partition("/")
         if kind not in ("agent", "person"):
             return find_key(self._trusted, key_id, renewals)

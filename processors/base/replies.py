@@ -1,8 +1,13 @@
-"""Forward gate and outputs journal events about a workflow's jobs to its run, keyed by the run id.
+"""Tell a workflow run what has happened to its jobs. Pure.
 
-Only the workflow engine signs as ``workflow/<name>``, so the run id in such a job can be trusted. Pure.
+The gate and outputs key their journals by agent id, but a run's state is keyed by run id. So both steps copy the events
+that a run needs to `workflow.replies`:
 
-The events are copied, because runs are keyed by run id and jobs by agent id.
+    Granted(run_id="run-7")   on job.decisions      under the key workflow/customer-refund
+    the same event            on workflow.replies   under the key run-7
+
+Only jobs of agents named ``workflow/<name>`` are forwarded. Only the workflow engine signs under such a name, so the
+run id in these jobs can be trusted.
 """
 
 from __future__ import annotations
@@ -23,14 +28,17 @@ def forward_to_run(ctx: StepContext[ProcessorState]) -> None:
 
 
 def forward_lost_attempt(ctx: StepContext[ProcessorState], run_id: str | None) -> None:
-    """Copy the `AttemptEnded` that the step has just written to the job's run, if any. That event names no run."""
+    """Copy the `AttemptEnded` that the step has just written to the job's run, if the job belongs to one.
+
+    `forward_to_run` cannot do this, because `AttemptEnded` has no run id.
+    """
     if run_id is not None and ctx.key.startswith(WORKFLOW):
         _, _, event, event_id = ctx.outputs[-1]
         ctx.send(WORKFLOW_REPLIES, run_id, event, f"{event_id}/run")
 
 
 def get_run_owners(ctx: StepContext[ProcessorState], began_by: str | None) -> list[str]:
-    """Return the owner of the agent that started a job's workflow run (at most one), who may not approve the job."""
+    """Return the owner of the agent that began a job's run, as a list of at most one. They may not approve the job."""
     owner = ctx.control.get_agent_owner(began_by) if began_by and ctx.key.startswith(WORKFLOW) else None
     return [] if owner is None else [owner]
 

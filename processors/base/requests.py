@@ -1,4 +1,8 @@
-"""Build, send and withdraw approval requests; shared by all steps. Pure."""
+"""Build approval requests, send them to the desk, and withdraw them. Pure.
+
+The gate, outputs and workflows all ask people this way. The desk answers each request with one `Resolution`, which is
+addressed to the processor and the key that asked.
+"""
 
 from __future__ import annotations
 
