@@ -1,10 +1,17 @@
-"""Sampled audits: people review some of the finished jobs, and their findings count in the agent's trust. Pure.
+"""Sampled audits: people review some finished jobs, and their findings count in the agent's trust. Pure.
 
-- The probability of an audit is fixed when a job is judged, by the policy, tags and facts of that moment.
-- The draw happens when the job ends, with the key of the current epoch. Without a valid key every job is audited.
-- Every draw is an event in `agent.audits`, also if the job is not drawn, so that reports know the whole population.
-- A drawn job becomes a request at the desk. People who approved the job may not audit it.
-- Jobs under a permit are sampled even without an audit document. A bad finding ends the permit.
+Audits find mistakes in jobs that ran without anybody being asked. For a job that is audited with a probability of 5 %:
+
+1. When the job is judged, `set_inclusion` stores that probability. It follows from the policy, tags and facts of that
+   moment.
+2. When the job ends, `draw_audit` draws with the secret key of the current epoch. Without a valid key, every job is
+   audited. The draw is written to `agent.audits` even if the job is not selected, so that reports know the whole
+   population.
+3. A selected job becomes a request at the desk. People who approved the job may not audit it.
+4. `on_finding` records the answer: correct, wrong or harmful.
+
+Jobs that run under a permit are sampled even if the policy has no audit document. If such a job is found wrong or
+harmful, its permit ends.
 """
 
 from __future__ import annotations
@@ -48,7 +55,7 @@ REQUEST_BYTES_MAX: Final = 900_000
 
 
 class PendingAudit(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """A job that waits for its finding. ``scored`` is how it counts in its agent's trust until then."""
+    """A job that waits for its finding. ``scored`` is how the job counts in its agent's trust until then."""
 
     job_id: str
     topic: str
@@ -59,7 +66,7 @@ class PendingAudit(msgspec.Struct, kw_only=True, omit_defaults=True):
     version: str = ""
     """How many times the agent's level had changed when the job ended, and the agent's version then."""
     permit_ids: list[str] = []
-    """The permits that it ran under, or that its approval may have given."""
+    """The permits that the job ran under, and the permit that its approval may have given."""
     permitted_scopes: list[str] = []
 
 
@@ -79,10 +86,10 @@ def set_inclusion(ctx: GateContext, job: JobEntry, topic: str, computed: Compute
 
 
 def raise_inclusion_for_permit(ctx: GateContext, job: JobEntry, computed: ComputedFacts, rules: list[RuleRef]) -> None:
-    """Audit a job under a permit at least with the policy's rate for such jobs.
+    """Make sure that a job under a permit is audited at least at the policy's rate for such jobs.
 
-    The first one that reaches a remembered target is always audited. Otherwise one careless approval of an attacker's
-    address would serve them until a sample happened to show it.
+    Unless that rate is 0, the first job that reaches a remembered target is always audited. Otherwise, after one
+    careless approval of an attacker's address, jobs could keep reaching it until a sample happened to include one.
     """
     rate, stratum = Decimal(repr(ctx.control.policy.permits.audit_rate)), PERMIT_STRATUM
     if rate and job.is_first_use:
@@ -103,7 +110,9 @@ def draw_audit(
         record_approver(job, result.by)
     terms = ctx.control.policy.audit
     category = ctx.control.policy.get_action(intent.topic).category
-    queue = (DEFAULT_QUEUE if terms is None else terms.choose_queue(category)) if is_selected else None
+    queue: str | None = None
+    if is_selected:
+        queue = DEFAULT_QUEUE if terms is None else terms.choose_queue(category)
     ctx.state.audits += 1
     confidence = next((fact.value for fact in job.facts if fact.name == "confidence"), None)
     event = AuditDrawn(
@@ -145,7 +154,7 @@ def draw_audit(
 
 
 def record_approver(job: JobEntry, key_id: str) -> None:
-    """Remember who approved a job or its output: they may not audit it."""
+    """Remember a person who approved a job or its output, because that person may not audit the job."""
     person = key_id.removeprefix("person/")
     job.approved_by = sorted({*job.approved_by, person})
 
@@ -165,7 +174,8 @@ def _request_audit(ctx: GateContext, intent: Intent, job: JobEntry, draw: AuditD
     request.choices, request.ended = list(CHOICES), draw.outcome
     request.approved_by = job.approved_by
     request.excluded = sorted({*request.excluded, *job.approved_by})
-    # Who gave a permit has not seen this job. Another person is better, but somebody who works alone must be asked.
+    # The people who gave the job's permit are excluded only if somebody else can audit it. Unlike an approver, they
+    # have not seen this job, so a reviewer who works alone may still be asked.
     barred = {*request.excluded, *job.permitted_by, request.agent_owner, request.on_behalf_of}
     desk = ctx.control.policy.desk
     others = (person for person in desk.list_members(request.queue) if not desk.is_read_only(person))
@@ -192,7 +202,7 @@ def on_finding(ctx: GateContext, event: Resolution) -> None:
         ctx.note("finding", "not an open audit", event.job_id, ctx.key)
         return
     ctx.note("finding", f"{choice} by {by}", event.job_id, ctx.key)
-    if choice == "harmful":  # recorded as an incident; it lowers the level as an error does
+    if choice == "harmful":  # this only records the incident; `trust.on_finding` below counts it as an error
         detail = f"found harmful: {event.error_class}, {event.severity}"
         ctx.journal(IncidentRecorded, job_id=event.job_id, agent_id=ctx.key, detail=detail)
     ctx.state.audits += 1

@@ -1,7 +1,14 @@
-"""The agent's own user confirms a job, where every rule that asks accepts that. Pure.
+"""Let the agent's own user confirm a job instead of a reviewer, if every rule that asks allows this. Pure.
 
-The agent's adapter reports the answer, so it is only as good as the agent's token. That is why it serves only jobs that
-the agent runs itself, is never an approval, and earns no autonomy.
+The job waits in the phase `confirming` until the agent's adapter reports one of these answers:
+
+    confirmed   the user agreed, so the job is granted
+    prompted    the job is granted, because the agent's host will ask the user and run it only after a yes
+    declined    the job ends as denied
+    nobody      there is no user to ask, so the job is judged again and goes to a reviewer
+
+Whoever has the agent's token can report any of these answers. A confirmation therefore applies only to jobs that the
+agent runs itself, never counts as an approval, and earns the agent no autonomy.
 """
 
 from __future__ import annotations
@@ -37,7 +44,8 @@ def on_confirmation(ctx: GateContext, event: Confirmation) -> None:
             principal=f"agent/{event.agent_id}",
         )
         return
-    intent, job.confirmation = decode_intent(ctx, job), event.answer
+    intent = decode_intent(ctx, job)
+    job.confirmation = event.answer
     ctx.journal(ConfirmationRecorded, **get_submission_ids(intent, job), answer=event.answer)
     if event.answer == "confirmed":
         offer_after_confirmation(ctx, intent, job, choose_queue(ctx, intent, job))
@@ -51,7 +59,7 @@ def on_confirmation(ctx: GateContext, event: Confirmation) -> None:
     elif event.answer == "nobody":
         job.phase = "held"
         judge_unless_stopped(ctx, intent, job)
-    else:
+    else:  # `confirmed` or `prompted`
         job.satisfy(job.rules_to_confirm)
         job.permitted = job.is_confirmed = True
         grant_next_attempt(ctx, intent, job)

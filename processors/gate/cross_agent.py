@@ -1,8 +1,14 @@
-"""Facts about the jobs of other agents. Pure.
+"""Get facts about the jobs of other agents from the desk. Pure.
 
-The gate's state is per agent, so it asks the desk, which sees all agents. It asks only if a rule of the topic needs
-such a fact. The job waits for the answer, which takes one round trip to the desk and back. The desk answers in one
-order, so of two equal jobs the second is detected as a duplicate.
+The gate keeps one state per agent, so it cannot see that another agent has already refunded the same order, or what all
+agents have spent together. The desk sees all agents. If a rule of the job's topic needs such a fact, for example
+`amount_usd_24h_over_tenant`, the job waits for one round trip:
+
+    gate -> desk   Comparison           a keyed hash of the action, and the job's share of each sum
+    desk -> gate   ComparisonAnswered   another job with the same action, if any, and the totals
+
+The desk answers one comparison at a time, so the second of two equal jobs is always detected as a duplicate. Its side
+is in `processors/desk/cross_agent.py`.
 """
 
 from __future__ import annotations
@@ -62,19 +68,20 @@ def request_comparison(ctx: GateContext, intent: Intent, job: JobEntry, payload:
 def build_comparison(ctx: GateContext, intent: Intent, job: FactFields, payload: Any) -> tuple[str | None, list[Share]]:
     """Return what the desk needs to compare a job: a keyed hash of its action, and its share of each shared sum."""
     policy = ctx.control.policy
-    needed, action = policy.get_cross_agent_facts(intent.topic), policy.get_action(intent.topic)
+    needed = policy.get_cross_agent_facts(intent.topic)
+    action = policy.get_action(intent.topic)
     declared = extract_declared_facts(action, payload)
-    action_hash = (
-        ctx.control.keyed_hash(action.hash_retry_identity(intent.topic, payload)) if DONE_BEFORE in needed else None
-    )
+    action_hash: str | None = None
+    if DONE_BEFORE in needed:
+        action_hash = ctx.control.keyed_hash(action.hash_retry_identity(intent.topic, payload))
     shares = []
     for window in get_shared_windows(policy):
         amount = compute_window_share(window.fact, declared)
         if window.name in needed and amount is not None:
-            owner = (
-                f"{ctx.control.get_agent_owner(intent.agent_id) or intent.agent_id}/" if window.over == "owner" else ""
-            )
-            group = f"{owner}{action.window_groups.get(window.fact, '')}"
+            owner_prefix = ""
+            if window.over == "owner":
+                owner_prefix = f"{ctx.control.get_agent_owner(intent.agent_id) or intent.agent_id}/"
+            group = f"{owner_prefix}{action.window_groups.get(window.fact, '')}"
             counted_slice = job.window_slices.get(window.name, -1)
             shares.append(Share(window=window.name, group=group, amount=amount, slice=counted_slice))
     return action_hash, shares
@@ -90,24 +97,26 @@ def store_answer(job: JobEntry, event: ComparisonAnswered) -> None:
 def collect_cross_agent_facts(
     policy: CompiledPolicy, topic: str, job: FactFields, declared: Mapping[str, FactValue]
 ) -> tuple[dict[str, FactValue], dict[str, str]]:
-    """Return a topic's facts from the desk's answer, and the source of each. Both are empty without an answer.
+    """Return a topic's facts from the desk's answer, and a description of the duplicate as its fact's source.
 
-    A sum is unknown if the amount of this job is.
+    Both mappings are empty without an answer. If this job's own amount is unknown, the sum is unknown too.
     """
-    if job.cross_agent_answer is None:
+    answer = job.cross_agent_answer
+    if answer is None:
         return {}, {}
-    needed, action = policy.get_cross_agent_facts(topic), policy.get_action(topic)
-    facts: dict[str, FactValue] = (
-        {DONE_BEFORE: job.cross_agent_answer.same is not None} if DONE_BEFORE in needed else {}
-    )
+    needed = policy.get_cross_agent_facts(topic)
+    action = policy.get_action(topic)
+    facts: dict[str, FactValue] = {}
+    if DONE_BEFORE in needed:
+        facts[DONE_BEFORE] = answer.same is not None
     for window in get_shared_windows(policy):
         if window.name not in needed or (window.fact != COUNT and window.fact not in action.facts):
             continue
-        total = job.cross_agent_answer.totals.get(window.name)
+        total = answer.totals.get(window.name)
         facts[window.name] = None if total is None else compute_window_value(window.fact, declared, total)
-    return facts, {} if job.cross_agent_answer.same is None else {
-        DONE_BEFORE: _describe_duplicate(job.cross_agent_answer.same)
-    }
+    if answer.same is None:
+        return facts, {}
+    return facts, {DONE_BEFORE: _describe_duplicate(answer.same)}
 
 
 def get_shared_windows(policy: CompiledPolicy) -> list[Window]:

@@ -1,4 +1,9 @@
-"""Apply what a person changed in a payload when approving it. The edited job is judged again, granted and run. Pure."""
+"""Apply the changes that a reviewer made to a payload when approving it. Pure.
+
+For example, an agent asks to refund 400 USD, and the reviewer approves with `--edit refund.amount_usd=40`. The gate
+builds a new intent with the changed payload and a new job hash. It then judges that intent again, so an edit cannot get
+around the policy. Only the edited job is granted.
+"""
 
 from __future__ import annotations
 
@@ -13,15 +18,16 @@ from sluicegate.schemas.sealing import AES_256_GCM
 
 
 def get_edited_intent(ctx: GateContext, intent: Intent, event: Resolution) -> Intent | str:
-    """Return the intent with a resolution's edits and a new hash, or why they cannot be applied. Raises KeyErased.
+    """Return the intent with a resolution's edits and a new hash, or a message that says why the edits fail.
 
-    The desk has checked that the rules permit these paths. The values are sealed and are first read here.
+    The desk has checked that the rules allow edits of these paths, but it cannot read the encrypted values. Raises
+    KeyErased.
     """
     return intent if event.edits is None else ctx.control.read_sealed(apply_edits, ctx, intent, event, event.edits)
 
 
 def apply_edits(ctx: GateContext, intent: Intent, event: Resolution, edits: Sealed) -> Intent | str:
-    """Apply edits to the payload of an intent."""
+    """Apply encrypted edits to an intent's payload. Return the new intent, or a message that says why they fail."""
     try:
         if edits.algorithm == AES_256_GCM and parse_key_id(edits.key_id).request:  # the gate never gets this key
             return "the approved edits are encrypted with the key of a held output"

@@ -1,11 +1,21 @@
-"""Compute facts from an agent's history: first actions, retries, sums over time windows, the anomaly score. Pure.
+"""Compute the facts that depend on an agent's history: first actions, retries, sums and the anomaly score. Pure.
 
-The gate stores only what a rule of the active snapshot uses:
+These facts let rules see what a single intent does not show. Suppose that an agent splits a refund into three parts:
 
-- The agent's state holds the windows and the rate, which are updated at once. Every intent writes it anyway.
-- An entry per topic holds the baseline, learned from finished jobs. It is written when a result comes.
+    intent   amount_usd   amount_usd_24h
+    job-1    40           40
+    job-2    40           80
+    job-3    40           120              a rule with `amount_usd_24h_above: 100` matches
 
-`EntryStore` is where entries are kept: the gate's state, or a replay under another snapshot (`policy impact`).
+`collect_facts` computes the facts of an intent and adds the intent to the history. `update_baseline` learns from a
+finished job. Both store only what a rule of the active policy uses:
+
+- Sums over time windows and the agent's rate are part of `GateState`, which every intent writes anyway.
+- Each topic has a `Profile` entry with the agent's normal behaviour. It is written when a result arrives.
+- Each action has a `RetryCounter` entry.
+
+Entries are kept in an `EntryStore`. This is the gate's state, or that of a replay under another policy
+(`policy impact`).
 """
 
 from __future__ import annotations
@@ -46,7 +56,7 @@ from sluicegate.schemas.session import Session
 from sluicegate.schemas.tool_definitions import definition_hash
 
 WINDOWS_MAX: Final = 64
-"""How many windows an agent's state holds. Beyond that, windows of one length are merged, which can overcount."""
+"""The most windows that an agent's state keeps apart. Further groups share one sum per window, which can overcount."""
 RETRY_WINDOW_MS: Final = 3_600_000
 """After an hour without another try, a retry counts as a new action."""
 RATE_WINDOW_MS: Final = 600_000
@@ -87,11 +97,11 @@ class AgentHistory(msgspec.Struct, frozen=True):
     at_ms: int
     store: EntryStore
     level: int | None = None
-    """The agent's level; None for its initial one."""
+    """The agent's autonomy level. None stands for its initial level."""
     session: Session = NO_SESSION
-    """What counts of the current intent's session."""
+    """The part of the current intent's session that the gate has accepted."""
     is_within: Callable[[str, Hours, int], bool | None] = lambda _name, hours, at_ms: hours.contains(at_ms)
-    """Gives the facts of `between`, as `Control.is_within` does."""
+    """Computes the facts of the policy's `between`; see `Control.is_within`."""
 
     def get_profile(self, topic: str) -> Profile | None:
         """Return the agent's baseline for a topic; None before its first result and after 90 days without one.
@@ -106,7 +116,7 @@ class AgentHistory(msgspec.Struct, frozen=True):
         marks = self.store.get(MARKS_ENTRY, RedactionMarks)
         return {} if marks is None else {context: end for context, end in marks.until_ms.items() if end > self.at_ms}
 
-    # Only these methods read the payload. `verify` overrides them for an erased one.
+    # Only the methods below read the payload. `verify` overrides them when the payload was erased.
 
     def extract_declared_facts(self, action: Action, payload: Any) -> dict[str, FactValue]:
         """Return the facts that the topic declares."""
@@ -122,16 +132,17 @@ class AgentHistory(msgspec.Struct, frozen=True):
         return hash_shape(payload), None if target is MISSING else hash_target(target)
 
     def count_retry(self, intent: Intent, job: FactFields, payload: Any, action: Action) -> int:
-        """Count this try and return the number of earlier ones since the last success, each within an hour of the next.
+        """Count this try, and return how many tries of the same action came before it.
 
-        Each action has its own entry, because an agent could flood a bounded table to evict old tries.
+        The count starts again after a success, and after an hour without a try. Each action has its own entry, because
+        an agent could flood a table of limited size to evict its earlier tries.
         """
         if not job.retry_key:
             job.retry_key = action.hash_retry_identity(intent.topic, payload)
         name = _tries_entry_name(job.retry_key)
         tries = self.store.get(name, RetryCounter)
         count = tries.count if tries is not None and tries.forget_at_ms > self.at_ms else 0
-        if job.earlier_tries >= 0:  # judged again: it counts once and keeps its number
+        if job.earlier_tries >= 0:  # the job is being judged again, and was counted the first time
             return max(job.earlier_tries, count - 1)
         job.earlier_tries = count
         self.store.put_expiring(
@@ -159,11 +170,10 @@ class AgentHistory(msgspec.Struct, frozen=True):
         # Workflows are exempt: they pass on what their author chose, and have no model that could avoid a mark.
         may_write = not action.only_reads and not intent.agent_id.startswith(WORKFLOW)
         has_redaction_mark = may_write and has_mark(payload, self.get_mark_contexts)
-        recorded, current = action.tool_definition, intent.tool_hash
-        has_changed = recorded is not None and current not in (None, definition_hash(recorded))
-        return msgspec.structs.replace(
-            subject, has_redaction_mark=has_redaction_mark, changed_tool=current if has_changed else None
-        )
+        definition = action.tool_definition
+        has_tool_changed = definition is not None and intent.tool_hash not in (None, definition_hash(definition))
+        changed_tool = intent.tool_hash if has_tool_changed else None
+        return msgspec.structs.replace(subject, has_redaction_mark=has_redaction_mark, changed_tool=changed_tool)
 
 
 class ComputedFacts(msgspec.Struct, frozen=True):
@@ -231,7 +241,8 @@ def remember_marks(history: AgentHistory, contexts: Iterable[int]) -> None:
     """Remember the redaction marks of a result, so that the agent does not write them back."""
     until_ms = history.at_ms + MARKS_RETENTION_MS
     if new_marks := dict.fromkeys(contexts, until_ms):
-        # Marks made by review are evicted last: an output full of look-alike text must not push them out.
+        # Marks that review inserted have positive contexts and are evicted last, so that an output full of
+        # look-alike text cannot push them out.
         remembered = (history.get_mark_contexts() | new_marks).items()
         latest = sorted(remembered, key=lambda pair: (pair[0] > 0, pair[1], pair[0]))[-2 * CONTEXTS_MAX :]
         is_new = history.store.get(MARKS_ENTRY, RedactionMarks) is None
@@ -250,7 +261,10 @@ def read_references(ctx: GateContext, intent: Intent) -> list[str]:
 
 
 def open_session(policy: CompiledPolicy, keys: Keyring, intent: Intent, at_ms: int) -> Session:
-    """Return what counts of an intent's session. One that cannot be read says nothing. Raises KeyErased."""
+    """Return the accepted part of an intent's session, or `NO_SESSION` if the session is unreadable or not needed.
+
+    Raises KeyErased.
+    """
     action = policy.get_action(intent.topic)
     if intent.session is None or not (action.reads_arguments or action.text_facts):
         return NO_SESSION
@@ -284,6 +298,7 @@ def _score_anomaly(
     facts: Mapping[str, FactValue],
     profile: Profile | None,
 ) -> tuple[float, str]:
+    """Return how unusual an intent is, and the source of that score. A job's features are computed only once."""
     policy = history.policy
     agent_sketch = Sketch(profile.sketch) if profile is not None and profile.sketch else None
     if not job.features:
@@ -304,16 +319,18 @@ def _score_anomaly(
 
 
 def _count_recent(state: GateState, at_ms: int) -> int:
-    """Count this intent and estimate how many the agent sent in the last 10 minutes, from two counted spans."""
+    """Count this intent, and estimate how many the agent has sent in the last 10 minutes.
+
+    The state has only two counters, for the current and the previous fixed span of 10 minutes. The previous span counts
+    in proportion to how much of it lies within the last 10 minutes.
+    """
     span = at_ms // RATE_WINDOW_MS
     if span != state.rate_window:
         state.rate_previous_count = state.rate_current_count if span == state.rate_window + 1 else 0
         state.rate_window, state.rate_current_count = span, 0
     state.rate_current_count += 1
-    return (
-        state.rate_current_count
-        + state.rate_previous_count * (RATE_WINDOW_MS - at_ms % RATE_WINDOW_MS) // RATE_WINDOW_MS
-    )
+    overlap_ms = RATE_WINDOW_MS - at_ms % RATE_WINDOW_MS
+    return state.rate_current_count + state.rate_previous_count * overlap_ms // RATE_WINDOW_MS
 
 
 def _update_windows(
@@ -321,9 +338,10 @@ def _update_windows(
 ) -> dict[str, FactValue]:
     """Add this intent to the agent's time windows and return their sums. An unknown amount gives an unknown sum.
 
-    A job that is judged again counts once in a window, and once more if the window has moved past it.
+    A job that is judged again is not added again, unless the slice in which it was counted has left the window.
     """
-    at_ms, windows = history.at_ms, [window for window in history.policy.windows if window.over == "agent"]
+    at_ms = history.at_ms
+    windows = [window for window in history.policy.windows if window.over == "agent"]
     stored: dict[str, Slices] = history.state.windows
     _prune_windows(history.state, windows, at_ms)
     sums: dict[str, FactValue] = {}
@@ -338,7 +356,8 @@ def _update_windows(
         if name not in stored and len(stored) >= WINDOWS_MAX:
             name = f"*/{window.name}"
         slices = stored.get(name, {})
-        if job.window_slices.get(window.name, -1) < get_oldest_slice(window, at_ms):
+        is_counted = job.window_slices.get(window.name, -1) >= get_oldest_slice(window, at_ms)
+        if not is_counted:
             slices = stored[name] = add_to_window(slices, window, at_ms, share)
             job.window_slices[window.name] = at_ms // window.slice_ms
         sums[window.name] = compute_window_value(window.fact, facts, sum_window(slices, window, at_ms))

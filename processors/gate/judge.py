@@ -1,7 +1,18 @@
-"""Judge an intent: decide by the active policy, then grant it, ask people or deny it. Pure.
+"""Judge an intent by the active policy, and then grant it, ask people or deny it. Pure.
 
-A revocation counts first, then a pause, then policy. During emergency access (break-glass) a job does not wait for
-approval, but people review it afterwards. A denial stays a denial.
+    ALLOW, ALLOW_WITH_CONSTRAINTS   the job is granted
+    DENY                            the job is closed
+    REQUIRE_APPROVAL                the first of these that applies:
+                                    1. permits cover the job, so it is granted
+                                    2. emergency access (break-glass) covers it, so it is granted and reviewed later
+                                    3. the agent's user is asked to confirm it
+                                    4. an approval request goes to the desk
+
+Neither a permit nor emergency access overrides a denial. Operators' commands come before the policy: a revoked job is
+closed, and a paused job is held.
+
+A job can be judged more than once, for example if the policy changes while it waits for a reviewer. Its entry remembers
+the rules that people have approved, so the same rules do not make it wait again.
 """
 
 from __future__ import annotations
@@ -55,7 +66,7 @@ from sluicegate.streams.control.scopes import BreakGlass
 
 ASKED_BY_AGENT: Final = "The agent asked for a person's approval"
 UNPARSED: Final = object()
-"""Stands for a payload that is not parsed yet."""
+"""Stands for a payload that is not parsed yet. None cannot do this, because `null` is a valid payload."""
 
 
 class _ApprovalPath(msgspec.Struct, frozen=True):
@@ -75,7 +86,10 @@ class _ApprovalPath(msgspec.Struct, frozen=True):
 
 
 def find_paused_scope(ctx: GateContext, intent: Intent, job: JobEntry) -> str | None:
-    """Return the first paused scope that covers a job, or None. Tags from its payload count once it was judged."""
+    """Return the first paused scope that covers a job, or None.
+
+    Tags that derive from the payload are known, and count here, only once the job has been judged.
+    """
     tags = {*job.tags, *judged_tags(ctx, intent)}
     return ctx.control.state.find_pause(intent.agent_id, intent.topic, tags, intent.job_id)
 
@@ -88,14 +102,8 @@ def close_if_revoked(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
     )
     if revocation is None:
         return False
-    close_job(
-        ctx,
-        intent,
-        job,
-        "withdrawn",
-        f"revoked: {revocation.reason}" if revocation.reason else "revoked",
-        revocation.by,
-    )
+    reason = f"revoked: {revocation.reason}" if revocation.reason else "revoked"
+    close_job(ctx, intent, job, "withdrawn", reason, revocation.by)
     return True
 
 
@@ -110,9 +118,10 @@ def decode_intent(ctx: GateContext, job: JobEntry) -> Intent:
 def judge(
     ctx: GateContext, intent: Intent, job: JobEntry, again_after: str | None = None, payload: Any = UNPARSED
 ) -> None:
-    """Judge a job by the active policy and act on the decision. Earlier permissions of the job no longer count.
+    """Judge a job by the active policy and act on the decision, even if an earlier decision allowed the job.
 
-    ``again_after`` names the request that was approved before.
+    If the job is judged again after an approval, ``again_after`` is the id of the approved request. Pass ``payload`` if
+    it is decrypted already.
     """
     job.permitted, job.break_glass_until_ms = False, 0
     try:
@@ -126,7 +135,9 @@ def judge(
     job.cross_agent_answer = None
     if job.title is None and ctx.control.policy.get_action(intent.topic).effects:
         job.title = ctx.control.read_sealed(seal_effects_title, ctx, intent, computed.subject.effects)
-    job.tags, job.domain = list(computed.subject.risk_tags), trust.get_counted_domain(ctx, intent.topic)
+    job.tags = list(computed.subject.risk_tags)
+    job.domain = trust.get_counted_domain(ctx, intent.topic)
+    # The payload may have added a tag that is paused, so the caller's check for pauses is not enough.
     if (scope := find_paused_scope(ctx, intent, job)) is not None:
         hold_job(ctx, intent, job, scope)
         return
@@ -150,7 +161,7 @@ def judge(
 
 
 def judge_unless_stopped(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
-    """Grant or judge a job that has waited, unless it is revoked, erased or paused meanwhile."""
+    """Grant or judge a job that has waited, unless it was revoked, erased or paused in the meantime."""
     if close_if_revoked(ctx, intent, job):
         return
     scope = find_paused_scope(ctx, intent, job)
@@ -193,11 +204,13 @@ def _obtain_approval(
     computed: ComputedFacts,
     payload: Any,
 ) -> _ApprovalPath | None:
-    """Meet these rules by permits, else by emergency access, else ask. None if the agent has too many open requests."""
+    """Satisfy rules that require an approval: by permits, by emergency access, or by asking the user or reviewers.
+
+    Return None if somebody must be asked, but the agent has too many open requests.
+    """
     policy, subject = ctx.control.policy, computed.subject
-    coverage = permits.find_coverage(
-        ctx, intent, subject, find_reasons(policy, subject, intent.risk_tags, rules), payload
-    )
+    reasons = find_reasons(policy, subject, intent.risk_tags, rules)
+    coverage = permits.find_coverage(ctx, intent, subject, reasons, payload)
     path = _ApprovalPath(judgement, scopes=coverage.scopes)
     is_routine = not job.found_wrong and not judgement.errors
     if is_routine and (merged := permits.use_permits(ctx, intent, job, coverage, judgement.constraints)) is not None:
@@ -209,10 +222,8 @@ def _obtain_approval(
     has_user = intent.user_can_confirm and job.confirmation is None and not job.requests
     runs_itself = policy.get_action(intent.topic).pool == AGENT_POOL
     if is_routine and has_user and runs_itself and can_user_confirm(policy, subject, coverage.reasons):
-        job.offer, job.constraints = (
-            permits.build_offer(ctx, intent, coverage, ()),
-            to_canonical_json(judgement.constraints),
-        )
+        job.offer = permits.build_offer(ctx, intent, coverage, ())
+        job.constraints = to_canonical_json(judgement.constraints)
         ask_user(ctx, intent, job, coverage.reasons.rules)
         effects = ctx.control.read_sealed(seal_effects, ctx, intent, intent.job_id, subject.effects)
         return replace(path, asks_user=True, effects=effects)
@@ -244,7 +255,9 @@ def _journal_decision(
 ) -> Decision:
     """Journal a decision with the rules and facts behind it."""
     policy, judgement = ctx.control.policy, path.judgement
-    action, observed = policy.get_action(intent.topic), judgement.observed
+    action = policy.get_action(intent.topic)
+    observed = judgement.observed
+    # A rule requires an approval, but something else has already satisfied it, such as a permit.
     is_exempt = judgement.decision == "REQUIRE_APPROVAL" and not path.waits
     return ctx.journal(
         Decision,
@@ -314,7 +327,7 @@ def _apply_decision(
     if denied and job.lost:
         close_job(ctx, intent, job, "denied", path.judgement.reason, "policy")
         return
-    if denied:
+    if denied:  # the `Decision` tells the agent already, so there is no `Closed` event
         mark_closed(ctx, intent, job, "denied")
     elif not path.waits:
         job.constraints = to_canonical_json(path.judgement.constraints)
@@ -332,7 +345,8 @@ def _merge_approved_constraints(
 ) -> tuple[Judgement, list[RuleRef]]:
     """Return the judgement and its rules, with the constraints of earlier approvals merged in.
 
-    If another policy gives a constraint another type, the two cannot be merged. Then people decide again.
+    If a new policy has changed the type of a constraint, the old and new values cannot be merged. The earlier approvals
+    are then dropped, and people must decide again.
     """
     policy = ctx.control.policy
     try:
@@ -352,9 +366,9 @@ def _merge_approved_constraints(
 
 
 def grant_next_attempt(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
-    """Grant the next attempt of a permitted job, unless it is revoked or paused or must be judged again.
+    """Grant the next attempt of a job that is allowed or approved, unless it is revoked, paused or erased.
 
-    It is judged again under another policy, and when the emergency access that permitted it is over.
+    The job is judged again first if the policy has changed, or if the emergency access that covered it has ended.
     """
     if close_if_revoked(ctx, intent, job):
         return
@@ -388,7 +402,8 @@ def close_erased(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
 def add_requested_approval(intent: Intent, judgement: Judgement) -> tuple[Judgement, list[RuleRef]]:
     """Return the judgement and its rules, with one more rule if the submitter asked for an approval.
 
-    Only a workflow's reason is written by policy. An agent's own text stays in its context, shown as its claim.
+    A workflow's reason is shown as the rule's reason, because a policy author wrote it. An agent's reason is untrusted
+    text, so the rule gets the fixed text `ASKED_BY_AGENT` instead.
     """
     rules = list(judgement.rules)
     if intent.ask is None or judgement.decision == "DENY":
@@ -402,7 +417,10 @@ def add_requested_approval(intent: Intent, judgement: Judgement) -> tuple[Judgem
 
 
 def _find_break_glass(ctx: GateContext, intent: Intent) -> BreakGlass | None:
-    """Return the emergency access that covers a job, or None. Only the topic's tags count, not those an agent adds."""
+    """Return the emergency access that covers a job, or None.
+
+    An agent cannot bring a job under emergency access by adding a tag. Only the tags of the topic's action count.
+    """
     action_tags = ctx.control.policy.get_action(intent.topic).risk_tags
     job_fields = (intent.agent_id, intent.topic, judged_tags(ctx, intent), intent.job_id)
     return ctx.control.state.find_break_glass(ctx.at_ms, *job_fields, action_tags=action_tags)

@@ -1,4 +1,13 @@
-"""Check an intent before any policy does: its signature, its content and its agent's limits. Pure."""
+"""Check an intent before the policy sees it: its signature, its content and its agent's limits. Pure.
+
+These checks keep an agent from acting under another agent's name, and from flooding the gate or the reviewers. An
+intent that fails a check is refused with a code and a message, for example:
+
+    agent_mismatch        the intent names one agent, but another signed it
+    hash_mismatch         the job hash does not match the payload
+    intents_per_min_max   the agent has sent too many intents in this minute
+    open_requests_max     too many of the agent's jobs already wait for people
+"""
 
 from __future__ import annotations
 
@@ -40,7 +49,8 @@ Fault = tuple[str, str]
 def refuse_if_bad_sender(ctx: GateContext, job_id: str, agent_id: str, subject: str, run_id: str | None = None) -> bool:
     """Refuse an input unless the named agent signed it recently and wrote it under its own key. True if refused.
 
-    The run is told only if its own workflow signed the input, so nobody else can fail its steps.
+    The refusal names ``run_id`` only if the sender is authenticated. Otherwise anybody could make a step of a workflow
+    run fail by sending a bad intent with the run's id.
     """
     checked = ctx.verify_input()
     principal = checked.principal
@@ -110,12 +120,9 @@ def _check_envelopes(intent: Intent, control: Control) -> Fault | None:
 def check_envelope(sealed: Sealed, agent_id: str, job_id: str, control: Control) -> Fault | None:
     """Return a fault unless an envelope is sealed as the tenant requires and under the job's own key."""
     if sealed.algorithm == NONE:
-        is_required = control.settings.sealing != NONE
-        return (
-            ("unsealed", "payloads must be encrypted here; use the same `sealing` setting as the gate")
-            if is_required
-            else None
-        )
+        if control.settings.sealing != NONE:
+            return "unsealed", "payloads must be encrypted here; use the same `sealing` setting as the gate"
+        return None
     fault = check_key_id(sealed.key_id, control.tenant, agent_id, job_id)
     return None if fault is None else ("malformed", fault)
 
@@ -169,7 +176,7 @@ def _check_topic_limit(state: GateState, topic: str, at_ms: int, topics_max: int
 
 
 def check_rate_limit(ctx: GateContext) -> Fault | None:
-    """Count an intent against the minute's limit, repeated ones too."""
+    """Count an intent against the agent's limit per minute, and return a fault if it is over. Duplicates count too."""
     state, limit = ctx.state, ctx.control.settings.intents_per_min_max
     minute = ctx.at_ms // 60_000
     if state.minute != minute:

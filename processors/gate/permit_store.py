@@ -1,7 +1,12 @@
-"""An agent's permits in the gate's state: give, find, use and end them. Pure.
+"""Store an agent's permits in the gate's state: add, find, use and end them. Pure.
 
-Each permit is an entry of its own, so a use writes little. One index of bounded size says which permit has which scope.
-Every change is an event in `agent.permits`.
+`permits.py` explains what a permit is and decides when one applies. The state has these entries:
+
+    permits       the index: for each permit id, its end time and the first characters of its scopes' digests
+    permit/<id>   one permit with its count of uses and its spent budget
+
+A lookup reads the index and then only the permits that may match, and a use rewrites only one permit. Giving, using and
+ending a permit each write an event to `agent.permits`. A permit that merely expires writes no event.
 """
 
 from __future__ import annotations
@@ -30,20 +35,20 @@ if TYPE_CHECKING:
 
 INDEX_ENTRY: Final = "permits"
 PERMITS_MAX: Final = 500
-"""How many permits an agent holds at most. A further one ends the one that would end first."""
+"""The most permits that an agent can hold. Adding another ends the permit that would expire first."""
 _INDEXED_CHARS: Final = 8
-"""How much of a scope's digest the index has. The permit itself has all of it."""
+"""How many characters of a scope's digest the index stores. The permit's own entry has the whole digest."""
 
 
 class StoredPermit(msgspec.Struct):
-    """A permit, how often it was used, and how much of its budget, in millionths."""
+    """A permit with its number of uses and the spent part of its budget, in millionths of a USD."""
 
     given: PermitGiven
     uses: int = 0
     spent: int = 0
 
     def has_budget_for(self, share: int | None) -> bool:
-        """Return whether an amount in millionths fits. An unknown one fits only where amounts do not count."""
+        """Return whether an amount in millionths fits. An unknown amount fits only if the permit has no budget."""
         budget_usd = self.given.permit.budget_usd
         return budget_usd is None or (share is not None and self.spent + share <= to_millionths(budget_usd))
 
@@ -62,15 +67,15 @@ def _entry_name(permit_id: str) -> str:
 
 
 def list_chosen_scopes(terms: PermitTerms) -> list[PermitScope]:
-    """Return the scopes that a permit names, of all that were offered."""
+    """Return the offered scopes that people chose for a permit. The permit names them by number, starting at 1."""
     return [terms.offered_scopes[number - 1] for number in terms.permit.scopes]
 
 
 def find_outside_end(terms: PermitTerms, policy: CompiledPolicy, control: ControlState) -> PermitEnd | None:
-    """Return why a command or a policy has ended a permit or an offer; None if none has.
+    """Return why a control command or a new policy has ended a permit or an offer, or None if it is still valid.
 
-    Neither is an input of the gate, so it writes that end only when a job would use the permit. Lists of permits call
-    this too, and show the end at once.
+    Commands and policies are not inputs of the gate's step, so the gate writes `PermitEnded` only when it next looks
+    the permit up. Code that lists permits calls this function too, so that people see the end at once.
     """
     agent = policy.get_agent(terms.agent_id)
     if control.find_revocation(terms.since_control_offset, terms.agent_id, terms.topic, terms.risk_tags, terms.job_id):
@@ -84,7 +89,7 @@ def find_outside_end(terms: PermitTerms, policy: CompiledPolicy, control: Contro
 
 
 def build_event_fields(ctx: GateContext, permit_id: str) -> dict[str, Any]:
-    """Return the fields of the agent's next event about a permit."""
+    """Take the agent's next number for a permit event, and return the fields that all permit events share."""
     ctx.state.permit_events += 1
     numbers = {"number": ctx.state.permit_events, "agent_id": ctx.key, "permit_id": permit_id}
     return {**ctx.build_journal_fields(), **numbers}
@@ -96,22 +101,28 @@ def send_event(ctx: GateContext, event: PermitEvent) -> None:
 
 
 def add_permit(ctx: GateContext, given: PermitGiven) -> None:
-    """Store a new permit, and delete those whose time is over."""
+    """Store a new permit, and delete the expired ones."""
     send_event(ctx, given)
     index = ctx.get(INDEX_ENTRY, _Index) or _Index()
     for permit_id in [permit_id for permit_id, entry in index.by_id.items() if entry.until_ms <= ctx.at_ms]:
         del index.by_id[permit_id]
         ctx.delete(_entry_name(permit_id))
-    oldest = min(index.by_id, key=lambda name: index.by_id[name].until_ms) if len(index.by_id) >= PERMITS_MAX else None
+    first_to_expire: str | None = None
+    if len(index.by_id) >= PERMITS_MAX:
+        first_to_expire = min(index.by_id, key=lambda name: index.by_id[name].until_ms)
     digests = [scope.digest[:_INDEXED_CHARS] for scope in list_chosen_scopes(given)]
     index.by_id[given.permit_id] = _IndexEntry(given.until_ms, digests)
     ctx.put(INDEX_ENTRY, index)
     ctx.put(_entry_name(given.permit_id), StoredPermit(given))
-    end_permits(ctx, filter(None, [oldest]), "permits_max")
+    end_permits(ctx, filter(None, [first_to_expire]), "permits_max")
 
 
 def list_permit_ids(ctx: GateContext, digests: Collection[str] | None = None) -> list[str]:
-    """Return the ids of the agent's permits, oldest first; with ``digests``, of those that may name one of them."""
+    """Return the ids of the agent's unexpired permits, oldest first.
+
+    With ``digests``, return only the permits that may name one of these scopes. The index has shortened digests, so the
+    caller must compare the whole digest.
+    """
     wanted = {digest[:_INDEXED_CHARS] for digest in digests or ()}
     return [
         permit_id
@@ -133,9 +144,12 @@ def iter_valid_permits(ctx: GateContext, digests: Collection[str]) -> Iterator[S
 
 
 def record_use(ctx: GateContext, permit: StoredPermit, job_id: str, topic: str, share: int) -> None:
-    """Count one job and its amount, in millionths."""
-    permit_id, permit.uses, permit.spent = permit.given.permit_id, permit.uses + 1, permit.spent + share
-    fields, spent_usd = build_event_fields(ctx, permit_id), float(from_millionths(permit.spent))
+    """Count one job and its amount in millionths against a permit. End the permit if that was its last use."""
+    permit_id = permit.given.permit_id
+    permit.uses += 1
+    permit.spent += share
+    fields = build_event_fields(ctx, permit_id)
+    spent_usd = float(from_millionths(permit.spent))
     send_event(ctx, PermitUsed(**fields, job_id=job_id, topic=topic, uses=permit.uses, spent_usd=spent_usd))
     ctx.put(_entry_name(permit_id), permit)
     if permit.uses >= permit.given.permit.uses_max:
@@ -151,7 +165,7 @@ def end_permits(
     job_id: str | None = None,
     reason: str | None = None,
 ) -> int:
-    """End those of these permits that still hold, and return how many that are."""
+    """End these permits, and return how many were ended. Unknown and expired permits are skipped."""
     wanted = [*dict.fromkeys(permit_ids)]
     index = (ctx.get(INDEX_ENTRY, _Index) if wanted else None) or _Index()
     ended = [name for name in wanted if name in index.by_id and index.by_id[name].until_ms > ctx.at_ms]

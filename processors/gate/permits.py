@@ -1,10 +1,18 @@
-"""Permits: with an approval, people may choose what no longer asks, up to a number, a time and an amount. Pure.
+"""Permits: a reviewer who approves a job can let similar jobs run without asking. Pure.
 
-A job that would wait has reasons (`policies/snapshot/reasons.py`), and each reason has scopes, such as a target. The
-job runs unasked only if permits name the scopes of all its reasons, under the same rules. Otherwise its request offers
-the scopes that are missing.
+A permit is limited in its number of uses, in time and, optionally, in money. For example:
 
-Scopes are compared by keyed hashes, which a decision records. So `verify` recomputes every use after an erasure, too.
+1. An agent wants to send a mail to an unknown address. The request *offers* that address.
+2. The reviewer approves and chooses the offer for 20 uses within 7 days. The gate *gives* the permit.
+3. The agent sends another mail to the same address. The gate *uses* the permit and grants the job at once.
+
+A job that would wait has one or more *reasons* (`policies/snapshot/reasons.py`). Each reason has *scopes*, such as a
+target address or a program. A reason is *lifted* if permits name its scopes and were given under the rules that ask
+now. The job runs without a reviewer only if all its reasons are lifted, so a permit for a payee does not lift a rule
+about amounts.
+
+Scopes are compared by keyed hashes, which the decision records. `verify` can therefore recompute every use of a permit
+even after the payload was erased.
 """
 
 from __future__ import annotations
@@ -54,20 +62,24 @@ from sluicegate.streams.contract.topics import DAY_MS
 
 DIGEST_CHARS: Final = 32
 OFFERED_MAX: Final = 12
-"""How many scopes one request offers."""
+"""The most scopes that one request offers."""
 OFFER_RETENTION_MS: Final = 7 * DAY_MS
 """How long after a user's confirmation a reviewer may turn it into a permit."""
 DENIAL_RETENTION_MS: Final = 30 * DAY_MS
-"""How long a target that people have denied is not offered, so that one careless approval cannot undo their denials."""
+"""How long a denied target is left out of offers, so that one careless approval cannot turn it into a permit."""
 _JOB_TERMS: Final = sorted({*PermitTerms.__struct_fields__} - {*PermitEvent.__struct_fields__, "permit", "until_ms"})
 """The fields that a permit takes from its offer."""
 
 
 class Coverage(NamedTuple):
-    """What permits do for a job that would wait.
+    """Which reasons of a job are lifted by permits. ``scopes``, ``subjects`` and ``lifting`` are parallel lists.
 
-    ``scopes`` are the job's own, ``subjects`` say each of them for people, and ``lifting`` has the permit for each, or
-    None. ``limits`` are those of the reasons that can be lifted, by tag.
+    Attributes:
+        reasons: Why the job would wait.
+        limits: The largest permit that the policy allows for a reason, by its tag. Other reasons cannot be lifted.
+        scopes: The scopes of the reasons in ``limits``.
+        subjects: A description of each scope, for people.
+        lifting: The permit that covers each scope, or None.
     """
 
     reasons: Reasons
@@ -80,7 +92,10 @@ class Coverage(NamedTuple):
         """Return the permits that lift a reason; empty if it is not lifted."""
         found = [permit for scope, permit in zip(self.scopes, self.lifting, strict=True) if scope.tag == reason.tag]
         permits = [permit for permit in found if permit is not None]
-        return permits[:1] if reason.tag == BY_RULE else permits if len(permits) == len(found) else []
+        if reason.tag == BY_RULE:  # its scopes, such as the same call or the whole tool, are alternatives
+            return permits[:1]
+        covers_every_scope = len(permits) == len(found)
+        return permits if covers_every_scope else []
 
     @property
     def open_reasons(self) -> list[Reason]:
@@ -103,11 +118,8 @@ def find_coverage(ctx: GateContext, intent: Intent, subject: Subject, reasons: R
     liftable = [reason for reason in reasons.entries if reason.tag in limits]
     scopes, subjects = ctx.control.read_sealed(hash_scopes, ctx, subject, liftable, payload) if liftable else ([], [])
     digests = {digest for scope in scopes for digest in scope.digests.split()}
-    permits = [
-        permit
-        for permit in (store.iter_valid_permits(ctx, digests) if digests else ())
-        if _applies_to(ctx, permit, intent, subject.facts)
-    ]
+    candidates = store.iter_valid_permits(ctx, digests) if digests else ()
+    permits = [permit for permit in candidates if _applies_to(ctx, permit, intent, subject.facts)]
     rule_keys = {reason.tag: {rule.key for rule in reason.rules} for reason in liftable}
     lifting = [next((one for one in permits if _names(one, scope, rule_keys)), None) for scope in scopes]
     return Coverage(reasons, limits, scopes, subjects, lifting)
@@ -116,7 +128,7 @@ def find_coverage(ctx: GateContext, intent: Intent, subject: Subject, reasons: R
 def hash_scopes(
     ctx: GateContext, subject: Subject, reasons: Sequence[Reason], payload: Any
 ) -> tuple[list[CallScope], list[str]]:
-    """Return the scopes of these reasons as a decision records them, and each in words."""
+    """Return the scopes of these reasons as a decision records them, and a description of each for people."""
     found = [*iter_scopes(ctx.control.policy, subject, reasons, payload)]
 
     def hash_keys(keys: Iterable[str]) -> str:
@@ -135,12 +147,13 @@ def _names(permit: store.StoredPermit, scope: CallScope, rule_keys: Mapping[str,
 
 
 def _list_barred(ctx: GateContext, intent: Intent) -> list[str]:
-    """Return the people whose own job this is. They cannot approve it, not even in advance."""
+    """Return the people whose own job this is. They cannot approve it, so their permits do not cover it either."""
     people = (intent.on_behalf_of, ctx.control.get_agent_owner(ctx.key), *get_run_owners(ctx, intent.began_by))
     return sorted({person for person in people if person is not None})
 
 
 def _applies_to(ctx: GateContext, permit: store.StoredPermit, intent: Intent, facts: Mapping[str, FactValue]) -> bool:
+    """Return whether a permit's conversation, tags, givers and budget allow this job. Scopes are not checked here."""
     given = permit.given
     if given.permit.conversation_only and not is_in_conversation(intent.correlation_id, given.conversation):
         return False
@@ -150,7 +163,10 @@ def _applies_to(ctx: GateContext, permit: store.StoredPermit, intent: Intent, fa
 
 
 def compute_share(facts: Mapping[str, FactValue]) -> int | None:
-    """Return what a job takes from a budget, in millionths: 0 if its topic has no amount, None if that is unusable."""
+    """Return what a job takes from a permit's budget, in millionths.
+
+    This is 0 if the job's topic has no amount, and None if the amount is unknown or negative.
+    """
     if AMOUNT not in facts:
         return 0
     amount = facts[AMOUNT]
@@ -183,7 +199,11 @@ def use_permits(
 
 
 def add_open_rules(coverage: Coverage, rules: Sequence[RuleRef]) -> list[RuleRef]:
-    """Return the rules of a request. If a permit lifts the first reason, people must hear of the others."""
+    """Return the rules that an approval request must show.
+
+    A decision names only the first matching rule of each layer. If a permit covers part of the job, the rules of the
+    reasons that are still open come first, because they explain why the job waits.
+    """
     if not any(coverage.lifting):
         return [*rules]
     hidden = [rule for reason in coverage.open_reasons for rule in reason.rules if rule.decision == "REQUIRE_APPROVAL"]
@@ -194,14 +214,15 @@ def add_open_rules(coverage: Coverage, rules: Sequence[RuleRef]) -> list[RuleRef
 
 
 def build_offer(ctx: GateContext, intent: Intent, coverage: Coverage, met: Sequence[RuleRef]) -> PermitOffer | None:
-    """Return what people who meet these rules may permit; None if there is nothing.
+    """Return what reviewers may turn into a permit when they approve a job, or None if there is nothing to offer.
 
-    Nothing is offered either if another reason can never be lifted, because the call would ask again anyway. Only a
-    rule about an amount may let the next one pass.
+    ``met`` are the rules that the approval will satisfy. Nothing is offered if one of the open reasons can never be
+    lifted, because the same call would ask again anyway. The exception is an action with an amount: the next call may
+    stay below the limit of the rule that asks now.
     """
-    liftable = {scope.tag for scope in coverage.scopes} | (
-        {BY_RULE} if AMOUNT in coverage.reasons.rest.facts else set()
-    )
+    liftable = {scope.tag for scope in coverage.scopes}
+    if AMOUNT in coverage.reasons.rest.facts:
+        liftable.add(BY_RULE)
     if any(reason.tag not in liftable for reason in coverage.open_reasons):
         return None
     reasons = {reason.tag: reason for reason in coverage.open_reasons if is_met_by(ctx.control.policy, reason, met)}
@@ -216,17 +237,19 @@ def build_offer(ctx: GateContext, intent: Intent, coverage: Coverage, met: Seque
     maximum = merge_permits(coverage.limits.get(scope.tag) for scope in scopes)
     if maximum is None:
         return None
-    maximum.scopes, maximum.conversation_only = [*range(1, len(scopes) + 1)], intent.correlation_id is not None
+    maximum.scopes = [*range(1, len(scopes) + 1)]
+    maximum.conversation_only = intent.correlation_id is not None  # in an offer, this means that people may choose it
     return PermitOffer(maximum, scopes, ctx.control.read_sealed(seal_subjects, ctx, intent, subjects))
 
 
 def seal_subjects(ctx: GateContext, intent: Intent, subjects: Sequence[str]) -> Sealed | None:
-    """Encrypt the words of some scopes like a title, which reviewers can read for as long as a permit lasts."""
+    """Encrypt the descriptions of scopes like a title, so that reviewers can read them while the permit lasts."""
     title = Title(tuple(TitlePart(subject, quoted=True) for subject in subjects))
     return seal_title(title, ctx.control.keys, "" if intent.payload.algorithm == NONE else intent.payload.key_id)
 
 
 def _build_terms(ctx: GateContext, intent: Intent, job: JobEntry, offer: PermitOffer) -> dict[str, Any]:
+    """Return the fields of `PermitTerms` that come from the job and its offer."""
     return {
         "job_id": intent.job_id,
         "topic": intent.topic,
@@ -269,14 +292,16 @@ def _give(ctx: GateContext, permit_id: str, terms: Mapping[str, Any], permit: Pe
         listed_givers=[person for person in people if ctx.control.policy.get_reviewer(person) is not None],
     )
     store.add_permit(ctx, given)
-    if any(_was_denied(ctx, scope.digest) for scope in store.list_chosen_scopes(given)):  # since it was offered
+    # Somebody may have denied one of the scopes since it was offered.
+    if any(_was_denied(ctx, scope.digest) for scope in store.list_chosen_scopes(given)):
         store.end_permits(ctx, [permit_id], "denied")
 
 
 def give_approved_permit(ctx: GateContext, intent: Intent, job: JobEntry, event: Resolution) -> None:
     """Store the permit that people chose when they approved a job. An edited job gives none."""
     people = [key_id.removeprefix("person/") for key_id in get_approvers(event)]
-    offer, job.offer, permit = job.offer, None, event.permit
+    offer, permit = job.offer, event.permit
+    job.offer = None
     if offer and permit and people and event.edits is None and check_permit(permit, offer.maximum) is None:
         _give(ctx, event.request_id, _build_terms(ctx, intent, job, offer), permit, people)
 
@@ -303,7 +328,7 @@ def on_permit_command(ctx: GateContext, event: PermitCommandForwarded) -> None:
 
 
 def _give_offered_permit(ctx: GateContext, event: PermitCommandForwarded) -> str | None:
-    """Give the permit, or return why not."""
+    """Give the permit that was offered after a confirmation. Return None, or a message that says why it is refused."""
     stored = ctx.get(f"offer/{event.permit_id}", _StoredOffer)
     if stored is None or stored.forget_at_ms <= ctx.at_ms:
         return "there is no such offer, or it has ended; list the permits"
@@ -327,7 +352,7 @@ def _was_denied(ctx: GateContext, digest: str) -> bool:
 
 
 def distrust_scopes(ctx: GateContext, digests: Sequence[str], end: PermitEnd, job_id: str, by: str | None) -> None:
-    """End the permits for scopes that people have objected to, and do not offer them for a while."""
+    """End the permits for scopes that people have objected to, and leave these scopes out of offers for 30 days."""
     for digest in digests:
         name = f"denied/{digest}"
         entry = ExpiringEntry(ctx.at_ms + DENIAL_RETENTION_MS)

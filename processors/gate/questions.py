@@ -1,7 +1,10 @@
-"""Pass reviewers' questions on to the agent and its answers back. Pure.
+"""Pass reviewers' questions on to the agent, and the agent's answers back to the desk. Pure.
 
-A question does not change the request or its deadline. The gate checks who answers and that there was a question; it
-does not read the answer.
+    desk  --Question-->  gate  --Questioned------->  agent
+    agent --Answer---->  gate  --RequestAnswered-->  desk
+
+A question changes neither the request nor its deadline. The gate checks that the job's own agent answers an open
+question. It does not decrypt the answer.
 """
 
 from __future__ import annotations
@@ -73,7 +76,7 @@ def on_answer(ctx: GateContext, event: Answer) -> None:
 
 
 def _check_answer(ctx: GateContext, event: Answer, job: JobEntry | None) -> Fault | None:
-    """What is wrong with an answer, or None."""
+    """Return what is wrong with an answer, or None."""
     if job is None or job.phase != "asked" or job.request_id != event.request_id:
         return "unknown_request", f"job `{event.job_id}` is not waiting for request `{event.request_id}`"
     if event.question_id not in job.questions:

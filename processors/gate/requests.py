@@ -1,7 +1,9 @@
 """Open approval requests about a job. Pure.
 
-A request carries its queue, its tier, who must approve, its deadline, and what happens if nobody answers. So the
-desk follows the policy under which it was asked, not a later one.
+The gate works out a request's terms from the rules that ask, and writes them into the request: the queue, the risk
+tier, who must approve, the deadline, and what happens if nobody answers. For example, if a rule has `timeout_sec: 600`
+and `on_timeout: escalate`, the desk escalates the request after ten minutes, even if a new policy has changed the rule
+by then.
 """
 
 from __future__ import annotations
@@ -47,9 +49,10 @@ def open_request(
     all_evaluated: bool = True,
     effects: Sequence[Effect] = (),
 ) -> str:
-    """Open an approval request and return its id; the job waits for its resolution.
+    """Open an approval request and return its id. The job waits for the request's resolution.
 
-    ``all_evaluated`` is False if a rule could not be evaluated. Then a timeout never approves the request.
+    ``ceiling`` is the job's constraints as JSON, which reviewers may only tighten. ``all_evaluated`` is False if a rule
+    could not be evaluated; a timeout then never approves the request.
     """
     terms = _get_terms(ctx, intent, job, rules, all_evaluated=all_evaluated) if kind == "intent" else None
     timeout_sec = None if terms is None else terms.timeout_sec
@@ -72,7 +75,10 @@ def open_request(
 
 
 def ask_user(ctx: GateContext, intent: Intent, job: JobEntry, rules: list[RuleRef]) -> None:
-    """Let a job wait for its user's confirmation, as long as it would wait for a reviewer. It counts as a request."""
+    """Let a job wait for its user's confirmation, for as long as it would wait for a reviewer.
+
+    The job counts against the agent's limit of open requests meanwhile.
+    """
     timeout_sec = _get_terms(ctx, intent, job, rules, all_evaluated=True).timeout_sec
     unmark_in_flight(ctx, job)
     ctx.state.open_requests += 1
@@ -82,7 +88,7 @@ def ask_user(ctx: GateContext, intent: Intent, job: JobEntry, rules: list[RuleRe
 
 
 def choose_queue(ctx: GateContext, intent: Intent, job: JobEntry) -> str:
-    """Return the queue that a job would have gone to without its user."""
+    """Return the queue that would have received the job's request if its user had not been asked instead."""
     return _get_terms(ctx, intent, job, job.rules_to_confirm, all_evaluated=True).queue
 
 
@@ -105,7 +111,8 @@ def resolve_terms(
 ) -> RequestSettings:
     """Return the policy's terms for a request.
 
-    If the submitter asked for the approval, only a person can give it: the submitter may have shortened the deadline.
+    A timeout never approves a request that the submitter asked for, because the submitter can shorten the deadline. Nor
+    does it approve a request under one of the gate's own rules.
     """
     can_auto_approve = all_evaluated and intent.ask is None and all(rule.layer != GATE_LAYER for rule in rules)
     return policy.requests.resolve_settings(
@@ -146,7 +153,8 @@ def request_break_glass_review(
 def derive_request_id(intent: Intent, number: int, last_seq: int) -> str:
     """Return the id of a job's request with this number, opened after the gate's event ``last_seq``.
 
-    The sequence number keeps it unique when a job id is used again. Reviewers sign it, so a verdict fits one job only.
+    The sequence number keeps the id unique when a job id is used again. Reviewers sign the request id, so a verdict
+    cannot be replayed for another job.
     """
     return derive_id("request", intent.agent_id, intent.job_id, number, last_seq)
 
@@ -175,11 +183,10 @@ def build_job_request(
             "extension_sec": terms.extension_sec,
             "editable": list(policy.get_editable_paths(rules)),
         }
-    queue, tier = (
-        (terms.queue, terms.tier)
-        if terms
-        else policy.requests.choose_queue_and_tier(policy.get_action(intent.topic), _to_request_subject(intent, job))
-    )
+        queue, tier = terms.queue, terms.tier
+    else:
+        action = policy.get_action(intent.topic)
+        queue, tier = policy.requests.choose_queue_and_tier(action, _to_request_subject(intent, job))
     return build_request(
         ctx,
         timeout_sec,

@@ -1,4 +1,9 @@
-"""Reviews after the fact: of jobs that ran during emergency access, and second reviews of approvals. Pure."""
+"""Record the outcome of reviews that no job waits for. Pure.
+
+There are two kinds: the review of a job that ran during emergency access (break-glass), and the second review of a
+sampled approval. If the reviewer denies, the job counts as an error in the agent's trust. It is also judged again
+before any further attempt, and neither emergency access nor a permit covers it then.
+"""
 
 from __future__ import annotations
 
@@ -37,22 +42,26 @@ _BREAK_GLASS_NOTES: Final = {
 
 
 def on_second_review(ctx: GateContext, event: Resolution) -> None:
-    """Record the review of an approval by a second person, who did not know about the first one.
+    """Record the review of an approval by a second person, who did not know about the first approval.
 
-    If the second person denies, that is an incident and the job counts as wrong. The first approval ends: another
-    attempt needs a new one, and its permit for later jobs ends.
+    If the second person denies, the gate records an incident and counts the job as wrong. The first approval no longer
+    holds: another attempt needs a new approval, and a permit that came with the first approval ends.
     """
     ctx.note("second_review", _SECOND_REVIEW_NOTES[event.outcome], event.job_id, event.agent_id)
     job = load_job(ctx, event.job_id)
-    reviewed_job = None if job is None or event.job_hash not in (job.job_hash, job.edited_hash) else job
+    # The job id may have been used again for other content since the approval.
+    is_same_job = job is not None and event.job_hash in (job.job_hash, job.edited_hash)
+    reviewed_job = job if is_same_job else None
     if event.outcome == "denied":
         reason = event.verdicts[-1].reason if event.verdicts else None
         detail = f"a second reviewer disagrees with the approval{f': {reason}' if reason else ''}"
         ctx.journal(IncidentRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=detail)
         end_permits(ctx, [event.of_request_id or ""], "denied", by=get_decider(event), job_id=event.job_id)
         if reviewed_job is not None:
-            reviewed_job.found_wrong, reviewed_job.labelled = True, False
-            reviewed_job.satisfied_rules, reviewed_job.digest = [], ""
+            reviewed_job.found_wrong = True
+            reviewed_job.labelled = False
+            reviewed_job.satisfied_rules = []
+            reviewed_job.digest = ""  # makes `grant_next_attempt` judge the job again
             audits.record_wrong_job(ctx, event.job_id, reviewed_job)
     if reviewed_job is not None:
         _record_approvers(reviewed_job, event)

@@ -1,4 +1,17 @@
-"""The gate's state (one entry per agent and one per job), and the functions that change a job's entry."""
+"""The gate's state, and the functions that grant, hold and close a job.
+
+Each agent has one `GateState` with its counters, and one `JobEntry` for each of its jobs. A job is in one of these
+phases:
+
+    held         it is new, is paused, or waits for a comparison or for room among the agent's open requests
+    asked        it waits for reviewers
+    confirming   it waits for the agent's user
+    granted      it has a grant, and the gate waits for the result
+    closed       it has ended
+
+A closed entry is kept for the idempotency window. If the agent sends the same intent again during that time, the gate
+reports the job's outcome instead of running it twice.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +52,7 @@ from sluicegate.streams.contract.engine import OutputRecord, measure_output
 from sluicegate.streams.contract.topics import GRANTS_PREFIX, REQUESTS, to_kafka_name
 
 OVERDUE_RETENTION_MS: Final = LATE_REPORT_MS_MAX + 3_600_000
-"""How long a job without a report is kept: longer than `outputs` accepts one."""
+"""How long the entry of an unreported job is kept. This is longer than `outputs` accepts a late report."""
 _OPEN_STATES: Final[dict[str, JobState]] = {
     "held": "paused",
     "asked": "waiting",
@@ -49,7 +62,7 @@ _OPEN_STATES: Final[dict[str, JobState]] = {
 REQUEST_LIMIT_SCOPE: Final = "open_requests_max"
 """The scope of a job that is held because its agent has too many open requests."""
 WAKE_MS_MIN: Final = 1_000
-"""How long a paused job sleeps at least."""
+"""The shortest time for which a paused job is held."""
 _FRAMING_BYTES_MAX: Final = 768
 """What a grant's own headers, its signature and Kafka's batch add to its size."""
 NO_CONSTRAINTS: Final = "{}"
@@ -57,12 +70,13 @@ LOST_ATTEMPT_SUFFIX: Final = "; an earlier attempt was lost, so its effect is un
 
 
 class MissingReport(msgspec.Struct, array_like=True):
-    """A job that its agent runs itself: the agent fetched the permission, but has not reported an output in time."""
+    """A job that its agent runs itself, for which the agent took the grant but reported no output in time."""
 
     job_id: str
     granted_at_ms: int
     overdue_at_ms: int
     reports_before: int
+    """The value of `GateState.reports` when the report became overdue."""
     is_confirmed: bool = False
     """Whether a later intent has shown that no Sluicegate outage explains it."""
 
@@ -79,8 +93,9 @@ class GateState(ProcessorState, kw_only=True, omit_defaults=True):
     topics_today: list[int] = msgspec.field(default_factory=list)
     """Today's topics, as 64 bits of each one's SHA-256."""
     windows: dict[str, dict[int, int]] = msgspec.field(default_factory=dict)
-    """Group and window to the sums of the window's slices. Only windows that a rule uses are kept."""
+    """The sums of each time window's slices, by `<group>/<window>`. Only windows that a rule uses are kept."""
     rate_window: int = 0
+    """The number of the current 10-minute span. The next two fields count the intents in it and in the span before."""
     rate_current_count: int = 0
     rate_previous_count: int = 0
     audits: int = 0
@@ -88,7 +103,7 @@ class GateState(ProcessorState, kw_only=True, omit_defaults=True):
     level_changes: int = 0
     permit_events: int = 0
     incident_at_ms: int = 0
-    """When an incident was last reported. Offers of permits from before it have ended."""
+    """When an incident was last reported. Permits that were offered before then can no longer be given."""
     reports: int = 0
     """How many jobs the agent has run itself and reported."""
     unreported: list[MissingReport] = msgspec.field(default_factory=list)
@@ -112,14 +127,14 @@ class RetryCounter(msgspec.Struct):
 
 
 class CrossAgentAnswer(msgspec.Struct, array_like=True):
-    """The desk's answer about the jobs of other agents: one with the same action, and sums in millionths."""
+    """The desk's answer about other jobs: a job with the same action, if any, and each window's sum in millionths."""
 
     same: SameAction | None
     totals: dict[str, int]
 
 
 class PermitOffer(msgspec.Struct):
-    """What people may permit when they approve a job: the limits, the scopes, and those in words."""
+    """What reviewers may turn into a permit: its upper limits, its scopes, and the scopes' encrypted descriptions."""
 
     maximum: Permit
     scopes: list[PermitScope]
@@ -127,14 +142,16 @@ class PermitOffer(msgspec.Struct):
 
 
 class FactFields(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """Job fields that record where it was already counted, so that judging it again does not count it twice."""
+    """Job fields that record where the job was counted already, so that judging it again does not count it twice."""
 
     window_slices: dict[str, int] = msgspec.field(default_factory=dict)
-    """Windows that have counted it, each with the number of the slice."""
+    """For each time window that has counted the job, the number of the slice in which it was counted."""
     earlier_tries: int = -1
-    """How many tries of the same action came before it; -1 before it is judged."""
+    """How many tries of the same action came before this job; -1 until the job is counted."""
     retry_key: str = ""
+    """The hash by which retries of the same action are recognised."""
     features: list[int] = []
+    """The job's features for the anomaly score."""
     cross_agent_answer: CrossAgentAnswer | None = None
     """The desk's answer about other jobs, kept until the job is judged."""
 
@@ -145,15 +162,15 @@ class DecisionFields(FactFields, kw_only=True, omit_defaults=True):
     decision: DecisionKind = "DENY"
     decision_seq: int = 0
     digest: str = ""
-    """The digest of the snapshot that judged it."""
+    """The digest of the policy that judged the job. If another policy is active, the job is judged again."""
     constraints: str = "{}"
     tags: list[str] = msgspec.field(default_factory=list)
-    """The tags it was judged by. They also count when an operator revokes by tag."""
+    """The tags that the job was judged by. They also count when an operator pauses or revokes by tag."""
     facts: list[Fact] = []
     rules: list[RuleRef] = []
-    """Facts and rules of the decision, for its auditor."""
+    """The facts and rules of the decision, kept in case the job is audited."""
     routing_facts: dict[str, float | bool | None] = {}
-    """The facts that determine the queue and tier of its requests."""
+    """The facts that determine the queue and tier of the job's requests."""
 
 
 class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
@@ -162,7 +179,7 @@ class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
     request_id: str | None = None
     requests: int = 0
     satisfied_rules: list[tuple[str, str, str]] = []
-    """Layer, id and content hash of the rules that an approval has met."""
+    """Layer, id and content hash of the rules that an approval, a permit or a confirmation has satisfied."""
     permitted: bool = False
     """Whether only a grant is missing: policy allows the job, or people have approved it."""
     edited_hash: str | None = None
@@ -172,36 +189,36 @@ class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
     """Whether a person approved this very job, which counts in the agent's trust."""
     offer: PermitOffer | None = None
     permit_ids: list[str] = []
-    """The permits under which it runs."""
+    """The permits under which the job runs."""
     permitted_by: list[str] = []
-    """The people who gave them."""
+    """The people who gave those permits."""
     permitted_scopes: list[str] = []
-    """The digests of its scopes that they cover."""
+    """The digests of the job's scopes, if the job runs under permits."""
     is_first_use: bool = False
-    """Whether it is the first job under a lasting permit for a target."""
+    """Whether this is the first job under a permit that names a target and is not limited to one conversation."""
     rules_to_confirm: list[RuleRef] = []
     confirmation: ConfirmationAnswer | None = None
     """What the adapter has last reported about its question to the user."""
     is_confirmed: bool = False
-    """Whether it may run on its user's word."""
+    """Whether the job may run because its user was asked to confirm it."""
     questions: list[str] = []
     """Open questions to the agent."""
     withdrawn_because: str | None = None
-    """Set by a withdrawal that must wait for the end of a request or of an attempt; empty if it gave no reason."""
+    """The reason of a withdrawal that waits for a request or an attempt to end; empty if it gave no reason."""
     break_glass_until_ms: int = 0
-    """The end of the emergency access that lets it run without approval; 0 for none."""
+    """The end of the emergency access that lets the job run without approval; 0 for none."""
     review_id: str | None = None
-    """The request for the later review of its run under emergency access."""
+    """The id of the request that reviews the job afterwards, if it ran under emergency access."""
     found_wrong: bool = False
-    """Whether reviewers said that it should not have run. Then it always needs an approval."""
+    """Whether reviewers said that the job should not have run. Permits and emergency access then no longer cover it."""
 
     @property
     def approval_id(self) -> str | None:
-        """The request or the first permit that lets it run."""
+        """The id of the job's request or, if it has none, of the first permit that it runs under."""
         return self.request_id or next(iter(self.permit_ids), None)
 
     def satisfy(self, rules: Iterable[RuleRef]) -> None:
-        """Record that these rules no longer make it wait."""
+        """Record that these rules no longer make the job wait."""
         self.satisfied_rules = [*self.satisfied_rules, *((rule.layer, rule.id, rule.content_hash) for rule in rules)]
 
     def list_offered_targets(self) -> list[str]:
@@ -224,7 +241,7 @@ class AttemptFields(ComparisonFields, kw_only=True, omit_defaults=True):
     """Job fields for attempts and holds."""
 
     is_in_flight: bool = False
-    """Whether it counts as one of the agent's jobs in flight."""
+    """Whether the job is counted in `GateState.in_flight`."""
     attempt: int = 0
     grant_id: str | None = None
     by_agent: bool = False
@@ -235,38 +252,39 @@ class AttemptFields(ComparisonFields, kw_only=True, omit_defaults=True):
     overdue: bool = False
     """Whether the agent has not reported in time."""
     lost: bool = False
-    """Whether a worker was lost while running it. Then nobody knows whether it took effect."""
+    """Whether a worker was lost while running the job. Nobody knows then whether the job took effect."""
     violated: bool = False
-    """Whether it broke a constraint. Then it does not count as a success."""
+    """Whether the job broke a constraint. It then does not count as a success."""
     hold_sec: int = 0
+    """How long the job was last held at the limit of open requests. The time doubles, up to `hold_max_sec`."""
     hold_until_ms: int = 0
+    """When the timer of a held or confirming job is due. A timer that was set for another time is ignored."""
 
 
 class JobEntry(AttemptFields, kw_only=True, omit_defaults=True):
-    """The entry of one job.
+    """The state entry of one job.
 
-    Its fields are grouped in base classes, each with one subject. The stored entry is still one flat map, so this costs
-    nothing.
+    The base classes only group the fields by subject. The stored entry is one flat map.
     """
 
     phase: Literal["held", "asked", "confirming", "granted", "closed"]
     job_hash: str
     submission_seq: int = 0
-    """The number of its first event. It distinguishes this job from earlier ones with the same id."""
+    """The sequence number of the job's first event. It distinguishes this job from earlier ones with the same id."""
     intent: bytes = b""
-    """The intent exactly as received, kept until the job is closed. So what is judged later is what was signed."""
+    """The encoded intent as it was signed, or as a reviewer has edited it. It is kept until the job is closed."""
     title: Sealed | None = None
-    """For events and requests about the job, until it is closed."""
+    """The encrypted title for events and requests about the job. It is kept until the job is closed."""
     control_offset: int = -1
-    """The control offset when it arrived. A later revocation cancels its permission."""
+    """The control offset when the job arrived. Only revocations after this offset apply to the job."""
     scored: Scored = msgspec.field(default_factory=Scored)
-    """How it counts in its agent's trust."""
+    """How the job counts in its agent's trust."""
     domain: str | None = None
-    """The domain in which it counts; None if it does not count."""
+    """The autonomy domain in which the job counts; None if it does not count."""
     inclusion: Inclusion | None = None
-    """The probability that it is audited when it ends; None if the policy has no audits."""
+    """The probability that the job is audited when it ends; None if it cannot be audited."""
     audit_id: str | None = None
-    """The request for its audit."""
+    """The id of the request for the job's audit."""
     outcome: JobOutcome | None = None
     forget_at_ms: int = 0
 
@@ -295,12 +313,12 @@ class SubmissionIds(TypedDict):
 
 
 def get_submission_ids(event: Intent | Question | Answer | AttemptRunning, job: JobEntry) -> SubmissionIds:
-    """The ids of the job that an input is about."""
+    """Return the ids of the job that an input is about."""
     return {"job_id": event.job_id, "agent_id": event.agent_id, "submission_seq": job.submission_seq}
 
 
 def get_job_state(job: JobEntry) -> JobState:
-    """The state of a job as far as the gate knows it."""
+    """Return the state of a job, as far as the gate knows it."""
     return job.outcome or _OPEN_STATES[job.phase]
 
 
@@ -326,7 +344,7 @@ def save_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
 
 
 def to_canonical_json(constraints: dict[str, Any]) -> str:
-    """Constraints as canonical JSON text."""
+    """Return constraints as JSON text with sorted keys."""
     return NO_CONSTRAINTS if not constraints else msgspec.json.encode(constraints, order="sorted").decode()
 
 
@@ -342,7 +360,8 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     commit such a step at all, so no older log contains one.
     """
     action = ctx.control.policy.get_action(intent.topic)
-    attempt, by_agent = job.attempt + 1, action.pool == AGENT_POOL
+    attempt = job.attempt + 1
+    by_agent = action.pool == AGENT_POOL
     # The journal sequence number keeps the id unique: a job id may be reused after its entry is deleted.
     grant_id = derive_id("grant", intent.agent_id, intent.job_id, attempt, ctx.state.seq)
     terms: dict[str, Any] = {
@@ -384,9 +403,14 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         close_job(ctx, intent, job, "lapsed", reason, BY_KAFKA)
         return
     mark_in_flight(ctx, job)
-    job.phase, job.attempt, job.grant_id, job.by_agent = "granted", attempt, grant_id, by_agent
-    job.granted_at_ms, job.failures_count = ctx.at_ms, action.failures_count
-    # After any wait the call that submitted the job may be gone, and another one must be able to take the permission.
+    job.phase = "granted"
+    job.attempt = attempt
+    job.grant_id = grant_id
+    job.by_agent = by_agent
+    job.granted_at_ms = ctx.at_ms
+    job.failures_count = action.failures_count
+    # The grant goes straight to the submitting call only if the current input is the intent itself. After any wait,
+    # that call may be gone, and another call must be able to take the grant.
     runner_id = intent.runner_id if job.by_agent and ctx.record.value == job.intent else None
     ctx.journal(
         Granted,
@@ -401,7 +425,10 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
 
 
 def _estimate_record_bytes(ctx: GateContext, grant: Grant) -> int:
-    """Return an upper bound for the size of a grant in Kafka. MessagePack has the fields' names, so Avro is shorter."""
+    """Return an upper bound for the size of a grant's record in Kafka.
+
+    The grant is measured as MessagePack, which includes the names of the fields and so is longer than the Avro record.
+    """
     passed_on = tuple(header for header in ctx.record.headers if header[0] in PROPAGATED_HEADERS)
     record = OutputRecord("", grant.job_id.encode(), msgspec.msgpack.encode(grant), passed_on)
     return measure_output(record) + _FRAMING_BYTES_MAX
@@ -414,10 +441,13 @@ def _compute_start_deadline(ctx: GateContext, job: JobEntry) -> int:
 
 
 def hold_job(ctx: GateContext, intent: Intent, job: JobEntry, scope: str) -> None:
-    """Hold the job. A timer brings it back, because a resume command is not an input of this key.
+    """Hold a job because ``scope`` is paused, or because the agent is at its limit of open requests.
 
-    The timer of a paused job waits for such a command, so nothing is written meanwhile. If the timer service has read
-    the command before this gate, the job is held once more, and is woken again `WAKE_MS_MIN` later.
+    A `resume` command is not an input of the gate's step, so a timer must wake the job. For a pause, the timer waits
+    for a command that may end the pause, and the job writes nothing until then. If the timer service reads that command
+    before this gate does, the job is held once more and woken again `WAKE_MS_MIN` later.
+
+    At the limit of open requests, the job is woken after a delay that doubles each time.
     """
     settings = ctx.control.settings
     job.hold_until_ms = ctx.at_ms + WAKE_MS_MIN

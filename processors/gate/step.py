@@ -1,6 +1,17 @@
-"""The gate: an intent becomes a decision, and a decision becomes a grant or an approval request. One state per agent.
+"""The gate's step: an intent becomes a decision, and a decision becomes a grant or an approval request. Pure.
 
-Pure. An intent is checked in this order: signature, age, owner, hash and limits; then pauses; then policy (`judge`).
+`HANDLERS`, at the end of this file, names the function for each kind of input. A job that needs an approval takes three
+inputs:
+
+    input        handler         what the gate writes
+    Intent       on_intent       Decision(REQUIRE_APPROVAL), and an ApprovalRequest for the desk
+    Resolution   on_resolution   Granted, and a Grant for the workers
+    Result       on_result       Closed(succeeded)
+
+An intent is checked in this order: signature, age and owner; rate; form and hash; duplicates; other limits; pauses; and
+finally the policy (`judge.py`).
+
+The gate keeps one state per agent, and handles the inputs of an agent one at a time.
 """
 
 from __future__ import annotations
@@ -104,9 +115,10 @@ def accepts(topic: str, event: Event) -> bool:
 
 
 def can_defer(ctx: GateContext, event: Event) -> bool:
-    """Whether a step only closes a job that went well. Its agent has the result already; a workflow waits for more.
+    """Return whether a step only closes a job that went well, so that its commit can wait for the next step's.
 
-    Whatever makes the gate stricter is committed at once, so that no restart can judge the next intent before it.
+    The agent has the result already. Jobs of workflow runs are never deferred. Neither is a step that makes the gate
+    stricter, because otherwise a restarted gate could judge the next intent before it repeats that step.
     """
     if not isinstance(event, Result):
         return False
@@ -169,8 +181,8 @@ def on_intent(ctx: GateContext, intent: Intent) -> None:
 def _is_harmless_retry(ctx: GateContext, intent: Intent, existing: JobEntry | None, code: str) -> bool:
     """Return whether an intent that would be refused only repeats a known job, and must be answered as a duplicate.
 
-    An agent reads a refusal as "this job has not run". After a retry that may be false, and the agent could then submit
-    the job again under a new id.
+    An agent takes a refusal to mean that the job has not run. If the first submission did run, the agent might submit
+    the job under a new id, and it would run twice.
     """
     if ctx.logic_version < 2 or code not in ("intents_per_min_max", PAYLOAD_ERASED):
         return False
@@ -199,7 +211,7 @@ _TOO_LATE_REASONS: Final[dict[str, str]] = {
 
 
 def on_withdrawal(ctx: GateContext, event: Withdrawal) -> None:
-    """Stop a job that has no grant yet. After that it is too late for this attempt, but no other follows."""
+    """Withdraw a job at its agent's request. If it has a grant already, that attempt may run, but no other follows."""
     if refuse_if_bad_sender(ctx, event.job_id, event.agent_id, "withdrawal"):
         return
     job = load_job(ctx, event.job_id)
@@ -221,6 +233,7 @@ def on_withdrawal(ctx: GateContext, event: Withdrawal) -> None:
     if job.withdrawn_because is not None:
         ctx.note("withdrawal", "already withdrawn", event.job_id, event.agent_id)
         return
+    # The job has an open request. It is closed when the desk's resolution arrives.
     job.withdrawn_because = reason or ""
     save_job(ctx, intent, job)
     withdraw_request(ctx, job.request_id or "", reason)
@@ -231,7 +244,7 @@ def on_withdrawal(ctx: GateContext, event: Withdrawal) -> None:
 
 
 def on_resolution(ctx: GateContext, event: Resolution) -> None:
-    """Act on what people decided. Only the resolution of the open request changes anything."""
+    """Grant or close a job as people decided. A resolution of any but the job's open request changes nothing."""
     if event.kind in _NON_BLOCKING_HANDLERS:
         _NON_BLOCKING_HANDLERS[event.kind](ctx, event)
         return
@@ -284,7 +297,7 @@ _NON_BLOCKING_HANDLERS: Final[dict[RequestKind, Callable[[GateContext, Resolutio
     "level": trust.on_sign_off,
     "audit": audits.on_finding,
 }
-"""The resolutions for which no job waits."""
+"""The handlers for the kinds of requests that no job waits for."""
 
 
 def _grant_with_edits(ctx: GateContext, intent: Intent, job: JobEntry, event: Resolution) -> None:
@@ -298,7 +311,9 @@ def _grant_with_edits(ctx: GateContext, intent: Intent, job: JobEntry, event: Re
         close_job(ctx, intent, job, "denied", new_intent, "gate")
         return
     if new_intent is not intent:
-        job.edited_hash, job.intent, job.digest = new_intent.job_hash, ctx.codec.encode(new_intent), ""
+        job.edited_hash = new_intent.job_hash
+        job.intent = ctx.codec.encode(new_intent)
+        job.digest = ""  # makes `grant_next_attempt` judge the job again
         set_title(ctx, new_intent, job)
     grant_next_attempt(ctx, new_intent, job)
     if new_intent is not intent:
@@ -330,16 +345,20 @@ def on_result(ctx: GateContext, event: Result) -> None:
 def _score_job(ctx: GateContext, event: Result, job: JobEntry) -> None:
     """Count a finished job in its agent's trust: as a success, an error, or neither.
 
-    A destroyed output is always an error. A late job earns nothing, because it may have overrun its time. Nor
-    does one that ran on its user's word, which the agent's token can claim.
+    A job that broke a constraint was counted at that time, and is not counted again. Otherwise, an output that
+    reviewers destroyed is an error. A job that was reported late earns nothing, because it may have overrun its time. A
+    job that only its user confirmed earns nothing either, because the agent could have forged the confirmation.
     """
+    if job.violated:
+        return
     is_destroyed = event.choice == DESTROY
-    if job.violated or ((event.interrupted or job.overdue) and not is_destroyed):
+    if (event.interrupted or job.overdue) and not is_destroyed:
         return
     if is_destroyed or (job.failures_count and not event.succeeded):
         trust.record_event(ctx, "failed", job.scored, job.domain, event.job_id)
         return
-    if not event.succeeded or not event.is_released or (job.is_confirmed and not job.labelled):
+    is_only_confirmed = job.is_confirmed and not job.labelled
+    if not event.succeeded or not event.is_released or is_only_confirmed:
         return
     if job.labelled:  # a person approved it: that counts before the success does
         trust.record_event(ctx, "found_correct", job.scored, job.domain, event.job_id)
@@ -418,9 +437,10 @@ def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
 
 
 def _handle_abandoned_attempt(ctx: GateContext, intent: Intent, job: JobEntry, event: AttemptEnded) -> None:
-    """Handle an agent-run job whose agent did not report it, or never collected its permission.
+    """Handle a job that its agent runs itself, if the agent never took the grant or never reported an output.
 
-    A parked run may come back late, so the permission is renewed for as long as a request would wait for a person.
+    An agent framework may suspend a run while a call waits, and resume it much later. So a grant that was not taken is
+    renewed, for as long as a request would wait for a person.
     """
     settings = ctx.control.settings
     if event.outcome == "lost":
@@ -459,7 +479,8 @@ def on_incident(ctx: GateContext, event: Incident) -> None:
             ref=event.incident_id,
         )
         return
-    forget_at_ms = ctx.at_ms + ENTRY_RETENTION_MS  # a replay after that is stale
+    # A placeholder entry marks the incident's id as used. Once it is deleted, a replayed record is refused as stale.
+    forget_at_ms = ctx.at_ms + ENTRY_RETENTION_MS
     ctx.put(f"incident/{event.incident_id}", JobEntry(phase="closed", job_hash="", forget_at_ms=forget_at_ms))
     ctx.schedule_deletion(f"incident/{event.incident_id}", forget_at_ms)
     ctx.journal(IncidentRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=f"{event.kind}: {event.note}")

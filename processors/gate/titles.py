@@ -1,7 +1,11 @@
-"""The title of a job, rendered when it arrives or is edited. It is a field of decisions, grants and requests. Pure.
+"""Give a job its title: one line that tells people what the job does. Pure.
 
-The gate makes it, because only the gate sees every payload. With the title in each request, reviewers and `notify` need
-not read the journal of all jobs.
+The title is rendered from the payload with the action's `title` template, when the job arrives and again if a reviewer
+edits it. Without a template, it describes the effects that the gate has found in the call. Titles are encrypted,
+because they quote the payload.
+
+The gate makes the title because only the gate sees every payload. It copies the title into its decisions and requests,
+so reviewers and `notify` need not read the journal of all jobs.
 """
 
 from __future__ import annotations
@@ -40,14 +44,14 @@ def sealed_title(ctx: GateContext, intent: Intent, payload: Any) -> Sealed | Non
 
 
 def seal_effects_title(ctx: GateContext, intent: Intent, effects: Sequence[Effect]) -> Sealed | None:
-    """Return the title of a job whose action has none, made from what the gate has read in it. Raises KeyErased."""
+    """Return an encrypted title that describes a job's effects, for a job without another title. Raises KeyErased."""
     title = build_effects_title(effects)
     key_id = "" if intent.payload.algorithm == NONE else intent.payload.key_id
     return None if title is None else seal_title(title, ctx.control.keys, key_id)
 
 
 def send_edited_title(ctx: GateContext, request_id: str) -> None:
-    """Tell the desk the title of a job that was edited in a request, as this step has journaled it."""
+    """Send the desk the new title of an edited job, taken from the events that this step has written."""
     titles = (event.title for _, _, event, _ in ctx.outputs if isinstance(event, TITLED_EVENTS))
     if (title := next(titles, None)) is not None:
         event = RequestTitle(request_id=request_id, title=title)

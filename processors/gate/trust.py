@@ -1,9 +1,17 @@
-"""Trust: an agent's work raises or lowers its level. Part of the gate, with the same state. Pure.
+"""Raise and lower an agent's autonomy level according to its results. Part of the gate's step. Pure.
 
-A level falls in the same transaction as its cause, so the agent's next intent is already judged at the lower level.
-`policies.trust.autonomy` says what counts and when a level changes. Here are the events that count, the request where
-a person signs off a promotion, and the journal `agent.autonomy`. A `set_level` command and a new version of the agent
-take effect at the agent's next input, because they arrive on the control topic.
+`policies.trust.autonomy` decides what counts and when a level changes. This module stores the scores, feeds events to
+them, asks people to sign off promotions, and writes each change to `agent.autonomy`. For example:
+
+    record_event(ctx, "succeeded", ...)   enough successes open a request for a promotion
+    on_sign_off(ctx, resolution)          a person approves it, and the level rises
+    record_violation(ctx, ...)            an incident lowers the level again
+
+A level falls in the same transaction as its cause, so the agent's next intent is already judged at the lower level. A
+`set_level` command or a new version of the agent is not an input of the gate's step. It takes effect when the gate next
+loads the agent's level.
+
+An agent has a separate level for each *domain*, which is a group of topics. The default domain has the empty name.
 """
 
 from __future__ import annotations
@@ -74,7 +82,7 @@ class Trust(Score, kw_only=True):
     found: dict[str, int] = msgspec.field(default_factory=dict)
     """The number of audit findings of each kind at this level."""
     errors_found: list[FindingSummary] = msgspec.field(default_factory=list)
-    """The last wrong or harmful ones."""
+    """The latest findings that were wrong or harmful."""
 
     version: str = ""
     set_offset: int = -1
@@ -96,9 +104,9 @@ def get_level(ctx: GateContext, topic: str) -> int | None:
 
 
 def record_violation(ctx: GateContext, kind: TrustEventKind, job_id: str | None, by: str | None = None) -> None:
-    """Count a violation or an incident, which lowers the level in every domain.
+    """Count a violation or an incident, which lowers the agent's level in every domain.
 
-    The domain of one violation does not predict the domain of the next.
+    All domains are affected because the agent's next violation may happen in any of them.
     """
     terms = ctx.control.policy.autonomy
     for domain in () if terms is None else terms.domains:
@@ -139,11 +147,10 @@ def _apply_event(
 ) -> None:
     """Apply an event to the score, journal the resulting level changes, and write the entry."""
     terms = ctx.control.policy.autonomy
-    changes = (
-        [] if terms is None else terms.apply_event(trust, TrustEvent(ctx.at_ms * 1_000, kind), job, terms.slice_micros)
-    )
-    for change in changes:
-        _journal_level_change(ctx, trust, domain, change, job_id=job_id, by=by)
+    if terms is not None:
+        event = TrustEvent(ctx.at_ms * 1_000, kind)
+        for change in terms.apply_event(trust, event, job, terms.slice_micros):
+            _journal_level_change(ctx, trust, domain, change, job_id=job_id, by=by)
     ctx.put(_entry_name(domain), trust)
 
 
@@ -177,7 +184,7 @@ def on_finding(ctx: GateContext, domain: str | None, finding: Finding, job: Scor
 
 
 def journal_scores(ctx: GateContext) -> None:
-    """Write each score that this step has changed into its `Closed` event, or else into an event of their own."""
+    """Journal each score that this step has changed: in the step's `Closed` event, or else in a `ScoreChanged`."""
     terms = ctx.control.policy.autonomy
     for domain in () if terms is None else terms.domains:
         before, after = ctx.get_change(_entry_name(domain), Trust)
@@ -197,7 +204,9 @@ def journal_scores(ctx: GateContext) -> None:
 def _score_since(before: Trust, after: Trust, domain: str) -> TrustScore:
     """Return a score in its journal form: all totals, but only the time buckets that have changed."""
     old, new = set(before.slices), set(after.slices)
-    counts = {start: (0, 0) for start, _, _ in old - new} | {start: (good, bad) for start, good, bad in new - old}
+    # A slice that no longer exists is journaled with counts of zero.
+    counts = {start: (0, 0) for start, _, _ in old - new}
+    counts |= {start: (good, bad) for start, good, bad in new - old}
     return TrustScore(
         domain=domain,
         successes=after.successes,
@@ -269,7 +278,8 @@ def _load_trust(ctx: GateContext, domain: str) -> Trust | None:
     trust = ctx.get(_entry_name(domain), Trust)
     if trust is not None and not _is_outdated(ctx, trust, domain):
         return trust
-    version, initial_level = ctx.control.get_agent_version(ctx.key), policy.get_initial_level(ctx.key, domain) or 0
+    version = ctx.control.get_agent_version(ctx.key)
+    initial_level = policy.get_initial_level(ctx.key, domain) or 0
     if trust is None:
         trust = Trust(level=initial_level, version=version)
     elif trust.version != version:
@@ -277,9 +287,8 @@ def _load_trust(ctx: GateContext, domain: str) -> Trust | None:
     override = ctx.control.state.find_level_override(ctx.key, domain)
     if override is not None and override.offset > trust.set_offset:
         trust.set_offset = override.offset
-        for change in terms.apply_event(
-            trust, TrustEvent(ctx.at_ms * 1_000, "level_set", override.level), None, terms.slice_micros
-        ):
+        event = TrustEvent(ctx.at_ms * 1_000, "level_set", override.level)
+        for change in terms.apply_event(trust, event, None, terms.slice_micros):
             reason = change.reason if override.reason is None else override.reason
             _journal_level_change(ctx, trust, domain, msgspec.structs.replace(change, reason=reason), by=override.by)
     ctx.put(_entry_name(domain), trust)
@@ -295,10 +304,10 @@ def _is_outdated(ctx: GateContext, stored: LevelView | Trust, domain: str) -> bo
 
 def _reset_for_version(ctx: GateContext, trust: Trust, domain: str, version: str, initial_level: int) -> None:
     """Start again at the level in `agents.yaml`: a new version counts as a new agent."""
-    old_version, trust.version = trust.version, version
-    change = LevelTransition(
-        "set", initial_level, f"version `{version}` after `{old_version}`", set_score_level(trust, initial_level)
-    )
+    reason = f"version `{version}` after `{trust.version}`"
+    trust.version = version
+    before = set_score_level(trust, initial_level)
+    change = LevelTransition("set", initial_level, reason, before)
     _journal_level_change(ctx, trust, domain, change, kind="version_reset")
 
 

@@ -1,7 +1,14 @@
-"""Detect agents that repeatedly fail to report, as opposed to a closed laptop, a crash or a Sluicegate outage. Pure.
+"""Detect an agent that keeps running jobs itself without reporting their outputs. Pure.
 
-A missing report is evaluated at the agent's next intent, before that is judged. Only then is it sure that the agent can
-reach Sluicegate, and by then an agent that was only suspended has reported.
+An output that is not reported escapes output review. But a closed laptop, a crash or a Sluicegate outage also leaves
+reports missing, and should not cost the agent its autonomy level. So only repeated cases count:
+
+    five jobs were open together, and none was reported   one occasion, no violation
+    a report was missing on three separate occasions      a violation
+    twenty reports are missing                            a violation, even on one occasion
+
+The check runs at the agent's next intent, before that intent is judged. Only then is it certain that the agent can
+reach Sluicegate, and by then an agent that was merely suspended has sent its reports.
 """
 
 from __future__ import annotations
@@ -17,6 +24,7 @@ VIOLATION_JOBS: Final = 20
 """This many occasions or this many jobs count as a violation. Jobs that were open together are one occasion."""
 EXPIRES_AFTER_REPORTS: Final = 100
 EXPIRES_AFTER_MS: Final = 7 * 86_400_000
+"""A missing report is forgotten after this time, or once the agent has sent `EXPIRES_AFTER_REPORTS` other reports."""
 
 
 def record_missing_report(ctx: GateContext, job_id: str, job: JobEntry) -> None:
@@ -44,7 +52,8 @@ def check_missing_reports(ctx: GateContext, intent: Intent) -> None:
     for missing in state.unreported:
         missing.is_confirmed = True
         if missing.granted_at_ms >= occasion_end_ms:
-            occasions, occasion_end_ms = occasions + 1, missing.overdue_at_ms
+            occasions += 1
+            occasion_end_ms = missing.overdue_at_ms
     if occasions >= VIOLATION_OCCASIONS or len(state.unreported) >= VIOLATION_JOBS:
         job_id = state.unreported[-1].job_id
         ctx.note("unreported", f"{len(state.unreported)} recent jobs were never reported", job_id, ctx.key)
