@@ -1,7 +1,13 @@
-"""State across all agents' jobs: duplicate actions and sums over time windows. Pure.
+"""Track the jobs of all agents together, to find duplicate actions and to keep sums over time windows. Pure.
 
-The gate's state is per agent. All its questions about other agents come here in one order, so of two equal jobs
-the second is always detected as a duplicate, even if both are submitted at the same moment.
+The gate keeps one state per agent, so it asks the desk about other agents (`processors/gate/cross_agent.py`). Suppose
+that two agents submit the same refund:
+
+    Comparison for job-1 of agent A   answer: no other job has this action
+    Comparison for job-2 of agent B   answer: job-1 is running
+    ActionEnded: job-1 succeeded      the action now counts as done
+
+The desk handles comparisons one at a time, so it detects the second job even if both are submitted at the same moment.
 """
 
 from __future__ import annotations
@@ -17,14 +23,14 @@ from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.contract.topics import RESOLUTIONS
 
 ACTION_RETENTION_MS: Final = 90 * 86_400_000
-"""How long an action counts as done before."""
+"""How long an action is remembered after the last input about it."""
 RUNNING_MAX: Final = 100
 """How many running jobs with the same action are stored. Further ones are still reported as duplicates of the first."""
 _DONE_OUTCOMES: Final = ("succeeded", "unknown")
 
 
 class ActionEntry(msgspec.Struct, omit_defaults=True):
-    """The jobs with one action: those that are not over, and the last one that took effect, or may have."""
+    """The jobs with the same action: those that have not ended, and the last one that took effect or may have."""
 
     forget_at_ms: int
     running: list[SameAction] = []
@@ -98,7 +104,10 @@ def _save_action(ctx: DeskContext, action: str, entry: ActionEntry) -> None:
 
 
 def _add_share(ctx: DeskContext, share: Share) -> Total | None:
-    """Add a job's share to a sum, once, and return the total. None for a window that this version does not know."""
+    """Add a job's share to a sum, unless the window has counted the job already, and return the total.
+
+    Return None if this version cannot parse the window's name.
+    """
     window = parse_window(share.window)
     if window is None:
         return None

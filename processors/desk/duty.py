@@ -1,4 +1,14 @@
-"""Reviewer availability: breaks, returns from them, and delegation to others. Pure."""
+"""Record when reviewers are away and who acts for them. Pure.
+
+A `Duty` event has one of four actions:
+
+    rest         begin a break, during which the person cannot claim more requests
+    back         end that break
+    delegate     let another reviewer decide for the person, in some queues or in all
+    undelegate   end that delegation
+
+People sign their own changes. A lead may also begin or end another person's break.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +22,7 @@ from sluicegate.schemas.events import Duty, DutyChanged
 DURATION_MS_MAX: Final = 30 * 24 * 3600 * 1000
 """How long a break or a delegation may last. Use `reviewers.yaml` for longer ones."""
 DELEGATIONS_MAX: Final = 20
-"""For how many people one person may act."""
+"""The most people for whom one reviewer may act."""
 
 
 def on_duty(ctx: DeskContext, event: Duty) -> None:
@@ -46,7 +56,8 @@ def _check_duty_change(ctx: DeskContext, event: Duty, signer: str) -> Fault | No
     reviewer_ids = {person.id for person in terms.people}
     if event.person not in reviewer_ids:
         return "unknown_person", f"there is no reviewer `{event.person}` with a key; see `reviewers.yaml`"
-    if event.person != signer and (event.action not in ("rest", "back") or not terms.is_lead(signer)):
+    is_about_break = event.action in ("rest", "back")
+    if event.person != signer and not (is_about_break and terms.is_lead(signer)):
         return "not_yours", f"only `{event.person}` can do that; a lead can only start or end a break"
     if event.action in ("rest", "delegate"):
         until_ms = event.until_ms or 0
@@ -60,6 +71,7 @@ def _check_duty_change(ctx: DeskContext, event: Duty, signer: str) -> Fault | No
 
 def _apply_duty_change(ctx: DeskContext, event: Duty) -> Fault | None:
     """Write the change. Nobody can end a break that `reviewers.yaml` requires."""
+    # A delegation is stored with the delegate, whose entry is read when they give a verdict.
     person = event.to if event.action in ("delegate", "undelegate") and event.to else event.person
     duty = load_duty(ctx, person)
     if event.action == "rest":
@@ -75,6 +87,7 @@ def _apply_duty_change(ctx: DeskContext, event: Duty) -> Fault | None:
 
 
 def _update_delegation(duty: ReviewerDuty, event: Duty, at_ms: int) -> Fault | None:
+    """Add, replace or remove a delegation in ``duty``, which is the entry of the delegate."""
     others = [
         delegation for delegation in duty.acts_for if delegation.person != event.person and delegation.until_ms > at_ms
     ]

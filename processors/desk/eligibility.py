@@ -1,7 +1,14 @@
-"""Who may decide a request, and who has capacity for it. Pure.
+"""Decide who may give a verdict on a request, and who has the capacity to claim it. Pure.
 
-People decide for themselves or for somebody who is away: by a delegation, or as the deputy in `reviewers.yaml`. Someone
-who acts for another takes that person's place, so the two never count as two people.
+These checks keep people from approving their own agent's jobs, from auditing what they approved, and from counting
+twice. A reviewer can also act for somebody who is away, by a delegation or as the deputy in `reviewers.yaml`. Suppose
+that Ana serves the request's queue, and has delegated to Ben, who does not. `resolve_voter` then returns:
+
+    for Ana                       Voter("ana")
+    for Ben                       Voter("ana", acting_for="ana")
+    for the owner of the agent    the fault `own_agent`
+
+Ben takes Ana's place, so the two never count as two approvers.
 """
 
 from __future__ import annotations
@@ -38,7 +45,7 @@ class Voter(msgspec.Struct, frozen=True):
 def resolve_voter(
     ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest, person: str, duty: ReviewerDuty
 ) -> Voter | Fault:
-    """Return as whom a person may decide a request, or the fault that says why they may not."""
+    """Return whom a person's verdict on a request would count for, or the fault that says why they may not decide."""
     if ctx.control.desk.is_read_only(person):
         return "only_reads", "people with the role `auditor` cannot decide; another person must"
     conflict = _check_conflict(ctx, request, person)
@@ -46,7 +53,8 @@ def resolve_voter(
         return conflict
     if person in get_voters(entry):
         return "already_voted", "you have already decided this request; another person must decide, too"
-    thresholds, queues = build_thresholds(ctx, request), _get_deciding_queues(ctx, entry)
+    thresholds = build_thresholds(ctx, request)
+    queues = _get_deciding_queues(ctx, entry)
     if thresholds.is_eligible(person, queues, entry.queues[0]):
         return Voter(person)
     for absent in _iter_represented(ctx, entry, person, duty):
@@ -69,6 +77,7 @@ def _has_current_rights(ctx: DeskContext, person: str) -> bool:
 
 
 def _check_conflict(ctx: DeskContext, request: ApprovalRequest, person: str) -> Fault | None:
+    """Return a fault if the person has a conflict of interest: they approved the job, or it is their own job."""
     if person in request.approved_by:
         return "own_approval", "you approved this job, so another person must audit it"
     if is_known_as(ctx, person, partial(is_barred, request)) or _is_current_owner(ctx, request, person):
@@ -83,7 +92,7 @@ def _is_current_owner(ctx: DeskContext, request: ApprovalRequest, person: str) -
 
 
 def is_known_as(ctx: DeskContext, person: str, matches: Callable[[str], bool]) -> bool:
-    """Return whether one of a person's ids or aliases matches. Use it only to deny access."""
+    """Return whether one of a person's ids or aliases matches. Use this only to deny access, never to allow it."""
     if any(map(matches, ctx.control.desk.list_ids(person))):
         return True
     if is_match := ctx.control.read_sealed(match_aliases, ctx, person, matches):
@@ -111,8 +120,8 @@ def get_voters(entry: RequestEntry) -> set[str]:
 def _get_deciding_queues(ctx: DeskContext, entry: RequestEntry) -> list[str]:
     """Return the queues whose people may decide a request.
 
-    A queue that is not in `reviewers.yaml` is open to everybody. If it was there when the request came, it is open to
-    nobody: renaming a queue must not open its requests to all.
+    Normally, everybody may serve a queue that is not in `reviewers.yaml`. But if the request arrived in a listed queue,
+    queues that are no longer listed are left out. Otherwise renaming a queue would open its requests to everybody.
     """
     return [queue for queue in entry.queues if not entry.has_known_queue or queue in ctx.control.desk.queues]
 
@@ -123,10 +132,10 @@ def build_thresholds(ctx: DeskContext, request: ApprovalRequest) -> Thresholds:
 
 
 def _iter_represented(ctx: DeskContext, entry: RequestEntry, person: str, duty: ReviewerDuty) -> Iterator[str]:
+    """Yield the people for whom a person may act on this request: first by delegation, then as their deputy."""
     for delegation in duty.acts_for:
-        if delegation.until_ms > ctx.at_ms and (
-            not delegation.queues or not set(delegation.queues).isdisjoint(entry.queues)
-        ):
+        covers_queue = not delegation.queues or not set(delegation.queues).isdisjoint(entry.queues)
+        if delegation.until_ms > ctx.at_ms and covers_queue:
             yield delegation.person
     yield from ctx.control.desk.list_represented(person, ctx.at_ms)
 
@@ -140,7 +149,7 @@ def check_capacity(
         return None
     rests_until_ms = duty.get_rest_end_ms(ctx.at_ms)
     if rests_until_ms:
-        left_sec = -(-(rests_until_ms - ctx.at_ms) // 1000)
+        left_sec = -(-(rests_until_ms - ctx.at_ms) // 1000)  # rounded up
         return "resting", f"you have a break for {left_sec} s more; you keep what you hold, and you can still deny"
     if len(holders) >= claim_slots:
         return (
@@ -160,9 +169,10 @@ def has_available_reviewer(ctx: DeskContext, entry: RequestEntry, request: Appro
     available = [
         reviewer for reviewer in terms.people if not terms.is_away(reviewer.id, ctx.at_ms, entry.expires_at_ms)
     ]
+    if any(_check_conflict(ctx, request, person) is None for person in _iter_eligible(ctx, entry, request, available)):
+        return True
+    # Nobody is eligible in their own right, but somebody may act for a person who is.
     return any(
-        _check_conflict(ctx, request, person) is None for person in _iter_eligible(ctx, entry, request, available)
-    ) or any(
         isinstance(resolve_voter(ctx, entry, request, reviewer.id, load_duty(ctx, reviewer.id)), Voter)
         for reviewer in available
     )
@@ -183,7 +193,9 @@ def _iter_eligible(
     ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest, people: Iterable[ReviewerEntry]
 ) -> Iterator[str]:
     """Yield the ids of those ``people`` who may decide a request in their own right."""
-    thresholds, queues, voted = build_thresholds(ctx, request), _get_deciding_queues(ctx, entry), get_voters(entry)
+    thresholds = build_thresholds(ctx, request)
+    queues = _get_deciding_queues(ctx, entry)
+    voted = get_voters(entry)
     for person in people:
         is_eligible = (
             AUDITOR not in person.roles and person.id not in voted and not _check_conflict(ctx, request, person.id)

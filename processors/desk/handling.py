@@ -1,7 +1,14 @@
-"""What people do with a request besides deciding it: claim, release, hand over, snooze, extend, escalate, ask. Pure.
+"""Handle what people do with a request besides deciding it, such as claiming, snoozing or escalating it. Pure.
 
-The web UI and oversight search for work and propose an action. The desk only checks whether it is allowed, one action
-after the other: if two people claim a request at once, the second is told who was first.
+A *claim* is a reviewer's temporary lock on a request, so that two people do not work on it unknowingly. The desk does
+not assign work. Reviewers and oversight propose an action, and the desk checks the actions one at a time. If Ana and
+Ben claim at the same moment a request that needs one approval:
+
+    Ana's claim arrives first   Handled(action="claim")
+    Ben's claim arrives next    Refused(code="claimed"), with a message that names Ana
+
+`_ACTION_HANDLERS`, at the end of this file, lists the actions that need an open request. Only oversight may `move` a
+request, and only a monitor may `recommend`.
 """
 
 from __future__ import annotations
@@ -88,6 +95,7 @@ def on_handling(ctx: DeskContext, event: Handling) -> None:
 def _run_action(
     ctx: DeskContext, event: Handling, entry: RequestEntry | None, actor: str, key_id: str
 ) -> ActionResult | Fault:
+    """Do the checks that all actions share, and then call the action's own handler."""
     if len(event.note or "") > NOTE_CHARS_MAX:
         return "too_long", f"a note has at most {NOTE_CHARS_MAX} characters"
     if event.action == "look":
@@ -135,6 +143,7 @@ def _claim(action: RequestAction, person: str) -> ActionResult | Fault:
 
 
 def _release(action: RequestAction) -> ActionResult | Fault:
+    """End a claim. A lead may also end another person's claim."""
     holder = action.event.to or action.actor
     if holder != action.actor and not action.ctx.control.desk.is_lead(action.actor):
         return "not_yours", f"`{holder}` holds this request; only they or a lead can release it"
@@ -168,6 +177,7 @@ def _hand_over(action: RequestAction) -> ActionResult | Fault:
 
 
 def _snooze(action: RequestAction) -> ActionResult | Fault:
+    """Release the person's claim. The desk only journals the end of the snooze, and does not store it."""
     until_ms = action.event.until_ms or 0
     if not action.ctx.at_ms < until_ms < action.entry.expires_at_ms:
         return "bad_until", "set a time between now and the deadline"
@@ -179,7 +189,9 @@ def _snooze(action: RequestAction) -> ActionResult | Fault:
 
 
 def _extend(action: RequestAction) -> ActionResult | Fault:
-    ctx, entry, until_ms = action.ctx, action.entry, action.event.until_ms or 0
+    """Postpone the deadline, as far as the request allows."""
+    ctx, entry = action.ctx, action.entry
+    until_ms = action.event.until_ms or 0
     fault = _check_eligibility(action)
     if fault is not None:
         return fault
@@ -193,6 +205,7 @@ def _extend(action: RequestAction) -> ActionResult | Fault:
 
 
 def _escalate(action: RequestAction) -> ActionResult | Fault:
+    """Send the request to its escalation queue, and release the person's claim."""
     ctx, entry, request = action.ctx, action.entry, action.request
     fault = _check_eligibility(action)
     queue = request.escalates_to or ctx.control.desk.get_escalation_queue(entry.queue)
@@ -245,7 +258,8 @@ def _move(action: RequestAction) -> ActionResult | Fault:
         return "tier_high", "high-risk requests stay in their queue"
     if entry.get_holders(ctx.at_ms) or entry.in_second_review:
         return "claimed", "somebody has claimed it"
-    moved = msgspec.structs.replace(entry, queues=[*[name for name in entry.queues if name != queue], queue])
+    earlier_queues = [name for name in entry.queues if name != queue]
+    moved = msgspec.structs.replace(entry, queues=[*earlier_queues, queue])
     is_staffed = any(terms.can_serve(person.id, queue, entry.queues[0]) for person in terms.people)
     if not is_staffed or not has_eligible_reviewer(ctx, moved, action.request):
         return "nobody_may_take", f"nobody in queue `{queue}` may decide it"
@@ -255,6 +269,7 @@ def _move(action: RequestAction) -> ActionResult | Fault:
 
 
 def _recommend(action: RequestAction) -> ActionResult | Fault:
+    """Accept a monitor's recommendation. It is only journaled, and decides nothing."""
     return ActionResult() if (action.event.note or "").strip() else ("no_note", "write what you recommend and why")
 
 

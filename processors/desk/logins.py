@@ -1,7 +1,15 @@
-"""Who has logged in at the OIDC provider, as enrolled web UIs report it. Pure.
+"""Record who has logged in at the OIDC provider, as enrolled web UIs report it. Pure.
 
-Logins and verdicts come on one topic, so the log says which groups a person had for each verdict. The desk copies each
-accepted login to `approval.logins`, signed, for the web UI, the key service and oversight. They may not read verdicts.
+A person's groups at the provider can make them a reviewer without being listed in the policy. Logins and verdicts
+arrive on the same topic, so the log shows which groups a person had at each verdict:
+
+    LoginChecked   Ana is in the group `finance`
+    Verdict        counts, if that group serves the request's queue
+    LoginChecked   Ana is no longer in that group
+    Verdict        is refused
+
+The web UI, the key service and oversight need the logins too, but may not read verdicts. The desk therefore signs each
+accepted login and copies it to `approval.logins`.
 """
 
 from __future__ import annotations
@@ -67,10 +75,11 @@ def on_login(ctx: DeskContext, event: LoginChecked) -> None:
         member_id=member_id,
         valid_from_ms=min(event.checked_at_ms, ctx.record.timestamp_ms),
     )
-    for name in sorted({_bucket_name(subject) for subject in (event.subject, *(stored.keys() - logins.keys()))}):
-        ctx.put(
-            name, Bucket({subject: existing for subject, existing in logins.items() if _bucket_name(subject) == name})
-        )
+    dropped_subjects = stored.keys() - logins.keys()
+    changed_buckets = {_bucket_name(subject) for subject in (event.subject, *dropped_subjects)}
+    for name in sorted(changed_buckets):
+        bucket_logins = {subject: existing for subject, existing in logins.items() if _bucket_name(subject) == name}
+        ctx.put(name, Bucket(bucket_logins))
     ctx.state.logins_digest = hashlib.sha256(ctx.state.logins_digest + ctx.codec.encode(login)).digest()
     ctx.send(LOGINS, ctx.key, login, derive_id("login", ctx.key, login.seq))
 
@@ -78,9 +87,10 @@ def on_login(ctx: DeskContext, event: LoginChecked) -> None:
 def _find_fault(
     ctx: DeskContext, event: LoginChecked, member_id: str, logins: dict[str, LoginAccepted]
 ) -> Fault | None:
-    """Why a login that a web UI has signed does not count, or None."""
+    """Return why a login that a web UI has signed does not count, or None."""
     members = ctx.control.state.members
-    web_host, known = members.get(member_id), logins.get(event.subject)
+    web_host = members.get(member_id)
+    known = logins.get(event.subject)
     if web_host is None or not ctx.control.policy.can_report_logins(member_id, web_host.name, event.issuer):
         return "wrong_signer", "this web UI may not report logins at this provider; list it in `reviewers.yaml`"
     if len(ctx.record.value) > LOGIN_BYTES_MAX or not event.subject:

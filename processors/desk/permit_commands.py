@@ -1,7 +1,11 @@
-"""Reviewers' commands about permits. The desk checks the person, and the gate the permit. Pure.
+"""Check a reviewer's command to give or revoke a permit, and forward it to the gate. Pure.
 
-Every reviewer may revoke a permit, because stopping something is always possible. To give one, a person must be able
-to approve the job that it comes from.
+A permit lets similar jobs run without asking again (`processors/gate/permits.py`). The desk checks the person, and the
+gate then checks the permit. Every reviewer without the role `auditor` may revoke a permit, because that only makes the
+gate stricter. To give a permit, a person must be allowed to approve the job that it comes from.
+
+A command to give a permit repeats the offer's queue and excluded people. The desk relies on these values, and the gate
+refuses the command if they differ from the offer.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""Output helpers shared by the desk's modules: notes, refusals, alarms, escalations and resolutions. Pure."""
+"""Open, escalate and end approval requests, and authenticate or refuse the desk's inputs. Pure.
+
+The desk's handlers share these functions. Over the life of a request they write:
+
+    open_request   RequestOpened, and a timer
+    escalate       RequestEscalated, and a new timer; this can happen several times
+    resolve        Resolved, and the Resolution for the processor that asked
+"""
 
 from __future__ import annotations
 
@@ -39,6 +46,7 @@ INCIDENT_CODES: Final = (
     "stale",
     "hash_mismatch",
 )
+"""Refusals with these codes are incidents: somebody should look into them."""
 RESOLVED_RETENTION_MS: Final = 30 * 24 * 3600 * 1000
 """How long a resolved request is kept, so that a late verdict is told who decided and when."""
 
@@ -64,12 +72,12 @@ def raise_alarm(ctx: DeskContext, code: str, message: str, entry: RequestEntry, 
 def escalate_until_staffed(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:
     """Escalate a request until somebody who may decide it is available, with an alarm for each unstaffed queue."""
     while not has_available_reviewer(ctx, entry, request):
-        code, reason = (
-            "nobody_there",
-            f"everybody in queue `{entry.queue}` who may decide this is away until it expires",
-        )
-        if not has_eligible_reviewer(ctx, entry, request):
-            code, reason = "nobody_may_take", f"nobody in queue `{entry.queue}` may decide this"
+        if has_eligible_reviewer(ctx, entry, request):
+            code = "nobody_there"
+            reason = f"everybody in queue `{entry.queue}` who may decide this is away until it expires"
+        else:
+            code = "nobody_may_take"
+            reason = f"nobody in queue `{entry.queue}` may decide this"
         queue = ctx.control.desk.get_escalation_queue(entry.queue)
         next_step = "add people, or hand it over" if queue is None else f"it goes on to `{queue}`"
         raise_alarm(ctx, code, f"{reason}; {next_step}", entry, request)
@@ -110,7 +118,8 @@ def verify_signer(
 ) -> tuple[Principal | None, str | None, str]:
     """Verify the signer of an input and return (principal, refusal code or None, message).
 
-    ``kind`` is the principal kind that may sign, ``wrong_message`` the message for others; ``subject`` names the input.
+    ``kind`` is the kind of principal that may sign, and ``wrong_message`` is the message for any other signer. ``desk``
+    is the key that the record must have. ``subject`` names the input in messages, for example "a login".
     """
     checked = ctx.verify_input()
     if checked.code is None and (checked.principal is None or checked.principal.kind != kind):
@@ -120,8 +129,12 @@ def verify_signer(
     person = checked.principal if checked.code is None and kind == "person" else None
     if person is not None and ctx.control.desk.must_log_in(person.id, ctx.record.timestamp_ms):
         return person, "login_expired", "you have no valid login at the provider; log in in the web UI first"
-    fault = check_ticket_input(ctx, event, checked.code) if checked.code in (None, "unknown_key") else None
-    return checked.principal, *(fault or (checked.code, checked.message))
+    # A ticket system that signs for a person whom it may not speak for shows up as an unknown key.
+    if checked.code in (None, "unknown_key"):
+        fault = check_ticket_input(ctx, event, checked.code)
+        if fault is not None:
+            return checked.principal, *fault
+    return checked.principal, checked.code, checked.message
 
 
 def authenticate_person(
@@ -143,7 +156,7 @@ def authenticate_person(
 
 
 def escalates_at_ms(ctx: DeskContext, request: ApprovalRequest) -> int:
-    """Return when a request that enters a queue now escalates; 0 if it does not."""
+    """Return when a request that enters a queue now will escalate if nobody decides it; 0 for never."""
     after_ms = ctx.control.desk.escalate_after_ms
     return 0 if after_ms is None or request.escalates_to is not None else ctx.at_ms + after_ms
 

@@ -1,8 +1,12 @@
-"""Second reviews: for a sample of approvals, another person decides again without knowing about the first one. Pure.
+"""Second reviews: for a sample of approvals, another person decides again without knowing about the first. Pure.
 
-For high-risk requests the second person decides before the job runs, in the same request. For others a new request is
-opened afterwards. The sample is drawn with the epoch's key, as for audits: nobody can predict it, and everybody can
-check it later. Without a valid key all approvals are reviewed.
+This shows whether reviewers approve too easily. If an approval is drawn, what happens depends on the request's tier:
+
+    high risk   the request stays open, and the job waits until one more person has decided
+    otherwise   the job is approved, and a new request of the kind `second_review` is opened
+
+The sample is drawn with the epoch's secret key, as for audits. Nobody can predict it, and everybody can check it once
+the key is published. Without a valid key, all approvals are reviewed.
 """
 
 from __future__ import annotations
@@ -20,7 +24,7 @@ from sluicegate.schemas.events import ApprovalRequest, SecondReviewDrawn
 from sluicegate.schemas.ids import derive_id
 
 DRAW_KIND: Final = "second_review"
-"""Part of the draw's input, so that this draw tells nothing about other draws."""
+"""Part of the draw's input, so that the result of this draw reveals nothing about an audit's draw."""
 
 
 def draw_before_grant(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bool:

@@ -1,4 +1,12 @@
-"""The desk's state: an entry per request, an entry per reviewer, and one for the desk itself."""
+"""The desk's state: one entry per request, one per reviewer, and one for the desk itself.
+
+    state          DeskState      counts of open requests
+    request/<id>   RequestEntry   a request's queues, deadline, claims and votes
+    person/<id>    ReviewerDuty   a reviewer's claims, breaks and delegations
+
+A reviewer *holds* a request while they have a claim on it. The claim is stored in both entries, so that the desk can
+limit both the holders of a request and the claims of a person.
+"""
 
 from __future__ import annotations
 
@@ -32,24 +40,24 @@ class RequestEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
     job_id: str
     agent_id: str
     queues: list[str]
-    """The queues it has been in; the last one is the current one. People of all of them may decide."""
+    """The queues that the request has been in, the current one last. People of all these queues may decide."""
     has_known_queue: bool = False
-    """Whether its first queue was in `reviewers.yaml` when the request arrived."""
+    """Whether the request's first queue was in `reviewers.yaml` when the request arrived."""
     expires_at_ms: int
     asked_on_day: int = 0
-    """The day since the epoch on which the request was appended; for a second review, the first request."""
+    """The day since 1970 on which the request was appended. A second review has the day of the first request."""
     latest_ms: int = 0
-    """How far people may extend its deadline."""
+    """The latest time to which people may extend the deadline."""
     escalates_at_ms: int = 0
-    """When it escalates because nobody decided; 0 for never."""
+    """When the request escalates if nobody has decided; 0 for never."""
     escalations: int = 0
     claims: dict[str, int] = {}
-    """Who holds it, and until when."""
+    """The end of each person's claim. Expired claims may remain here, so use `get_holders`."""
     shown_to: list[str] = []
     """The people who were shown the whole request while it was open."""
     votes: list[Vote] = []
     in_second_review: bool = False
-    """Whether enough people have approved it, and a second reviewer must decide now."""
+    """Whether enough people have approved the request, and a second reviewer must decide now."""
     of_request_id: str | None = None
     """For a second review: the approved request."""
     questions: int = 0
@@ -60,12 +68,12 @@ class RequestEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
 
     @property
     def queue(self) -> str:
-        """The queue it is in."""
+        """The request's current queue."""
         return self.queues[-1]
 
     @property
     def timer_at_ms(self) -> int:
-        """When its timer fires: at its deadline or its escalation."""
+        """When the request's timer is due: at the deadline or at the next escalation, whichever is earlier."""
         return min(self.expires_at_ms, self.escalates_at_ms or self.expires_at_ms)
 
     def describe_end(self) -> str:
@@ -97,7 +105,7 @@ class ReviewerDuty(msgspec.Struct, kw_only=True, omit_defaults=True):
     mandatory_break_until_ms: int = 0
     """The end of a break that `reviewers.yaml` requires. Nobody can end it earlier."""
     away_until_ms: int = 0
-    """The end of a break that they took themselves."""
+    """The end of a break that the reviewer or a lead has begun."""
     acts_for: list[Delegation] = []
     batch_id: str | None = None
     batch_kind: str = ""
@@ -124,7 +132,7 @@ class DeskState(ProcessorState, kw_only=True):
     duties_by_day: dict[int, int] = msgspec.field(default_factory=dict)
     """For each day on which breaks or delegations began, when the last of them ends."""
     last_asked_on_day: int = 0
-    """The day of the latest request. Those that the desk has not read yet are not older."""
+    """The day of the latest request. Requests that the desk has not read yet cannot be older."""
 
     def count_open(self, entry: RequestEntry, change: int) -> None:
         """Count a request that opens (1) or ends (-1)."""
@@ -134,7 +142,7 @@ class DeskState(ProcessorState, kw_only=True):
             self.open_by_day[entry.asked_on_day] = count
 
     def count_duty(self, until_ms: int) -> None:
-        """Note a break or delegation that begins now."""
+        """Record a break or delegation that begins now, so that `open_since_ms` reaches back to it while it lasts."""
         day = self.at_ms // DAY_MS
         self.duties_by_day = {began: end_ms for began, end_ms in self.duties_by_day.items() if end_ms > self.at_ms}
         self.duties_by_day[day] = max(self.duties_by_day.get(day, 0), until_ms)
@@ -175,7 +183,9 @@ def decode_request(ctx: DeskContext, entry: RequestEntry) -> ApprovalRequest:
 def load_request(ctx: DeskContext, request_id: str) -> tuple[RequestEntry | None, ApprovalRequest | None]:
     """Return the request's entry, and the request itself if it is open."""
     entry = load_entry(ctx, request_id)
-    return entry, None if entry is None or entry.outcome is not None else decode_request(ctx, entry)
+    if entry is None or entry.outcome is not None:
+        return entry, None
+    return entry, decode_request(ctx, entry)
 
 
 def is_high_risk(request: ApprovalRequest) -> bool:

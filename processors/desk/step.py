@@ -1,12 +1,16 @@
-"""The desk: every approval request ends in exactly one resolution. One state per desk. Pure.
+"""The desk's step: every approval request ends in exactly one resolution. Pure.
 
-All requests, claims and verdicts of a tenant come here in one order. So limits per person hold over all queues, and if
-two people decide at once, the second is told who was first.
+`HANDLERS`, at the end of this file, names the function for each kind of input. A typical request takes three inputs:
 
-A verdict counts if an enrolled person signed it (`resolve`), its evidence is complete and matches the request
-(`verdict_checks`), the person may decide (`eligibility`), and it came in time. Everything else that people do with
-requests is in `handling`, breaks and delegations in `duty`, second reviews in `second_review`. Gate queries about the
-jobs of all agents are in `cross_agent`, OIDC logins in `logins`, and commands about permits in `permit_commands`.
+    input              what the desk writes
+    ApprovalRequest    RequestOpened, and a timer for the deadline
+    Handling (claim)   Handled
+    Verdict            VerdictAccepted, Resolved, and a Resolution for the processor that asked
+
+If the timer fires first, the request escalates, expires, or is approved because its rule says so.
+
+All requests, claims and verdicts of a tenant have the same key, so the desk handles them one at a time. Limits per
+person therefore hold across all queues, and if two people decide at once, the second is told who was first.
 """
 
 from __future__ import annotations
@@ -88,6 +92,7 @@ def on_request(ctx: DeskContext, request: ApprovalRequest) -> None:
     if load_entry(ctx, request.request_id) is not None:
         note(ctx, "request", f"{request.request_id} is already known", request)
         return
+    # The desk never shows a request to anybody, so it does not store the content.
     stripped = msgspec.structs.replace(
         request,
         payload=msgspec.structs.replace(request.payload, content=b"", nonce=b""),
@@ -179,13 +184,8 @@ def _escalate_waiting(ctx: DeskContext, entry: RequestEntry, request: ApprovalRe
         return
     entry.escalates_at_ms = 0
     ctx.put(entry_name(request.request_id), entry)
-    raise_alarm(
-        ctx,
-        "top_of_ladder",
-        f"nobody decides this request, and there is no queue above `{entry.queue}`",
-        entry,
-        request,
-    )
+    message = f"nobody decides this request, and there is no queue above `{entry.queue}`"
+    raise_alarm(ctx, "top_of_ladder", message, entry, request)
     ctx.set_timer(timer_name(request.request_id), entry.timer_at_ms)
 
 
@@ -219,7 +219,7 @@ def _handle_deadline(ctx: DeskContext, entry: RequestEntry, request: ApprovalReq
 
 
 def on_viewed(ctx: DeskContext, event: Viewed) -> None:
-    """Record that a person views the masked content. The key store gives the key only for such a record."""
+    """Record that a person views a held output unmasked. The key service issues its key only after this record."""
     entry, request = load_request(ctx, event.request_id)
     signer = authenticate_person(ctx, event, "view", event.view_id, entry)
     if signer is None:

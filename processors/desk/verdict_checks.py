@@ -1,4 +1,16 @@
-"""Checks of a verdict that do not depend on who gave it: evidence, deadline, hashes, choices, edits, permits. Pure."""
+"""Check the content of a verdict, whoever gave it. Pure.
+
+These checks make sure that a verdict is about the job that was requested, and allows no more than the policy does. For
+example, `check_verdict` refuses with these codes:
+
+    hash_mismatch     the verdict names another job hash than the request
+    not_shown_whole   the reviewer approves a request that was shown only in part
+    not_editable      the reviewer edits a field that the rules do not list as `editable`
+    looser            the reviewer raises a limit such as `max_runtime_sec`
+
+`eligibility.py` checks whether the person may decide. This module also says what happens to a request at its deadline,
+because that determines whether a late verdict still counts.
+"""
 
 from __future__ import annotations
 
@@ -43,10 +55,8 @@ def check_verdict(
     if missing and ctx.control.desk.reject_if_incomplete:
         if missing == ["shown_whole"]:
             return "incomplete", "the verdict lacks `shown_whole`; open the whole request first, and approve it there"
-        return (
-            "incomplete",
-            f"the verdict lacks {', '.join(f'`{name}`' for name in missing)}; send it with these fields",
-        )
+        names = ", ".join(f"`{name}`" for name in missing)
+        return "incomplete", f"the verdict lacks {names}; send it with these fields"
     if verdict.approver_id not in (None, "", person):
         return "wrong_signer", f"signed by `{person}` but names `{verdict.approver_id}`; use your own name"
     if entry is not None and entry.outcome is not None:
@@ -54,8 +64,8 @@ def check_verdict(
     if entry is None or request is None:
         return "unknown_request", f"there is no request `{verdict.request_id}`; list the open requests"
     late = ctx.record.timestamp_ms >= entry.expires_at_ms and get_escalation_queue(ctx, entry, request) is None
+    # The request is still open if the timer is late. A late denial then counts if the timeout would approve the job.
     if late and (verdict.verdict == "approve" or not is_approved_on_timeout(ctx, entry, request)):
-        # A late denial counts if the job would run without it, because `timers` may be late.
         return "expired", "the verdict came after the deadline, so the request expires"
     if verdict.job_hash not in (None, "", request.job_hash):
         return "hash_mismatch", "the verdict names another job than the request; look at the request again"
@@ -77,9 +87,10 @@ def check_verdict(
 
 
 def get_escalation_queue(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> str | None:
-    """Return the queue that a request escalates to at its deadline; None if it ends then.
+    """Return the queue that a request escalates to at its deadline, or None if the request ends then.
 
-    The number of escalations is limited, because a request can also be moved down again.
+    The number of escalations under `on_timeout: escalate` is limited. A request can be moved back to a lower queue, so
+    it might otherwise never end.
     """
     if request.escalates_to is not None:
         return request.escalates_to
@@ -90,17 +101,20 @@ def get_escalation_queue(ctx: DeskContext, entry: RequestEntry, request: Approva
 def is_approved_on_timeout(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bool:
     """Return whether a request is approved because nobody answered before its deadline.
 
-    That needs somebody in its first queue who could have answered: an agent may name its only reviewer as the person it
-    acts for. It also needs that nobody has claimed the request.
+    Its rule must say so, it must not be high-risk, and nobody may hold it or have given a verdict. Also, somebody in
+    its first queue must have been able to answer. Otherwise an agent could exclude its only reviewer, by naming them as
+    the person it acts for, and wait for the timeout.
     """
     is_untouched = not entry.votes and not entry.get_holders(ctx.at_ms)
     can_auto_approve = request.on_timeout == "approve" and not is_high_risk(request) and is_untouched
-    return can_auto_approve and has_active_reviewer(
-        ctx, msgspec.structs.replace(entry, queues=entry.queues[:1]), request
-    )
+    if not can_auto_approve:
+        return False
+    in_first_queue = msgspec.structs.replace(entry, queues=entry.queues[:1])
+    return has_active_reviewer(ctx, in_first_queue, request)
 
 
 def _check_choice(verdict: Verdict, request: ApprovalRequest) -> tuple[str, str] | None:
+    """Check that a verdict picks one of the request's choices, if it has any, and that the choice fits the verdict."""
     if not request.choices:
         return None if verdict.choice is None else ("bad_choice", "this request has no choices; approve or deny it")
     if request.kind == "step" and verdict.verdict == "deny" and verdict.choice is None:
@@ -139,14 +153,15 @@ def _check_error_finding(verdict: Verdict) -> tuple[str, str] | None:
 
 
 def _check_edits(verdict: Verdict, request: ApprovalRequest) -> tuple[str, str] | None:
+    """Check the list of edited paths. The new values are encrypted, so the gate checks those later."""
     if (verdict.edits is None) != (not verdict.edited) or verdict.edited != sorted(set(verdict.edited)):
         return "bad_edits", "edits need the sorted list of their paths; send both or neither"
     if verdict.edited and verdict.verdict != "approve":
         return "bad_edits", "a denial cannot have edits; leave them out"
     forbidden = ", ".join(f"`{path}`" for path in verdict.edited if path not in request.editable)
-    return (
-        ("not_editable", f"{forbidden} may not be edited; the request lists the paths that may") if forbidden else None
-    )
+    if forbidden:
+        return "not_editable", f"{forbidden} may not be edited; the request lists the paths that may"
+    return None
 
 
 def _check_chat(ctx: DeskContext, verdict: Verdict, request: ApprovalRequest) -> tuple[str, str] | None:
@@ -168,6 +183,7 @@ def _check_permit(verdict: Verdict, request: ApprovalRequest) -> tuple[str, str]
 
 
 def _check_constraints(ctx: DeskContext, verdict: Verdict, request: ApprovalRequest) -> tuple[str | None, str]:
+    """Check that the reviewer's constraints are no looser than those of the request."""
     try:
         requested = msgspec.json.decode(verdict.constraints, type=dict[str, Any])
         looser = ctx.control.policy.find_loosened_constraints(requested, msgspec.json.decode(request.constraints))

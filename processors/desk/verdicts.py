@@ -1,7 +1,14 @@
-"""Verdicts: each counts once or is refused with a reason. Enough of them end a request. Pure.
+"""Count reviewers' verdicts, and end a request once it has enough of them. Pure.
 
-To approve, a person must be able to claim the request: limits, breaks and the claims of others count. A denial needs
-none of that: stopping something is always possible.
+A verdict counts if an enrolled person signed it (`resolve.py`), it is complete, in time and matches the request
+(`verdict_checks.py`), and the person may decide (`eligibility.py`). For a request that needs two approvals:
+
+    Ana approves         VerdictAccepted; the request stays open
+    Ana approves again   Refused(code="already_voted")
+    Ben approves         VerdictAccepted, and the request is resolved as approved
+
+To approve, a person must also be able to claim the request, so their limits, their breaks and other people's claims
+apply. A denial needs no claim, because a reviewer must always be able to stop a job.
 """
 
 from __future__ import annotations
@@ -45,7 +52,8 @@ def on_verdict(ctx: DeskContext, verdict: Verdict) -> None:
     if person is None:
         return
     dropped = [] if entry is None else _drop_removed_approvals(ctx, entry)
-    if entry is not None and verdict.shown_whole and person not in entry.shown_to:  # no full view was recorded
+    # A verdict's statement that the whole request was shown counts only if the desk has recorded such a view.
+    if entry is not None and verdict.shown_whole and person not in entry.shown_to:
         verdict = msgspec.structs.replace(verdict, shown_whole=None)
     duty = load_duty(ctx, person)
     code, message = check_verdict(ctx, verdict, person, entry, request)
@@ -60,10 +68,14 @@ def on_verdict(ctx: DeskContext, verdict: Verdict) -> None:
 
 
 def _drop_removed_approvals(ctx: DeskContext, entry: RequestEntry) -> list[str]:
-    """Drop approvals by people whose key was removed or replaced, because it may have been stolen. Returns them."""
+    """Drop the approvals of people whose key was removed or replaced, because the key may have been stolen.
+
+    Return the ids of these people.
+    """
     dropped = [vote for vote in entry.votes if vote.ref.verdict == "approve" and not _is_key_current(ctx, vote)]
     if dropped:
-        entry.votes, entry.in_second_review = [vote for vote in entry.votes if vote not in dropped], False
+        entry.votes = [vote for vote in entry.votes if vote not in dropped]
+        entry.in_second_review = False
     return [vote.ref.approver_id for vote in dropped]
 
 
@@ -75,10 +87,10 @@ def _is_key_current(ctx: DeskContext, vote: Vote) -> bool:
 
 def count_claim_slots(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> int:
     """Return how many people may claim a request at once: as many as still have to approve."""
-    missing = (
-        1 if entry.in_second_review else sum(build_thresholds(ctx, request).count_missing(list_votes(entry)).values())
-    )
-    return max(1, min(missing, CLAIM_SLOTS_MAX))
+    if entry.in_second_review:
+        return 1
+    missing_by_rule = build_thresholds(ctx, request).count_missing(list_votes(entry))
+    return max(1, min(sum(missing_by_rule.values()), CLAIM_SLOTS_MAX))
 
 
 def list_votes(entry: RequestEntry) -> list[CountedVerdict]:
@@ -114,16 +126,16 @@ def _check_batch(verdict: Verdict, request: ApprovalRequest, duty: ReviewerDuty)
 
 
 def _compute_batch_kind(request: ApprovalRequest) -> str:
+    """Return a text that is equal for requests with the same topic and rules."""
     return "\n".join([request.topic, *[f"{rule.layer}/{rule.id}/{rule.content_hash}" for rule in request.rules]])
 
 
 def _check_sole_editor(
     ctx: DeskContext, verdict: Verdict, entry: RequestEntry, request: ApprovalRequest, voter: Voter
 ) -> Fault | None:
-    """Check that a person who edits the job decides alone, because several must approve the same content."""
-    decides_alone = not entry.votes and not build_thresholds(ctx, request).count_missing(
-        [CountedVerdict(voter.member, "approve")]
-    )
+    """Refuse edits unless the editor decides alone, because all approvers must approve the same content."""
+    own_approval = CountedVerdict(voter.member, "approve")
+    decides_alone = not entry.votes and not build_thresholds(ctx, request).count_missing([own_approval])
     if verdict.edited and not decides_alone:
         return "edits_alone", "this request needs more people, who must approve the same content; approve it unedited"
     if verdict.edited and is_high_risk(request) and ctx.control.desk.second_review_rate > 0:
@@ -138,10 +150,9 @@ def _check_constraints_merge(
     ctx: DeskContext, verdict: Verdict, entry: RequestEntry, request: ApprovalRequest
 ) -> Fault | None:
     """Check that the approvers' constraints can be merged; those set under an earlier policy may no longer fit."""
+    earlier_constraints = [approval.constraints for approval in _get_verdicts(entry, "approve")]
     try:
-        _merge_constraints(
-            ctx, request, [*(approval.constraints for approval in _get_verdicts(entry, "approve")), verdict.constraints]
-        )
+        _merge_constraints(ctx, request, [*earlier_constraints, verdict.constraints])
     except (ConstraintError, TypeError) as error:
         message = f"the constraints set by other reviewers do not fit this policy ({type(error).__name__})"
         return "bad_constraints", f"{message}; deny it and let the agent ask again"
@@ -196,7 +207,8 @@ def _count_verdict(
     lacking = find_missing_evidence(ctx, verdict)
     if lacking:
         note(ctx, "evidence", f"{verdict.verdict_id} lacks {', '.join(lacking)}", request)
-    duty.batch_id, duty.batch_kind = verdict.batch_id, _compute_batch_kind(request) if verdict.batch_id else ""
+    duty.batch_id = verdict.batch_id
+    duty.batch_kind = _compute_batch_kind(request) if verdict.batch_id else ""
     if verdict.verdict == "approve":
         _count_approval_streak(ctx, person, duty)
     save_duty(ctx, person, duty)
