@@ -1,4 +1,13 @@
-"""Review the content of an output and seal the resulting envelopes. Pure."""
+"""Decrypt an output, review it by the output policy, and encrypt what comes of it. Pure.
+
+    decision     envelopes
+    ALLOW        the worker's own envelope is released
+    REDACT       the redacted output is released, under the job's key
+    QUARANTINE   the raw output is encrypted under a separate key, and a preview under the job's key
+
+The separate key keeps everybody who may read the job, including its agent, from reading a held output. The detectors
+themselves are in `policies/output`.
+"""
 
 from __future__ import annotations
 
@@ -81,7 +90,9 @@ def review_content(
 
 
 def _review(ctx: OutputsContext, event: Output, content: bytes, attempt: Attempt) -> Review:
-    policy, api_review = ctx.control.policy, event.api_review
+    """Review the content, or take over the agent API's review of it. In observe mode, the output is always allowed."""
+    policy = ctx.control.policy
+    api_review = event.api_review
     if api_review is None or attempt.pool != AGENT_POOL:  # a worker's review of its own output is ignored
         review = policy.review_output(content, attempt.topic, ctx.control.tenant)
     else:
@@ -102,15 +113,17 @@ def _review(ctx: OutputsContext, event: Output, content: bytes, attempt: Attempt
 
 
 def hold_if_breached(review: Review, breached: list[str]) -> Review:
-    """Hold the output if its attempt broke a constraint, whatever review says."""
+    """Turn a review into a quarantine if the attempt broke a constraint, whatever the output contains."""
     if not breached:
         return review
     names = ", ".join(f"`{name}`" for name in dict.fromkeys(breached))
     reason = f"the attempt broke {names}"
     held_detail = RedactionDetail(field=ROOT, reason=reason, action=HELD)
-    details = (held_detail, *(review.details if review.decision == "QUARANTINE" else ()))
-    redacted, redacted_details = review.redacted, review.redacted_details
-    if review.decision != "QUARANTINE":
+    if review.decision == "QUARANTINE":
+        details = (held_detail, *review.details)
+        redacted, redacted_details = review.redacted, review.redacted_details
+    else:  # what review would have released becomes the redacted form, which people may release
+        details = (held_detail,)
         redacted, redacted_details = review.document, review.details
     return msgspec.structs.replace(
         review,
@@ -131,8 +144,8 @@ def _get_event_id(ctx: OutputsContext, event: Output) -> str:
 def _choose_salts(ctx: OutputsContext, event: Output, worker_salt: bytes) -> tuple[bytes, bytes]:
     """Return the salts for the envelopes of the raw output and of its redacted form.
 
-    The second is a one-way function of the first. With the raw output's salt, the reader of a redacted result could
-    try values for what was removed until the output's hash matches.
+    Since logic version 2, the second salt is a one-way function of the first. If readers of a redacted result knew the
+    raw output's salt, they could guess the removed values and test each guess against the output's hash.
     """
     event_id = _get_event_id(ctx, event).encode()
     if ctx.logic_version >= 2:

@@ -1,7 +1,14 @@
-"""Review an output, and release or hold it. Pure.
+"""Release a reviewed output, or hold it until people decide. Pure.
 
-An output that review allows or redacts becomes a result at once. One in quarantine is held until people decide. Until
-then the raw output is only in the state and in the approval request, encrypted.
+An output that review allows or redacts becomes a `Result` at once. A quarantined output becomes an approval request,
+and the reviewers' choice determines the result:
+
+    release                  ALLOW, with the whole output
+    release_redacted         REDACT, with the redacted output
+    destroy, or no answer    QUARANTINE, without an output
+
+While an output is held, this step keeps it in its state and copies it into the approval request, both times encrypted
+under a separate key (`content_review.py`).
 """
 
 from __future__ import annotations
@@ -114,7 +121,10 @@ def on_output(ctx: OutputsContext, event: Output, attempt: Attempt) -> None:
 
 
 def _needs_copy(event: Output, attempt: Attempt, review: Review) -> bool:
-    """Whether anybody will read an output from its result: the agent, a workflow, or the reviewer of an audit."""
+    """Return whether the `Result` must contain the output.
+
+    It need not if the agent ran the job itself and has the unchanged output, and no workflow or audit will read it.
+    """
     is_with_agent = event.agent_has_copy and attempt.pool == AGENT_POOL and event.succeeded
     return not is_with_agent or review.decision != "ALLOW" or attempt.may_be_audited or attempt.run_id is not None
 
@@ -181,11 +191,11 @@ def _hold_output(ctx: OutputsContext, event: Output, attempt: Attempt, reviewed_
 def _build_request(
     ctx: OutputsContext, event: Output, attempt: Attempt, held: HeldOutput, raw: Sealed, preview: Sealed
 ) -> ApprovalRequest:
+    """Build the approval request for a held output. Its payload is the preview, and the raw output is attached."""
     policy = ctx.control.policy
     action = policy.get_action(attempt.topic)
-    unknown_facts = dict.fromkeys(
-        action.facts
-    )  # the payload is not known here, and an unknown amount must not count as small
+    # This step does not have the payload. Its facts are passed as unknown, so that an amount does not count as small.
+    unknown_facts = dict.fromkeys(action.facts)
     subject = RequestedAction(event.agent_id, attempt.topic, frozenset(action.risk_tags), unknown_facts)
     queue, tier = policy.requests.choose_queue_and_tier(action, subject)
     return build_request(
@@ -235,9 +245,15 @@ def on_resolution(ctx: OutputsContext, event: Resolution) -> None:
     for name in (_held_name, _raw_name, _redacted_name):
         ctx.delete(name(event.job_id))
     end_attempt(ctx, event.job_id, attempt)
-    choice = event.choice if event.outcome == "approved" else DESTROY if event.outcome == "denied" else None
+    choice: str | None = None
+    if event.outcome == "approved":
+        choice = event.choice
+    elif event.outcome == "denied":
+        choice = DESTROY
     sealed = None if redacted is None else redacted.sealed
-    rule, reason = held.rule, _build_reason(event, held, event.verdicts[-1].reason if event.verdicts else None)
+    verdict_reason = event.verdicts[-1].reason if event.verdicts else None
+    rule = held.rule
+    reason = _build_reason(event, held, verdict_reason)
     is_erased = event.is_erased
     try:
         decision, output, result_hash = ctx.control.read_sealed(release_output, ctx, event, choice, raw.sealed, sealed)

@@ -1,4 +1,15 @@
-"""The state of a job between its grant and its result, and functions that all modules of outputs use."""
+"""The state of a job between its grant and its result, and the functions that all modules of outputs share.
+
+Each job has one `Attempt` entry, for its latest grant. The attempt is in one of these phases:
+
+    open      it is granted, but has not started
+    started   a worker or the agent is running it
+    held      its output waits for reviewers
+    ended     it has a result, or has ended without one
+
+A started attempt has a *lease*: a deadline that the worker's progress reports renew. If the lease expires, the worker
+counts as lost.
+"""
 
 from __future__ import annotations
 
@@ -24,12 +35,13 @@ from sluicegate.schemas.events import (
 WorkerEvent = Started | Lapsed | GrantRefused | Progressed | Ended | StopAnswered | Breached | Output
 WORKER_EVENTS: Final = (Started, Lapsed, GrantRefused, Progressed, Ended, StopAnswered, Breached, Output)
 SUBJECTS: Final = {"Output": "output", "GrantRefused": "grant", "Breached": "constraint"}
+"""The subject of a refusal, by the class of the refused event. All other events have the subject `start`."""
 BREACH: Final = "breach"
 """The rule that holds the output of an attempt that broke a constraint."""
 DESTROY: Final = "destroy"
 """The choice to never release a held output."""
 LEASES_MAX: Final = 32
-"""How many running jobs of an agent share one timer for their leases. Each further one has its own."""
+"""How many running jobs of an agent share one timer for their leases. Each further job has its own timer."""
 BREACHES_MAX: Final = 20
 """How many different broken constraints of one attempt are kept."""
 
@@ -39,8 +51,9 @@ class OutputsState(ProcessorState, kw_only=True):
 
     granted_seq: int = 0
     parked: int = 0
+    """How many worker events wait for their grant or start."""
     leases: tuple[str, ...] = ()
-    """The jobs that run and share one timer, at most `LEASES_MAX`."""
+    """The ids of the jobs whose leases share one timer, at most `LEASES_MAX`."""
     leases_end_ms: int = 0
     """When that timer fires; 0 if there is none."""
     untaken_check_ms: int = 0
@@ -65,19 +78,19 @@ class Attempt(msgspec.Struct, kw_only=True):
     worker_id: str | None = None
     lease_until_ms: int = 0
     report_within_ms: int = 0
-    """If the agent runs the job itself: how long it has from the start to its report. Else 0."""
+    """If the agent runs the job itself, the time it has from the start to its report. For a worker's job, 0."""
     run_id: str | None = None
     correlation_id: str | None = None
     began_by: str | None = None
     start_by_ms: int
     granted_under: int = 0
-    """The control offset of the grant. A later revocation ends it."""
+    """The control offset of the grant. Only revocations after this offset apply to the attempt."""
     judged_tags: list[str] = []
     breached: list[str] = []
-    """Constraints that the worker reports as broken, or as attempted breaches."""
+    """The constraints that the attempt broke or tried to break. If there are any, its output is held."""
     may_be_audited: bool = False
     overdue: bool = False
-    """Whether it has ended only because the agent's report is missing."""
+    """Whether the attempt has ended only because the agent's report is missing. A late report reopens it."""
     forget_at_ms: int = 0
     """Set when the attempt ends. Until then the entry is kept, however long that takes."""
 
@@ -98,7 +111,7 @@ class AttemptIds(TypedDict):
 
 
 def get_attempt_ids(event: WorkerEvent | Granted, attempt: Attempt) -> AttemptIds:
-    """The ids of the attempt that an input is about."""
+    """Return the ids of the attempt that an input is about."""
     return {
         "job_id": event.job_id,
         "agent_id": event.agent_id,
@@ -131,7 +144,8 @@ def end_attempt(ctx: OutputsContext, job_id: str, attempt: Attempt) -> None:
     """End the attempt. Later events about it are late."""
     untrack_lease(ctx, job_id)
     attempt.phase = "ended"
-    attempt.title = attempt.title if attempt.overdue else None
+    if not attempt.overdue:  # after a late report, the title may still be needed for a held output
+        attempt.title = None
     attempt.forget_at_ms = ctx.at_ms + (LATE_REPORT_MS_MAX if attempt.overdue else ENTRY_RETENTION_MS)
     ctx.put(entry_name(job_id), attempt)
     ctx.schedule_deletion(entry_name(job_id), attempt.forget_at_ms)

@@ -1,7 +1,17 @@
-"""Outputs: tracks every grant from start to result. Only granted and reviewed outputs are released. Pure.
+"""The step of outputs: follow every grant from its start to its result. Pure.
 
-The gate's journal, the workers' starts and their raw outputs may arrive in any order. An event whose grant is not known
-yet is parked until the grant comes, or until a timer says that there is none.
+An output is released only if it belongs to a grant and has been reviewed. A typical job takes these inputs:
+
+    input        from         what this step writes
+    Granted      the gate     AttemptOpened
+    Started      the worker   AttemptStarted, and the attempt's lease begins
+    Progressed   the worker   AttemptRenewed, and the lease begins again
+    Output       the worker   Result, or Quarantined (`review.py`)
+
+If the lease expires, the attempt ends as lost, and the gate decides whether the job runs again.
+
+The inputs come from three topics, so they can arrive in any order. A worker's event that arrives before its grant or
+start is *parked* until that arrives. If it does not arrive in time, the event is refused.
 """
 
 from __future__ import annotations
@@ -61,17 +71,17 @@ from sluicegate.streams.keys.identity import KEY_ID, MEMBER_SEPARATOR, parse_pri
 from sluicegate.streams.views.jobs import get_runner_at_grant
 
 START_GRACE_MS: Final = 60_000
-"""How long after the end or the revocation of its grant a correct worker's start may still reach the log.
+"""How long after a grant has expired or was revoked the start of a correct worker may still reach the log.
 
 A worker uses its cached state for up to 8 s. If Kafka is down then, it may wait for a new producer (up to 30 s in older
 versions) and up to 10 s for the transaction.
 """
 GRANT_RETENTION_MS: Final = 7 * 86_400_000
-"""How long Kafka keeps a grant. It is not read from the table of topics, since a replay must not change with that."""
+"""How long Kafka keeps a grant. It is repeated here so that a change in the table of topics cannot change a replay."""
 LEASES_TIMER: Final = "leases"
 """The timer that running jobs of an agent share."""
 TIMER_DELAY_MS_MAX: Final = 5_000
-"""If a lease's timer fires later than this, outputs or `timers` was down. Then the lease starts again."""
+"""If a lease's timer fires later than this, a service was probably down. An expired lease then starts again."""
 REPORT_SEC: Final = 3_600
 """How long an agent may take for a job that it runs itself, if the grant has no `max_runtime_sec`."""
 REPORT_SEC_MAX: Final = 30 * 86_400
@@ -83,10 +93,11 @@ STOP_DETAIL_CHARS_MAX: Final = 1_000
 WORKER_MESSAGE_CHARS_MAX: Final = 200
 """How much of a worker's message about a revocation is passed on."""
 DECLINED_CODES: Final = ("no_handler", "constraint_unenforceable")
-"""Reasons to refuse a valid grant. Nothing ran, and the attempt is over."""
+"""The codes with which a worker declines a valid grant. Nothing ran, and the attempt is over."""
 EXCEEDED: Final = "constraint_exceeded"
 """The reason to refuse a grant whose arguments break its own constraints. Nothing ran, and there is no next attempt."""
 OVERDUE: Final = "overdue"
+"""The code for an attempt that started after its grant had expired."""
 REVOKED: Final = "revoked"
 """The reason to refuse a grant that an operator has revoked. Nothing ran, and nothing may run under it.
 
@@ -95,19 +106,20 @@ This is only the worker's claim. A false one just ends an attempt that the worke
 
 
 class ParkedEvents(msgspec.Struct, kw_only=True):
-    """Worker events of one job that came before their grant or start, encoded and in order.
+    """The worker events of one job that arrived before their grant or start, encoded and in order.
 
-    The wait has two halves. The first starts when the event was appended, so if outputs was down it may be over before
-    the grants of that time are read. The second half (``is_first_half`` is False) starts when the first timer fires.
+    The wait has two halves. The first half counts from when the event was appended. If this step was down, that half
+    may be over before the step has read the grants of that time. So the second half begins only when the first timer
+    fires.
     """
 
     until_ms: int
     is_first_half: bool = True
     events: list[bytes] = []
     appended_ms: list[int] = []
-    """When each was appended."""
+    """When each event was appended."""
     pools: dict[int, str] = {}
-    """The pool of each enrolled host that signed one, by its index in ``events``."""
+    """For events that an enrolled host signed: the host's pool, by the event's index in ``events``."""
 
 
 def accepts(topic: str, event: Event) -> bool:
@@ -120,16 +132,19 @@ def accepts(topic: str, event: Event) -> bool:
 
 
 def can_defer(ctx: OutputsContext, event: Event) -> bool:
-    """Whether a step has only noted that an attempt is open or runs. An agent API waits for the answer to its start."""
+    """Return whether a step has only recorded that an attempt is open or running, so that its commit can wait.
+
+    A start that an agent API has written is not deferred, because the API waits for the answer.
+    """
     runner_id = get_runner_at_grant(event, ctx.record.timestamp_ms)
-    return all(
-        isinstance(output, (AttemptOpened, AttemptRenewed, TimerRequest))
-        or (
-            isinstance(output, AttemptStarted)
-            and (output.worker_id == runner_id or not output.worker_id.startswith(AGENT_POOL))
-        )
-        for _, _, output, _ in ctx.outputs
-    )
+    for _, _, output, _ in ctx.outputs:
+        if isinstance(output, AttemptStarted):
+            api_waits = output.worker_id != runner_id and output.worker_id.startswith(AGENT_POOL)
+            if api_waits:
+                return False
+        elif not isinstance(output, (AttemptOpened, AttemptRenewed, TimerRequest)):
+            return False
+    return True
 
 
 # --- grants
@@ -177,9 +192,10 @@ def on_granted(ctx: OutputsContext, event: Granted) -> None:
 
 
 def on_not_withdrawn(ctx: OutputsContext, event: NotWithdrawn) -> None:
-    """Set a timer for when Kafka may delete the grant of a cancelled job: no worker would ever report its lapse.
+    """Make sure that a cancelled job ends even if no worker ever takes its grant.
 
-    Since logic version 2 every grant is watched (`untaken.py`). This still ends the jobs that were granted before that.
+    A timer is set for when Kafka may delete the grant. Since logic version 2, `untaken.py` watches every grant in this
+    way. This handler is still needed for jobs that were granted before that.
     """
     attempt = ctx.get(entry_name(event.job_id), Attempt)
     if attempt is None or not _awaits_worker(attempt):
@@ -190,6 +206,7 @@ def on_not_withdrawn(ctx: OutputsContext, event: NotWithdrawn) -> None:
 
 
 def _awaits_worker(attempt: Attempt) -> bool:
+    """Return whether an attempt waits for a worker to take its grant, with no lease that would end the wait."""
     return attempt.phase == "open" and not attempt.lease_until_ms
 
 
@@ -212,18 +229,17 @@ def _unpark(ctx: OutputsContext, job_id: str, attempt: Attempt) -> None:
 
 
 def on_worker(ctx: OutputsContext, event: WorkerEvent) -> None:
-    """Handle a worker's event when it comes."""
+    """Handle a worker's event that has just arrived, as opposed to one that was parked."""
     key_id = dict(ctx.record.headers).get(KEY_ID, b"").decode()
-    on_worker_event(
-        ctx, event, ctx.record.timestamp_ms, parse_principal(key_id)[1] if MEMBER_SEPARATOR in key_id else ""
-    )
+    pool = parse_principal(key_id)[1] if MEMBER_SEPARATOR in key_id else ""
+    on_worker_event(ctx, event, ctx.record.timestamp_ms, pool)
 
 
 def on_worker_event(ctx: OutputsContext, event: WorkerEvent, appended_ms: int, pool: str) -> None:
     """Match a worker's event with the current attempt. Park it if it is early; refuse it if it has no grant.
 
-    ``pool`` is that of the enrolled host that signed it. It is empty for a key of the run folder, which may report for
-    any pool.
+    ``pool`` is the pool of the enrolled host that signed the event. It is empty if a key from the run folder signed it;
+    such a key may report for any pool.
     """
     if ctx.key != event.agent_id:
         refuse(ctx, event, "misrouted", f"written under key `{ctx.key}`; use the agent's id as key")
@@ -265,9 +281,10 @@ def on_worker_event(ctx: OutputsContext, event: WorkerEvent, appended_ms: int, p
 
 
 def _end_if_revoked(ctx: OutputsContext, event: GrantRefused, pool: str) -> None:
-    """End a revoked attempt whose grant a worker finds invalid, such as one that overruled keys have signed.
+    """End an attempt whose grant a worker finds invalid, but only if an operator has also revoked the job.
 
-    Without a revocation it stays open: the worker may have met a forged copy, and still get the real grant.
+    This happens, for example, if the grant was signed with a key that has since been overruled. Without a revocation
+    the attempt stays open, because the worker may have seen a forged copy and may still receive the real grant.
     """
     attempt = ctx.get(entry_name(event.job_id), Attempt)
     if attempt is None or attempt.phase != "open" or pool not in ("", attempt.pool):
@@ -283,12 +300,13 @@ def _find_revocation(ctx: OutputsContext, event: WorkerEvent, attempt: Attempt) 
 
 
 def _is_grant_overdue(ctx: OutputsContext, event: WorkerEvent) -> bool:
-    """Return whether the grant that the event names should have been read by now, which means that there is none."""
+    """Return whether the gate's journal was read past the grant that the event names. If so, there is no such grant."""
     claimed = getattr(event, "granted_seq", None)
     return claimed is not None and claimed <= ctx.state.granted_seq
 
 
 def _park(ctx: OutputsContext, event: WorkerEvent, appended_ms: int, pool: str = "") -> None:
+    """Store an event until its grant or start arrives. The first parked event of a job sets a timer."""
     settings = ctx.control.settings
     if ctx.state.parked >= settings.parked_max:
         refuse(
@@ -313,8 +331,9 @@ def _park(ctx: OutputsContext, event: WorkerEvent, appended_ms: int, pool: str =
 
 
 def _apply_worker_event(ctx: OutputsContext, event: WorkerEvent, attempt: Attempt, appended_ms: int) -> None:
+    """Apply a worker's event that names the current attempt and its grant."""
     if attempt.report_within_ms and attempt.phase != "open" and isinstance(event, (Started, GrantRefused)):
-        # Agent API instances share no lock. Each writes a start, and gives the permission only if its start was first.
+        # Instances of the agent API share no lock. Each writes a start, and only the first lets the agent run the job.
         refuse(ctx, event, "taken", "this permission was taken or has ended, so it is not handed out", incident=False)
     elif isinstance(event, Started):
         _handle_started(ctx, event, attempt, appended_ms)
@@ -345,8 +364,13 @@ def _apply_worker_event(ctx: OutputsContext, event: WorkerEvent, attempt: Attemp
 
 
 def _reopen(ctx: OutputsContext, event: Output, attempt: Attempt) -> None:
-    """Accept an agent's late report. That is safe because its job, unlike a lost worker's, is never granted again."""
-    attempt.phase, attempt.overdue, attempt.forget_at_ms = "started", False, 0
+    """Reopen an attempt because the agent's report has arrived late.
+
+    This is safe because the gate never grants such a job again, whereas it may grant the job of a lost worker again.
+    """
+    attempt.phase = "started"
+    attempt.overdue = False
+    attempt.forget_at_ms = 0
     attempt.lease_until_ms = ctx.at_ms + ctx.control.settings.attempt_lease_sec * 1000
     _track_lease(ctx, event.job_id, attempt)  # ends it again if the output is malformed
     ctx.put(entry_name(event.job_id), attempt)
@@ -354,7 +378,10 @@ def _reopen(ctx: OutputsContext, event: Output, attempt: Attempt) -> None:
 
 
 def _record_breach(ctx: OutputsContext, event: Breached, attempt: Attempt) -> None:
-    """Record an incident and hold the attempt's output. An output that came first names the breach itself."""
+    """Record a broken constraint as an incident, and make sure that the attempt's output will be held.
+
+    If the output arrived first, nothing is missed, because an `Output` lists the breaches too.
+    """
     if attempt.phase == "started" and event.constraint not in attempt.breached[:BREACHES_MAX]:
         attempt.breached = [*attempt.breached, event.constraint][: BREACHES_MAX + 1]
         ctx.put(entry_name(event.job_id), attempt)
@@ -448,7 +475,8 @@ def on_timer(ctx: OutputsContext, event: TimerFired) -> None:
     elif kind == "lease":
         job_id, _, number = rest.rpartition("/")
         attempt = ctx.get(entry_name(job_id), Attempt)
-        until_ms = 0 if attempt is None or str(attempt.attempt) != number else _check_lease(ctx, job_id, late_ms)
+        is_current_attempt = attempt is not None and str(attempt.attempt) == number
+        until_ms = _check_lease(ctx, job_id, late_ms) if is_current_attempt else 0
         if until_ms:
             ctx.set_timer(event.timer_id, until_ms)
         _note_leases(ctx, job_id, until_ms)
@@ -466,7 +494,10 @@ def on_timer(ctx: OutputsContext, event: TimerFired) -> None:
 
 
 def _handle_deleted_grant(ctx: OutputsContext, job_id: str, grant_id: str) -> None:
-    """Let the grant lapse one lease time from now, so that a start which is in the log is read first."""
+    """Let a grant lapse that Kafka may have deleted by now.
+
+    It lapses only after one more lease time, so that a start which is in the log already is read first.
+    """
     attempt = ctx.get(entry_name(job_id), Attempt)
     if attempt is None or attempt.grant_id != grant_id or not _awaits_worker(attempt):
         ctx.note("timer", "not armed", job_id, ctx.key)
@@ -502,16 +533,19 @@ def _check_shared_leases(ctx: OutputsContext, late_ms: int) -> None:
 
 
 def _note_leases(ctx: OutputsContext, job_id: str | None, until_ms: int) -> None:
+    """Journal a timer that has led to no other event, because every input must leave one."""
     if not ctx.journal_count:
         ctx.note("timer", "lease renewed" if until_ms else "not armed", job_id, ctx.key)
 
 
 def _check_lease(ctx: OutputsContext, job_id: str, late_ms: int) -> int:
-    """End the attempt if its lease has expired. Return the lease's end; 0 if the job does not run or has just ended."""
+    """End the attempt if its lease has expired. Return when the lease ends, or 0 if the attempt has none any more."""
     attempt = ctx.get(entry_name(job_id), Attempt)
-    # A worker's grant lapses only when a worker says so, because its start may not have been read yet. An agent's can
-    # lapse by this timer, because its start is confirmed here before anything runs. See also `on_not_withdrawn`.
-    if attempt is None or attempt.phase not in (("open", "started") if attempt.lease_until_ms else ("started",)):
+    if attempt is None or attempt.phase not in ("open", "started"):
+        return 0
+    # A worker's grant normally lapses only when a worker says so, because its start may not have been read yet. An
+    # agent's grant can lapse by this timer, because this step confirms its start before anything runs.
+    if _awaits_worker(attempt):
         return 0
     if ctx.at_ms >= attempt.lease_until_ms and late_ms > TIMER_DELAY_MS_MAX:
         # Progress and the output itself may be in the log, not read yet. They are read before the timer fires again.
@@ -519,12 +553,14 @@ def _check_lease(ctx: OutputsContext, job_id: str, late_ms: int) -> int:
         ctx.put(entry_name(job_id), attempt)
     if ctx.at_ms < attempt.lease_until_ms:
         return attempt.lease_until_ms
-    never_started, detail = attempt.phase == "open", "the worker sent nothing within the lease time"
+    never_started = attempt.phase == "open"
     if attempt.report_within_ms:
         detail = f"the agent {'did not take its permission' if never_started else 'reported no output'} in time"
         attempt.overdue = not never_started
     elif never_started:
         detail = f"no worker of pool `{attempt.pool}` took the job within {GRANT_RETENTION_MS // 86_400_000} days"
+    else:
+        detail = "the worker sent nothing within the lease time"
     end_attempt(ctx, job_id, attempt)
     ctx.journal(
         AttemptEnded,
@@ -544,6 +580,7 @@ def _check_lease(ctx: OutputsContext, job_id: str, late_ms: int) -> int:
 
 
 def _handle_parked_timeout(ctx: OutputsContext, job_id: str) -> None:
+    """Start the second half of the wait for a job's parked events, or refuse them if that half is over too."""
     name = f"parked/{job_id}"
     parked = ctx.get(name, ParkedEvents)
     if parked is None:
