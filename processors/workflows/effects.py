@@ -1,7 +1,16 @@
-"""Execute the effects of a run: submit intents, ask people, set timers, and journal every step. Pure.
+"""Carry out what a run's state machine wants to do next. Pure.
 
-The intents of a run pass the gate like any other. People who decide about them see the whole chain: who began the run,
-with which payload, and the reviewed result of each earlier step.
+The state machine only lists *effects*. `apply_effects` turns each of them into events:
+
+    SubmitAction   an Intent for the gate
+    OpenRequest    an ApprovalRequest for the desk
+    Withdraw       a withdrawal of such an intent or request
+    StartTimer     a TimerRequest
+    StepEvent      StepChanged, in the run's journal
+    EndRun         RunEnded, in the run's journal
+
+A run's intents pass the gate like any others. Their context shows reviewers the whole chain: who began the run, with
+which payload, and the reviewed result of each earlier step.
 """
 
 from __future__ import annotations
@@ -36,7 +45,7 @@ if TYPE_CHECKING:
     from sluicegate.policies.workflows.state_machine import RunStateMachine
 
 CONTEXT_BYTES_MAX: Final = 100_000
-"""How much of the earlier steps reviewers are shown."""
+"""If the context for reviewers is larger than this, its large values are left out."""
 LAYER: Final = "workflow"
 """The layer of the rule in a run's own approval request."""
 ENGINE_VERSION: Final = "1"
@@ -45,7 +54,7 @@ INPUT_ERROR_PREFIX: Final = "its input cannot be made: "
 
 
 def apply_effects(loaded: LoadedRun, machine: RunStateMachine) -> None:
-    """Execute the run's pending effects in order, and save its state."""
+    """Carry out the run's pending effects in order, including any that they cause, and save the run."""
     while machine.effects:
         effects, machine.effects = machine.effects, []
         for effect in effects:
@@ -79,9 +88,8 @@ def _end_run(loaded: LoadedRun, machine: RunStateMachine, effect: EndRun) -> Non
         took_ms=loaded.ctx.at_ms - loaded.start.at_ms,
     )
     # The ids of its jobs are made of the run's id, so the run is kept for as long as the gate keeps them.
-    loaded.ctx.set_timer(
-        f"{CLEANUP_TIMER}/0/", loaded.ctx.at_ms + loaded.ctx.control.settings.idempotency_window_sec * 1000
-    )
+    forget_at_ms = loaded.ctx.at_ms + loaded.ctx.control.settings.idempotency_window_sec * 1000
+    loaded.ctx.set_timer(f"{CLEANUP_TIMER}/0/", forget_at_ms)
 
 
 def _journal_step(loaded: LoadedRun, machine: RunStateMachine, change: StepEvent) -> None:
@@ -105,6 +113,7 @@ def _journal_step(loaded: LoadedRun, machine: RunStateMachine, change: StepEvent
 
 
 def _get_agent_id(loaded: LoadedRun, step: str) -> str:
+    """Return the agent id under which a step acts: `workflow/` and the name of the workflow that defines the step."""
     step_definition = loaded.definition.steps.get(step)
     return WORKFLOW + (loaded.start.workflow if step_definition is None else step_definition.workflow)
 
@@ -112,7 +121,8 @@ def _get_agent_id(loaded: LoadedRun, step: str) -> str:
 def _build_key_id(loaded: LoadedRun, agent_id: str, job_id: str) -> str:
     """Return the key id for a job or an approval request of the run.
 
-    Both hold a copy of the run's trigger, so their key depends on the trigger's key and is erased with it.
+    Both contain a copy of the run's trigger. Since logic version 2, their key therefore depends on the trigger's key,
+    so that erasing the trigger also erases the copies.
     """
     ctx, trigger = loaded.ctx, loaded.start.trigger
     key_id = job_key(ctx.control.tenant, agent_id, ctx.at_ms, job_id)
@@ -171,18 +181,18 @@ def build_intent_parts(loaded: LoadedRun, step: Step, agent_id: str, job_id: str
     Raises ExpressionError if a value is missing or erased.
     """
     control, tags = loaded.ctx.control, list(step.risk_tags)
-    content, cap = (
-        _to_json(loaded.values.build_payload(loaded.run, step)),
-        control.settings.payload_bytes_max - SALT_BYTES,
-    )
+    content = _to_json(loaded.values.build_payload(loaded.run, step))
+    cap = control.settings.payload_bytes_max - SALT_BYTES
     if len(content) > cap:
         raise ExpressionError(
             f"it would have {len(content)} bytes, limit {cap}; use `input` to pass only what the step needs"
         )
     names = loaded.values.build_names(loaded.run, step)
     confidence = None if step.confidence is None else float(step.confidence.value(names))
-    key, key_id = control.agent_key(agent_id), _build_key_id(loaded, agent_id, job_id)
-    salt, context_id = key.salt(job_id), f"{job_id}#context"
+    key = control.agent_key(agent_id)
+    key_id = _build_key_id(loaded, agent_id, job_id)
+    salt = key.salt(job_id)
+    context_id = f"{job_id}#context"
     try:
         return IntentParts(
             payload=control.keys.seal(content, salt, key_id, job_id),
@@ -232,6 +242,7 @@ def _build_context(loaded: LoadedRun, step: str) -> bytes:
     }
     content = _to_json(chain)
     if len(content) > CONTEXT_BYTES_MAX:
+        # The trigger and each result get an equal share of the space. A larger value is replaced by a note.
         for section in (*earlier_steps, chain):
             name = "result" if "result" in section else "began_with"
             size = len(_to_json(section[name]))
@@ -242,7 +253,7 @@ def _build_context(loaded: LoadedRun, step: str) -> bytes:
 
 
 def _to_json(value: Any) -> bytes:
-    """JSON with sorted keys, so that running a step again gives the same bytes."""
+    """Encode a value as JSON with sorted keys, so that running a step again gives the same bytes."""
     return msgspec.json.encode(value, order="sorted")
 
 
@@ -252,10 +263,11 @@ def _to_json(value: Any) -> bytes:
 def _request_approval(loaded: LoadedRun, machine: RunStateMachine, ask: OpenRequest) -> None:
     """Open the run's own approval request, for an approval that no intent asks for."""
     ctx, policy = loaded.ctx, loaded.ctx.control.policy
-    step, agent_id = loaded.definition.steps.get(ask.step), _get_agent_id(loaded, ask.step)
-    topic = (
-        f"workflow.{loaded.start.workflow}.{ask.step}" if ask.step != WHOLE_RUN else f"workflow.{loaded.start.workflow}"
-    )
+    step = loaded.definition.steps.get(ask.step)
+    agent_id = _get_agent_id(loaded, ask.step)
+    topic = f"workflow.{loaded.start.workflow}"
+    if ask.step != WHOLE_RUN:
+        topic += f".{ask.step}"
     request_id = loaded.request_id(ask.step, ask.attempt)
     try:
         payload, hashed_payload = ctx.control.read_sealed(
@@ -265,7 +277,8 @@ def _request_approval(loaded: LoadedRun, machine: RunStateMachine, ask: OpenRequ
         machine.resolved(ask.step, ask.attempt, "failed", ERASED_REASON)  # reviewers could not read the request
         return
     rule = make_ask_rule(LAYER, ask.step or "run", ask.reason, topic)
-    action, subject = policy.get_action(topic), RequestedAction(agent_id, topic, frozenset(), {})
+    action = policy.get_action(topic)
+    subject = RequestedAction(agent_id, topic, frozenset(), {})
     terms = policy.requests.resolve_settings(
         [rule], action, subject, timeout_may_approve=False, layer_settings={LAYER: _get_step_terms(step)}
     )
@@ -303,13 +316,14 @@ def seal_request_payload(
 ) -> tuple[Sealed, str]:
     """Return the sealed payload of a run's own approval request, and its hash."""
     control = loaded.ctx.control
-    content, salt = _build_context(loaded, step), control.agent_key(agent_id).salt(request_id)
+    content = _build_context(loaded, step)
+    salt = control.agent_key(agent_id).salt(request_id)
     key_id = _build_key_id(loaded, agent_id, request_id)
     return control.keys.seal(content, salt, key_id, request_id), job_hash(content, topic, agent_id, [], salt)
 
 
 def _get_step_terms(step: Step | None) -> RuleSettings:
-    """Return a step's own terms for its approval request. An action that took too long has none."""
+    """Return a step's own terms for its approval request. A request about an action or the whole run has none."""
     if step is None or step.topic:
         return RuleSettings(on_timeout="deny")
     return settings_from_ask(_build_ask(step), by_policy=True)
@@ -317,11 +331,9 @@ def _get_step_terms(step: Step | None) -> RuleSettings:
 
 def _get_run_output(loaded: LoadedRun) -> Sealed | None:
     last_step = loaded.values.find_last_step(loaded.run, None)
-    return (
-        None
-        if last_step is None or loaded.run.outcome != "completed"
-        else loaded.ctx.control.read_sealed(seal_run_output, loaded, last_step)
-    )
+    if last_step is None or loaded.run.outcome != "completed":
+        return None
+    return loaded.ctx.control.read_sealed(seal_run_output, loaded, last_step)
 
 
 def seal_run_output(loaded: LoadedRun, last_step: str) -> Sealed | None:

@@ -1,4 +1,13 @@
-"""The state of a workflow run, and the ids of its jobs and requests. One key per run. Pure."""
+"""The stored state of a workflow run, and the ids of its jobs and requests. Each run has its own key. Pure.
+
+A run has an entry for what it began with (`RunStart`), one for its progress (`Run`), and one for the result of each
+action (`StepResult`). `load_run` brings them together.
+
+A job's id is made of the run id, the step and the attempt:
+
+    >>> job_id("run-7", "send_refund", 1)
+    'run-7/send_refund/1'
+"""
 
 from __future__ import annotations
 
@@ -34,7 +43,7 @@ RunContext = StepContext[RunState]
 
 
 class RunStart(msgspec.Struct, kw_only=True):
-    """What a run began with. It keeps this definition, whatever the policy says later."""
+    """What a run began with. The run keeps this definition of its workflow, even if a later policy changes it."""
 
     workflow: str
     documents: str

@@ -1,8 +1,15 @@
-"""The workflow engine: a trigger begins a run, and each of its actions is an intent like any other. One key per run.
+"""The workflow engine's step: a trigger begins a run, and each of the run's actions becomes an intent. Pure.
 
-Pure. `policies.workflows` says which step follows which. Here, answers from the gate, outputs, the desk and `timers`
-are passed to the run, and `effects` executes what follows from them. Only the gate decides whether an action may run. A
-run keeps the definition it began with.
+Every handler loads the run, tells its state machine (`policies.workflows`) what has happened, and lets `effects.py`
+carry out what follows. For a workflow with two actions:
+
+    input                         what the engine writes
+    Trigger                       RunStarted, and an Intent for the first action
+    Result of the first action    an Intent for the second action
+    Result of the second action   RunEnded
+
+The engine never runs an action itself. The gate judges a run's intents like those of any agent, so a workflow cannot
+get around the policy.
 """
 
 from __future__ import annotations
@@ -58,14 +65,14 @@ from sluicegate.schemas.events import (
 from sluicegate.streams.contract.topics import RESOLUTIONS, RUNS, TRIGGERS, WORKFLOW_REPLIES, WORKFLOWS_TIMERS
 
 RUN_ID_CHARS_MAX: Final = 64
-"""Limited, because the ids of a run's jobs begin with it."""
+"""The longest run id. It is short because the ids of the run's jobs begin with it."""
 TRANSIENT_CODES: Final = ("intents_per_min_max", "in_flight_max", "open_requests_max", "stale")
-"""Refusals that are not about the job itself: it is submitted again a little later."""
+"""The codes of refusals that are not about the job itself. The job is submitted again a little later."""
 TIMER_KINDS: Final[tuple[TimerKind, ...]] = ("timeout", "retry", "wait")
 
 
 def accepts(topic: str, event: Event) -> bool:
-    """Accept only the resolutions of the engine's own requests, and all other inputs."""
+    """Accept every input except the resolutions of other processors' requests."""
     if topic == RESOLUTIONS:
         return getattr(event, "origin", "workflows") == "workflows"
     return True
@@ -122,10 +129,12 @@ def on_trigger(ctx: RunContext, event: Trigger) -> None:
 
 
 def _build_state_machine(loaded: LoadedRun) -> RunStateMachine:
+    """Build the run's state machine. This goes through `read_sealed`, because conditions read encrypted results."""
     return loaded.ctx.control.read_sealed(RunStateMachine, loaded.definition, loaded.run, loaded.values.build_names)
 
 
 def _check_signer(ctx: RunContext, event: Trigger) -> tuple[str, str] | None:
+    """Return (code, message) if a trigger is not signed by its agent, is misrouted, or its agent is paused."""
     checked = ctx.verify_input()
     principal = checked.principal
     if checked.code is not None:
@@ -165,10 +174,8 @@ def _check_trigger(ctx: RunContext, event: Trigger) -> tuple[str, str] | None:
     if workflow is None:
         triggers = control.policy.workflows.triggers
         message = f"no workflow has the trigger `{event.trigger[:80]}`"
-        return (
-            "unknown_trigger",
-            f"{message}; {suggest(event.trigger, triggers) if triggers else 'publish a workflow first'}",
-        )
+        advice = suggest(event.trigger, triggers) if triggers else "publish a workflow first"
+        return "unknown_trigger", f"{message}; {advice}"
     if not control.policy.workflows.can_start(event.agent_id, workflow):
         return "not_permitted", f"`{event.agent_id}` may not start workflow `{workflow}`; its `agents` say who may"
     return control.read_sealed(check_trigger_payload, ctx, event)
@@ -185,7 +192,8 @@ def check_trigger_payload(ctx: RunContext, event: Trigger) -> tuple[str, str] | 
 
 def on_command(ctx: RunContext, event: RunCommand) -> None:
     """Cancel, pause, resume or retry a run for an operator. The agent that began it may only cancel it."""
-    checked, loaded = ctx.verify_input(), load_run(ctx)
+    checked = ctx.verify_input()
+    loaded = load_run(ctx)
     principal = checked.principal
     by = "" if principal is None else principal.key_id
     is_own_cancel = loaded is not None and by == f"agent/{loaded.start.agent_id}" and event.action == "cancel"
@@ -230,8 +238,10 @@ def _apply_command(machine: RunStateMachine, event: RunCommand, reason: str) -> 
         return machine.retry(event.step or "")
     if event.action == "cancel":
         done = machine.cancel(reason)
+    elif event.action == "pause":
+        done = machine.pause()
     else:
-        done = machine.pause() if event.action == "pause" else machine.resume()
+        done = machine.resume()
     return None if done else f"`{event.action}` changes nothing: the run is over or already in that state"
 
 
@@ -283,6 +293,7 @@ def _on_result(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: 
     """Keep the result for later steps, unless the run no longer waits for it."""
     ctx, entry_name = loaded.ctx, result_name(name)
     previous = ctx.get(entry_name, StepResult)
+    # The result is stored first, because the state machine may read it to choose the next step.
     ctx.put(entry_name, StepResult(event.job_id, event.output))
     if event.succeeded:
         is_accepted = machine.completed(name, attempt)
@@ -314,7 +325,11 @@ def _on_closed(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: 
 
 
 def _is_repeat_safe(loaded: LoadedRun, name: str) -> bool:
-    """The repeat of a lost attempt often fails because that one took effect. Whoever approved it approved no third."""
+    """Return whether an action whose job has failed may be retried.
+
+    After a lost attempt, the next attempt often fails because the lost one did take effect. The person who approved
+    that second attempt did not approve a third, so the action is retried only if the policy marks it as safe to retry.
+    """
     if not loaded.run.steps[name].is_effect_unknown:
         return True
     return loaded.ctx.control.policy.get_action(loaded.definition.steps[name].topic).retry_safe
@@ -328,28 +343,35 @@ _REPLY_HANDLERS: Final[dict[type[Event], Callable[[RunStateMachine, LoadedRun, s
     Refused: _on_refused,
     Result: _on_result,
 }
+"""The function for each kind of reply. It returns whether the run accepted the reply."""
+
+
+def _find_requesting_step(loaded: LoadedRun, request_id: str) -> tuple[str, int] | None:
+    """Return the step (or `WHOLE_RUN`) and its current attempt that a request id belongs to, or None."""
+    attempts = {WHOLE_RUN: loaded.run.timeout_number}
+    attempts |= {name: progress.attempt for name, progress in loaded.run.steps.items()}
+    for name, attempt in attempts.items():
+        if loaded.request_id(name, attempt) == request_id:
+            return name, attempt
+    return None
 
 
 def on_resolution(ctx: RunContext, event: Resolution) -> None:
     """Apply what people decided about one of the run's own requests."""
     loaded = load_run(ctx)
-    attempts = (
-        {}
-        if loaded is None
-        else {WHOLE_RUN: loaded.run.timeout_number}
-        | {name: progress.attempt for name, progress in loaded.run.steps.items()}
-    )
-    step_attempt = next(
-        (candidate for candidate in attempts.items() if loaded and loaded.request_id(*candidate) == event.request_id),
-        None,
-    )
+    step_attempt = None if loaded is None else _find_requesting_step(loaded, event.request_id)
     if loaded is None or step_attempt is None:
         ctx.note("resolution", "not an open request")
         return
     machine = _build_state_machine(loaded)
     outcome: StepOutcome = "done" if event.outcome == "approved" else event.outcome
     verdict_reason = event.verdicts[-1].reason if event.verdicts else None
-    reason = verdict_reason or ("nobody answered in time" if outcome == "expired" else get_decider(event) or "")
+    if verdict_reason:
+        reason = verdict_reason
+    elif outcome == "expired":
+        reason = "nobody answered in time"
+    else:
+        reason = get_decider(event) or ""
     if event.is_erased:  # as for a request whose payload is erased before it is opened
         outcome, reason = "failed", ERASED_REASON
     if not machine.resolved(*step_attempt, outcome, reason, event.choice):
@@ -378,7 +400,7 @@ def on_timer(ctx: RunContext, event: TimerFired) -> None:
 
 
 def _delete_run(ctx: RunContext, loaded: LoadedRun) -> None:
-    """Delete the state of a finished run, once its id may be used again."""
+    """Delete the entries of a finished run. `RunState.begun` remains, so the run's id cannot be used again."""
     if loaded.run.outcome is None:
         ctx.note("timer", "the run is still going on")
         return
