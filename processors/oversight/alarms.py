@@ -1,4 +1,12 @@
-"""Alarms about a desk: missed targets, queues without reviewers, and disagreements between reviewers."""
+"""Find the problems of a desk that people should hear about, and decide when to raise an alarm for each.
+
+    median_wait, p95_wait   requests wait longer than the target in `reviewers.yaml`
+    queue_unserved          requests are about to expire in a queue that has no available reviewer
+    disagreement            a second reviewer has denied a job that was approved
+
+The `find_` functions report a problem for as long as it lasts. `AlarmTracker` turns these reports into one alarm when
+the problem starts and one per hour after that. A disagreement is raised only once.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +40,7 @@ DEADLINE_WARNING_MS: Final = 15 * 60 * 1000
 REPEAT_MS: Final = HOUR_MS
 """An alarm that lasts is repeated after this time."""
 CLEARED_MS: Final = 10 * 60 * 1000
-"""After this time without the problem, its return is a new alarm."""
+"""If a problem was gone for this long and then returns, a new alarm is raised at once."""
 
 
 class Problem(msgspec.Struct, frozen=True):
@@ -51,9 +59,10 @@ class Problem(msgspec.Struct, frozen=True):
 
 
 def find_late_queues(levels: ServiceLevels, terms: DeskTerms, now_ms: int) -> list[Problem]:
-    """Return the queues that miss a target, or all queues together if no single one does.
+    """Return a problem for each queue that misses a target. If no queue does, check all queues taken together.
 
-    Both the last decisions and the last hour must miss it: one of them alone may be chance, or already over.
+    A target counts as missed only if both the latest decisions and the decisions of the last hour miss it. Either
+    measure alone could be chance, or could describe a problem that is already over.
     """
     problems: list[Problem] = []
     for code, metric_name, field, count_min, target_ms in (
@@ -65,15 +74,14 @@ def find_late_queues(levels: ServiceLevels, terms: DeskTerms, now_ms: int) -> li
             last, hour = waits.summarize_latest(), waits.summarize_last_hour(now_ms)
             if target_ms is None or last is None or hour is None or last.count < count_min:
                 continue
-            measured, recent = getattr(last, field), getattr(hour, field)
-            if min(measured, recent) > target_ms:
+            latest_ms, last_hour_ms = getattr(last, field), getattr(hour, field)
+            if min(latest_ms, last_hour_ms) > target_ms:
                 where = f"in queue `{queue}`" if queue != ALL else "in all queues"
                 message = (
-                    f"{metric_name} {where} is {recent // 1000} s in the last hour and {measured // 1000} s "
-                    "over the last "
-                    f"{last.count} decisions; the target is {target_ms // 1000} s"
+                    f"{metric_name} {where} is {last_hour_ms // 1000} s in the last hour and {latest_ms // 1000} s "
+                    f"over the last {last.count} decisions; the target is {target_ms // 1000} s"
                 )
-                late.append(Problem(code, queue, message, recent // 1000, target_ms // 1000))
+                late.append(Problem(code, queue, message, last_hour_ms // 1000, target_ms // 1000))
         problems += [problem for problem in late if problem.queue != ALL] or late
     return problems
 

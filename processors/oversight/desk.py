@@ -1,7 +1,12 @@
-"""Oversight of the desk: raises alarms, moves requests to other queues, and revokes disputed jobs.
+"""Watch the desk's journal, and raise alarms, move requests to other queues, and revoke disputed jobs.
 
-All its state is in the log. It sends nothing new before the desk has answered the last message, even after a crash. The
-id of a revocation derives from its request, so it counts once however often it is written.
+The main loop passes each event of the journal to `DeskOversight.apply`, and calls `DeskOversight.tick` in between. For
+example, when a second reviewer denies a job that was approved, the next tick revokes the job and sends the desk an
+alarm.
+
+Oversight stores nothing itself, and rebuilds its state from the log after a restart. To avoid duplicates, it sends the
+desk nothing new until the desk has answered the previous message, or a minute has passed. The id of a revocation
+derives from the request, so a revocation that is written twice counts once.
 """
 
 from __future__ import annotations
@@ -37,7 +42,7 @@ log = logging.getLogger(__name__)
 
 EVENTS: Final = APPROVAL_EVENTS
 LOOK_BACK_MS: Final = 2 * DAY_MS
-"""How far back the journal is read at the start, for waits and disagreements; further if a request is older."""
+"""How far back the journal is read at the start. It is read further back if an open request is older."""
 ANSWER_MS_MAX: Final = 60_000
 """How long to wait for the desk's answer before sending more."""
 RETRY_MS: Final = 60_000
@@ -54,7 +59,11 @@ class DeskOversight:
         signed_by: str,
         awaited_offset: int = -1,
     ) -> None:
-        """Both callbacks send an event and return its offset. The desk must first answer ``awaited_offset``."""
+        """Start with an empty state.
+
+        Both callbacks write an event and return its offset. ``awaited_offset`` is the offset of the last record on the
+        desk's input topic, which may have been sent before a restart. The desk must answer that record first.
+        """
         self.levels = ServiceLevels()
         self._alarms = AlarmTracker()
         self._send_to_desk, self._send_command, self._signed_by = send_to_desk, send_command, signed_by
@@ -95,15 +104,15 @@ class DeskOversight:
             self._write(handling, move.handling_id, now_ms)
 
     def _write(self, event: Alarm | Handling, record_id: str, now_ms: int) -> None:
-        self._sent_offset, self._sent_at_ms = self._send_to_desk(event, record_id), now_ms
+        self._sent_offset = self._send_to_desk(event, record_id)
+        self._sent_at_ms = now_ms
 
     def _revoke(self, control: Control, now_ms: int) -> None:
         """Revoke jobs that a second reviewer has denied, if they have not started."""
         for disagreement in self.levels.disagreements.values():
-            if (
-                disagreement.at_ms <= now_ms - DAY_MS
-                or self._revoked_at.get(disagreement.request_id, -RETRY_MS) + RETRY_MS > now_ms
-            ):
+            is_too_old = disagreement.at_ms <= now_ms - DAY_MS
+            retry_at_ms = self._revoked_at.get(disagreement.request_id, -RETRY_MS) + RETRY_MS
+            if is_too_old or retry_at_ms > now_ms:
                 continue
             command = Command(
                 command_id=derive_id("command", "disagreement", disagreement.request_id),
@@ -126,7 +135,7 @@ class DeskOversight:
 
 
 class DeskJournalReader:
-    """Reads the journal of the desk from its oldest open request on, and at least that of the last days."""
+    """Reads the desk's journal, starting at the oldest open request or `LOOK_BACK_MS` ago, whichever is earlier."""
 
     def __init__(self, settings: Settings, codec: Codec, user: str, now_ms: int) -> None:
         """Raises LoginRefused, NotPermitted or Unavailable."""
@@ -152,7 +161,7 @@ class DeskJournalReader:
 
     @property
     def caught_up(self) -> bool:
-        """Whether it was read up to where it ended at the start."""
+        """Whether the journal was read up to the end that it had when this reader was created."""
         return self._tail.has_reached(self._end)
 
     def close(self) -> None:

@@ -1,8 +1,15 @@
-"""`sluicegate run oversight`: work that depends on time. This module starts and reveals the epochs of sampled audit.
+"""`sluicegate run oversight`: the service's main loop, and the epochs of sampling.
 
-It has no state of its own: what is due follows from the control commands, so it continues after a crash, and if two run
-at once, one is refused. An epoch starts with a commitment to its secret key and a scale for the sampling rates; the key
-is revealed when no gate can use it any more. For the work on the desk see `processors/oversight/desk.py`.
+Audits and second reviews are drawn with a secret key, so that nobody can predict them. An *epoch* is the time during
+which one key is used. Publishing the key afterwards lets everybody check the draws. `EpochScheduler` writes these
+commands:
+
+    epoch 1    a commitment to the first key, and a scale for the sampling rates
+    epoch 2    after `audit_epoch_sec`; this ends epoch 1
+    reveal 1   the first key itself, once no gate can still be using it
+
+The next command follows from the control state alone, so the service continues correctly after a crash. If two
+instances write the same command, the second is refused. `desk.py` has the service's other work.
 """
 
 from __future__ import annotations
@@ -43,7 +50,7 @@ log = logging.getLogger(__name__)
 USER: Final = "oversight"
 TICK_SEC: Final = 1.0
 STARTING_TICK_SEC: Final = 0.1
-"""The tick until the first epoch has begun, for which `up` waits."""
+"""The shorter tick until the first epoch has begun, because `sluicegate up` waits for that."""
 MARGIN_MS: Final = 5_000
 """A safety margin before an epoch's key is revealed, because clocks differ."""
 RETRY_MS: Final = 60_000
@@ -61,7 +68,11 @@ class DueCommand(msgspec.Struct, frozen=True):
 def find_due_command(
     state: ControlState, now_ms: int, epoch_sec: int, master: bytes, former_masters: Sequence[bytes] = ()
 ) -> DueCommand | None:
-    """Return the command that is due. Keys are revealed first; an epoch of another master key is ended at once."""
+    """Return the command that is due, or None.
+
+    Revealing a key comes before starting an epoch. If the current epoch's key does not derive from ``master``, a new
+    epoch starts at once.
+    """
     for epoch in state.epochs[:-1]:
         can_reveal = now_ms >= epoch.ended_at_ms + REVEAL_AFTER_MS + MARGIN_MS
         if can_reveal and any(is_derived_from(epoch, key) for key in (master, *former_masters)):
@@ -80,7 +91,7 @@ def is_derived_from(epoch: Epoch, master: bytes) -> bool:
 
 
 def count_strata(events: Iterable[Event], number: int) -> Counter[str]:
-    """Count the jobs per stratum in an epoch, without mandatory ones, whose rate is not scaled."""
+    """Count an epoch's jobs by stratum. Jobs with a mandatory audit are left out, because their rate is not scaled."""
     return Counter(
         event.stratum
         for event in events
@@ -103,7 +114,7 @@ class EpochScheduler:
     ) -> None:
         """``write`` sends a command and returns its offset; ``count_jobs`` counts the jobs of an epoch by stratum.
 
-        ``former_masters`` are from before a renewal. Their epochs are still revealed.
+        ``former_masters`` are the master keys from before a renewal. The keys of their epochs must still be revealed.
         """
         self._former_masters = former_masters
         self._control = control
@@ -159,11 +170,9 @@ class EpochScheduler:
         """Return the scale of the next epoch's sampling rates, from the jobs of the current one."""
         terms: AuditTerms | None = control.policy.audit
         ending_epoch = control.state.epoch
-        return (
-            UNSCALED
-            if terms is None or not terms.normalised or ending_epoch is None
-            else str(terms.compute_scale(self._count_strata(ending_epoch)))
-        )
+        if terms is None or not terms.normalised or ending_epoch is None:
+            return UNSCALED
+        return str(terms.compute_scale(self._count_strata(ending_epoch)))
 
 
 def serve(
@@ -175,7 +184,7 @@ def serve(
     stop: threading.Event,
     on_start: Callable[[EpochScheduler], None],
 ) -> None:
-    """Run until asked to stop. ``masters`` are the master keys of audits, today's last.
+    """Run until asked to stop. ``masters`` are the master keys from which epoch keys derive, the current one last.
 
     Raises NotPermitted, LoginRefused, StaleControl or Unavailable.
     """
@@ -199,7 +208,8 @@ def serve(
     )
     with closing(publisher), closing(DeskJournalReader(settings, codec, USER, wall_clock.now_ms())) as journal:
         desk = DeskOversight(send_to_desk, write, strip_member(signer.key_id), journal.inputs_end - 1)
-        get_metrics(USER).register(queues := QueueMetrics(desk.levels, wall_clock.now_ms))
+        queues = QueueMetrics(desk.levels, wall_clock.now_ms)
+        get_metrics(USER).register(queues)
         on_start(scheduler)
         while not stop.is_set():
             now_ms = wall_clock.now_ms()

@@ -1,4 +1,8 @@
-"""The open approval requests as gauges for Prometheus, by queue and age."""
+"""Report the open approval requests to Prometheus, by queue and age.
+
+sluicegate_open_requests{queue="finance", kind="intent", age="5m-30m"} 3
+sluicegate_oldest_request_age_seconds{queue="finance"} 912
+"""
 
 from __future__ import annotations
 
@@ -13,6 +17,7 @@ from prometheus_client.core import GaugeMetricFamily
 from sluicegate.processors.oversight.service_levels import BLOCKING_KINDS, ServiceLevels
 
 AGES_SEC: Final = {"0-5m": 300, "5m-30m": 1_800, "30m-4h": 14_400, "4h+": math.inf}
+"""The values of the label `age`, each with its upper limit."""
 
 
 class QueueMetrics:
@@ -24,14 +29,16 @@ class QueueMetrics:
 
     def collect(self) -> Iterator[Metric]:
         """Yield the gauges. A queue without requests has none."""
-        counts, ages_sec, now_ms = Counter[tuple[str, str, str]](), dict[str, float](), self._now_ms()
-        for request in list(self._levels.open.values()) if self.complete else ():
-            queue, age_sec = request.queue, (now_ms - request.opened_event.at_ms) / 1000
-            counts[
-                queue,
-                request.opened_event.kind,
-                next(name for name, limit_sec in AGES_SEC.items() if age_sec < limit_sec),
-            ] += 1
+        counts: Counter[tuple[str, str, str]] = Counter()
+        ages_sec: dict[str, float] = {}
+        now_ms = self._now_ms()
+        # The requests are copied, because the main loop changes them in another thread.
+        requests = list(self._levels.open.values()) if self.complete else []
+        for request in requests:
+            queue = request.queue
+            age_sec = (now_ms - request.opened_event.at_ms) / 1000
+            age_label = next(name for name, limit_sec in AGES_SEC.items() if age_sec < limit_sec)
+            counts[queue, request.opened_event.kind, age_label] += 1
             if request.opened_event.kind in BLOCKING_KINDS:
                 ages_sec[queue] = max(ages_sec.get(queue, 0), age_sec)
         help_text = "Approval requests that wait for a person."

@@ -1,8 +1,12 @@
-"""Which requests should move to another queue because their reviewers are busy. Pure; the desk checks each move.
+"""Plan which requests should move to another queue because their reviewers are busy. Pure.
 
-Requests leave a queue whose reviewers are all busy or that misses its targets. They go to a queue with free reviewers
-who have the skills and do not see the request already, if it stays less crowded. The oldest requests go first. A moved
-request stays for an hour, so that it does not go back and forth.
+For example, ten requests wait in `support`, whose reviewers all hold as many requests as they may. A reviewer in
+`billing` is free and has the skills for them. `plan_moves` proposes to move the oldest requests to `billing`, as many
+as that reviewer can claim. The desk checks each move before it takes effect.
+
+A request leaves a queue only if all its reviewers are busy or the queue misses its targets. The new queue needs free
+reviewers who do not see the request already, and it must still have fewer waiting requests per person after the move.
+High-risk requests never move. A moved request stays for an hour, so that it does not go back and forth.
 """
 
 from __future__ import annotations
@@ -22,7 +26,7 @@ if TYPE_CHECKING:
     from sluicegate.streams.views.requests import RequestState
 
 MOVES_MAX: Final = 10
-"""How many requests are moved before the desk must answer."""
+"""The most moves that are planned at once."""
 COOLDOWN_MS: Final = HOUR_MS
 """How long a request stays after a move or a refused move."""
 
@@ -74,7 +78,7 @@ class _QueueLoads:
         self._waiting = Counter(request.queue for request in waiting)
         overloaded = {queue for queue in self._waiting if queue in behind or not staff.get_free(queue)}
         self._stuck: set[tuple[str, str, str | None, tuple[str, ...]]] = set()
-        """Kinds of requests that no queue can take; planning only uses up capacity, so they are not checked again."""
+        """Kinds of requests that no queue can take. Planning only uses up capacity, so they are not checked again."""
         self._target_queues = [queue for queue in staff.terms.queues if queue not in behind and staff.get_free(queue)]
         self.movable = [
             request
@@ -99,13 +103,16 @@ class _QueueLoads:
         candidates: list[tuple[bool, float, str]] = []
         for queue in self._target_queues:
             helpers = frozenset() if queue == request.queue else self._staff.find_helpers(request, queue, owner)
-            capacity, waiting_after = self._staff.count_free_slots(helpers), self._waiting[queue] + 1
+            capacity = self._staff.count_free_slots(helpers)
+            waiting_after = self._waiting[queue] + 1
             load = self._compute_load(waiting_after, helpers)
             if (capacity is None or waiting_after <= capacity) and load < current_load:
                 candidates.append((queue in escalation_queues, load, queue))
         if not candidates:
             self._stuck.add(request_class)
-        return min(candidates)[-1] if candidates else None
+            return None
+        _, _, best_queue = min(candidates)
+        return best_queue
 
     def explain_move(self, queue: str) -> str:
         """Describe why requests leave a queue."""

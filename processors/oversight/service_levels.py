@@ -1,7 +1,13 @@
-"""The state of a desk for oversight: waiting times, open and claimed requests, and reviewers' breaks, from its journal.
+"""Build oversight's view of a desk from its journal: waiting times, open requests, claims and reviewers' breaks.
 
-No open request is dropped. All else has a limit, so memory does not grow with the history.
-Times are those of the journal.
+A waiting time is measured when a person decides a request that held something up. Timeouts and withdrawals do not
+count. Waits are summarised like this:
+
+    >>> compute_wait_stats([10_000, 20_000, 30_000, 600_000])
+    WaitStats(count=4, median_ms=20000, p95_ms=600000)
+
+Open requests are never dropped. Everything else has a limit, so memory does not grow with the length of the journal.
+All times come from the journal, not from this machine's clock.
 """
 
 from __future__ import annotations
@@ -27,9 +33,9 @@ RECENT_WAITS_MAX: Final = 50
 LAST_HOUR_WAITS_MAX: Final = 5_000
 """How many waits of the last hour are kept for a queue."""
 QUEUES_MAX: Final = 1_000
-"""How many queues have their own figures; further ones only count in the total."""
+"""How many queues have their own statistics. Further queues count only in the total."""
 REMEMBERED_MAX: Final = 10_000
-"""How many alarms, refused moves and disagreements are kept of each."""
+"""The most alarms that are kept. The same limit applies to refused moves and to disagreements."""
 ALL: Final = ""
 """The key for all queues together."""
 DISAGREEMENT: Final = "disagreement"
@@ -140,8 +146,10 @@ def is_decided_by_person(event: Resolved) -> bool:
 
 
 def make_alarm_subject(code: str, queue: str | None, message: str) -> tuple[str, str]:
-    """Return the subject of an alarm: a queue, or a single case for disagreements."""
-    return code, message if code == DISAGREEMENT else queue or ALL
+    """Return the key by which repeats of an alarm are recognised: its code and queue, or a disagreement's message."""
+    if code == DISAGREEMENT:
+        return code, message
+    return code, queue or ALL
 
 
 def _remember(cache: OrderedDict[Any, Any], key: Any, value: Any) -> None:

@@ -1,4 +1,9 @@
-"""Who is available for a queue now: by policy, working hours, breaks and current claims."""
+"""Work out which reviewers can serve a queue at this moment.
+
+A person is *available* if they are within their working hours, are neither away nor on a break, and need not log in
+again. An available person is also *free* if they can claim one more request. For example, with a limit of three claims,
+a reviewer who holds three requests is available but not free.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +70,7 @@ class Staff:
         return queues
 
     def find_helpers(self, request: RequestState, queue: str, owner: str | None) -> frozenset[str]:
-        """Find who in another queue could take a request, and does not see it in its current queue."""
+        """Return the free people of ``queue`` who could take a request and do not see it in its current queue."""
         return frozenset(
             person
             for person in self.get_free(queue) - self.get_available(request.queue)

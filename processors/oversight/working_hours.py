@@ -1,4 +1,10 @@
-"""When people work, in their own time zones. Pure."""
+"""Check whether people are within their working hours, and describe parts of a week. Pure.
+
+The staffing report divides a week into half hours, numbered from Monday 00:00 UTC:
+
+    >>> format_spans([18, 19, 20, 48])
+    ['mon 09:00 to mon 10:30', 'tue 00:00 to tue 00:30']
+"""
 
 from __future__ import annotations
 
@@ -9,7 +15,6 @@ from sluicegate.policies.parsing.hours import DAYS, Hours
 
 HALF_HOUR_MS: Final = 30 * 60 * 1000
 HALF_HOURS_PER_WEEK: Final = 7 * 48
-"""Half hours of a week."""
 THURSDAY: Final = 3
 """The weekday of 1 January 1970."""
 
@@ -17,8 +22,8 @@ THURSDAY: Final = 3
 def is_working(hours: Hours | None, at_ms: int) -> bool:
     """Check whether somebody with these hours works at a time.
 
-    People without hours, or with an unknown time zone, always do, so that a typing error does not remove a reviewer;
-    `sluicegate reviewers list --check` reports it.
+    A person without hours always counts as working. So does a person with an unknown time zone, so that a typing error
+    does not remove a reviewer. `sluicegate reviewers list --check` reports such an error.
     """
     return hours is None or hours.contains(at_ms) is not False
 
