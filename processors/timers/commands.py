@@ -1,6 +1,9 @@
-"""Follows `control.commands` for the timers of paused jobs, which wait for a command and not for a time.
+"""Follow `control.commands`, so that the timers of paused jobs fire when a command may have ended the pause.
 
-No signature is checked: a forged command only wakes the gate, which verifies it.
+For example, the gate holds a job when it has read the commands up to offset 7, and sets a timer with
+`after_control_offset=7`. A `resume` command at offset 9 raises `CommandsSink.wake_offset` to 9, and the timer fires.
+
+Signatures are not checked here. A forged command only wakes the gate, which verifies commands itself.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from sluicegate.streams.kafka.client import Offsets
 from sluicegate.streams.views.follower import Source
 
 LOOK_BACK: Final = 100
-"""How many records of the past are read at the start."""
+"""How many of the latest commands are read at the start."""
 _PARTITION: Final = (COMMANDS, 0)
 
 
@@ -32,14 +35,14 @@ class CommandsSink:
         self._next_offset = 0
 
     def resume(self, source: Source) -> Offsets:
-        """As `Sink.resume`."""
+        """Return the offset at which reading starts: `LOOK_BACK` records before the end."""
         first, end = source.spans[_PARTITION]
         self._next_offset = max(first, end - LOOK_BACK)
         self.wake_offset = max(self.wake_offset, self._next_offset - 1)  # a skipped record may have ended a pause
         return {_PARTITION: self._next_offset}
 
     def apply(self, events: Sequence[tuple[Event, Record]], offsets: Offsets) -> None:
-        """As `Sink.apply`. An offset without an event has a record that this version cannot read."""
+        """Advance `wake_offset`. An offset without an event has an unreadable record, which may end a pause too."""
         by_offset = {record.offset: event for event, record in events}
         for offset in range(self._next_offset, offsets[_PARTITION]):
             if may_end_pause(by_offset.get(offset)):
@@ -47,7 +50,7 @@ class CommandsSink:
         self._next_offset = offsets[_PARTITION]
 
     def maintain(self, now_ms: int, caught_up_at_ms: int) -> None:
-        """As `Sink.maintain`; nothing expires."""
+        """Do nothing, because nothing here expires."""
 
     def close(self) -> None:
-        """As `Sink.close`; it holds nothing."""
+        """Do nothing, because this sink holds no resources."""

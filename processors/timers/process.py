@@ -1,17 +1,17 @@
-"""The timer service. It reads `TimerRequest` and writes `TimerFired` when the time has come.
+"""The timer service's process. It reads each `TimerRequest`, and writes a `TimerFired` when the time has come.
 
-Its correctness depends on this order:
+A lost timer could leave a job waiting forever, so every timer fires at least once. The service works in cycles, and the
+order within a cycle matters:
 
-1. A cycle processes the waiting requests, stores the timers and waits for Kafka. Only then it acknowledges the offsets
-   of the requests.
-2. The cycle sends the timers that are due and waits for Kafka. Only then it deletes them.
+1. Store the timers of the waiting requests, and wait for Kafka. Only then acknowledge the requests' offsets.
+2. Send the timers that are due, and wait for Kafka. Only then delete them.
 
-After a crash in between, a request is read again and recognised as old, or a timer is sent again with the same bytes,
-which its receiver ignores. Cycles run one after the other, and a partition revocation waits for the current cycle, so
-nothing is written for partitions of another instance.
+After a crash during the first part, a request is read again and recognised as old. After a crash during the second
+part, a timer is sent again with the same bytes, and its receiver ignores the repeat. Cycles never overlap, and a
+partition revocation waits for the current cycle, so nothing is written for the partitions of another instance.
 
-Kafka's clock decides whether a timer has fired in time: if the append time is too early, because this machine's clock
-is ahead, the timer is sent again later.
+Kafka's clock decides whether a timer has fired in time. If this machine's clock is ahead and the append time turns out
+to be too early, the timer is sent again later.
 """
 
 from __future__ import annotations
@@ -130,18 +130,19 @@ class TimerService:
             self._wake.clear()
             try:
                 async with self._cycle_lock, asyncio.timeout(SEND_SEC_MAX):
-                    worked = await self._fold_requests() | await self._fire_due()
+                    had_requests = await self._fold_requests()
+                    had_due_timers = await self._fire_due()
             except TimeoutError:
                 problem = f"Kafka did not answer within {SEND_SEC_MAX:g} s"
                 raise Unavailable(f"{problem}; check that `sluicegate up` is running") from None
-            if not worked:
+            if not had_requests and not had_due_timers:
                 idle_since = time.monotonic()
                 await self._wait_for_work()
                 if time.monotonic() - idle_since > SESSION_TIMEOUT_SEC:
                     raise Unavailable("the process was suspended for longer than its Kafka session; it restarts")
 
     async def finish(self, task: asyncio.Task[None]) -> None:
-        """End ``task``, the task of `run`, between two cycles: an interrupted one would fire timers twice."""
+        """Cancel ``task``, which executes `run`, between two cycles. An interrupted cycle would fire timers twice."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(STOP_SEC_MAX), self._cycle_lock:
                 task.cancel()
@@ -170,6 +171,7 @@ class TimerService:
         self._wake.set()
 
     async def _on_recovered(self) -> None:
+        """Rebuild the schedules from the stored timers, after Faust has recovered the assigned partitions."""
         async with self._cycle_lock:
             self._schedules = {}
             for partition in self.table.active_partitions:
@@ -189,6 +191,7 @@ class TimerService:
             self._inbox_has_space.set()
 
     async def _fold_requests(self) -> bool:
+        """Store the timers of the waiting requests, and then acknowledge them. Return whether there were any."""
         capacity = OPEN_TIMERS_MAX - sum(len(schedule) for schedule in self._schedules.values())
         events: list[EventT[Any]] = []
         writes: dict[int, list[tuple[bytes, bytes | None]]] = {}
@@ -242,6 +245,7 @@ class TimerService:
         log.error("refused the timer request at %s/%d/%d: %s", message.topic, message.partition, message.offset, reason)
 
     async def _fire_due(self) -> bool:
+        """Send the timers that are due, and then delete them. Return whether there were any."""
         now_ms = wall_clock.now_ms()
         for schedule in self._schedules.values():
             schedule.wake(self._wake_offset())
@@ -272,6 +276,7 @@ class TimerService:
         return await topic.send(key=timer.record_key, value=self._codec.encode(event), headers=headers)
 
     async def _wait_for_work(self) -> None:
+        """Sleep until the next timer is due or a request arrives, but at most `_IDLE_SEC_MAX`."""
         due_times_ms = [
             at_ms for schedule in self._schedules.values() if (at_ms := schedule.peek_next_ms()) is not None
         ]
@@ -284,9 +289,9 @@ class TimerService:
 
 
 def make_timer_service(config: FaustConfig, codec: Codec, wake_offset: Callable[[], int]) -> TimerService:
-    """Return a timer service that is not started yet.
+    """Return a timer service that is not started yet. This needs a running event loop.
 
-    Needs a running event loop. ``wake_offset`` is that of `CommandsSink`.
+    ``wake_offset`` returns the current value of `CommandsSink.wake_offset`.
     """
     app = make_app(config)
     table = add_changelog_table(app, "timers", to_kafka_name(config.tenant, TIMERS_CHANGELOG))

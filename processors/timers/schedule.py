@@ -1,9 +1,21 @@
-"""The open timers of the timer service, and which of them are due. Pure.
+"""Keep the open timers of one partition of `timer.requests`, and find those that are due. Pure.
 
-A `TimerSchedule` has the open timers of one partition of `timer.requests`. Each timer is stored under the partition and
-offset of its request. So writing it twice changes nothing, and deleting it cannot delete a newer request for the same
-timer. When a timer has fired, its entry is deleted. Before that, the mark (the last processed offset) is written, so
-that a request that is read again after a crash is known to be old.
+    >>> schedule = TimerSchedule(partition=0)
+    >>> timer = Timer("desk", b"desk", "desk", "expire/r1", fire_at_ms=5_000, partition=0, offset=0)
+    >>> writes = schedule.fold(timer)
+    >>> schedule.pop_due(now_ms=4_000)
+    []
+    >>> schedule.pop_due(now_ms=5_000) == [timer]
+    True
+    >>> writes = schedule.complete([timer])
+    >>> schedule.fold(timer)  # the same request, read again, changes nothing
+    []
+
+The caller stores the returned writes. Each timer is stored under the partition and offset of its request. Writing it
+twice therefore changes nothing, and deleting it cannot delete a newer request for the same timer.
+
+Before a fired timer is deleted, the *mark* is written, which is the last processed offset. After a crash, the mark
+shows that a request which is read again is old, although its timer is gone.
 """
 
 from __future__ import annotations
@@ -33,17 +45,20 @@ Write = tuple[bytes, bytes | None]
 
 
 def may_end_pause(event: Event | None) -> bool:
-    """Whether a record of `control.commands` can let a paused job go on, or end it; None is one that cannot be read.
+    """Return whether a record of `control.commands` may let a paused job continue, or end it.
 
-    A new policy counts, because it may take away the tag by which a job is paused. An erasure counts,
-    because a paused job ends when it is erased.
+    None stands for a record that cannot be read, which counts to be safe. A new policy counts because it may remove the
+    tag by which a job is paused. An erasure counts because a paused job ends when it is erased.
     """
     kinds = ("resume", "revoke", "activate", "sign_off", "erase")
     return event is None or (isinstance(event, Command) and event.kind in kinds)
 
 
 def is_asleep(after_control_offset: int | None, wake_offset: int) -> bool:
-    """Whether a timer still waits for a command. ``wake_offset`` is that of the last one that may end a pause."""
+    """Return whether a timer still waits for a command.
+
+    ``wake_offset`` is the offset of the last command that may end a pause.
+    """
     return after_control_offset is not None and after_control_offset >= wake_offset
 
 
@@ -61,17 +76,17 @@ class Timer(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def name(self) -> TimerName:
-        """What identifies it among all timers."""
+        """The timer's identity. A newer request with the same name replaces this timer."""
         return (self.owner, self.record_key, self.timer_id)
 
     @property
     def storage_key(self) -> bytes:
-        """The key its entry is stored under."""
+        """The key under which the timer is stored."""
         return _ENTRY.pack(_ENTRY_KIND, self.partition, self.offset)
 
 
 class TimerSchedule:
-    """The open timers of one partition. Every method that changes it returns what must be stored."""
+    """The open timers of one partition. `fold`, `restore` and `complete` return what the caller must store."""
 
     def __init__(self, partition: int) -> None:
         self.partition = partition
@@ -91,7 +106,10 @@ class TimerSchedule:
         return len(self._heap)
 
     def fold(self, timer: Timer) -> list[Write]:
-        """Add a timer request; an old one gives no writes. Raises InvariantBroken for another partition's."""
+        """Add a timer, and return the writes that store it. A request that was processed before gives no writes.
+
+        Raises InvariantBroken if the timer belongs to another partition.
+        """
         if timer.partition != self.partition:
             raise InvariantBroken(f"a request of partition {timer.partition} was given to partition {self.partition}")
         if timer.offset <= self.folded_offset:
@@ -170,10 +188,12 @@ class TimerSchedule:
         return self._heap[0][0] if self._heap else None
 
     def _put(self, timer: Timer) -> Timer | None:
+        """Add a timer, and return the earlier timer of the same name, if there was one."""
         replaced = self._open.get(timer.name)
         self._open[timer.name] = timer
         if self._is_awake(timer):
             heapq.heappush(self._heap, (timer.fire_at_ms, timer.offset, timer.name))
+        # A replaced timer stays in the heap until `pop_due` skips it. Rebuild the heap before these entries pile up.
         if len(self._heap) > 2 * len(self._open) + _HEAP_SLACK:
             awake = filter(self._is_awake, self._open.values())
             self._heap = [(other.fire_at_ms, other.offset, other.name) for other in awake]
