@@ -1,12 +1,18 @@
-"""Keeps the key store and the topic `key.events` in agreement, so that an old copy of the store is noticed.
+"""Keep the key store and the topic `key.events` in agreement, so that an outdated copy of the store is noticed.
 
-No key of a unit (agent and month) is given out before the log says that the unit was made. So for any key:
+Suppose that an operator restores last month's backup of the store. The backup still has keys that were erased since,
+and lacks keys that were made since. Without this module, erased content would be readable again, and new keys would
+silently replace the lost ones.
 
-- The log and the store have the same unit: the store answers.
-- The log has it, and the store has none or another one: the key is missing. Callers wait; no new key is made.
-- The log does not have it: the key never existed.
+A *unit* is all keys of one agent and month. No key of a unit is issued before the log records that the unit was made.
+So there are three cases for any key:
 
-Erasures are in the log, too, and are repeated in a store that lacks them before it answers.
+- The log and the store have the same unit. The store answers.
+- The log has the unit, but the store lacks it or has a different one. The key is *missing*: callers must wait for a
+  newer backup, and no new key is made.
+- The log does not have the unit. The key never existed.
+
+Erasures are recorded in the log too. If the store lacks an erasure, it is repeated there before the store answers.
 """
 
 from __future__ import annotations
@@ -44,13 +50,14 @@ KeyEvent = KeysMade | KeysErased
 Unit = tuple[str, str]
 """Agent and month."""
 _ErasureId = tuple[str, str, str | None, str | None]
+"""Agent, month, key class and job digits. The last two are None if the whole unit was erased."""
 
 
 class KeyLog(Protocol):
-    """The topic `key.events`; a `KeyIssued` goes to `key.issues`, and is not read. Raises Unavailable."""
+    """Reads and writes `key.events`. A `KeyIssued` goes to `key.issues` and is never read back. Raises Unavailable."""
 
     def read(self) -> list[tuple[int, KeyEvent]]:
-        """Return the events since the last call, up to the current end, each after its append time in ms."""
+        """Return the events since the last call, up to the current end, as pairs of append time in ms and event."""
         ...
 
     def write(self, event: KeyEvent | KeyIssued) -> None:
@@ -70,14 +77,20 @@ class KeyManager:
         clock: Callable[[], int] = now_ms,
         former_masters: Sequence[tuple[int, bytes]] = (),
     ) -> None:
-        """``master`` authenticates events: a stolen Kafka password must not be enough to erase or block keys.
+        """``master`` authenticates events, so that a stolen Kafka password is not enough to erase or block keys.
 
-        ``former_masters`` did so for earlier events, each until a time in ms since the epoch; oldest first.
+        ``former_masters`` authenticate the events from before a renewal. Each is a pair of the renewal's time in ms and
+        the key that was used until then, oldest first.
         """
         self._former_masters = former_masters
-        self._store, self._events, self._tenant, self._master, self._clock = store, events, tenant, master, clock
+        self._store = store
+        self._events = events
+        self._tenant = tenant
+        self._master = master
+        self._clock = clock
         self._lock = threading.Lock()
         self._logged_units: dict[Unit, int] = {}
+        """When each unit was made, according to the log. The store has the same unit only if its time is equal."""
         self._erased: dict[_ErasureId, KeysErased] = {}
         self._stored_units: dict[Unit, int] = {}
         self._usable: set[Unit] = set()
@@ -92,7 +105,9 @@ class KeyManager:
         unit = key_id.agent_id, key_id.month
         if unit not in self._usable or self._store.changes() != self._changes:
             with self._locked_and_synced():
-                if unit not in self._logged_units and self._has_begun(unit) and (create or unit in self._stored_units):
+                # A unit that is only in the store may have been made in advance for a backup.
+                should_exist = create or unit in self._stored_units
+                if unit not in self._logged_units and self._has_begun(unit) and should_exist:
                     self._store.seed(key_id, create=True)
                     self._sync()
                 if unit in self._missing:
@@ -182,9 +197,10 @@ class KeyManager:
             if self._missing:
                 raise Unavailable(f"no backup was made: {_describe_missing(min(self._missing))}")
             now = self._clock()
-            for agent_id in {
+            recent_agents = {
                 agent_id for agent_id, month in self._logged_units if month >= to_month(now - AHEAD_DAYS * DAY_MS)
-            }:
+            }
+            for agent_id in recent_agents:
                 for at_ms in (now, now + AHEAD_DAYS * DAY_MS):
                     self._store.seed(job_key(self._tenant, agent_id, at_ms, ""), create=True)
             self._sync()
@@ -210,7 +226,8 @@ class KeyManager:
 
     def _sync(self) -> None:
         """Write to the log what only the store has, and apply the log's erasures to the store."""
-        self._in_sync, changes = False, self._store.changes()
+        changes = self._store.changes()
+        self._in_sync = False
         self._stored_units = self._store.units(self._tenant)
         erased = {_to_erasure_id(erasure): erasure for erasure in self._store.erasures(self._tenant)}
         new_units: list[KeyEvent] = [
@@ -218,7 +235,8 @@ class KeyManager:
             for unit, at_ms in self._stored_units.items()
             if unit not in self._logged_units and self._has_begun(unit)
         ]
-        for event in new_units + [erasure for erasure_id, erasure in erased.items() if erasure_id not in self._erased]:
+        new_erasures = [erasure for erasure_id, erasure in erased.items() if erasure_id not in self._erased]
+        for event in new_units + new_erasures:
             self._events.write(msgspec.structs.replace(event, proof=self._compute_proof(event)))
         self._read_log()
         if unapplied := [erasure for erasure_id, erasure in self._erased.items() if erasure_id not in erased]:
@@ -232,6 +250,7 @@ class KeyManager:
         self._in_sync, self._changes = True, changes
 
     def _read_log(self) -> None:
+        """Take in the log's new events, and ignore those whose proof is wrong."""
         for at_ms, event in self._events.read():
             master = next((key for until_ms, key in self._former_masters if at_ms < until_ms), None)
             if not hmac.compare_digest(event.proof.encode(), self._compute_proof(event, master).encode()):
@@ -244,6 +263,7 @@ class KeyManager:
                 self._erased.setdefault(_to_erasure_id(event), event)
 
     def _compute_proof(self, event: KeyEvent | KeyIssued, master: bytes | None = None) -> str:
+        """Return the HMAC that shows that a holder of the master key wrote an event."""
         # Empty fields are left out, so that a later version's new field does not change the proof of an old event.
         fields = {name: value for name, value in msgspec.structs.asdict(event).items() if value and name != "proof"}
         message = join_framed(

@@ -1,8 +1,11 @@
-"""`sluicegate run keys`: the key service, and the requests and views from the log that it checks.
+"""`sluicegate run keys`: start the key service, and connect it to the log.
 
-Reviewers get the keys for the texts of an approval request, and the key of a held output only after `approval.events`
-has recorded that they viewed it. If that is not known yet, the service first reads to the current end of the log.
-The service also tells the desk which open requests are about an erased job (`erased_requests.py`).
+`service.py` decides who gets a key, and needs two facts from the log for that: which key ids an approval request
+contains, and who has viewed a held output. `RequestIndex` provides both. A reviewer may ask for a key just after the
+desk has recorded their view, so the index reads to the current end of the log before it answers no.
+
+The main loop in `serve` also tells the desk about open requests of erased jobs (`erased_requests.py`), and erases keys
+that are older than `content_retention_days`.
 """
 
 from __future__ import annotations
@@ -53,7 +56,7 @@ TELL_DESK_RETRY_SEC: Final = 30.0
 
 
 class RequestIndex:
-    """The key ids and views of approval requests, from the log. One thread updates it; many query it."""
+    """The key ids and the viewers of approval requests, from the log. One thread updates it; many threads query it."""
 
     def __init__(self, settings: Settings) -> None:
         self._view = RequestsView("key_ids")
@@ -122,10 +125,11 @@ class EventWriter:
 
     def write(self, topic: str, key: str, event: Event, event_id: str) -> None:
         """Write an event and wait until Kafka has stored it. Raises Unavailable or NotPermitted."""
-        publisher, self._publisher = self._publisher or Publisher(self._settings, USER), None
+        publisher = self._publisher or Publisher(self._settings, USER)
+        self._publisher = None  # it is put back only after a success, so that a failed publisher is not used again
         headers = build_event_headers(event, f"sluicegate/{self._settings.tenant}/{USER}", event_id)
         publisher.publish(topic, key.encode(), self._codec.encode(event), headers)
-        self._publisher = publisher  # one that has failed is not used again
+        self._publisher = publisher
 
 
 class ErasedRequestWatch:
@@ -207,10 +211,12 @@ def serve(
     announce: Callable[[Callable[[], dict[str, int]]], None],
     get_state: Callable[[], ControlState],
 ) -> None:
-    """Answer until asked to stop. ``public_keys`` finds the callers' public keys; ``announce`` gets the health report.
+    """Answer requests for keys until asked to stop.
 
-    ``get_state`` returns the current control state.
-    Raises what ended it: BadInput if the key store of a used log is gone, NotPermitted, Unavailable.
+    ``public_keys`` finds the callers' public keys. ``announce`` receives the function that reports the service's
+    health, and ``get_state`` returns the current control state.
+
+    Raises BadInput if the log has used a key store that is now gone, and NotPermitted or Unavailable if Kafka fails.
     """
     renewals_ms = get_state().renewals_ms
     network = Network(settings.keys_host, create_server_context(settings, "keys")) if settings.keys_host else None
@@ -256,7 +262,7 @@ def _open_store(settings: Settings, events: KafkaKeyLog) -> KeyStore:
 
 
 def _wait_until_unlocked(store: KeyStore, kms: str, stop: threading.Event) -> bool:
-    """Wait until the KMS, if there is one, has opened the store. False if told to stop before."""
+    """Wait until the KMS, if there is one, has unlocked the store. Return False if the service must stop first."""
     while True:
         try:
             store.wrap(kms)

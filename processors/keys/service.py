@@ -1,10 +1,17 @@
-"""The key service: gives encryption keys in answer to signed requests.
+"""Decide who gets which encryption key, and serve the keys over HTTP.
 
-Agents get the keys of their own jobs, and can create the key of the current month. Worker pools get the keys of jobs.
-Reviewers get the keys for the texts of an approval request, and the key of a held output only after the desk has
-recorded that they viewed it. The steps and the auditor get seeds, and only `outputs` and the auditor those of held
-outputs. Reviewers, the UI and notify get the keys of all titles, which decrypt nothing else. Operators can erase, but
-get no key. A request is valid once and for 60 s.
+Payloads and outputs in the log are encrypted, so access to Kafka alone does not reveal them. A caller signs a request,
+and what it may get depends on who it is:
+
+    an agent                   the keys of its own jobs; it can create those of the current month
+    a worker pool              the keys of jobs
+    a reviewer                 the keys of an approval request; that of a held output only after a recorded view
+    gate, workflows            seeds, from which the keys of jobs derive
+    outputs, the auditor       seeds, including those of held outputs; the auditor also gets backups
+    an operator                no keys, but an operator can erase them
+
+Reviewers, the auditor, the web UI and notify also get the keys of titles, which decrypt nothing else. To prevent
+replays, a request is valid only once and only for 60 s.
 """
 
 from __future__ import annotations
@@ -70,9 +77,9 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
 """What each kind of principal may ask for, besides `status`."""
 
 HasViewed = Callable[[str, str], bool]
-"""Whether the desk has committed that this person (second) viewed this request (first)."""
+"""Takes a request id and a person's id, and returns whether the desk has recorded that person's view."""
 KeyIdLookup = Callable[[str], Collection[str]]
-"""The key ids of the envelopes that a request carries; none for a request that nobody opened."""
+"""Takes a request id, and returns the key ids of the request's envelopes. An unknown request has none."""
 
 _KEEP_ALIVE_STATUSES: Final = (HTTPStatus.OK, HTTPStatus.GONE, HTTPStatus.NOT_FOUND)
 _STATUS_BY_CODE: Final = {
@@ -138,6 +145,7 @@ class KeyResponder:
         return ErasureResult(self._manager.erase(request.erasure, signed.by))
 
     def _issue_key(self, kind: str, name: str, request: KeyRequest) -> KeyResponse | Seed:
+        """Return the requested key or seed, or raise KeyRefused. A key for a person is recorded in the log."""
         try:
             key_id = parse_key_id(request.key_id)
         except SealingError as error:
@@ -175,6 +183,7 @@ class KeyResponder:
         return title_keys
 
     def _check_fresh(self, by: str, request: KeyRequest) -> None:
+        """Refuse a request that is meant for another tenant or could be a replay."""
         now = self._clock()
         if request.tenant != self._tenant:
             raise KeyRefused(
@@ -260,9 +269,10 @@ def _create_metrics() -> tuple[Counter, Histogram]:
         "sluicegate_key_requests_total", "Answers of the key service.", ["status"], registry=get_metrics("keys")
     )
     request_count.labels(HTTPStatus.SERVICE_UNAVAILABLE.value)  # from 0, so that an alert sees the first one
-    return request_count, Histogram(
+    duration = Histogram(
         "sluicegate_key_request_duration_seconds", "Time for one answer.", registry=get_metrics("keys")
     )
+    return request_count, duration
 
 
 def _make_handler(responder: KeyResponder) -> type[ServiceHandler]:
@@ -292,6 +302,7 @@ def _make_handler(responder: KeyResponder) -> type[ServiceHandler]:
 
 
 def _reply(path: str, answer: Callable[[], msgspec.Struct]) -> tuple[HTTPStatus, object]:
+    """Call ``answer``, and turn its result or its error into an HTTP status and a body."""
     if path != PATH:
         return HTTPStatus.NOT_FOUND, {"code": "nothing_here", "error": f"unknown address; use `POST {PATH}`"}
     try:
