@@ -1,8 +1,15 @@
-"""Runs a service as a process, or several as threads of one process.
+"""Run a service as a process, or several services as threads of one process.
 
-Each service writes ``run/<name>.<instance>.json`` (pid, health port, ready) into the run folder and serves health and
-metrics. The exit code is 0 after SIGTERM or SIGINT, 1 if the process should be restarted, and 2 if its configuration is
-invalid. Services that share a process keep their own logins and state, and end together.
+For example, `sluicegate run gate` calls `run_processor("gate", ...)`. This looks the name up in `SERVICES`
+(`streams/contract/services.py`) and calls its start function, here `start_step`. Each start function imports its own
+service, so a process loads only the code that it needs.
+
+Each service serves health and metrics, and writes ``run/<name>.<instance>.json`` into the run folder, with its process
+id, its health port and whether it is ready. Services that share a process keep their own Kafka logins and state, and
+stop together.
+
+The exit code tells a supervisor what to do: 0 after SIGTERM or SIGINT, 1 if the process should be restarted, and 2 if
+its configuration is invalid.
 """
 
 from __future__ import annotations
@@ -164,7 +171,10 @@ class RunningService:
         self._check = check
 
     def announce(self, status: Callable[[], Any], has_kafka: Callable[[], bool] = lambda: True) -> None:
-        """Use a status, a struct or a mapping with `ready`, as the readiness check."""
+        """Derive the readiness check from ``status``, which returns a struct or a mapping with the field `ready`.
+
+        The service is not ready while ``has_kafka`` returns False.
+        """
         from sluicegate.streams.process.health import Health
 
         def check() -> Health:
@@ -215,10 +225,10 @@ def _on_stop_signal(callback: Callable[[], None]) -> None:
 
 
 def run_processor(name: str, settings: Settings, instance: str, others: Sequence[str] = ()) -> int:
-    """Run one of `SERVICES`, and ``others`` in the same process, until asked to stop; return the exit code.
+    """Run one of `SERVICES`, and ``others`` in the same process, until asked to stop. Return the exit code.
 
-    The health ports of the others differ from `metrics_port` as their port offsets differ from that of ``name``.
-    Raises BadInput for an unknown name.
+    The service ``name`` serves its health on `metrics_port`. The port of each other service is shifted by the
+    difference between their port offsets. Raises BadInput for an unknown name.
     """
     names = list(dict.fromkeys((name, *others)))
     for each in names:
@@ -226,7 +236,9 @@ def run_processor(name: str, settings: Settings, instance: str, others: Sequence
             raise BadInput(f"unknown service `{each}`; use one of {', '.join(SERVICES)}")
 
     def create(each: str) -> RunningService:
-        port = settings.metrics_port and settings.metrics_port + SERVICES[each].port_offset - SERVICES[name].port_offset
+        port = settings.metrics_port
+        if port:  # 0 lets every service pick a free port
+            port += SERVICES[each].port_offset - SERVICES[name].port_offset
         return RunningService(each, settings.model_copy(update={"metrics_port": port}), instance)
 
     def work() -> None:
@@ -282,7 +294,8 @@ def start_step(service: RunningService) -> None:
     """Run the gate, outputs, the desk or workflows."""
     from sluicegate.streams.engines.quix import EngineConfig, QuixEngine
 
-    name, settings, control = service.name, service.settings, _start_control(service)
+    name, settings = service.name, service.settings
+    control = _start_control(service)
     processor: Processor[Any] = import_module(f"sluicegate.processors.{name}.step").PROCESSOR
     config = EngineConfig(
         application=APPLICATIONS[name],
@@ -325,7 +338,7 @@ def start_notify(service: RunningService) -> None:
 
 
 def find_proof_faults(proof: Proof, keys: Sequence[NoteKey]) -> list[str]:
-    """Return the faults of `check_proof`, which is imported with the first proof, since it loads the steps."""
+    """Return the mismatches that `check_proof` finds. It is imported on first use, because it loads all the steps."""
     from sluicegate.processors.verify.proof import check_proof
 
     return check_proof(proof, keys).faults
@@ -364,7 +377,8 @@ def start_oversight(service: RunningService) -> None:
     """Measure service levels, raise alarms, and begin the epochs of sampling."""
     from sluicegate.processors.oversight import process as oversight
 
-    settings, stop = service.settings, service.listen_for_stop()
+    settings = service.settings
+    stop = service.listen_for_stop()
     masters = [*load_former_masters(settings, AUDIT_MASTER), load_audit_master(settings)]
     signer = load_oversight_signer(settings)
     control = _start_control(service)
@@ -379,7 +393,8 @@ def start_keys(service: RunningService) -> None:
     """Run the key service."""
     from sluicegate.processors.keys import process as key_process
 
-    stop, control = service.listen_for_stop(), _start_control(service)
+    stop = service.listen_for_stop()
+    control = _start_control(service)
     announce = partial(service.announce, has_kafka=control.is_fresh)
     settings = service.settings
     if settings.keys_host:  # programs on this host read the port from the run folder before each request
@@ -433,7 +448,10 @@ def _epoch_keys(settings: Settings) -> Callable[[int], bytes | None]:
 
 
 class StepControl:
-    """The `ControlSource` of a step: compiles once per folded state, waits until a policy is active."""
+    """The `ControlSource` of a service: it follows the control topics and provides the current `Control`.
+
+    It loads only the secrets that the named service may hold. `current` waits until a policy is active.
+    """
 
     def __init__(
         self, settings: Settings, name: str, instance: str, codec: Codec, history: CommandHistory | None = None
@@ -497,6 +515,7 @@ class StepControl:
         return self.current().get_verifier(key_id) or self._compiled(self.reader.refresh()).get_verifier(key_id)
 
     def _compiled(self, state: ControlState) -> Control:
+        """Return the `Control` for a control state. A new one is built only when the state has changed."""
         if self._cached is None or self._cached[0] is not state:
             if self._keys is not None:
                 self._keys.forget()  # the command may be an erasure
@@ -525,6 +544,7 @@ class StepControl:
             log.warning("the keys of new pools cannot be read: %s", error)
 
     def _acknowledge(self, state: ControlState, record: Record) -> OutputRecord | None:
+        """Build the record with which a gate reports that it has read a command or a policy snapshot."""
         last = state.last_result if record.topic == COMMANDS else state.last_snapshot
         if last is None:
             return None
