@@ -1,4 +1,7 @@
-"""Write a file atomically: a reader sees the old or the new content, even after a crash."""
+"""Write a file atomically: a reader sees the old or the new content, even after a crash.
+
+The content goes to a temporary file in the same folder. That file gets the real name only once it is on disk.
+"""
 
 from __future__ import annotations
 
@@ -11,16 +14,16 @@ def write_atomically(path: Path, content: bytes, *, mode: int | None = 0o600, re
     """Write a file in a folder that exists.
 
     Args:
-        path: The file.
-        content: All of its content.
-        mode: Its permissions; None for those of any new file.
-        replace: False to leave a file that exists as it is.
+        path: The file to write.
+        content: The whole content of the file.
+        mode: The file's permissions. With None, the umask decides, as for any new file.
+        replace: False to leave an existing file unchanged.
 
     Returns:
-        Whether it was written.
+        Whether the file was written.
 
     Raises:
-        OSError: It cannot be written.
+        OSError: The file cannot be written.
     """
     draft = path.with_name(f".{path.name}.{os.getpid()}.{secrets.token_hex(4)}")
     descriptor = os.open(draft, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o666 if mode is None else 0o600)

@@ -1,4 +1,11 @@
-"""Errors and warnings in hand-written files: their position and a suggested fix."""
+"""Describe an error or warning in a hand-written file, with its position and a suggested fix.
+
+For example, this is the fault for a misspelt key:
+
+    >>> fix = suggest("decison", ["decision", "match"])
+    >>> print(Fault("rules.yaml", 7, 5, "decison", "unknown key `decison`", fix))
+    rules.yaml:7:5: error: unknown key `decison`; did you mean `decision`?
+"""
 
 from __future__ import annotations
 
@@ -42,7 +49,10 @@ def find_nearest(name: str, candidates: Iterable[str], cutoff: float = 0.6) -> s
     """Return the known name that is most similar to ``name``, or None."""
     matches = difflib.get_close_matches(name.lower(), sorted(candidates), n=3, cutoff=cutoff)
     # `tags` is meant as `risk_tags`, although `targets` has more letters in common with it.
-    return next((match for match in matches if match.endswith(f"_{name.lower()}")), matches[0] if matches else None)
+    for match in matches:
+        if match.endswith(f"_{name.lower()}"):
+            return match
+    return matches[0] if matches else None
 
 
 def suggest(name: str, candidates: Iterable[str], listed_max: int = 12) -> str:

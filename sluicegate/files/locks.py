@@ -1,4 +1,4 @@
-"""Locks a file or folder against other processes."""
+"""Lock a file or folder against other processes, with a limit on how long to wait for the lock."""
 
 from __future__ import annotations
 

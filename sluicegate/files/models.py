@@ -1,4 +1,16 @@
-"""Check a file against a pydantic model. Every error becomes a fault with its position and a fix."""
+"""Check a parsed file against a pydantic model, and report each error with its position and a suggested fix.
+
+Pydantic's own errors have no line numbers and use Python's terms. This module rewrites them for the author of the file:
+
+    >>> from sluicegate.files.reading import read_source
+    >>> class Limits(StrictModel):
+    ...     retries: int
+    >>> source = read_source("limits.yaml", 'retries: "3"')
+    >>> validate_source(source, Limits) is None
+    True
+    >>> print(source.faults[0])
+    limits.yaml:1:10: error: expected a whole number, found the text `3`; write a whole number, without quotes
+"""
 
 from __future__ import annotations
 
@@ -86,9 +98,8 @@ def _explain_error(source: Source, model: type[BaseModel], path: Sequence[str | 
         return f"`{name}` is missing", f"add `{name}`"
     if kind == "literal_error":
         expected = context["expected"].replace(" or ", ", ").split(", ")
-        options = [
-            text.strip("'") if text.startswith("'") else text.lower() for text in expected
-        ]  # `True` is YAML's `true`
+        # Pydantic prints the options as Python literals. In YAML, `'allow'` is written `allow`, and `True` is `true`.
+        options = [text.strip("'") if text.startswith("'") else text.lower() for text in expected]
         if value is None or isinstance(value, dict | list):
             return f"expected one word, found {_describe_value(value)}", suggest("", options)
         return f"{source.quote(_describe_value(value))} is not a known value", suggest(_describe_value(value), options)
@@ -120,10 +131,10 @@ def _explain_wrong_type(source: Source, kind: str, value: Any) -> tuple[str, str
         fix += ", without quotes"
     if value is None or isinstance(value, dict | list):
         return f"expected {expected}, found {_describe_value(value)}", fix
-    found_clause = (
-        "" if source.secret else f", found {'the text ' if isinstance(value, str) else ''}`{_describe_value(value)}`"
-    )
-    return f"expected {expected}{found_clause}", fix
+    if source.secret:
+        return f"expected {expected}", fix
+    label = "the text " if isinstance(value, str) else ""
+    return f"expected {expected}, found {label}`{_describe_value(value)}`", fix
 
 
 def _describe_value(value: Any) -> str:

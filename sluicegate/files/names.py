@@ -1,4 +1,16 @@
-"""Patterns and checks for the names and ids that files and intents may use."""
+"""Patterns and checks for the names and ids that policy files and intents may use.
+
+Rules match a job by its topic and tags. Each of these has only one valid spelling, so that an agent cannot bypass a
+rule with a variant:
+
+    >>> check_topic_and_tags("job.Support.refund", [])
+    'the topic `job.Support.refund` is not spelled right; write `job.support.refund`'
+
+The names of tools are chosen by others, so they are converted instead of refused:
+
+    >>> tool_topic("GitHub", "create issue")
+    'job.github.create_issue'
+"""
 
 from __future__ import annotations
 
@@ -16,7 +28,7 @@ TAG: Final = r"^[A-Za-z0-9][A-Za-z0-9_.:/-]{0,99}$"
 TOPIC: Final = r"^[a-z0-9][a-z0-9_-]*(?:\.[a-z0-9][a-z0-9_-]*)*$"
 """The topic of a job. It has one spelling only, so that no variant bypasses a rule."""
 AGENT_TAG: Final = r"^[a-z0-9][a-z0-9_.:/-]{0,99}$"
-"""A tag that an agent adds to a job; in one spelling, for the same reason."""
+"""A tag that an agent adds to a job. Like a topic, it has one spelling only."""
 FACT: Final = r"^[a-z][a-z0-9_]{0,63}$"
 RULE_ID: Final = r"^[A-Za-z0-9_][A-Za-z0-9_.:/-]{0,99}$"
 VERSION: Final = r"^[A-Za-z0-9][A-Za-z0-9_.-]{0,31}$"
@@ -49,13 +61,14 @@ PATTERN_DESCRIPTIONS: Final = {
 }
 """A description of each kind of name, for error messages."""
 RESULT_TOOL: Final = "sluicegate_result"
-"""The tool that the MCP proxy adds, to check on a call that waits. Each proxy lists it with a suffix of its own."""
+"""The tool that the MCP proxy adds, with which a model checks on a waiting call. Each proxy adds its own suffix."""
 
 
 def to_topic_segment(name: str) -> str:
     """Convert any name to one topic segment: lower case, `_` for other characters, `x` before a leading `_` or `-`.
 
-    A hash of the whole name replaces its first non-ASCII letters, and the segment then has at most 66 characters.
+    If the name has non-ASCII characters, a hash of the whole name replaces the first run of them, so that different
+    names do not collapse into the same underscores. Such a segment is shortened to at most 66 characters.
     """
     head, *rest = re.split(r"[^\x00-\x7f]+", name)
     if rest:
@@ -68,7 +81,7 @@ def to_topic_segment(name: str) -> str:
 
 
 def to_pool_name(server: str) -> str:
-    """Return the pool of the worker that runs an MCP server; ``server`` is a `to_topic_segment`."""
+    """Return the pool of the worker that runs an MCP server. ``server`` must be a result of `to_topic_segment`."""
     return server.replace("_", "-")[:50].strip("-")
 
 
@@ -106,6 +119,7 @@ def check_ids(event: object) -> str | None:
     """Return a message for the first id of an intent or trigger that does not match `ID`, or None. Empty ids pass."""
     for name in ID_FIELDS:
         value = getattr(event, name, None) or ()
-        if not all(re.fullmatch(ID, text) for text in ([value] if isinstance(value, str) else value)):
+        ids = [value] if isinstance(value, str) else value
+        if not all(re.fullmatch(ID, text) for text in ids):
             return f"`{name}` must be an id: 1 to 200 printable ASCII characters without blanks"
     return None

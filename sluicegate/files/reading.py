@@ -1,8 +1,19 @@
-"""Read the YAML and JSON files that people write. Text that two readers could understand differently is a fault.
+"""Read the YAML and JSON files that people write, and refuse text that two parsers could understand differently.
 
-Only the part on which YAML 1.1, YAML 1.2 and JSON agree is accepted. Tags, merge keys, duplicate keys, aliases that
-refer to themselves or add too much, `no` for false, `010` and `1:30` for numbers, and numbers that JSON cannot hold
-are refused.
+A policy must mean the same to the gate as to the person or tool that reviewed it. For example, `NO` is a country to
+YAML 1.2, but false to YAML 1.1:
+
+    >>> print(read_source("shop.yaml", "country: NO").faults[0])
+    shop.yaml:1:10: error: `NO` means false to some YAML readers and text to others; write `false`, or `"NO"` ...
+    >>> read_source("shop.yaml", 'country: "NO"').root.to_plain()
+    {'country': 'NO'}
+
+Only the subset on which YAML 1.1, YAML 1.2 and JSON agree is accepted. The following are refused:
+
+- tags, merge keys and duplicate keys;
+- aliases that refer to themselves or add too many values;
+- `no` for false, and `010` or `1:30` for numbers;
+- numbers that JSON cannot hold.
 """
 
 from __future__ import annotations
@@ -34,7 +45,7 @@ _LIKE_A_NUMBER: Final = re.compile(
 )
 _NOT_FINITE: Final = re.compile(r"[-+]?\.(inf|Inf|INF)|\.(nan|NaN|NAN)")
 _LINE_BREAK: Final = re.compile(r"\r\n|[\r\n\x85\u2028\u2029]")
-"""What ends a line of YAML; lines are counted by these."""
+"""Matches everything that YAML treats as the end of a line. Line numbers in faults count these breaks."""
 _DATE: Final = re.compile(r"[0-9]{4}-[0-9]{1,2}-[0-9]{1,2}([Tt \t].*)?")
 _JSON_TOKEN: Final = re.compile(r'"(?:[^"\\]|\\.)*"|[{}\[\],:]|[^\s{}\[\],:"]+', re.DOTALL)
 _ROOT_MESSAGES: Final = {
@@ -50,7 +61,7 @@ DIGITS_MAX: Final = 40
 
 
 def decode_utf8(source: Source, content: bytes) -> str | None:
-    """Return the text of a file; None when it is not UTF-8, which is recorded in ``source``."""
+    """Return the text of a file. If the content is not UTF-8, record a fault in ``source`` and return None."""
     try:
         return content.decode("utf-8-sig")
     except UnicodeDecodeError as problem:
@@ -113,6 +124,7 @@ class _YamlReader:
     def __init__(self, source: Source) -> None:
         self.source = source
         self.builder = TreeBuilder(source)
+        # An anchor maps to None while its list or mapping is still open, so an alias inside it is refused.
         self.anchors: dict[str, Node | None] = {}
         self.open_anchors: list[str | None] = []
         self.alias_nodes = 0
@@ -203,6 +215,7 @@ def _refuse_tag(source: Source, event: Any, line: int, column: int) -> None:
 
 
 def _parse_yaml_scalar(source: Source, event: Any, line: int, column: int) -> Node:
+    """Convert a YAML scalar to a node, and record a fault if parsers would disagree about its type."""
     _refuse_tag(source, event, line, column)
     text: str = event.value
     node = Node("scalar", text, line, column, text)
@@ -238,6 +251,7 @@ def _parse_number(text: str) -> int | float:
 
 
 def _read_json(source: Source, text: str) -> Node | None:
+    """Parse JSON in two passes: `json.loads` checks the syntax, and a pass over the tokens finds their positions."""
     if not text.strip():
         return None
     try:

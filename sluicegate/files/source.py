@@ -1,4 +1,14 @@
-"""A parsed file as a tree in which every value knows its line and column."""
+"""Hold a parsed file as a tree in which every value knows its line and column.
+
+Code that checks a document works with plain values, and reports a problem by its path. The `Source` turns that path
+into a position in the file:
+
+    >>> from sluicegate.files.reading import read_source
+    >>> source = read_source("agents.yaml", "agents: [helper, helper]")
+    >>> source.add_fault(("agents", 1), "`helper` is listed twice", "remove one")
+    >>> print(source.faults[0])
+    agents.yaml:1:18: error: `helper` is listed twice; remove one
+"""
 
 from __future__ import annotations
 
@@ -9,7 +19,7 @@ from typing import Any, Final
 from sluicegate.files.faults import Fault
 
 DOCUMENT_CHARS_MAX: Final = 4_000_000
-"""The longest document read, in characters."""
+"""The maximum length of a document, in characters."""
 DEPTH_MAX: Final = 32
 """How deeply lists and mappings may be nested."""
 NODES_MAX: Final = 1_000_000
@@ -20,7 +30,7 @@ INTEGER_MAX: Final = 2**53 - 1
 """The largest whole number that every JSON reader holds exactly."""
 
 Json = None | bool | int | float | str | list["Json"] | dict[str, "Json"]
-"""A parsed document, plain."""
+"""A parsed document as plain Python values, without positions."""
 
 
 class Node:
@@ -45,7 +55,7 @@ class Node:
         return self.value  # type: ignore[no-any-return]
 
     def get_child(self, step: str | int) -> tuple[Node | None, Node] | None:
-        """(key, value) for a key, (None, item) for an index, or None when there is none."""
+        """Return (key, value) for a key of a mapping, or (None, item) for a list index. Return None if it is absent."""
         if self.kind == "map":
             return next(((key, value) for key, value in self.value if key.value == step), None)
         if self.kind == "list" and isinstance(step, int) and 0 <= step < len(self.value):
@@ -97,9 +107,9 @@ class Source:
 
     @property
     def has_text(self) -> bool:
-        """Whether this was read from a file and not from the log.
+        """Whether the document was read from a file, and not from the log.
 
-        Documents that an earlier version published are still in use, so newer checks apply to files only.
+        Policies that an earlier version published to the log are still in use, so newer checks apply only to files.
         """
         return self.get_line(()) > 0
 
@@ -149,7 +159,10 @@ def _to_node(source: Source, value: Any, depth: int) -> Node:
 
 
 def check_value(source: Source, node: Node) -> None:
-    """Refuse what JSON and RFC 8785 cannot hold: huge or infinite numbers, broken text."""
+    """Record a fault for a scalar that canonical JSON (RFC 8785) cannot hold, and set the node's value to None.
+
+    Examples are huge or infinite numbers, and text that is not valid Unicode.
+    """
     value, quoted = node.value, source.quote(node.text[:40])
     message, fix = "", "put it in quotes, or write a smaller number"
     if isinstance(value, bool) or value is None:
@@ -168,7 +181,10 @@ def check_value(source: Source, node: Node) -> None:
 
 
 class TreeBuilder:
-    """Builds a tree from a flat series of scalars, starts and ends, without recursion."""
+    """Builds a tree from a flat series of scalars, starts and ends, without recursion.
+
+    ``is_full`` becomes true when the document exceeds `DEPTH_MAX` or `NODES_MAX`. The caller must then stop reading.
+    """
 
     def __init__(self, source: Source) -> None:
         self.source = source
@@ -206,6 +222,7 @@ class TreeBuilder:
         self.is_full = True
 
     def _pair_items(self, items: list[Node]) -> list[tuple[Node, Node]]:
+        """Pair the alternating keys and values of a mapping. A duplicate or non-text key is reported and left out."""
         pairs: list[tuple[Node, Node]] = []
         seen: dict[str, Node] = {}
         for key, value in zip(items[::2], items[1::2], strict=False):
