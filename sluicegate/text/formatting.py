@@ -1,4 +1,10 @@
-"""Format numbers, percentages and times for display."""
+"""Format numbers, percentages and times for display.
+
+For example:
+
+    >>> format_count(2000, "job"), format_percent(0.0125), format_duration(9000)
+    ('2,000 jobs', '1.25 %', '2.5 h')
+"""
 
 from __future__ import annotations
 
@@ -27,7 +33,9 @@ def format_upper_bound(share: float, digits: int = 2) -> str:
 
 
 def _format_bound(share: float, digits: int, rounding: str) -> str:
-    return f"{(100 * Decimal(repr(share))).quantize(Decimal(1).scaleb(-digits), rounding)} %"
+    percent = 100 * Decimal(repr(share))
+    precision = Decimal(1).scaleb(-digits)
+    return f"{percent.quantize(precision, rounding)} %"
 
 
 def format_time(at_ms: int | None) -> str:

@@ -1,4 +1,14 @@
-"""Makes text from others safe to show: no character in it can hide, reorder or colour what a person reads. Pure."""
+r"""Make untrusted text safe to show, so that no character in it can hide, reorder or colour what a person reads. Pure.
+
+An agent could use terminal escapes or invisible characters to show a reviewer something other than what will run. Such
+characters are either made visible or removed:
+
+    >>> text = "rm -rf /\x1b[2K\rls"  # a terminal would show only `ls`
+    >>> print(escape_line(text))
+    rm -rf /\x1b[2K\rls
+    >>> strip_to_line(text, 80)
+    'rm -rf / ls'
+"""
 
 from __future__ import annotations
 
@@ -43,7 +53,7 @@ def escape_text(text: str) -> str:
 def strip_to_line(text: str, chars_max: int) -> str:
     """Return one line of at most ``chars_max`` for a chat message or mail, with hidden characters removed.
 
-    People read those in a hurry, so escapes would only be in the way. The web UI shows the exact text.
+    People read such messages in a hurry, so escapes would only be in the way. The web UI shows the exact text.
     """
     spaced = _TERMINAL_ESCAPE.sub("", text).translate({ord("\n"): " ", ord("\r"): " ", ord("\t"): " "})
     line = " ".join("".join([char for char in spaced if not _is_hidden(char)]).split())

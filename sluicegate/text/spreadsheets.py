@@ -4,6 +4,9 @@ A spreadsheet evaluates a cell that starts with `=`, `+`, `-` or `@`, even if th
 apostrophe before that character makes the cell plain text (OWASP, "CSV Injection"). A spreadsheet may also split a text
 at another separator than the file uses, as Excel does at `;` in much of Europe, so the parts of a text are escaped too.
 Escaping twice gives the same text as escaping once.
+
+    >>> print(escape_formulas("=1+1"), escape_formulas("total;=1+1"), escape_formulas("-5"))
+    '=1+1 total;'=1+1 -5
 """
 
 from __future__ import annotations
@@ -13,13 +16,14 @@ from typing import Final
 
 _NEGATIVE_NUMBER: Final = r"-(?:[0-9]+(?:\.[0-9]+)?(?:e[-+]?[0-9]+)?|inf|nan)"
 _HARMLESS: Final = f"(?:{_NEGATIVE_NUMBER}|-)"
-"""A lone dash is what our tables print for a missing value."""
+"""Matches cells that start with `-` but need no escape: a negative number, or our tables' dash for a missing value."""
 _CELL_START: Final = r'^[ "]*|[;\t\r\n]"*'
 _SIGN: Final = "[=+@-]"
 _FORMULA: Final = re.compile(
     # After a comma, a negative number is an element of an array: `[1,-2]`.
     rf'^(?=[\t\r])|(?:{_CELL_START})(?={_SIGN})|,(?!{_NEGATIVE_NUMBER}[,\])}}])"*(?={_SIGN})'
 )
+"""Matches the text up to each place where an apostrophe must be inserted."""
 _IS_HARMLESS: Final = re.compile(_HARMLESS).fullmatch
 _MAY_HAVE_FORMULA: Final = re.compile(rf'(?:^|[,;\t\r\n])(?:[ "]*+{_SIGN}|"[\t\r])').search
 _CSV_TEXT: Final = re.compile(r'"([^"]*+(?>""[^"]*+)*+)"')

@@ -1,4 +1,10 @@
-"""Mask credentials in URLs, without a URL parser: it would misread a password that contains `/`, `?` or `#`."""
+"""Remove credentials from URLs, so that they do not appear in messages and logs.
+
+This module uses no URL parser, because a parser would misread a password that contains `/`, `?` or `#`:
+
+    >>> mask_url("https://ann:pa/ss@db.example.com/shop?token=abc")
+    'https://db.example.com/shop?token=***'
+"""
 
 from __future__ import annotations
 
@@ -28,7 +34,9 @@ def mask_url(url: str) -> str:
 def mask_passwords(text: str, url: str) -> str:
     """Mask a URL's passwords in a library's message, including the fragments into which a parser may cut them."""
     login = _LOGIN.match(url)
-    passwords = [value for _, value in _PARAMETER.findall(url)] + ([login[2].split(":", 1)[-1]] if login else [])
+    passwords = [value for _, value in _PARAMETER.findall(url)]
+    if login:
+        passwords.append(login[2].split(":", 1)[-1])  # a login without `:` is masked as a whole
     parts = {part for password in passwords for part in (unquote(password), *re.split(r"[/?#@:\[\]]", password))}
     for part in sorted(filter(None, parts), key=len, reverse=True):
         text = re.sub(re.escape(part), HIDDEN, text, flags=re.IGNORECASE)  # parsers write a host in lower case
