@@ -1,4 +1,8 @@
-"""The topic table as an AsyncAPI 3 document, for catalogues and code generators. Pure."""
+"""Describe the topic table as an AsyncAPI 3 document, for API catalogues and code generators. Pure.
+
+Each topic becomes a channel with a `send` and a `receive` operation. Each event class becomes a message with its Avro
+schema.
+"""
 
 from __future__ import annotations
 
@@ -45,13 +49,15 @@ def _build_channel(spec: TopicSpec, tenant: str, partitions: int) -> dict[str, A
         "bindingVersion": "0.5.0",
     }
     parameters = {"pool": {"description": "A pool of workers."}, "owner": {"enum": list(TIMER_OWNERS)}}
-    return {
+    channel: dict[str, Any] = {
         "address": to_kafka_name(tenant, f"{spec.name}.{{{spec.one_per}}}" if spec.one_per else spec.name),
         "description": f"Key of a record: {spec.key}.",
         "messages": {name: {"$ref": f"#/components/messages/{name}"} for name in spec.types},
         "bindings": {"kafka": binding},
-        **({"parameters": {spec.one_per: parameters[spec.one_per]}} if spec.one_per else {}),
     }
+    if spec.one_per:
+        channel["parameters"] = {spec.one_per: parameters[spec.one_per]}
+    return channel
 
 
 def _build_message(name: str) -> dict[str, Any]:

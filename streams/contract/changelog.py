@@ -1,7 +1,13 @@
-"""Names of the changelog topics in which the engines keep their state, so that `up` can create and protect them first.
+"""Compute the names of the changelog topics, in which the engines keep their state.
 
-Quix Streams builds the name from the group, the sorted inputs and the store. So an additional input starts with empty
-state. A test compares these names with those of Quix.
+`sluicegate up` needs the names to create and protect these topics before an engine starts. Quix Streams builds a name
+from the consumer group, the sorted inputs and the store:
+
+    >>> build_changelog_name("default", APPLICATIONS["desk"])
+    'changelog__desk--approval.requests--approval.verdicts--timer.fired.desk--default'
+
+An application that gets an additional input therefore starts with empty state. A test compares these names with the
+names that Quix builds.
 """
 
 from __future__ import annotations
@@ -13,7 +19,7 @@ from sluicegate.streams.contract.topics import APPLICATIONS, MESSAGE_BYTES_MAX, 
 STORE: Final = "default"
 """Quix's name for the store of a frame."""
 TIMERS_CHANGELOG: Final = "timers-changelog"
-"""The Faust table of the timer service; logical name."""
+"""The logical name of the changelog behind the timer service's Faust table."""
 
 
 def build_changelog_name(tenant: str, application: Application) -> str:
@@ -28,7 +34,7 @@ def build_changelog_prefix(tenant: str, name: str) -> str:
 
 
 def build_changelog_config() -> dict[str, str]:
-    """Topic settings of changelogs, the only compacted topics: the log can rebuild what they hold."""
+    """Return the Kafka settings of a changelog. Only changelogs are compacted, because the log can rebuild them."""
     return {
         "cleanup.policy": "compact",
         "max.message.bytes": str(MESSAGE_BYTES_MAX),

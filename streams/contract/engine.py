@@ -1,4 +1,14 @@
-"""The interface between a step and its engine: one record in, records out, a small keyed store.
+"""The interface between a step and the engine that runs it.
+
+A step is a pure function. The engine calls it with one input record, a small store with the state of that record's key,
+and the control state. The step returns the records to write. In outline:
+
+    def step(store, record, control):
+        count = int(store.get("count") or 0) + 1
+        store.set("count", b"%d" % count)
+        return [OutputRecord("job.decisions", record.key, b"...")]
+
+The engine commits the outputs, the state and the input's offset together or not at all.
 
 There are two engines: `sluicegate.streams.engines.quix` (Kafka, exactly once) and `sluicegate.streams.engines.memory`
 (tests, simulation, offline commands). The same conformance tests run on both.
@@ -18,12 +28,13 @@ from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, get_topic_spec
 Headers = tuple[tuple[str, bytes], ...]
 
 TRANSACTION_TIMEOUT_MS: Final = 10_000
-"""Kafka aborts a transaction that is open for longer. Readers wait for that if its writer's host is lost.
+"""Kafka aborts a transaction that is open for longer than this.
 
-So the timeout is not raised for failovers: a transaction that a failover delays is retried.
+If a writer's host is lost, readers are blocked until that abort. The timeout is therefore not raised to cover a broker
+failover. A transaction that a failover delays is retried instead.
 """
 DEFER_SEC_MAX: Final = 0.25
-"""How long an engine keeps records that nobody waits for. A transaction costs Kafka the same, however small it is."""
+"""How long an engine may delay records that nobody waits for. Even a tiny transaction has a fixed cost in Kafka."""
 OUTAGE_SEC_MAX: Final = 25.0
 """How long a process waits while Kafka is unavailable. Kafka needs about 10 s to replace a broker that died."""
 ABORTING_SEC_MAX: Final = 60.0
@@ -77,7 +88,7 @@ class OutputRecord(msgspec.Struct, frozen=True):
     value: bytes
     headers: Headers = ()
     can_defer: bool = False
-    """Whether nobody waits for it, so that it may go with the next transaction, at most `DEFER_SEC_MAX` later."""
+    """True if nobody waits for the record. It may then join the next transaction, at most `DEFER_SEC_MAX` later."""
 
 
 class Store(Protocol):
@@ -98,9 +109,9 @@ class ControlSource(Protocol[C_co]):
     """Provides the control state for decisions."""
 
     def current(self) -> C_co:
-        """The current state of `control.commands`; waits until it is confirmed.
+        """Return the current state of `control.commands`, after waiting until it is confirmed to be up to date.
 
-        Raises StaleControl when it cannot be confirmed in time: the process then ends.
+        Raises StaleControl if the state cannot be confirmed in time. The process then exits.
         """
         ...
 
@@ -108,9 +119,9 @@ class ControlSource(Protocol[C_co]):
 class EngineStatus(msgspec.Struct, frozen=True):
     """The state of an engine for health checks and metrics, at most a second old.
 
-    ``lag_records`` counts per ``topic/partition`` (logical name) to the log's end; the marker that closes a
-    writer's last transaction counts as one record, so an idle partition may show 1. ``committed_at_ms`` is wall
-    time, 0 before the first commit.
+    ``lag_records`` has the number of unread records for each ``topic/partition`` (logical name). The marker that closes
+    a writer's last transaction counts as one record, so an idle partition may show 1. ``committed_at_ms`` is the wall
+    time of the last commit, or 0 before the first.
     """
 
     ready: bool = False
@@ -119,11 +130,14 @@ class EngineStatus(msgspec.Struct, frozen=True):
     committed_at_ms: int = 0
     lag_records: dict[str, int] = {}
     held_partitions: int = 0
-    """Partitions whose next record waits for a key."""
+    """The number of partitions whose next record waits for an encryption key."""
 
 
 Step = Callable[[Store, Record, C], Sequence[OutputRecord]]
-"""A step: pure, total, keyed by ``record.key``. An exception ends the process before anything is committed."""
+"""A pure function that must handle every record. The store holds the state of ``record.key``.
+
+If a step raises an exception, the process exits before anything is committed.
+"""
 
 
 def measure_output(output: OutputRecord) -> int:
@@ -136,7 +150,11 @@ def measure_output(output: OutputRecord) -> int:
 
 def check_output_size(output: OutputRecord) -> None:
     """Raises RecordTooLarge for an output that Kafka would refuse later."""
-    if (size := measure_output(output)) > RECORD_BYTES_MAX and size > (limit := _get_size_limit(output.topic)):
+    size = measure_output(output)
+    if size <= RECORD_BYTES_MAX:
+        return
+    limit = _get_size_limit(output.topic)  # the topic of dead letters takes larger records
+    if size > limit:
         raise RecordTooLarge(
             f"an output to `{output.topic}` has {size} bytes, more than {limit}; the step must write it elsewhere"
         )

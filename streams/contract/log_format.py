@@ -1,7 +1,8 @@
-"""Identifies the format of a log, so that no version works on a log that it would misread.
+"""Identify the format of a log, so that no version of Sluicegate works on a log that it would misread.
 
-A stamp, `FORMAT VERSION`, is stored in two places that no agent can write: in a file beside the data of the embedded
-Kafka, and in a header of the tenant's first policy snapshot. A log without a stamp is from 0.2.0 or earlier.
+A stamp has the form `FORMAT VERSION`, such as `0.3 0.3.0`. It is stored in two places that no agent can write: in a
+file beside the data of the embedded Kafka, and in a header of the tenant's first policy snapshot. A log without a stamp
+is from 0.2.0 or earlier.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.engine import Record
 
 LOG_FORMAT: Final = "0.3"
-"""Later versions only add to it; see `schemas/versions.py`."""
+"""The format that this version reads and writes. Later versions only add to it; see `schemas/versions.py`."""
 FORMAT_HEADER: Final = "sluicegate-format"
 FORMAT_FILE: Final = "log-format"
 _STAMP: Final = re.compile(rb"([\w.]{1,40}) ([\w.+]{1,40})\s*")

@@ -1,4 +1,8 @@
-"""Safe folder paths for native libraries that parse a path as a URL or template, or that require UTF-8."""
+"""Give native libraries a folder path that they cannot misread.
+
+Some libraries parse a path as a URL or a template, or require UTF-8. A run folder such as `/home/ann/50% off#2` is
+therefore passed to them under an alias, such as `/proc/self/fd/7`.
+"""
 
 from __future__ import annotations
 
@@ -20,9 +24,10 @@ def is_plain_path(path: Path) -> bool:
 
 
 def make_plain_path(folder: Path) -> Path:
-    """Return the folder if `is_plain_path`.
+    """Return a path to the folder that has no special characters.
 
-    Otherwise create it and return an alias in `/proc`, valid in this process.
+    If the folder's own path is not plain, create the folder and return an alias that is valid while this process runs.
+    The alias is in `/proc`, or a symbolic link in `/tmp` on a system without `/proc`.
     """
     return folder if is_plain_path(folder) else _open_alias(folder.resolve())
 

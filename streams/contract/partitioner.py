@@ -1,4 +1,8 @@
-"""Which partition a key belongs to: murmur2, byte for byte as Java's client and librdkafka's `murmur2_random`."""
+"""Compute which partition a key belongs to.
+
+Every writer must choose the same partition for a key, because Kafka keeps records in order only within a partition. The
+hash is murmur2, exactly as in Java's Kafka client and in librdkafka's `murmur2_random`.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,11 @@
-"""Schema registries: the schemas of this package (default), or a Confluent-compatible server.
+"""Map the schema id at the start of each record to one of our Avro schemas.
 
-Either is only a table of the ids of our own schemas. Agents choose the ids in their records, so no id is ever looked up
-and no schema of a server is ever parsed: what a record means does not depend on what else a server holds or answers.
+By default, `FileRegistry` computes the ids from the schemas in this package. If the setting `registry_url` names a
+Confluent-compatible server, `ServerRegistry` uses the ids that the server assigns.
+
+Both are only tables of our own schemas. An agent can put any id into its records, so an unknown id is never looked up
+at the server, and no schema from the server is ever parsed. The meaning of a record therefore does not depend on what
+else the server holds or answers.
 """
 
 from __future__ import annotations
@@ -29,7 +33,7 @@ _ID_MAX: Final = 2**32 - 1
 
 
 def has_own_id(value: bytes) -> bool:
-    """Whether a record's value begins with an id of `FileRegistry`, and so was written without a server."""
+    """Return whether a record's value begins with an id of `FileRegistry`, so it was written without a server."""
     try:
         get_registry("").get_version(read_schema_id(value))
     except Undecodable:
@@ -38,14 +42,17 @@ def has_own_id(value: bytes) -> bool:
 
 
 def _to_text(schema: dict[str, Any]) -> str:
-    """Apicurio before 2.4 takes a default that begins with a brace for an object, unless the brace is escaped."""
+    """Return a schema as JSON text for a registry server.
+
+    Apicurio before 2.4 mistakes a default that begins with a brace for an object, unless the brace is escaped.
+    """
     return json.dumps(schema).replace('"default": "{', '"default": "\\u007b')
 
 
 class FileRegistry:
-    """The schemas of this package; their ids are computed from their content.
+    """The schemas of this package, with ids that are computed from their content.
 
-    ``aliases`` maps the ids that a server gave them to these ids, to read a copy of a log without that server.
+    ``aliases`` maps a server's ids to the computed ids. With aliases, a copy of a log can be read without the server.
     """
 
     def __init__(self, aliases: Mapping[int, int] | None = None) -> None:
@@ -102,9 +109,8 @@ class ServerRegistry:
             return self._versions
 
     def _register_all(self) -> dict[int, SchemaVersion]:
-        from confluent_kafka.schema_registry import (
-            SchemaRegistryClient,
-        )  # slow to import, and most setups have no server
+        # Imported here, because the import is slow and most setups have no server.
+        from confluent_kafka.schema_registry import SchemaRegistryClient
 
         own = {version.id: version for version in list_all_versions()}
         try:

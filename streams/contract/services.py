@@ -1,4 +1,7 @@
-"""The table of services: what `sluicegate run NAME` starts, which secrets it holds, and its port."""
+"""The table of services: what `sluicegate run NAME` starts, which secrets it holds, and its port.
+
+`sluicegate up` starts these services, too, and runs some of them together in one process (`SHARED_PROCESSES`).
+"""
 
 from __future__ import annotations
 
@@ -6,8 +9,14 @@ from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
 Secret = Literal["agent_master", "epoch_keys", "names_key", "payload_keys", "signing_key"]
-"""Their purposes, in order: verify agents' signatures, draw samples, decrypt the names in logins, encrypt and decrypt
-payloads, sign the events that let a job run."""
+"""A secret that a service may hold.
+
+- `agent_master` verifies agents' signatures.
+- `epoch_keys` draw the samples for audits.
+- `names_key` decrypts the names in logins.
+- `payload_keys` encrypt and decrypt payloads.
+- `signing_key` signs the events that let a job run.
+"""
 
 
 class Service(NamedTuple):
@@ -49,7 +58,7 @@ SERVICES: Final = {
 
 
 SHARED_PROCESSES: Final = {"keys": ("oversight", "projector"), "desk": ("workflows", "timers", "web")}
-"""Under `sluicegate up`: the services that run as threads in the process of another one. All have little to do."""
+"""Under `sluicegate up`, the services that run as threads in another service's process. All have little to do."""
 STARTED_LATER: Final = ("desk", "workflows", "timers", "projector", "web", "notify")
 """An allowed job can run without these. `sluicegate up` starts their processes when the others are ready."""
 

@@ -1,4 +1,9 @@
-"""The settings that a decision depends on."""
+"""The subset of the settings that can change a step's decision.
+
+These values are written to the log with each activation of a policy, and steps read them from the control state. A
+replay by `sluicegate verify` therefore uses the same values as the original run. `streams/settings.py` describes the
+values that users can configure.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,18 @@
-"""The topic table: for each Kafka topic its key, writers, readers, events and retention.
+"""The topic table: for each Kafka topic, its key, writers, readers, events and retention.
 
-Topics, access rules and ClickHouse tables are created from this table. The name of a tenant is a prefix
-(``acme.job.intents``); the tenant ``default`` has none.
+Topics, access rules and ClickHouse tables are created from this table. Kafka lets only the listed writers write to a
+topic, so the topic of a record shows which roles can have written it:
+
+    >>> sorted(get_topic_spec("job.decisions").writers)
+    ['gate']
+    >>> is_allowed_on_topic("Decision", "job.intents")
+    False
+
+The code refers to a topic by its *logical name*. The *Kafka name* also has the tenant as a prefix, except in the tenant
+`default`:
+
+    >>> to_kafka_name("acme", "job.intents"), to_kafka_name("default", "job.intents")
+    ('acme.job.intents', 'job.intents')
 """
 
 from __future__ import annotations
@@ -51,7 +62,7 @@ WORKFLOW_REPLIES: Final = "workflow.replies"
 RUNS: Final = "workflow.runs"
 TIMER_REQUESTS: Final = "timer.requests"
 TIMER_FIRED_PREFIX: Final = "timer.fired."
-"""Followed by a processor, the topic of the timers that it has asked for."""
+"""This prefix plus a processor's name is the topic on which that processor's timers fire."""
 GATE_TIMERS: Final = TIMER_FIRED_PREFIX + "gate"
 OUTPUTS_TIMERS: Final = TIMER_FIRED_PREFIX + "outputs"
 DESK_TIMERS: Final = TIMER_FIRED_PREFIX + "desk"
@@ -63,7 +74,7 @@ KEY_ISSUES: Final = "key.issues"
 DEAD_LETTERS: Final = "dead.letters"
 TREE: Final = "log.tree"
 GRANTS_PREFIX: Final = "job.grants."
-"""Followed by a pool, the topic of its grants. The gate signs them, because workers check its signature."""
+"""This prefix plus a pool's name is the topic of that pool's grants. The gate signs grants, and workers check that."""
 
 DEFAULT_TENANT: Final = "default"
 DEFAULT_POOL: Final = "default"
@@ -86,11 +97,17 @@ The key service is not listed, because that would change the Kafka settings of i
 
 @dataclass(frozen=True, slots=True)
 class TopicSpec:
-    """One row of the table.
+    """One row of the topic table.
 
-    ``key`` describes the record key, for people. ``single_partition`` topics have one partition, all others as many as
-    the setting `partitions`. ``one_per`` is ``pool`` or ``owner`` if there is one topic for each, ``name.<pool>``.
-    ``types`` are the allowed event classes.
+    Attributes:
+        name: The logical name.
+        key: What the record key is, as a description for people.
+        writers: The roles that may write to the topic.
+        readers: The roles that may read the topic.
+        retention_ms: How long Kafka keeps a record, or `FOREVER`.
+        types: The event classes that belong on the topic.
+        single_partition: Whether the topic has one partition. Otherwise the setting `partitions` applies.
+        one_per: `pool` or `owner` if the row stands for one topic per pool or timer owner, as `job.grants.default`.
     """
 
     name: str
@@ -137,6 +154,7 @@ def _define_topic(
     single_partition: bool = False,
     one_per: Literal["", "pool", "owner"] = "",
 ) -> TopicSpec:
+    """Build a row from names that are separated by spaces. The projector and auditors may read every topic."""
     common_readers = "projector auditor"
     return TopicSpec(
         name,
@@ -339,7 +357,7 @@ def is_allowed_on_topic(kind: str, topic: str) -> bool:
 
 
 def list_topic_names(pools: tuple[str, ...] = (DEFAULT_POOL,)) -> list[str]:
-    """All logical topic names, with those for each of these pools and each timer owner."""
+    """Return all logical topic names. A row with ``one_per`` gives one name for each pool or each timer owner."""
     topic_names: list[str] = []
     for spec in TOPICS:
         suffixes = {"pool": pools, "owner": TIMER_OWNERS, "": ()}[spec.one_per]
