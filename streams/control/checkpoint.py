@@ -1,14 +1,17 @@
-"""A local checkpoint of the control state, so that a start reads only the records that are new.
+"""Save the control state in a local checkpoint, so that a restart reads only the records that are new.
 
-The checkpoint is a cache: without it, the same state is folded from the beginning. It is used only if
+The checkpoint is a cache. Without it, the same state is folded from the beginning of the topics. A checkpoint is used
+only if all of these hold:
 
-- its HMAC is right. The key comes from this host's Kafka password and enrolment key, so the right to write the run
-  folder is not enough to forge a pause or a policy;
-- it was made from the same inputs, which the HMAC covers too: version, tenant, trusted keys and topics;
-- Kafka still has the last record that it read of each topic. So it is not used for another log or an older backup;
-- the policies that did not compile still do not. The cause may have been this host, such as a missing package.
+- Its HMAC is right. The HMAC key comes from this host's Kafka password and enrolment key, so the right to write the run
+  folder is not enough to forge a pause or a policy.
+- It was made from the same inputs: version, tenant, trusted keys and topics. The HMAC covers these, too.
+- Kafka still has the last record that the checkpoint applied from each topic. This rules out another log, and a log
+  that was restored from an older backup.
+- The policies that did not compile then still do not compile. The cause may have been a problem of this host, such as a
+  missing package.
 
-Restoring an old checkpoint does no harm, because everything after it is read again.
+Restoring an old checkpoint does no harm, because all later records are read again.
 """
 
 from __future__ import annotations
@@ -89,9 +92,11 @@ class CheckpointedFold:
         self._settings, self._user, self._codec, self._history = settings, user, codec, history
         self.topics = (SNAPSHOTS, COMMANDS, LOGINS) if logins else (SNAPSHOTS, COMMANDS)
         """The topics in dependency order: a record may refer to records of earlier topics."""
-        operators, services = load_trusted_operators(settings), load_trusted_services(settings) if logins else {}
+        operators = load_trusted_operators(settings)
+        services = load_trusted_services(settings) if logins else {}
         desks = {key_id: key for key_id, key in services.items() if key_id.startswith("desk/")}
-        self._get_terms, self._unusable = get_terms, set[tuple[str, str]]()
+        self._get_terms = get_terms
+        self._unusable: set[tuple[str, str]] = set()
         read_terms = None if get_terms is None else self._read_terms
         fold = ControlFold(codec, settings.tenant, operators, read_terms, desks, self.load_snapshot)
         self.fold = fold if history is None else with_listener(fold, codec, history.accept)
@@ -100,6 +105,7 @@ class CheckpointedFold:
         self.path = settings.run_dir / FOLDER / f"{settings.tenant}.{name}.checkpoint"
         trusted = {key_id: key.public for key_id, key in {**operators, **desks}.items()}
         # Builds between two releases have the same version, but may differ in the fields of the state.
+        # The schema includes the docstrings of the state's classes, so editing one invalidates existing checkpoints.
         inputs = (get_format_stamp(), msgspec.json.schema(_Checkpoint), self.path.name, settings.registry_url, trusted)
         own_key = b"" if settings.enrolment is None else settings.enrolment.files.get(MEMBER_KEY, b"")
         self._key = hmac.digest(
@@ -109,7 +115,10 @@ class CheckpointedFold:
         )
 
     def load(self) -> tuple[ControlState, dict[str, Record]]:
-        """The saved state and the last record of each topic in it; the empty state if no checkpoint can be used."""
+        """Return the saved state and the last record that it applied from each topic.
+
+        If no checkpoint can be used, return the empty state and no records.
+        """
         try:
             content = read_private(self.path, "the control log is read from its beginning")
             mac, body = content[:_MAC_BYTES], content[_MAC_BYTES:]
@@ -154,7 +163,10 @@ class CheckpointedFold:
         return state
 
     def read_current(self) -> ControlState:
-        """The state now, for a command that reads it once. Raises Unavailable if the log cannot be read to its end."""
+        """Return the current state, for a command that needs it only once.
+
+        Raises Unavailable if the log cannot be read to its end.
+        """
         state, last = self.load()
         start_offsets = {(topic, 0): last[topic].offset + 1 if topic in last else 0 for topic in self.topics}
         with closing(Tail(self._settings, self._user, (), start=start_offsets, once=True)) as tail:
@@ -184,13 +196,14 @@ class CheckpointedFold:
         return entry.with_documents(documents)
 
     def _read_terms(self, snapshot: Snapshot) -> SnapshotTerms | None:
+        """Call ``get_terms``, and remember an unusable snapshot so that `load` can try it again."""
         terms = None if self._get_terms is None else self._get_terms(snapshot)
         if terms is None:
             self._unusable.add((snapshot.digest, snapshot.name))
         return terms
 
     def _read_at(self, offsets: Mapping[str, int]) -> dict[str, Record]:
-        """The record at an offset of each topic; none if the topic does not have that offset."""
+        """Read one record from each topic, at the given offset. A topic that lacks the offset is left out."""
         with closing(Tail(self._settings, self._user, (), start={}, once=True)) as tail:
             start_offsets = {
                 (topic, 0): offset

@@ -1,11 +1,16 @@
-"""Asks Kafka where the control topics end, and whether the broker that says so still leads them.
+"""Ask Kafka where the control topics end, and check that the broker that answers is still their leader.
 
-A leader that is cut off from the other brokers does not learn that it was replaced. It goes on answering that a topic
-has nothing new. So another broker is asked at the same time, and the answer does not count if that names another
-leader.
+A leader that is cut off from the other brokers does not learn that it was replaced. It keeps answering that a topic has
+nothing new, so a gate that believed it would miss a pause. A second broker is therefore asked at the same time who the
+leader is:
 
-That broker may be restarting, and a login at the next one takes seconds on a busy cluster. So for `SILENCE_SEC_MAX`
-work goes on without its answer. To hide a pause for that long, a leader must be cut off while no other broker answers.
+    broker 1 says: `control.commands` ends at offset 40
+    broker 2 says: the leader is broker 1     the end offset counts
+    broker 2 says: the leader is broker 3     the end offset does not count
+
+The second broker may be restarting, and logging in at another broker takes seconds on a busy cluster. Work therefore
+continues without a second answer for up to `SILENCE_SEC_MAX`. A pause can stay hidden for that long only if the leader
+is cut off while no other broker answers.
 """
 
 from __future__ import annotations
@@ -29,7 +34,7 @@ CONFIRM_SEC_MAX: Final = 1.0
 DISAGREEMENT_SEC_MAX: Final = 2.0
 SILENCE_SEC_MAX: Final = 10.0
 RECOUNT_SEC: Final = 60.0
-"""For how long a topic with one replica is believed to have no more. Nobody can replace its leader."""
+"""How often to check whether a topic still has only one replica. Such a topic's leader cannot be replaced."""
 UNKNOWN_BROKER: Final = -1
 """The source of a new client's first answer, which comes from any address of `bootstrap`."""
 OTHER_CLIENTS_MAX: Final = 3
@@ -48,41 +53,45 @@ class Leadership(NamedTuple):
 
 
 class LeaderTrust:
-    """Decides whether a leader is believed, from what brokers have said. Pure; times are seconds of one clock."""
+    """Decides from the brokers' answers whether to believe a leader. Pure; all times are seconds on the same clock."""
 
     def __init__(self) -> None:
         self.leader: int | None = None
-        """Whom our client asks."""
+        """The id of the broker that our client takes for the leader, and asks for end offsets."""
         self.is_answered = True
-        """Whether the last question reached another broker than the leader. If so, the next answer is waited for."""
+        """Whether the last answer confirmed or contradicted the leader. If so, the next answer is waited for."""
         self.disagreeing_since = math.inf
         self._former_leader: int | None = None
         self._trusted_until = -math.inf
 
     def note_own(self, leader: int, now: float) -> None:
-        """Note whom our client asks now. If that is another leader, it was just elected.
+        """Record which broker our client takes for the leader. If the leader has changed, the new one was just elected.
 
-        librdkafka keeps the leader with the highest epoch (KIP-320), so it does not go back to one that was replaced.
+        librdkafka keeps the leader with the highest epoch (KIP-320), so it never goes back to a replaced leader.
         """
         if self.leader not in (None, leader):
             self._former_leader, self._trusted_until = self.leader, now + SILENCE_SEC_MAX
         self.leader = leader
 
     def note_other(self, answer: Leadership | None, asked_at: float) -> None:
-        """Note the answer to a question to another broker; None if there was none."""
+        """Record what another broker said about the leader. ``answer`` is None if the broker did not answer."""
         if answer is not None and answer.leader != self.leader:
-            self.is_answered, self.disagreeing_since = True, min(self.disagreeing_since, asked_at)
+            self.is_answered = True
+            self.disagreeing_since = min(self.disagreeing_since, asked_at)
             if answer.leader != self._former_leader:  # else that broker only lags behind
                 self._trusted_until = -math.inf
             return
-        if answer is not None:
-            self.disagreeing_since = math.inf
+        if answer is None:
+            self.is_answered = False
+            return
+        self.disagreeing_since = math.inf
+        is_from_other_broker = answer.source not in (answer.leader, UNKNOWN_BROKER)
         # Only a replica that is in sync can take over, and a leader cannot shorten that list without the others.
-        self.is_answered = answer is not None and (
-            answer.source not in (answer.leader, UNKNOWN_BROKER) or answer.in_sync == [answer.leader]
-        )
+        is_irreplaceable = answer.in_sync == [answer.leader]
+        self.is_answered = is_from_other_broker or is_irreplaceable
         if self.is_answered:
-            self._former_leader, self._trusted_until = None, asked_at + SILENCE_SEC_MAX
+            self._former_leader = None
+            self._trusted_until = asked_at + SILENCE_SEC_MAX
 
     def is_trusted(self, now: float) -> bool:
         """Whether the leader's answer counts."""
@@ -90,19 +99,20 @@ class LeaderTrust:
 
 
 class _OtherBrokers:
-    """Clients that never ask a leader for anything, so each stays with the broker that it has chosen.
+    """A small pool of clients for asking a broker other than the leader.
 
-    A client cannot be told which broker to ask, but a new one chooses by chance. One that has chosen the leader is kept
-    for when the leader moves: logins are what a restarted broker is slowest at.
+    A client cannot be told which broker to ask, but a new client picks one at random. These clients never send a
+    request that must go to a leader, so each stays with its broker. A client that has picked the leader is kept for the
+    time when the leader moves, because a restarted broker is especially slow to accept new logins.
     """
 
     def __init__(self, config: Mapping[str, Any]) -> None:
         self._config = config
         self._sources: dict[Consumer, int] = {}
-        """Who answered each client last."""
+        """For each client, the id of the broker that answered it last."""
 
     def ask(self, topic: str, leader: int | None) -> Leadership | None:
-        """Ask who leads a topic, if possible not ``leader``; None without an answer."""
+        """Ask who leads a topic, preferring a broker other than ``leader``. Return None if there is no answer."""
         client = next((one for one, source in self._sources.items() if source != leader), None)
         if client is None:
             if len(self._sources) >= OTHER_CLIENTS_MAX:
@@ -127,21 +137,28 @@ class _OtherBrokers:
 
 
 class EndOffsets:
-    """Has connections of its own: on one that fetches, each query would wait for the fetch. For one thread at a time.
+    """Fetches the end offsets of topics with one partition. For one thread at a time.
 
-    ``config`` are the settings of a consumer. ``guarded`` is the topic whose leader must be confirmed. Topics have
-    their Kafka names.
+    It has its own connections, because on a connection that also fetches records, each query would wait for the fetch.
+    ``config`` holds the settings of a consumer. ``guarded`` is the topic whose leader must be confirmed. All topics are
+    given by their Kafka names.
     """
 
     def __init__(self, config: Mapping[str, Any], guarded: str) -> None:
-        self._config, self._guarded = {**config, "socket.max.fails": SILENT_ANSWERS_MAX}, guarded
-        self._client, self._trust = Consumer(self._config, logger=LOGGER), LeaderTrust()
-        self._others, self._thread = _OtherBrokers(self._config), ThreadPoolExecutor(1, "control-leader")
+        self._config = {**config, "socket.max.fails": SILENT_ANSWERS_MAX}
+        self._guarded = guarded
+        self._client = Consumer(self._config, logger=LOGGER)
+        self._trust = LeaderTrust()
+        self._others = _OtherBrokers(self._config)
+        self._thread = ThreadPoolExecutor(1, "control-leader")
         self._question: tuple[Future[Leadership | None], float] | None = None
         """The open question to another broker, and when it was asked."""
-        self._knows_leader, self._recount_at = False, 0.0
-        self._named_address, self._moved_at = "", math.inf
-        """Where another broker last said that the leader is; when `_client` began there, until that is confirmed."""
+        self._knows_leader = False
+        self._recount_at = 0.0
+        self._named_address = ""
+        """The leader's address, according to the last answer of another broker."""
+        self._moved_at = math.inf
+        """When `_client` was pointed at that address; infinite if it was not, or once the leader is confirmed."""
 
     def fetch(self, topics: Sequence[str]) -> dict[str, int]:
         """Return the committed ends of topics; empty if they are not known now. Raises LoginRefused."""
@@ -162,12 +179,17 @@ class EndOffsets:
                 refresh_leaders(self._client, topic)
             self._client.poll(0)  # its log lines pile up otherwise
             return {}
-        if (is_guarded and not self._confirm_leader()) or any(end.error is not None or end.offset < 0 for end in ends):
+        if is_guarded and not self._confirm_leader():
+            return {}
+        if any(end.error is not None or end.offset < 0 for end in ends):
             return {}
         return {end.topic: end.offset for end in ends}
 
     def _ask_another_broker(self) -> bool:
-        """Begin to ask who leads; False if nobody can replace the leader. Raises KafkaException."""
+        """Start asking another broker who the leader is, in the background. Raises KafkaException.
+
+        Return False, without asking, if the topic has only one replica.
+        """
         if time.monotonic() < self._recount_at:
             return False
         self._take_answer(wait=False)
@@ -183,13 +205,21 @@ class EndOffsets:
         return True
 
     def _take_answer(self, *, wait: bool) -> None:
-        if self._question is not None and (wait or self._question[0].done()):
-            (question, asked_at), self._question = self._question, None
-            answer = question.result()
-            self._named_address = self._named_address if answer is None else answer.leader_address
-            self._trust.note_other(answer, asked_at)
-            self._moved_at = math.inf if self._trust.is_trusted(asked_at) else self._moved_at
-            self._knows_leader &= self._trust.disagreeing_since == math.inf
+        """Process the answer to the open question. Without ``wait``, do nothing if it has not arrived yet."""
+        if self._question is None:
+            return
+        question, asked_at = self._question
+        if not wait and not question.done():
+            return
+        self._question = None
+        answer = question.result()
+        if answer is not None:
+            self._named_address = answer.leader_address
+        self._trust.note_other(answer, asked_at)
+        if self._trust.is_trusted(asked_at):
+            self._moved_at = math.inf
+        if self._trust.disagreeing_since != math.inf:
+            self._knows_leader = False
 
     def _confirm_leader(self) -> bool:
         trust = self._trust
@@ -201,7 +231,10 @@ class EndOffsets:
         return self._trust.is_trusted(time.monotonic())
 
     def _replace_client(self) -> None:
-        """Begin at the leader that the other broker names, which is usually right. If that did not help, begin anew."""
+        """Replace the client with one that first connects to the leader that the other broker named.
+
+        That broker is usually right. If this was tried already, start again from the configured addresses.
+        """
         if self._moved_at == math.inf and self._named_address:
             config, self._moved_at = self._config | {"bootstrap.servers": self._named_address}, time.monotonic()
         else:

@@ -1,7 +1,14 @@
-"""Periods ("epochs") of sampled audits. Each has a secret key that is published when the period is over. Pure.
+"""Keep track of the periods ("epochs") in which jobs are sampled for audits. Pure.
 
-A hash of the key is published at the start. So nobody can predict which jobs are drawn, and everybody can check the
-draws afterwards. The gate and oversight derive all keys from one master key; one key reveals nothing about the others.
+Each epoch has a secret key that decides which jobs are drawn. The key's hash, its *commitment*, is published when the
+epoch begins, and the key itself after the epoch is over. So nobody can predict the draws, and everybody can check them
+afterwards:
+
+    epoch 7, commitment=SHA-256 of key 7    epoch 7 begins
+    epoch 8, commitment=SHA-256 of key 8    epoch 7 ends
+    reveal 7, revealed=key 7                accepted after `REVEAL_AFTER_MS`, if the hash matches
+
+The gate and oversight derive all keys from one master key. One key reveals nothing about the others.
 """
 
 from __future__ import annotations
@@ -25,7 +32,7 @@ UNREVEALED_MAX: Final = 100
 The limit is per signer. Otherwise a stolen key could keep its last epoch in force after its revocation.
 """
 ABANDONED_AFTER_MS: Final = 30 * DAY_MS
-"""At that limit, an epoch that ended this long ago is evicted: nobody has its key any more."""
+"""At that limit, the signer's oldest epoch is dropped if it ended this long ago, because its key counts as lost."""
 REVEAL_AFTER_MS: Final = 30_000
 """How long after its end the key of an epoch stays secret, because a slow gate may still use it."""
 _COMMITMENT: Final = r"[0-9a-f]{64}"
@@ -55,7 +62,8 @@ def compute_commitment(key: bytes) -> str:
 
 def parse_revealed_key(event: Command) -> bytes | None:
     """Return the key that a command reveals; None if it is malformed."""
-    return bytes.fromhex(event.revealed) if re.fullmatch(_COMMITMENT, event.revealed or "") and event.revealed else None
+    revealed = event.revealed or ""
+    return bytes.fromhex(revealed) if re.fullmatch(_COMMITMENT, revealed) else None
 
 
 def apply_epoch_command(epochs: tuple[Epoch, ...], event: Command, signer: str, at_ms: int) -> tuple[Epoch, ...] | str:
@@ -64,7 +72,8 @@ def apply_epoch_command(epochs: tuple[Epoch, ...], event: Command, signer: str, 
 
 
 def _begin_epoch(epochs: tuple[Epoch, ...], event: Command, signer: str, at_ms: int) -> tuple[Epoch, ...] | str:
-    if event.epoch != (epochs[-1].number + 1 if epochs else 1):
+    next_number = epochs[-1].number + 1 if epochs else 1
+    if event.epoch != next_number:
         return "bad_epoch"
     commitment, scale = event.commitment or "", event.scale or ""
     if not re.fullmatch(_COMMITMENT, commitment) or not re.fullmatch(_SCALE, scale):

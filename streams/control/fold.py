@@ -1,12 +1,18 @@
-"""Computes the control state from `control.commands` and `policy.snapshots`. Pure.
+"""Compute the control state by applying the records of `control.commands` and `policy.snapshots` in order. Pure.
 
-Every process reads the same records in the same order and gets the same state. A command counts if an operator in the
-local file of trusted keys signed it (for emergency access and sign-offs: a person of the active policy), if it is not
-too old, and if its id is new. Otherwise it is refused, and every process says so in its acknowledgement. The same holds
-for policy snapshots and their digests. `web_commands.py` says what enrolled web UIs may write.
+Every process reads the same records in the same order, and so gets the same state. For example:
 
-Workers do not read policies, so they leave out ``get_terms``. They get the same pauses, stops, revocations and shortest
-lease, which do not depend on a policy, but know no active snapshot.
+    `pause agent:helper`, signed by an operator    accepted; `pauses` now has `agent:helper`
+    the same record again                          refused as `repeated`
+    `resume agent:helper`, signed by a stranger    refused as `unknown_key`
+
+A command counts only if it is signed by an operator from the local file of trusted keys, is not too old, and has a new
+id. Emergency access and sign-offs are signed by a person of the active policy instead. A refused command is reported in
+`last_result`, from which the gate writes its acknowledgement. Policy snapshots are checked in the same way, with their
+digests as ids. `web_commands.py` says what enrolled web UIs may write.
+
+Workers do not read policies, so they leave out ``get_terms`` and know no active snapshot. They still get the same
+pauses, stops, revocations and shortest lease, because these do not depend on a policy.
 """
 
 from __future__ import annotations
@@ -150,7 +156,8 @@ class ControlFold:
         return self._apply_record(_advance_time(state, record), record)
 
     def _build_command_keys(self, state: ControlState, record: Record) -> VerifierLookup:
-        # Commands and renewals are in one order, so their times do not matter.
+        """Return a lookup of the keys that may sign this command: those of operators and of oversight."""
+        # Renewals are in the same topic as commands, so the order of the records says which keys apply, not the time.
         operators = select_keys(self._operators, len(state.renewals_ms))
         return build_key_lookup(operators, state.members, record.timestamp_ms, "operator", "oversight")
 
@@ -158,7 +165,8 @@ class ControlFold:
         event = self._codec.decode_or_none(record.value)
         if not isinstance(event, SnapshotPublished):
             return msgspec.structs.replace(state, last_snapshot=FoldResult("", False, "malformed"))
-        # A former key counts, too: the topics have no common order, and only a command gives a snapshot an effect.
+        # A key from before a renewal counts, too, because snapshots and renewals are in topics with no common order.
+        # This is safe, because a snapshot has no effect until a command activates it.
         codes = [
             _check_signer(self._tenant, record, event.publisher, keys.get) for keys in list_keys_ever(self._operators)
         ]
@@ -193,7 +201,10 @@ class ControlFold:
         return self._apply_command(state, record, event)
 
     def _is_operator_signed(self, state: ControlState, record: Record) -> bool:
-        """Check that a record looks like an event and an operator signed it. Only such a record may halt a process."""
+        """Check that a record looks like an event and that an operator signed it.
+
+        An unreadable record stops a process only if this is true. Otherwise one forged record could stop all processes.
+        """
         by = dict(record.headers).get(KEY_ID, b"").decode(errors="replace")
         is_plausible = record.value.startswith(bytes([MAGIC])) and by.startswith("operator/")
         return is_plausible and _check_signer(self._tenant, record, by, self._build_command_keys(state, record)) is None
@@ -230,13 +241,19 @@ class ControlFold:
         self, state: ControlState, record: Record, event: MemberEnrolled | MemberRevoked
     ) -> ControlState:
         code = _check_signer(self._tenant, record, event.by, self._build_command_keys(state, record))
-        members = code or apply_member_event(state, event, record.timestamp_ms)
+        if code is not None:
+            return _refuse(state, event.command_id, code)
+        members = apply_member_event(state, event, record.timestamp_ms)
         if isinstance(members, str):
             return _refuse(state, event.command_id, members)
         return _accept(state, event.command_id, members=members)
 
     def _apply_renewal(self, state: ControlState, record: Record, event: KeysRenewed) -> ControlState:
-        """The local file says which keys are next, so a thief of the former ones cannot put in their own."""
+        """Switch to the tenant's next keys, and revoke all enrolled hosts.
+
+        The new operator key must match the local file of trusted keys. A thief of the former keys therefore cannot use
+        a renewal to install keys of their own.
+        """
         number = len(state.renewals_ms) + 1
         code = check_renewal_signer(self._tenant, record, event, select_keys(self._operators, number - 1).get)
         if code is not None or event.number != number:
@@ -264,6 +281,7 @@ class ControlFold:
         return msgspec.structs.replace(state, logins=with_login(state.logins, event, record.timestamp_ms))
 
     def _apply_token(self, state: ControlState, record: Record, event: TokenChanged) -> ControlState:
+        """Set or remove an agent's token for the agent API. An agent has at most one token."""
         kind, _, agent_id = event.scope.partition(":")
         tokens = {digest: agent for digest, agent in state.tokens.items() if agent != agent_id}
         expiries = {**state.token_expiries, agent_id: event.expires_at_ms}
@@ -275,7 +293,8 @@ class ControlFold:
             "token_used": event.token_sha256 in tokens,
         }
         code = _check_signer(self._tenant, record, event.by, self._build_command_keys(state, record))
-        code = code or next(filter(faults.get, faults), None)
+        if code is None:
+            code = next((name for name, applies in faults.items() if applies), None)
         if code is not None:
             return _refuse(state, event.command_id, code)
         return _accept(
@@ -290,13 +309,17 @@ class ControlFold:
     def _validate_command(
         self, state: ControlState, record: Record, event: Command, terms: SnapshotTerms | None
     ) -> str | None:
+        """Check a command's signature, id and scope. Return the refusal code, or None if the command passes."""
+
         def find_verifier(key_id: str) -> Verifier | None:
             person = None if terms is None else terms.persons.get(key_id)
             return self._build_command_keys(state, record)(key_id) if person is None else person.verifier
 
         web_keys = build_key_lookup({}, find_pausing_members(state), record.timestamp_ms, "web")
-        for_person = event.kind in PAUSE_COMMANDS and event.by.startswith("person/")
-        via_web = for_person and _check_signer(self._tenant, record, event.by, web_keys) is None
+        is_by_person = event.by.startswith("person/")
+        # A person can give pause commands only through an enrolled web UI, which signs in the person's name.
+        is_pause_by_person = event.kind in PAUSE_COMMANDS and is_by_person
+        via_web = is_pause_by_person and _check_signer(self._tenant, record, event.by, web_keys) is None
         code = None if via_web else _check_signer(self._tenant, record, event.by, find_verifier)
         if code is not None:
             return code
@@ -304,11 +327,15 @@ class ControlFold:
             return "repeated"
         if record.key != event.scope.encode():
             return "misrouted"
-        if (find_erase_scope_fault if event.kind == "erase" else find_scope_fault)(event.scope) is not None:
+        find_fault = find_erase_scope_fault if event.kind == "erase" else find_scope_fault
+        if find_fault(event.scope) is not None:
             return "bad_scope"
         if not can_issue_command(record, event):
             return "wrong_signer"
-        return None if via_web or event.by.startswith("person/") == (event.kind in PERSON_COMMANDS) else "wrong_signer"
+        needs_person = event.kind in PERSON_COMMANDS
+        if not via_web and is_by_person != needs_person:
+            return "wrong_signer"
+        return None
 
     def get_terms(self, snapshot: Snapshot) -> SnapshotTerms | None:
         """Return a snapshot's control rules; None if it is unusable or this process does not read policies."""
@@ -327,6 +354,11 @@ class ControlFold:
     def _activate(
         self, state: ControlState, record: Record, event: Command, active: SnapshotTerms | None
     ) -> ControlState:
+        """Activate a published policy, or store the activation as a proposal if people must sign it off first.
+
+        The shortest lease and the web UIs that may pause are updated even if the activation is then refused. Workers
+        cannot tell whether it is refused, and must reach the same values as all other processes.
+        """
         try:
             settings = from_json(event.settings, StepSettings)
         except msgspec.MsgspecError:
@@ -360,13 +392,13 @@ class ControlFold:
         return _accept(state, event.command_id, AWAITING_SIGN_OFF, proposed=proposal)
 
     def _sign_off(self, state: ControlState, event: Command, active: SnapshotTerms, person: Person) -> ControlState:
+        """Count one person's sign-off, and activate the proposed policy once enough people have signed."""
         proposed = state.proposed
         if proposed is None or (event.ref, event.policy_digest) != (proposed.command_id, proposed.snapshot.digest):
             return _refuse(state, event.command_id, "no_proposal")
         requester = select_keys(self._operators, len(state.renewals_ms)).get(proposed.by)
-        signed = {
-            key_id: active.persons[key_id] for key_id in proposed.signed
-        }  # the active policy stays active while it waits
+        # Every earlier signer is still in the active policy, because activating another policy drops the proposal.
+        signed = {key_id: active.persons[key_id] for key_id in proposed.signed}
         code = find_sign_off_fault(
             event,
             person,
@@ -408,9 +440,9 @@ def _advance_time(state: ControlState, record: Record) -> ControlState:
 
 
 def _has_valid_digest(event: SnapshotPublished) -> bool:
-    """Whether a published snapshot matches its digest and name, and its text is RFC 8785 JSON.
+    """Check that a published snapshot's documents match its digest and the digits in its name.
 
-    A wrong one is refused here, before it can replace the right one.
+    A snapshot with a false digest is refused, so that it cannot take the place of the real snapshot.
     """
     digest = hashlib.sha256(event.documents.encode()).hexdigest()
     version, _, digits = event.name.rpartition(":")
@@ -423,9 +455,10 @@ def is_duplicate_command(state: ControlState, event: Command | TokenChanged) -> 
 
 
 def _build_dedup_key(event: Command | TokenChanged) -> str:
-    """Return the deduplication key of a command id. Operators share one namespace; each person has their own.
+    """Return the key under which a command id is remembered.
 
-    Web UIs have their own, too: workers check their commands, but not those that people sign themselves.
+    Operators share one namespace, and each person has their own. Web UIs have a separate namespace, too, because
+    workers check the commands of web UIs but not the commands that people sign themselves.
     """
     if not event.by.startswith("person/"):
         return f"operator {event.command_id}"
@@ -434,11 +467,15 @@ def _build_dedup_key(event: Command | TokenChanged) -> str:
 
 
 def check_renewal_signer(tenant: str, record: Record, event: KeysRenewed, keys: VerifierLookup) -> str | None:
-    """Return the code of a refusal unless the root operator has signed a renewal in time, with one of ``keys``."""
-    return _check_signer(tenant, record, event.by, keys) or (None if event.by == ROOT_OPERATOR else "wrong_signer")
+    """Return a refusal code unless the root operator signed the renewal recently, with one of ``keys``."""
+    code = _check_signer(tenant, record, event.by, keys)
+    if code is not None:
+        return code
+    return None if event.by == ROOT_OPERATOR else "wrong_signer"
 
 
 def _check_signer(tenant: str, record: Record, by: str, keys: VerifierLookup) -> str | None:
+    """Return a refusal code unless the record has a valid, recent signature of the principal ``by``."""
     topic = to_kafka_name(tenant, record.topic)
     checked = verify_record(record.headers, topic, record.key, record.value, record.timestamp_ms, keys)
     if checked.code is not None:
@@ -494,7 +531,10 @@ def _apply_scoped_command(state: ControlState, record: Record, event: Command) -
 
 
 def _upgrade(state: ControlState, event: Command) -> ControlState:
-    """Raise the versions; neither ever falls. A build that lacks them accepts this too, and then stops."""
+    """Raise the logic and detector versions that the log requires. A command that would lower one is refused.
+
+    A build that lacks the new versions accepts the command too, and then stops (`ControlState.check_understood`).
+    """
     logic, detectors = event.logic_version or 0, event.detector_version or 0
     if logic < state.logic_version or detectors < state.detector_version_min:
         return _refuse(state, event.command_id, "older_version")

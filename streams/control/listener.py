@@ -1,4 +1,8 @@
-"""Notifies a process of each accepted command. The topic also holds forged, duplicate and refused ones."""
+"""Notify a process of each command that the control fold accepts.
+
+A process must not act on the records of `control.commands` directly, because the topic also holds forged, duplicate and
+refused commands.
+"""
 
 from __future__ import annotations
 
@@ -17,10 +21,10 @@ Listener = Callable[[Command, int, int], None]
 
 
 class CommandHistory(Protocol):
-    """Keeps accepted commands. A checkpoint includes it, because the commands before that are not read again."""
+    """Keeps accepted commands. It is part of the checkpoint, because a restart does not read earlier commands."""
 
     def accept(self, command: Command, offset: int, at_ms: int) -> None:
-        """A `Listener`."""
+        """Record an accepted command. The arguments are those of a `Listener`."""
 
     def dump(self) -> bytes:
         """Serialise the history."""

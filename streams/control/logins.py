@@ -1,4 +1,8 @@
-"""Logins at the OIDC provider, as the desk and the readers of `approval.logins` keep them. Pure."""
+"""Keep track of who has logged in at the OIDC provider, and encrypt their names for the log. Pure.
+
+The desk writes each login that it accepts to `approval.logins`. The readers of that topic keep the latest login of each
+person.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ from sluicegate.schemas.sealing import open_with, seal_with
 from sluicegate.streams.contract.topics import DAY_MS
 
 LOGIN_RETENTION_MS: Final = 30 * DAY_MS
-"""An expired login is kept this long, so that an approval can wait for the second one."""
+"""How long a login is kept, even if it has expired, so that a first approval can wait for the second approval."""
 NAMES_KEY_ID: Final = "names"
 
 
@@ -29,7 +33,8 @@ class Names(msgspec.Struct, frozen=True):
 def seal_names(key: bytes, names: Names, login_id: str) -> Sealed:
     """Encrypt the names for the login with this id.
 
-    The key is not from the key service: the desk needs the names to refuse people's own jobs, also while that is down.
+    The key does not come from the key service. The desk needs the names to keep people from approving their own jobs,
+    and that must also work while the key service is unavailable.
     """
     return seal_with(key, msgspec.json.encode(names), bytes(SALT_BYTES), NAMES_KEY_ID, login_id)
 
@@ -48,7 +53,12 @@ def select_recent_logins(logins: Iterable[LoginAccepted], now_ms: int) -> dict[s
 
 
 def with_login(logins: Mapping[str, LoginAccepted], login: LoginAccepted, now_ms: int) -> dict[str, LoginAccepted]:
-    """The logins after a record of `approval.logins`. A replayed older record must not restore a group."""
+    """Return the logins after applying one record of `approval.logins`.
+
+    A record that is not newer than the known login is ignored, so that a replay cannot put a person back into a group.
+    """
     known = logins.get(login.subject)
     is_copy = known is not None and login.seq <= known.seq
-    return select_recent_logins(logins.values() if is_copy else {**logins, login.subject: login}.values(), now_ms)
+    if not is_copy:
+        logins = {**logins, login.subject: login}
+    return select_recent_logins(logins.values(), now_ms)

@@ -1,4 +1,8 @@
-"""What enrolments and revocations do to the control state. Pure; `fold.py` has checked the signature."""
+"""Apply enrolments and revocations of hosts to the control state, and limit which commands they may give. Pure.
+
+A *member* is a host that was enrolled for one role; see `keys/members.py`. The functions here do not check signatures,
+because `fold.py` does that.
+"""
 
 from __future__ import annotations
 
@@ -46,14 +50,19 @@ def apply_member_event(
 
 
 def can_issue_command(record: Record, event: Command | TokenChanged) -> bool:
-    """Check that a signer with limited rights may issue a command. Ignores the policy, so that workers agree.
+    """Check that a signer with limited rights may issue this command.
 
-    Oversight begins and ends epochs of audits, and revokes single jobs. An enrolled operator pauses, resumes and takes
-    rights away: a token, level or policy from a stolen file would outlast its revocation.
+    Oversight may only begin and end audit epochs, and revoke single jobs. An enrolled operator may only pause, resume
+    and take rights away. Otherwise a thief of an enrolment file could set a token, level or policy that stays in force
+    after the enrolment is revoked.
+
+    The check does not depend on the policy, so that workers reach the same result as other processes.
     """
-    enrolled = event.by.startswith("operator/") and MEMBER_SEPARATOR.encode() in dict(record.headers).get(KEY_ID, b"")
+    is_operator = event.by.startswith("operator/")
+    enrolled = is_operator and MEMBER_SEPARATOR.encode() in dict(record.headers).get(KEY_ID, b"")
     if isinstance(event, TokenChanged):
-        return event.by.startswith("operator/") and not (enrolled and event.token_sha256 is not None)
+        removes_token = event.token_sha256 is None
+        return removes_token if enrolled else is_operator
     if event.by.startswith("oversight/"):
         return event.kind in epochs.EPOCH_COMMANDS or (event.kind == "revoke" and event.scope.startswith("job:"))
     return not enrolled or event.kind in PAUSE_COMMANDS

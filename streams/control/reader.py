@@ -1,13 +1,21 @@
-"""Reads `policy.snapshots` and `control.commands` in a background thread, and tracks whether the state is current.
+"""Read the control topics in a background thread, and give a process the control state only while it is current.
 
-A process may decide only if it confirmed within the last ``age_ms_max`` that it has read `control.commands` to the
-end. To confirm, it asks Kafka for the end of the partition, and notes the time before the request. So every command
-that was acknowledged by then is part of the state. It asks when somebody needs the state, so a quiet process costs the
-broker next to nothing. End-of-partition events cannot confirm this: Kafka sends one for each offset, and none while the
-topic is quiet. They only show that the reader has passed a transaction marker, which is not a record.
+A gate that decided with an outdated state could grant a job after an operator has paused it. So a process may decide
+only if it has *confirmed*, within the last ``age_ms_max``, that it has read `control.commands` to the end. With the
+default of 500 ms:
 
-A command may activate a snapshot from the other topic. Nothing is confirmed until ``complete`` says that the state has
-everything it refers to. Some processes also read `approval.logins`, which is confirmed like the commands.
+    at   0 ms    the reader asks Kafka for the end of the topic, and finds that it has read that far
+    at 300 ms    `current()` returns the state at once
+    at 600 ms    `current()` asks Kafka again, and waits until any new commands are applied
+
+The age counts from the moment before the request, so the state includes every command that Kafka had acknowledged by
+then. The reader mostly asks when somebody needs the state, so a quiet process costs the broker very little.
+
+End-of-partition events cannot confirm the state, because Kafka sends one for each offset and none while the topic is
+quiet. They only show that the reader has passed a transaction marker, which is not a record.
+
+A command may activate a snapshot from `policy.snapshots`. Nothing is confirmed until ``complete`` says that the state
+has everything that it refers to. Some processes also read `approval.logins`, which is confirmed like the commands.
 """
 
 from __future__ import annotations
@@ -56,9 +64,9 @@ SAVE_EVERY_SEC: Final = 10.0
 _POLL_SEC: Final = 0.02
 _IDLE_SEC_MAX: Final = 0.5
 _FIRST_FETCH_WAIT_MS: Final = 150
-"""A topic that misses the first fetch waits for its end."""
+"""The fetch wait during the first read. It is short, because a topic that misses a fetch waits until the fetch ends."""
 OLD_REFUSALS_MAX: Final = 10_000
-"""How many refusals of commands from before its start a reader writes."""
+"""The most refusals that a reader acknowledges for commands that were written before it started."""
 _BATCH_RECORDS: Final = 500
 
 
@@ -105,13 +113,18 @@ class _PendingAck(NamedTuple):
 
 
 class ControlReader(Generic[S]):
-    """A `ControlSource` over the two control topics.
+    """A `ControlSource` that reads the control topics from Kafka.
 
-    ``fold`` is pure: it gives the next state for a state and a record. ``acknowledge`` makes the record that says
-    whether this process accepted a command or a snapshot. It is called once for each record, in the order of the topic.
-    Its answers are written when the state is complete; of the commands read at the start only the last is answered,
-    and those that ``is_refusal`` names, given the state after each. With ``checkpoints`` it begins where the last
-    reader ended.
+    Args:
+        config: The connection, the topics and the time limits.
+        fold: A pure function that returns the next state for a state and a record.
+        initial: The state before any record.
+        complete: Says whether a state has everything that it refers to.
+        acknowledge: Builds the record that says whether this process accepted a command or a snapshot. It is called
+            once for each record, in the order of the topic. The results are written when the state is complete.
+            Of the commands that are read at the start, only the last one and the refused ones are acknowledged.
+        is_refusal: Says whether a command was refused, given the state after that command.
+        checkpoints: Lets the reader continue where the previous reader stopped.
     """
 
     def __init__(
@@ -128,17 +141,22 @@ class ControlReader(Generic[S]):
         self._config = config
         self._fold = fold
         self._folded_state = initial
+        """The state after all records that were applied. Callers get it only after `_confirm`."""
         self._is_complete = complete or (lambda _: True)
         self._acknowledge = acknowledge
         self._is_refusal = is_refusal or (lambda _: False)
         self._state = initial
+        """The last confirmed state."""
         self._fresh_until = 0.0
+        """Until when `_state` may be used, by `_clock`; 0 before the first confirmation and after the reader ends."""
         self._checkpoints = checkpoints
         self._last_records: dict[str, Record] = {}
         self._unsaved = False
         self._next_offsets: dict[str, int] = dict.fromkeys(config.topics, 0)
-        self._positions, self._quiet_wait_ms = Positions(), 0
+        self._positions = Positions()
+        self._quiet_wait_ms = 0
         self._pending_commands: list[Record] = []
+        """Commands and logins that were read but are not applied yet; see `_fold_pending`."""
         self._pending_acks: list[_PendingAck] = []
         self._caught_up = False
         self._failure: SluicegateError | None = None
@@ -172,9 +190,9 @@ class ControlReader(Generic[S]):
         return max(0.0, (_clock() - self._fresh_until) * 1000 + self._config.age_ms_max)
 
     def current(self) -> S:
-        """The confirmed state; waits for it up to ``wait_sec_max``, then raises StaleControl.
+        """Return the confirmed state. Wait up to ``wait_sec_max`` for a confirmation, and then raise StaleControl.
 
-        Until the first state is confirmed, that time counts from the last record that was read.
+        Until the first confirmation, the time limit starts again with each record that is read.
         """
         if time.clock_gettime(_CLOCK_ID) < self._fresh_until:
             return self._state
@@ -224,11 +242,9 @@ class ControlReader(Generic[S]):
     def _explain_staleness(self) -> str:
         if not self._caught_up:
             return "it was never read to its end"
-        return (
-            "Kafka does not answer"
-            if self._is_complete(self._folded_state)
-            else "the active policy snapshot has not arrived"
-        )
+        if self._is_complete(self._folded_state):
+            return "Kafka does not answer"
+        return "the active policy snapshot has not arrived"
 
     def _run(self) -> None:
         try:
@@ -244,6 +260,7 @@ class ControlReader(Generic[S]):
                 self._changed.notify_all()
 
     def _read(self) -> None:
+        """Run the thread's loop: apply new records, confirm the state, write acknowledgements and save checkpoints."""
         self._restore()
         consumer = self._create_consumer(_FIRST_FETCH_WAIT_MS)
         producer = self._create_producer() if self._acknowledge else None
@@ -318,7 +335,7 @@ class ControlReader(Generic[S]):
         return is_stuck
 
     def _reopen_for_quiet(self, consumer: Consumer) -> Consumer:
-        """Replace the consumer by one with a longer wait for each fetch. That would only have slowed the first read."""
+        """Replace the consumer with one whose fetches wait longer. Such a wait would have slowed the first read."""
         replacement = self._create_consumer(self._quiet_wait_ms)
         consumer.close()
         return replacement
@@ -362,7 +379,10 @@ class ControlReader(Generic[S]):
             self._pending_acks.append(_PendingAck(record.topic, output, self._is_refusal(self._folded_state)))
 
     def _fold_pending(self) -> None:
-        """Apply a record only after the preceding topic is read to its end, because topics have no common order."""
+        """Apply the pending records of each topic, once the topic before it has been read to its end.
+
+        Topics have no common order, so an activation can arrive before the snapshot that it names.
+        """
         for earlier, topic in pairwise(self._config.topics):
             if not (records := [record for record in self._pending_commands if record.topic == topic]):
                 continue

@@ -1,4 +1,11 @@
-"""The ids of recent commands, for refusing duplicates. Pure."""
+"""Remember the ids of recent commands, so that a command that is written twice is applied only once. Pure.
+
+For example:
+
+    >>> ids = add((), "pause-1", now_ms=0)
+    >>> contains(ids, "pause-1", now_ms=60_000), contains(ids, "pause-1", now_ms=KEPT_MS + 1)
+    (True, False)
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""Scopes of commands, and what commands leave in the state: stops, revocations, emergency access. Pure."""
+"""Match the scope of a command against jobs, and store stops, revocations and emergency access. Pure.
+
+A scope says which jobs a command applies to: `everything`, `agent:ID`, `topic:GLOB`, `tag:TAG` or `job:AGENT/ID`.
+
+    >>> job = {"agent_id": "helper", "topic": "job.support.refund", "tags": ["money"], "job_id": "j1"}
+    >>> is_covered("topic:job.support.*", **job), is_covered("agent:deployer", **job)
+    (True, False)
+"""
 
 from __future__ import annotations
 
@@ -16,7 +23,10 @@ STOPS_RETENTION_MS: Final = 2 * DAY_MS
 STOPS_MAX: Final = 1_000
 """Maximum number of stops that are kept; see `add_stop`."""
 REVOCATIONS_RETENTION_MS: Final = 91 * DAY_MS
-"""How long a revocation is kept unchanged: a day longer than a permit can last. After that it would end all of them."""
+"""How long a revocation keeps its own scope, before `compact_revocations` widens the scope to `everything`.
+
+This is a day longer than a permit can last. Widening the scope any sooner would end permits that are still valid.
+"""
 REVOCATIONS_MAX: Final = 1_000
 """Maximum number of revocations that are kept unchanged; see `compact_revocations` for the others."""
 BREAK_GLASS_MAX: Final = 100
@@ -91,7 +101,10 @@ def find_scope_fault(scope: str) -> str | None:
 
 
 def find_erase_scope_fault(scope: str) -> str | None:
-    """Return an error message if an erasure's scope is invalid, else None. `job:ID` suffices: keys are found by id."""
+    """Return an error message if an erasure's scope is invalid, else None.
+
+    Unlike other commands, an erasure may name a job without its agent, because the keys are found by the job id.
+    """
     kind, _, value = scope.partition(":")
     return None if kind in ("agent", "job") and value else f"scope `{scope}` is not valid; use `agent:ID` or `job:ID`"
 
@@ -109,10 +122,11 @@ def prune_stops(stops: tuple[Stop, ...], at_ms: int) -> tuple[Stop, ...]:
 
 
 def add_stop(stops: tuple[Stop, ...], stop: Stop) -> tuple[Stop, ...] | None:
-    """Return the stops plus a new one, at most `STOPS_MAX`; None if there is no room.
+    """Return the stops plus a new one, or None if that would be more than `STOPS_MAX`.
 
-    A worker may read many stops at once, so none is dropped because of its age. If there are too many, a new stop
-    replaces those of the same scope, and a stop of everything replaces all: it covers the same attempts.
+    No stop is dropped just for being the oldest, because a worker may read many stops at once. At the limit, a new stop
+    replaces the stops of the same scope, and a stop of everything replaces all stops. The new stop covers every attempt
+    that the replaced stops covered.
     """
     if len(stops) < STOPS_MAX:
         return (*stops, stop)

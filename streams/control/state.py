@@ -1,6 +1,13 @@
-"""The control state: what is active, paused, stopped and revoked. Pure.
+"""The control state: the active policy, and what is paused, stopped and revoked. Pure.
 
-`fold.py` computes it from the control topics, so a decision only needs to record the control offset.
+Processes ask the state whether a command applies to a job:
+
+    >>> state = ControlState(pauses=("tag:money",))
+    >>> state.find_pause("helper", "job.support.refund", ["money"], "j1")
+    'tag:money'
+
+`fold.py` computes the state from the control topics. A decision therefore only needs to record the control offset, and
+a replay can compute the same state again.
 """
 
 from __future__ import annotations
@@ -183,9 +190,9 @@ class ControlState(msgspec.Struct, frozen=True):
 
     def find_level_override(self, agent_id: str, domain: str) -> LevelOverride | None:
         """The last level that operators set for an agent, in this domain or in all."""
-        overrides = [self.levels.get(agent_id)] + (
-            [self.levels.get(build_level_key(agent_id, domain))] if domain else []
-        )
+        overrides = [self.levels.get(agent_id)]
+        if domain:
+            overrides.append(self.levels.get(build_level_key(agent_id, domain)))
         return max(
             (override for override in overrides if override is not None),
             key=lambda override: override.offset,
@@ -218,7 +225,10 @@ class ControlState(msgspec.Struct, frozen=True):
         return snapshot if snapshot is not None and snapshot.name == name else self.snapshots.get(f"{digest} {name}")
 
     def without_earlier_documents(self) -> ControlState:
-        """The state with the documents of only the newest entry of `snapshots`, which may be activated next."""
+        """Return the state without the documents of older entries in `snapshots`, to save memory.
+
+        The newest entry keeps its documents, because it may be activated next.
+        """
         earlier = list(self.snapshots.items())[:-1]
         released = {key: msgspec.structs.replace(entry, documents=None) for key, entry in earlier if entry.documents}
         return msgspec.structs.replace(self, snapshots={**self.snapshots, **released}) if released else self

@@ -1,4 +1,11 @@
-"""The rules of a policy about control: who must sign off an activation, and who may use emergency access. Pure.
+"""A policy's rules about control: who must sign off an activation, and who may use emergency access. Pure.
+
+The active policy's sign-off rule applies as well as the new policy's, so an operator cannot avoid the rule by
+activating a policy without it:
+
+    >>> strict = SnapshotTerms(sign_off_people=2, sign_off_roles=("security",))
+    >>> list_required_sign_offs(active=strict, new=SnapshotTerms())
+    (SignOff(people=2, roles=('security',)),)
 
 The control state needs nothing else from a policy. `processors/base/control.py` reads these rules from the snapshot.
 """
@@ -70,7 +77,10 @@ def find_unmet_sign_offs(needs: tuple[SignOff, ...], signers: Iterable[Person]) 
 
 
 def list_possible_signers(active: SnapshotTerms, by: str, key: bytes | None) -> list[Person]:
-    """The people who could sign off an activation by ``by`` with the key ``key``; each key counts once."""
+    """Return the people who could sign off an activation by the operator ``by``, whose public key is ``key``.
+
+    The operator's own name and key are excluded. People who share a key count once.
+    """
     by_public_key = {
         person.verifier.public: person
         for key_id, person in active.persons.items()

@@ -1,4 +1,8 @@
-"""What enrolled web UIs may write to `control.commands`: pauses. Pure."""
+"""Decide which enrolled web UIs may pause, resume, stop and revoke in a person's name. Pure.
+
+A web UI may write these commands to `control.commands` only if its entry under `pages` in `reviewers.yaml` has
+`may_pause: true`.
+"""
 
 from __future__ import annotations
 
@@ -16,10 +20,11 @@ PAUSE_COMMANDS: Final = ("pause", "resume", "stop", "revoke")
 
 
 def find_pausing_web_hosts(snapshot: Snapshot) -> tuple[str, ...]:
-    """The web UIs with `may_pause` in a snapshot; none if it cannot be read.
+    """Return the web UIs that have `may_pause` in a snapshot, or none if the snapshot cannot be read.
 
-    Workers must agree with gates about pauses, but cannot tell which policy is active. So this counts as soon as an
-    operator asks to activate the snapshot. Operators need no sign-off to pause, either.
+    Workers must agree with gates about pauses, but workers cannot tell which policy is active. So `may_pause` takes
+    effect as soon as an operator asks to activate the snapshot, without waiting for a sign-off. Operators need no
+    sign-off to pause, either.
     """
     if '"may_pause"' not in snapshot.documents:
         return ()
