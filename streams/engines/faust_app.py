@@ -1,11 +1,11 @@
-"""Faust with our settings: at-least-once delivery, and the only module that uses private parts of Faust and aiokafka.
+"""Set up Faust, the stream processor that runs the timer service and notifications, for at-least-once delivery.
 
 Faust's ``exactly_once`` loses and duplicates records on current brokers, so it is never set. Instead an application
 stores its state together with the source offset, skips records at or below that offset, and waits for each send before
 it relies on it. `ChangelogTable` helps with that: its writes name their partition and return when the broker has them.
 
-These private parts may change with any release, so both versions are pinned exactly, and
-`tests/streams/test_engine_private.py` fails with the text below when one of them is missing:
+This is the only module that uses private parts of Faust and aiokafka. These parts may change with any release, so both
+versions are pinned exactly, and `tests/streams/test_engine_private.py` fails with the text below when one is missing:
 
 - `faust.transport.drivers.aiokafka.AIOKafkaConsumerThread._create_worker_consumer`: where the next two are set
 - `aiokafka.consumer.consumer.AIOKafkaConsumer._isolation_level`: reads committed records only; Faust offers that only
@@ -104,11 +104,14 @@ class _ConsumerThread(AIOKafkaConsumerThread):
 
 
 class _Consumer(FaustConsumer):
-    """Faust's consumer with fixes for three offset bugs.
+    """Faust's consumer, with fixes for three offset bugs.
 
-    Transaction markers and aborted records leave gaps in the offsets. Faust counts the record after a gap as part of
-    it, so commits stop at the second gap. It misses a gap after offset 0, so the partition is never committed. And
-    after a rebalance it does not go back in partitions without a committed offset, so records were lost.
+    Transaction markers and aborted records leave gaps in the offsets, which cause the first two bugs:
+
+    - Faust counts the record after a gap as part of the gap, so commits stop at the second gap (`_add_gap`).
+    - Faust misses a gap after offset 0, so the partition is never committed (`getmany`).
+    - After a rebalance, Faust does not rewind a partition that has no committed offset, and so loses records
+      (`perform_seek`).
     """
 
     def _new_consumer_thread(self) -> AIOKafkaConsumerThread:

@@ -1,4 +1,8 @@
-"""Runs a Faust application as a process: start, wait until it is ready, stop in order or fail with a reason."""
+"""Run a Faust application from start to stop.
+
+`serve` starts the application, waits until it is ready, and shuts it down cleanly when it is asked to stop. If the
+application fails, stops by itself or never becomes ready, `serve` raises an error that says why.
+"""
 
 from __future__ import annotations
 

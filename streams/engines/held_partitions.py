@@ -1,8 +1,13 @@
-"""Pauses the inputs of a partition whose next record needs an encryption key that is currently unavailable.
+"""Pause a partition while its next record needs an encryption key that is unavailable.
 
-Nothing is written for a held record and its offset stays, so the log looks as if the step had been slow. All inputs of
-the partition wait together: otherwise a timer could declare a job lost whose output is held. After the hold,
-`late_timers` keeps the timers behind the backlog.
+Suppose that the key service is restarting when the gate reads an intent. Refusing the intent would be wrong, because
+the intent is valid. So the partition is *held*: the step writes nothing, the offset does not advance, and the record is
+retried every `RETRY_SEC`. Other partitions continue, and the log looks as if the step had been slow.
+
+All inputs of the partition wait together. Otherwise a timer could declare a job lost while the job's output is waiting
+here. After the hold, `late_timers` keeps the timers behind the backlog.
+
+A *row* is a consumed record in the form that Quix uses.
 """
 
 from __future__ import annotations
@@ -25,7 +30,7 @@ class HeldPartitions:
     def __init__(self, consumer: Any, inputs: list[str], queue: deque[Any]) -> None:
         self._consumer, self._inputs, self._queue = consumer, inputs, queue
         self._rows: dict[int, list[Any]] = {}
-        """The rows of each held partition; none while they are in the queue for another try."""
+        """The rows of each held partition. The list is empty while the rows are back in the queue for a retry."""
         self._retry_at = 0.0
 
     def __contains__(self, partition: object) -> bool:
@@ -35,8 +40,15 @@ class HeldPartitions:
         return len(self._rows)
 
     def add(self, row: Any) -> None:
-        """Queue a row that was read. It never overtakes a held one, whose offset would then count as done."""
-        (self._rows.get(row.partition) or self._queue).append(row)
+        """Queue a row that was just read, or put it behind the held rows of its partition.
+
+        A row must never overtake a held row, because committing its offset would mark the held row as done.
+        """
+        held_rows = self._rows.get(row.partition)
+        if held_rows:
+            held_rows.append(row)
+        else:
+            self._queue.append(row)
 
     def hold(self, row: Any, reason: str) -> None:
         """Keep a row, and all that follow it in its partition."""

@@ -35,7 +35,7 @@ FETCH_RETRY_SEC: Final = 5.0
 
 @dataclass
 class _Wait:
-    """The timers of one partition that wait. ``ends`` are the offsets to reach, by topic, once Kafka has named them."""
+    """The waiting timers of one partition. ``ends`` has the offset that each other input must reach, once known."""
 
     began_at_ms: int
     deadline: float
@@ -74,7 +74,9 @@ class LateTimers:
         partition = row.partition
         if partition not in self._waits:
             now_ms = wall_clock.now_ms()
-            if row.timestamp > now_ms - LATE_AFTER_MS or row.timestamp <= self._read_until_ms.get(partition, 0):
+            is_on_time = row.timestamp > now_ms - LATE_AFTER_MS
+            has_no_earlier_backlog = row.timestamp <= self._read_until_ms.get(partition, 0)
+            if is_on_time or has_no_earlier_backlog:
                 return False
             self._waits[partition] = _Wait(now_ms, time.monotonic() + WAIT_SEC_MAX)
         # Pause each time, because the end of a hold resumes all inputs.
@@ -106,6 +108,7 @@ class LateTimers:
         self._waits, self._read_until_ms = {}, {}
 
     def _has_caught_up(self, partition: int, wait: _Wait) -> bool:
+        """Check whether the partition's other inputs have been read to ``wait.ends``, and schedule the next check."""
         inputs = [TopicPartition(topic, partition) for topic in self._other_topics]
         if wait.ends is None:
             with suppress(KafkaException):

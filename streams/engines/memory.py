@@ -1,9 +1,25 @@
-"""The engine in memory: runs the same steps in one thread, for the test kit.
+"""Run steps in memory and in one thread, without Kafka, for the test kit.
 
-It guarantees exactly what Kafka guarantees to a step: order in each partition (with gaps in the offsets for transaction
-markers), murmur2 partitioning, append times from the log's own clock, and outputs, state and offsets that appear
-together or not at all. Two runs with the same input give the same bytes. `tests/support/engines/memory_faults.py`
-adds what can go wrong: crashes, rebalances, and open transactions of other writers.
+For example, this step answers each record of `job.intents` with one record in `job.decisions`:
+
+    >>> from types import SimpleNamespace
+    >>> def step(store, record, control):
+    ...     return [OutputRecord("job.decisions", record.key, record.value.upper())]
+    >>> log = MemoryLog()
+    >>> _ = log.produce("job.intents", b"helper", b"refund")
+    >>> gate = Application("gate", inputs=("job.intents",), journal="job.decisions")
+    >>> run_until_idle(log, MemoryEngine(log, gate, step, SimpleNamespace(current=lambda: None)))
+    >>> [record.value for record in log.records("job.decisions")]
+    [b'REFUND']
+
+The engine guarantees exactly what Kafka guarantees to a step:
+
+- Records are ordered within each partition, and transaction markers leave gaps in the offsets.
+- Keys are partitioned by murmur2, and append times come from the log's own clock.
+- Outputs, state and offsets appear together or not at all.
+
+Two runs with the same input give the same bytes. `tests/support/engines/memory_faults.py` adds what can go wrong:
+crashes, rebalances, and open transactions of other writers.
 """
 
 from collections.abc import Iterator, Mapping
@@ -49,7 +65,7 @@ class ConsumerGroup(msgspec.Struct):
 
 
 class MemoryLog:
-    """Topics, partitions, consumer groups and the append clock."""
+    """A stand-in for Kafka, with topics, partitions, consumer groups and a clock for append times."""
 
     def __init__(self, *, partitions: int = 3, clock_ms: int = EPOCH_MS) -> None:
         self.partitions = partitions

@@ -1,4 +1,4 @@
-"""Exactly once on Kafka: one pure step over several topics, run by Quix Streams.
+"""Run a pure step on Kafka with Quix Streams, so that each input record counts exactly once.
 
 The guarantee
 -------------
@@ -20,8 +20,9 @@ ahead of it. A process that finds them behind, or missing, reads the rest of the
 
 Problems and their solutions
 ----------------------------
-*Small transactions.* Each costs Kafka about ten requests. So outputs that nobody waits for (`OutputRecord.can_defer`),
-and offsets alone, go with the next transaction. The step sees their state at once, and the guarantee is the same.
+*Small transactions.* Each transaction costs Kafka about ten requests. So outputs that nobody waits for
+(`OutputRecord.can_defer`), and the offsets of inputs without any output, join the next transaction. The step sees the
+changed state at once, and the guarantee is the same.
 
 *Merging by time.* ``concat`` makes Quix merge its inputs by timestamp. Then a writer that hangs in an open transaction
 on one input stops all inputs. The journal records the order of inputs, so merging is switched off. The switch is a
@@ -105,15 +106,16 @@ log = logging.getLogger(__name__)
 STATUS_INTERVAL_SEC: Final = 1.0
 STALL_SEC_MAX: Final = 5.0
 _STATE_FORMAT: Final = b"\xfe"
+"""The first byte of every stored value; see *State keys* in the module's docstring."""
 KEY_BYTES_MAX: Final = 1_024
 
 
 class QuixEngine(Generic[C]):
     """Runs one step in this process until it is stopped or fails.
 
-    ``on_abort`` is called when a transaction has written nothing, before its records are processed again. It gets the
-    Kafka names of the pools' topics that have refused records for their size. It returns whether the step may now avoid
-    a topic that Kafka has refused.
+    ``on_abort`` is called after a transaction has failed without writing anything, before its records are processed
+    again. Its argument has the Kafka names of the grant topics that refused a record as too large. It returns whether a
+    retry may help, because the step may now avoid a topic that Kafka refused.
     """
 
     def __init__(
@@ -139,13 +141,13 @@ class QuixEngine(Generic[C]):
 
     @property
     def status(self) -> EngineStatus:
-        """The latest snapshot; safe to read from any thread.
+        """The latest status. It is safe to read from any thread.
 
-        It is not ready while an iteration of the loop, such as a commit, takes longer than `STALL_SEC_MAX`.
+        The engine counts as not ready while one iteration of its loop, such as a commit, exceeds `STALL_SEC_MAX`.
         """
-        return (
-            self._status if self.iteration_sec <= STALL_SEC_MAX else msgspec.structs.replace(self._status, ready=False)
-        )
+        if self.iteration_sec <= STALL_SEC_MAX:
+            return self._status
+        return msgspec.structs.replace(self._status, ready=False)
 
     @property
     def iteration_sec(self) -> float:
@@ -289,7 +291,8 @@ class _QuixStore:
             value = self._state.get_bytes(self._prefix + name.encode(), b"")
         except Exception as error:
             # A step dead-letters its input after any other error, but nothing is wrong with this input.
-            raise (DamagedState if find_damage(error) else Unavailable)(f"the state cannot be read: {error}") from error
+            error_class = DamagedState if find_damage(error) else Unavailable
+            raise error_class(f"the state cannot be read: {error}") from error
         if value is not None and value[:1] != _STATE_FORMAT:
             raise DamagedState("an entry has an unknown format")
         return None if value is None else value[1:]

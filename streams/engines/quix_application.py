@@ -1,7 +1,8 @@
-"""Quix's application and producer with our settings: only this and `state_files` use private parts of Quix Streams.
+"""Adapt Quix's application and producer: when to commit, how to retry a failed transaction, and how to rebalance.
 
-`sluicegate.streams.engines.quix` explains the design. These parts may change with any release of Quix, so its version
-is pinned, and `tests/streams/test_engine_private.py` fails with the text below when one of them is missing:
+`sluicegate.streams.engines.quix` explains the design. Only this module and `state_files` use private parts of Quix
+Streams. These parts may change with any release, so the version of Quix is pinned, and
+`tests/streams/test_engine_private.py` fails with the text below when one of them is missing:
 
 - `quixstreams.app.Application._producer`: replaced by one that outlives the failure of a broker
 - `quixstreams.internal_producer.InternalProducer._producer`: where the replacement goes
@@ -76,18 +77,21 @@ log = logging.getLogger(__name__)
 IDLE_SEC: Final = 0.5
 """How long an engine without open work waits for a record before it checks for a stop request."""
 LINGER_SEC_PER_RECORD: Final = 0.015
-"""How long the next transaction stays open for each record of the last one that somebody waited for, but the first."""
+"""How long the next transaction stays open for each urgent input of the previous transaction, except for the first.
+
+An input is *urgent* if somebody waits for one of its outputs.
+"""
 CHECKPOINT_SEC_MAX: Final = 5.0
 """How long Quix keeps a checkpoint. So offsets of inputs that led to no output are committed within this time."""
 DEFERRED_RECORDS_MAX: Final = 1_000
-"""How many inputs stay in memory for a transaction that nobody waits for."""
+"""A transaction without urgent inputs is committed early when it has this many inputs, which are all kept in memory."""
 UNBATCHED_SEC: Final = 600.0
-"""How long grants are sent one by one after their topic has refused a size. Kafka's limit applies to a whole batch."""
+"""How long grants are sent one by one after their topic refused them as too large. Kafka limits a batch as a whole."""
 BROKER_OUTAGE_SEC_MAX: Final = 30.0
 POLL_INTERVAL_MS_MAX: Final = 60_000
 """Between two polls a step may wait for control data, and then a commit for Kafka."""
 STATE_BUFFER_BYTES: Final = 96 * 2**20
-"""How many bytes of changes the stores of all partitions collect in memory; as many again while those are written."""
+"""The total size of the write buffers of all partitions. Twice as much is in use while full buffers are written."""
 STATE_CACHE_BYTES: Final = 64 * 2**20
 """How many bytes of the state files a process caches. The operating system caches the rest, and can take that back."""
 _ErrorCallback = Callable[[KafkaError], None]
@@ -215,9 +219,9 @@ def _report_if_delivered(callback: Callable[[None, Message], None], error: Kafka
 
 
 def compute_linger_sec(records: int, interval_sec: float) -> float:
-    """Return how long to keep collecting records after a commit with this many inputs that were waited for.
+    """Return how long to collect records for the next transaction, after a commit with ``records`` urgent inputs.
 
-    A transaction costs Kafka milliseconds, however small it is. So a busy engine batches records, and a quiet one
+    A transaction costs Kafka milliseconds, however small it is. So a busy engine batches records, and a quiet engine
     commits at once.
     """
     return min(max(records - 1, 0) * LINGER_SEC_PER_RECORD, interval_sec)
@@ -256,7 +260,7 @@ def _build_rocksdb_options(partitions: int) -> RocksDBOptions:
 
 
 class StepApplication(QuixApplication):
-    """Quix's application with our settings."""
+    """Quix's application, changed to commit promptly and to process the records of a failed transaction again."""
 
     def __init__(self, config: EngineConfig, report: _ErrorCallback, on_abort: Callable[[set[str]], bool]) -> None:
         self._on_abort = on_abort
@@ -318,6 +322,7 @@ class StepApplication(QuixApplication):
         self._linger_until = 0.0
         self._drained = False
         self._open_rows: list[Any] = []
+        """The inputs of the open transaction. They are kept so that they can be processed again if it fails."""
         self._row_queue: deque[Any] = deque()
         """Records of a transaction that failed, and those that were read after them."""
         inputs = [to_kafka_name(config.tenant, name) for name in config.application.inputs]
@@ -351,7 +356,7 @@ class StepApplication(QuixApplication):
         self.standby.catch_up([partition for partition, end in end_offsets.items() if end], stopped)
 
     def _next_row(self, timeout: float | None = None, buffered: bool = False) -> Any:
-        """The next record; waits for one only while no commit is due."""
+        """Return the next record to process, or None. Wait for a record only as long as no commit is due."""
         producer = self._step_producer
         wait_until = self._linger_until if producer.urgent_count else producer.due_at
         wait_sec = min(max(wait_until - time.monotonic(), 0.0), IDLE_SEC)
@@ -386,7 +391,8 @@ class StepApplication(QuixApplication):
             self._commit_once(force=True)
             self._failing_since = 0.0
         except (NothingWritten, NotPermitted) as error:
-            if not self._on_abort(self._step_producer.too_small_topics) and isinstance(error, NotPermitted):
+            may_avoid_topic = self._on_abort(self._step_producer.too_small_topics)
+            if not may_avoid_topic and isinstance(error, NotPermitted):
                 raise
             self._failing_since = self._failing_since or time.monotonic()
             if self.failing_sec > ABORTING_SEC_MAX:
@@ -402,9 +408,11 @@ class StepApplication(QuixApplication):
     ) -> tuple[int, int]:
         """Fetch the low and high watermarks of a partition on a separate connection.
 
-        Responses come in order, so the fetching connection would respond only after its long poll, for each partition
-        again. The end includes open transactions. The last owner's may be committed and only lack its marker here,
-        and a recovery that stopped before it would lose state.
+        Kafka answers the requests of a connection in order. On the connection that fetches records, each partition's
+        answer would wait for another long poll.
+
+        The high watermark includes open transactions. The previous owner's last transaction may be committed although
+        its marker has not reached this partition yet. A recovery that stopped before that transaction would lose state.
         """
         if cached:
             return self._quix_watermarks(partition, cached=True)
@@ -418,7 +426,11 @@ class StepApplication(QuixApplication):
         self._step_producer.transactor.close()
 
     def commit_if_due(self, context: ProcessingContext) -> None:
-        """Commit the open work if somebody waits for it and no input does, or if it is due. Call it in every loop."""
+        """Commit the open transaction if there is a reason to. Call this in every iteration of the loop.
+
+        The reasons are that somebody waits for an output and no more input is ready, that `DEFERRED_RECORDS_MAX` inputs
+        are waiting, or that the transaction's time is up.
+        """
         producer = self._step_producer
         is_awaited = producer.urgent_count and self._drained
         is_full = not producer.urgent_count and len(self._open_rows) >= DEFERRED_RECORDS_MAX
@@ -434,7 +446,8 @@ class StepApplication(QuixApplication):
         """
         if not outputs:
             return
-        producer, is_urgent = self._step_producer, not all(output.can_defer for _, output in outputs)
+        producer = self._step_producer
+        is_urgent = not all(output.can_defer for _, output in outputs)
         producer.outputs += outputs
         producer.urgent_count += is_urgent
         producer.due_at = min(producer.due_at, time.monotonic() + (self._commit_sec if is_urgent else DEFER_SEC_MAX))

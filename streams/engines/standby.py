@@ -1,8 +1,11 @@
-"""Copies a changelog into the local state files, so that an instance has a partition's state before it needs it.
+"""Copy a changelog into the local state files, so that an instance can take over a partition without a long recovery.
 
-Quix recovers only after a partition was assigned, record by record, and meanwhile nobody works on it. This reads in
-batches: before an instance joins its group, and afterwards for the partitions of the others. It writes only committed
-changes, each batch together with its offset. Quix reads what is still missing, so a copy that fails costs only time.
+Quix recovers a partition's state only after the partition was assigned, and does so record by record. Nobody processes
+the partition meanwhile. `Standby` reads the changelog in batches instead: all partitions before the instance joins its
+group, and afterwards the partitions of the other instances.
+
+It writes only committed changes, and stores each batch together with its offset. Quix reads whatever is still missing,
+so a failed copy only costs time.
 
 Every instance copies all partitions, because Kafka's `range` assignment cannot prefer an instance that has a copy.
 """
@@ -115,7 +118,9 @@ class Standby:
                 ]
             )
             remaining, last_message_at = set(partitions), time.monotonic()
-            while remaining and not stopped() and not (once and time.monotonic() - last_message_at > OUTAGE_SEC_MAX):
+            while remaining and not stopped():
+                if once and time.monotonic() - last_message_at > OUTAGE_SEC_MAX:
+                    break
                 if messages := consumer.consume(BATCH_RECORDS, POLL_SEC):
                     remaining -= self._write(files, messages)
                     last_message_at = time.monotonic()
@@ -126,19 +131,25 @@ class Standby:
         last_offsets: dict[int, int] = {}
         changes: dict[int, list[Message]] = {partition: [] for partition in files}
         for message in messages:
-            if (error := message.error()) is None:
-                changes[message.partition() or 0].append(message)
-                last_offsets[message.partition() or 0] = message.offset() or 0
+            error = message.error()
+            partition = message.partition() or 0
+            if error is None:
+                changes[partition].append(message)
+                last_offsets[partition] = message.offset() or 0
             elif error.code() == KafkaError._PARTITION_EOF:
-                ended.add(message.partition() or 0)
-                # With the transaction markers before the end. Otherwise Quix would begin a recovery for them.
-                last_offsets[message.partition() or 0] = (message.offset() or 0) - 1
+                ended.add(partition)
+                # Count the transaction markers before the end as read. Otherwise Quix would begin a recovery for them.
+                last_offsets[partition] = (message.offset() or 0) - 1
             else:
                 raise KafkaException(error)
         for partition, updates in changes.items():
             batch = WriteBatch(raw_mode=True)
-            for key, value in {message.key() or b"": message.value() for message in updates}.items():
-                batch.delete(key) if value is None else batch.put(key, value)
+            latest_values = {message.key() or b"": message.value() for message in updates}
+            for key, value in latest_values.items():
+                if value is None:
+                    batch.delete(key)
+                else:
+                    batch.put(key, value)
             if last_offsets.get(partition, -1) >= 0:
                 files[partition].write(PartitionTransactionCache(), last_offsets[partition], batch)
                 self.copied_count += len(updates)

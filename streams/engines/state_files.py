@@ -1,9 +1,15 @@
-"""Recognises damage in the RocksDB files of a step. The changelog in Kafka has all that they hold.
+"""Detect damage in the RocksDB files of a step, so that the state is rebuilt from its changelog in Kafka.
 
 RocksDB has checksums, but it takes a shortened journal or manifest for the result of a crash, and opens without the
 lost writes. Quix keeps the changelog offset in another column family, which may survive. The step would then go on
-without some of its state. So each write also replaces a marker among the entries: it adds one for its offset, and
-deletes the one before. If any writes are lost, a marker is missing or left over.
+without some of its state.
+
+To detect this, each write also adds a marker entry for its offset, and deletes the marker of the previous write. If any
+writes are lost, a marker is missing or left over. Suppose that there were writes at the offsets 10, 20 and 30:
+
+    stored offset 30, marker for 30            intact
+    stored offset 30, marker for 20            the last write was lost
+    stored offset 30, markers for 10 and 30    the second write was lost
 
 This needs two private parts of Quix Streams:
 
@@ -41,7 +47,7 @@ class _OlderFormat(Exception):
 
 
 def find_damage(error: BaseException | None) -> BaseException | None:
-    """Return the error, or the cause of it, which says that state files are damaged; None if none does."""
+    """Return the first error in the chain of causes that indicates damaged state files, or None."""
     for _ in range(_CAUSES_MAX):
         if error is None or isinstance(error, DamagedState | msgspec.DecodeError) or _is_rocksdb_damage(error):
             return error
@@ -64,7 +70,8 @@ def _check_and_mark(files: RocksDBStorePartition) -> RocksDBStorePartition:
         format_file = Path(files.path) / _FORMAT_FILE
         if marker is not None and not found and not format_file.exists():
             raise _OlderFormat  # noqa: TRY301  # closed below
-        if found != ([] if marker is None else [_MARKER, marker]):
+        expected = [] if marker is None else [_MARKER, marker]
+        if found != expected:
             raise DamagedState("it has lost writes")  # noqa: TRY301  # closed below
         if not format_file.exists():
             format_file.touch()
@@ -75,7 +82,10 @@ def _check_and_mark(files: RocksDBStorePartition) -> RocksDBStorePartition:
 
     def store_offset_and_marker(batch: WriteBatch, offset: int) -> None:
         nonlocal marker
-        batch.put(_MARKER, b"") if marker is None else batch.delete(marker)
+        if marker is None:
+            batch.put(_MARKER, b"")
+        else:
+            batch.delete(marker)
         marker = b"%b%d" % (_MARKER, offset)
         batch.put(marker, b"")
         store_offset(batch=batch, offset=offset)
@@ -91,7 +101,10 @@ def delete_partition(folder: Path) -> None:
 
 
 def rebuild_damaged_partitions(store: RocksDBStore) -> None:
-    """Make the store begin a partition again if it is damaged or has an older format. Only a damaged one is kept."""
+    """Make the store start a partition from scratch if its files are damaged or have an older format.
+
+    Damaged files are set aside for inspection. Files of an older format are deleted.
+    """
     open_partition: Callable[[int], RocksDBStorePartition] = store.create_new_partition
 
     def open_or_rebuild(partition: int) -> RocksDBStorePartition:
