@@ -1,7 +1,14 @@
-"""Small wrappers of confluent-kafka for clients and the command line.
+"""Write and read Kafka records, for clients, the command line and views of the log.
 
-A producer waits until Kafka has confirmed the record. A tail reads partitions without a consumer group. Every error
-becomes a `SluicegateError` that says what to do. Records are read committed (librdkafka's default).
+A `Publisher` waits until Kafka has confirmed each record. A `Tail` reads partitions without a consumer group. For
+example, this prints all decisions that exist now:
+
+    with closing(Tail(settings, "auditor", ["job.decisions"], start="beginning", once=True)) as tail:
+        for record in tail.read_before(tail.ends()):
+            print(record)
+
+Only committed records are read, which is librdkafka's default. Every error becomes a `SluicegateError` that says what
+to do.
 """
 
 from __future__ import annotations
@@ -213,7 +220,10 @@ class Publisher:
         return report
 
     def _wait(self, topic: str, report: _DeliveryReport, deadline: float) -> RecordMetadata:
-        topic, errors, began = to_kafka_name(self._tenant, topic), self._errors, time.monotonic()
+        """Poll the producer until the record's delivery report has arrived, and return where the record is."""
+        topic = to_kafka_name(self._tenant, topic)
+        errors = self._errors
+        began = time.monotonic()
         while not report:
             with self._poll_lock:  # else a thread keeps polling after another one took its report
                 self._producer.poll(0 if report else POLL_SEC)
@@ -357,12 +367,21 @@ class Tail:
         batched: bool = False,
         lasting: bool = False,
     ) -> None:
-        """``topics`` are logical names; with ``key`` only the partition of that key is read.
+        """Connect and assign the partitions.
 
-        Set ``once`` if you stop at the end: Kafka then reports the end at once, instead of waiting for more.
-        With ``batched`` Kafka collects records for up to half a second, which costs it less.
-        Set ``lasting`` if you read for a long time: a quiet log then costs less, but `is_at_end` may be seconds late.
-        Raises LoginRefused, NotPermitted or Unavailable.
+        Args:
+            settings: Where Kafka is.
+            user: The Kafka login.
+            topics: The logical names of the topics to read.
+            start: Where to start. With offsets, only their partitions are read, whatever ``topics`` says.
+            key: Read only the partition of this key.
+            once: Set this if you stop at the end. Kafka then reports the end at once, instead of waiting for more.
+            batched: Let Kafka collect records for up to half a second, which costs Kafka less.
+            lasting: Set this if you read for a long time. A quiet log then costs less, but `is_at_end` may be
+                seconds late.
+
+        Raises:
+            SluicegateError: LoginRefused, NotPermitted or Unavailable.
         """
         self._tenant = settings.tenant
         self._errors = BrokerErrors(user)
@@ -374,7 +393,8 @@ class Tail:
             self._options.update(fetch_min_bytes=500_000, queued_max_messages_kbytes=8_192, fetch_queue_backoff_ms=50)
         self._quiet_wait_ms = choose_quiet_fetch_wait_ms(build_kafka_config(settings, user)) if lasting else 0
         topics = tuple(topics)
-        if lasting and len(topics) == 1 and get_topic_spec(topics[0]).single_partition:  # none can miss a fetch
+        # A single partition cannot miss a fetch, so it can use the long wait from the start. Otherwise `poll` switches.
+        if lasting and len(topics) == 1 and get_topic_spec(topics[0]).single_partition:
             self._options["fetch_wait_max_ms"], self._quiet_wait_ms = self._quiet_wait_ms, 0
         self.consumer = self._open_consumer()
         self._read_at, self._positions = time.monotonic(), Positions()
@@ -418,11 +438,14 @@ class Tail:
         return count_partitions(self.consumer, self._to_kafka_name(topic), self._errors.user)
 
     def list_partitions(self, topics: Iterable[str], key: bytes | None = None) -> list[tuple[str, int]]:
-        """All partitions of logical topics, or in each only the one of ``key``."""
+        """List all partitions of these logical topics. With ``key``, list only that key's partition of each topic."""
         places: list[tuple[str, int]] = []
         for topic in topics:
             count = self.fetch_partition_count(topic)
-            places += [(topic, number) for number in (range(count) if key is None else (choose_partition(key, count),))]
+            if key is None:
+                places += [(topic, number) for number in range(count)]
+            else:
+                places.append((topic, choose_partition(key, count)))
         return places
 
     def cluster_id(self, topic: str) -> str:
@@ -466,7 +489,7 @@ class Tail:
         if records:
             self._read_at = time.monotonic()
         elif self._quiet_wait_ms > FETCH_WAIT_MS and self.is_at_end() and self.quiet_sec > QUIET_AFTER_SEC:
-            # Only now, because a partition that misses the first fetch waits for its end.
+            # Switch to the long wait only now, because a partition that misses the first fetch waits until that ends.
             self._options["fetch_wait_max_ms"], self._quiet_wait_ms = self._quiet_wait_ms, 0
             self.assign(self._next_offsets)
         return records
@@ -485,8 +508,8 @@ class Tail:
         return dict(self._next_offsets)
 
     def ends(self) -> dict[tuple[str, int], int]:
-        """Where the partitions that are read end now."""
-        # One request to each broker. Kafka takes this time to mean the end.
+        """Fetch the current end offset of each partition that this tail reads."""
+        # Kafka takes the timestamp `OFFSET_END` to mean the end. Asking this way needs only one request per broker.
         ends = self.offsets_at(self._next_offsets, OFFSET_END) if self._next_offsets else {}
         return {tp: ends[tp] if tp in ends else self.fetch_offset_range(*tp)[1] for tp in self._next_offsets}
 
@@ -538,12 +561,14 @@ class Tail:
             SluicegateError: As `read_to`.
         """
         first, log_end = self.fetch_offset_range(*topic_partition)
-        end, count = log_end if end is None else min(end, log_end), WINDOW_OFFSETS_MIN
+        end = log_end if end is None else min(end, log_end)
+        window = WINDOW_OFFSETS_MIN
         while end > first:
-            start = max(first, end - count)
+            start = max(first, end - window)
             self.assign({topic_partition: start})
             yield list(self.read_before({topic_partition: end}))[::-1]
-            end, count = start, min(8 * count, WINDOW_OFFSETS_MAX)
+            end = start
+            window = min(8 * window, WINDOW_OFFSETS_MAX)
 
     def assign(self, offsets: Offsets) -> None:
         """Read these partitions from these offsets, and no others."""
@@ -561,7 +586,10 @@ class Tail:
             self.assign({**self._next_offsets, (topic, partition): offset})
 
     def offsets_at(self, places: Iterable[tuple[str, int]], at_ms: int) -> dict[tuple[str, int], int]:
-        """The first record that was appended at or after a time, in the partitions with one. Raises Unavailable."""
+        """Return each partition's first offset that was appended at or after a time. Raises Unavailable.
+
+        A partition without such a record is left out.
+        """
         topic_partitions = [TopicPartition(self._to_kafka_name(topic), partition, at_ms) for topic, partition in places]
         consumer, topics = self._get_metadata_consumer(), [partition.topic for partition in topic_partitions]
         partitions = retry_metadata_call(

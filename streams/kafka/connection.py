@@ -1,7 +1,7 @@
-"""The first contact with Kafka: checks that it answers and accepts the login.
+"""Check that Kafka answers and accepts a login, and choose timeouts that suit one broker or a cluster.
 
-librdkafka retries a refused password forever and reports it only to a callback that blocking calls do not run. So
-every process starts with this check.
+librdkafka retries a refused password forever, and reports it only to a callback that blocking calls do not run. A wrong
+password would therefore look like a hang. So every process starts with `await_broker`, which raises LoginRefused.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _LOGIN_ERRORS: Final = frozenset((KafkaError._AUTHENTICATION, KafkaError.SASL_AU
 _CONNECTION_LOST: Final = re.compile(r"failed: Local: (?!Authentication)")
 """How librdkafka reports a connection that was lost, or timed out, during the login."""
 _NEVER_CONNECTED: Final = re.compile(r"ms in state (INIT|DOWN|TRY_CONNECT|CONNECT|SSL_HANDSHAKE|APIVERSION_QUERY)\b")
-"""How it reports a connection that failed before it could carry a request of ours."""
+"""Matches librdkafka's report of a connection that failed before it could carry any of our requests."""
 
 
 def is_login_refused(error: KafkaError) -> bool:
@@ -109,10 +109,11 @@ def choose_quiet_fetch_wait_ms(connection: Mapping[str, str]) -> int:
 def describe_refused_login(connection: Mapping[str, str]) -> str:
     """The message for a refused login, without the password."""
     login = connection.get("sasl.username", "")
-    member_hint = "it was revoked, or is not created yet; ask an operator"
-    return (
-        f"Kafka refused the login `{login}`; {member_hint if '@' in login else 'check its password in the run folder'}"
-    )
+    if "@" in login:  # the login of an enrolled host
+        hint = "it was revoked, or is not created yet; ask an operator"
+    else:
+        hint = "check its password in the run folder"
+    return f"Kafka refused the login `{login}`; {hint}"
 
 
 class ConnectionLossLogger:

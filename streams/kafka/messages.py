@@ -1,4 +1,4 @@
-"""Converts messages of confluent-kafka to records, and outputs to messages."""
+"""Convert between confluent-kafka's messages and our records, and track how far a consumer has read."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ UNREADABLE_HEADERS: Final[Headers] = (("unreadable-headers", b""),)
 """Replaces headers with a name that is not UTF-8: any writer can send them, and they must not stop a reader."""
 _QUEUE_FULL_WAIT_SEC: Final = 0.1
 _headers: Final = methodcaller("headers")
-"""For a header name that is not UTF-8 confluent-kafka returns a broken tuple *and* sets an exception. After a direct
-call Python may use the tuple and crash; called like this it raises SystemError."""
+"""Calls `message.headers()` indirectly, to avoid a crash.
+
+For a header name that is not UTF-8, confluent-kafka returns a broken tuple *and* sets an exception. After a direct
+call, Python may use the tuple and crash. Through `methodcaller`, the call raises SystemError instead.
+"""
 
 
 def poll_batch(consumer: Consumer, count_max: int, timeout_sec: float) -> list[Message]:

@@ -1,4 +1,6 @@
-"""Kafka transactions over records and consumed offsets that survive a broker failure; for engines and workers.
+"""Commit records and consumed offsets in one Kafka transaction, safely even if a broker fails.
+
+The Quix engine and the workers both use `Transactor`.
 
 A transaction ends in one of three ways:
 
@@ -115,14 +117,15 @@ class Transactor:
             raise Unavailable(f"`{self._id}` cannot start a transaction within {START_SEC_MAX:g} s; check Kafka")
 
     def _recreate_producer(self) -> None:
-        """Replace the producer. The new one at once starts to end the open transaction, which blocks readers."""
+        """Replace the producer. The new producer at once starts to end any open transaction, so readers can go on."""
         self._loss_logger = ConnectionLossLogger()
         self._started = False
         # A producer has no `close`: it ends with its last reference. And if a call into confluent-kafka fails while an
         # exception is handled, that exception stays for ever, with its frames. So frames get only a weak reference.
         self._owned = _WeakProducer({**self._options, "error_cb": self._on_error}, logger=self._loss_logger)
         self._producer: Producer = weakref.proxy(self._owned)
-        for _ in range(5):  # each call tries a broker; by itself it tries one a second, and asks for its id late
+        # Each call tries another broker. Left alone, librdkafka tries one per second, and requests its id late.
+        for _ in range(5):
             with suppress(KafkaException):
                 self._producer.list_topics(timeout=RESTART_SEC_MAX / 5)
                 break
@@ -247,7 +250,9 @@ class Transactor:
         librdkafka ignores the timeout while it waits for a coordinator that is gone. So another thread calls it, and
         may be abandoned with its producer. That producer is never asked to commit.
         """
-        producer, wait_sec, sent = self._producer, min(self._offsets_sec, self._remaining_sec), Future[None]()
+        producer = self._producer
+        wait_sec = min(self._offsets_sec, self._remaining_sec)
+        sent = Future[None]()
 
         def send() -> None:
             try:

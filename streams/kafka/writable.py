@@ -1,7 +1,8 @@
-"""Asks Kafka whether a login can write a topic, before a step puts a record for it into a transaction.
+"""Ask Kafka whether a login can write to a topic, before a step puts a record for that topic into a transaction.
 
-A record that Kafka refuses fails the whole transaction, and with it the work for all other agents. So the gate asks
-first about the topic of a pool, which is the only kind of topic that a policy can add.
+One refused record fails the whole transaction, and with it the work for all other agents. Suppose that a new policy
+names the pool `billing`, but nobody has created `job.grants.billing`. The gate finds that out here, before it writes a
+grant. A pool's topic is the only kind of topic that a policy can add.
 """
 
 from __future__ import annotations
@@ -21,9 +22,9 @@ ANSWER_SEC_MAX: Final = 5.0
 
 
 class WritableTopics:
-    """Which topics the gate's login can write. For one thread at a time; it connects when it is first asked.
+    """Knows which topics the gate's login can write to. For one thread at a time; it connects on first use.
 
-    Only a yes is remembered, until `forget`. So a topic can be used as soon as somebody has corrected it.
+    Only positive answers are cached, until `forget`. So a topic can be used as soon as somebody has fixed it.
     """
 
     def __init__(self, connection: Mapping[str, str], tenant: str) -> None:
@@ -44,15 +45,17 @@ class WritableTopics:
         return size_bytes <= self._limits[topic]
 
     def forget(self, too_small: Collection[str] = ()) -> bool:
-        """Ask Kafka again from now on, because a transaction has failed. Return whether a yes was remembered.
+        """Clear the cache, because a transaction has failed. Return whether the cache had any positive answer.
 
-        ``too_small`` has the Kafka names of the topics that have refused records of that transaction for their size.
+        ``too_small`` has the Kafka names of the topics that refused a record of that transaction as too large.
         """
         self._known_too_small.update(too_small)
-        had_answers, self._limits = any(limit >= 0 for limit in self._limits.values()), {}
+        had_answers = any(limit >= 0 for limit in self._limits.values())
+        self._limits = {}
         return had_answers
 
     def _fetch_limit(self, name: str) -> float:
+        """Return a topic's size limit in bytes: -1 if it cannot be written, infinity if no lower limit is known."""
         if self._client is None:
             self._client = AdminClient(dict(self._connection), logger=LOGGER)
         self._client.poll(0)  # its queue of log lines grows otherwise
