@@ -1,4 +1,8 @@
-"""The client of the key service, which runs on this machine or on another host."""
+"""Send signed requests to the key service, which runs on this machine or on another host.
+
+Most code does not use this client directly, but a keyring from `keyrings.py` or `seeds.py`. `request.py` defines the
+requests and responses.
+"""
 
 from __future__ import annotations
 
@@ -92,11 +96,11 @@ class KeyClient:
             connection.request("POST", PATH, sign_request(self._signer, request), {"Content-Type": "application/json"})
             response = connection.getresponse()
             content = response.read(bytes_max)
-            result: T | SluicegateError = (
-                from_json(content, response_type)
-                if response.status == http.HTTPStatus.OK
-                else _parse_error(response.status, content)
-            )
+            result: T | SluicegateError
+            if response.status == http.HTTPStatus.OK:
+                result = from_json(content, response_type)
+            else:
+                result = _parse_error(response.status, content)
         except ssl.SSLCertVerificationError as error:
             raise Unavailable(
                 f"`{endpoint}` does not have the certificate of this tenant's key service ({error.verify_message}); "
@@ -120,6 +124,7 @@ class KeyClient:
                 self._idle.pop()[2].close()
 
     def _take_idle_connection(self, endpoint: str) -> http.client.HTTPConnection | None:
+        """Return an idle connection, or None. Those from before a fork, or to an outdated address, are closed."""
         with self._lock:
             while self._idle:
                 pid, address, connection = self._idle.pop()

@@ -1,4 +1,7 @@
-"""The part `enrolment` of a settings file that `sluicegate enrol` wrote: who this host is, and its secrets."""
+"""The `enrolment` section of a settings file, which says who this host is and holds its secrets.
+
+`sluicegate enrol` writes such a file for each additional host. `members.py` explains how an enrolled host signs.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +19,16 @@ SALTS: Final = "salts.key"
 
 
 def is_private_mode(mode: int) -> bool:
-    """Whether a file of this mode may hold a secret: only its owner has access, or it is read-only with its group."""
+    """Return whether a file with this mode may hold a secret: only its owner has access, or the mode is 0440."""
     return not mode & 0o077 or stat.S_IMODE(mode) == MOUNTED_SECRET_MODE
 
 
 def build_member_login(role: str, subject: str, member_id: str) -> str:
-    """A member's Kafka login, without the tenant: its role's login, `@`, and its id."""
+    """Return an enrolled host's Kafka login, without the tenant.
+
+    >>> build_member_login("worker", "billing", "m1"), build_member_login("gate", "", "m2")
+    ('worker.billing@m1', 'gate@m2')
+    """
     role = "reviewer" if role == "tickets" else role  # a ticket system reads and writes the same topics
     return f"{role}.{subject}@{member_id}" if role in ("agent", "worker") else f"{role}@{member_id}"
 

@@ -1,12 +1,17 @@
-"""The file of the key store: a SQLite database that also removes deleted keys from the disk.
+"""Open the SQLite file of the key store, and make sure that an erased key leaves no trace in it.
 
-- ``secure_delete`` overwrites deleted data with zeros. After an erasure the file is searched for the erased bytes, and
-  rebuilt if they are still there.
-- The rollback journal contains old pages. So SQLite must not delete it (``journal_mode=PERSIST``); it is filled with
-  zeros first, after each transaction. A write-ahead log would keep every old page.
-- If a process is killed before that, the next one that opens the file, or notices a change, does it.
+An ordinary `DELETE` leaves the old bytes on disk, where somebody could recover an erased key. Three measures prevent
+that:
 
-This cannot reach copies: backups, snapshots, and old blocks that a file system or a drive keeps.
+- ``secure_delete`` overwrites deleted data with zeros. After an erasure, the file is also searched for the erased
+  bytes, and rebuilt if they are still there.
+- The rollback journal contains old pages, so SQLite must not simply delete it (``journal_mode=PERSIST``). After each
+  transaction, this module fills the journal with zeros and then deletes it. A write-ahead log is not used, because it
+  would keep every old page.
+- If a process is killed before it has wiped the journal, the next process that opens the file or notices a change wipes
+  the journal.
+
+None of this reaches copies: backups, snapshots, and old blocks that a file system or a drive keeps.
 """
 
 from __future__ import annotations
@@ -152,6 +157,7 @@ def read_format(connection: sqlite3.Connection) -> int:
 
 
 def _contains_any(connection: sqlite3.Connection, erased_seeds: Sequence[bytes]) -> bool:
+    """Search the database's bytes for erased seeds. Of a long list, only an evenly spaced sample is searched for."""
     # Read through SQLite, because opening and closing the file here would drop the locks of this process.
     pages = connection.serialize()
     step = max(1, len(erased_seeds) // SEARCHED_SEEDS_MAX)

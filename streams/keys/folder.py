@@ -1,14 +1,22 @@
-"""The key files in the run folder. Only their owner can read them (0600), and they are never printed.
+"""Create and load the key files in the run folder. Only their owner can read them (0600), and they are never printed.
 
-``keys/agents.master`` has 32 secret bytes; the HMAC secret of every agent is derived from it. An agent gets only its
-own secret, in ``agent.<id>.key`` (base64), or an Ed25519 key (``ed25519:`` and base64 of the seed). People, operators
-and monitors have ``<kind>.<id>.key`` (base64 of a 32-byte Ed25519 seed). ``operators.json`` maps key ids to public keys
-in base64. It decides whose commands count, so every process reads it from the disk and never from the log. In the same
-way ``gates.json`` tells workers whose grants count, and with ``pools.json`` which services the steps trust.
-``log.json`` has the public key of the log's checkpoints. After a renewal these files keep the former keys, too
-(`renewals.py`).
+The folder `keys` holds these private keys:
 
-An enrolled host has these files in its one settings file instead, and signs with a key of its own (`members.py`).
+- ``agents.master`` has 32 secret bytes, from which the HMAC secret of every agent is derived.
+- ``agent.<id>.key`` is all that an agent gets: its own secret in base64, or an Ed25519 key (``ed25519:`` and the seed
+  in base64).
+- ``<kind>.<id>.key`` is the key of a person, operator, monitor, service or pool: a 32-byte Ed25519 seed in base64.
+
+The *trust files* map key ids to public keys in base64. They decide whose records count, so every process reads them
+from the disk and never from the log:
+
+- ``operators.json`` says whose commands count, and ``monitors.json`` whose incidents count.
+- ``gates.json`` tells workers whose grants count. Together with ``pools.json``, it says which services the steps trust.
+- ``log.json`` has the public key of the log's checkpoints.
+
+After a renewal, the trust files also keep the former keys (`renewals.py`).
+
+An enrolled host has its key files inside its settings file instead, and signs with a key of its own (`members.py`).
 """
 
 from __future__ import annotations
@@ -45,7 +53,7 @@ ED25519_PREFIX: Final = "ed25519:"
 MASTER: Final = "agents.master"
 AUDIT_MASTER: Final = "audits.master"
 FORMER_SUFFIX: Final = ".former"
-"""After the name of a master key: the file with those that it has replaced, one after the other."""
+"""Added to the name of a master key, this names the file with the key's predecessors, oldest first."""
 NAMES_KEY: Final = "names.key"
 """Encrypts names and addresses in logins. Only enrolments have this file; other hosts derive it."""
 OPERATORS: Final = "operators.json"
@@ -61,7 +69,7 @@ ENROLLED_MARKER: Final = "enrolled"
 """This file says that other hosts have a copy of `operators.json`. They would not trust a newly added operator."""
 OIDC_SECRET: Final = "oidc-client.secret"
 OIDC_CA: Final = "oidc-ca.pem"
-"""What a web UI may need for its OIDC provider. An operator puts these two there."""
+"""The client secret and the certificate authority for a web UI's OIDC provider. An operator supplies both files."""
 IGNORE_FILES: Final = (".gitignore", ".rgignore")
 OVERSIGHT: Final = "oversight"
 GATE: Final = "gate"
@@ -134,9 +142,9 @@ def read_private(path: Path, remedy: str) -> bytes:
 
 def has_secret(settings: Settings, name: str) -> bool:
     """Whether `read_secret` finds a file of this name."""
-    return (settings.enrolment is not None and name in settings.enrolment.files) or (
-        get_keys_dir(settings) / name
-    ).exists()
+    if settings.enrolment is not None and name in settings.enrolment.files:
+        return True
+    return (get_keys_dir(settings) / name).exists()
 
 
 def read_secret(settings: Settings, name: str, remedy: str) -> bytes:
@@ -152,11 +160,9 @@ def read_secret(settings: Settings, name: str, remedy: str) -> bytes:
 def _load_member_signer(settings: Settings, kind: str, name: str) -> Ed25519Signer | None:
     """This host's own key, if it is enrolled to sign for this principal."""
     enrolment = settings.enrolment
-    if (
-        enrolment is None
-        or MEMBER_KEY not in enrolment.files
-        or not can_sign_for(enrolment.role, enrolment.subject, kind, name)
-    ):
+    if enrolment is None or MEMBER_KEY not in enrolment.files:
+        return None
+    if not can_sign_for(enrolment.role, enrolment.subject, kind, name):
         return None
     salts = enrolment.files.get(SALTS, b"")
     seed = _decode_key(enrolment.path, enrolment.files[MEMBER_KEY].decode("ascii", "replace"))
@@ -231,7 +237,7 @@ def _load_master(settings: Settings, name: str) -> bytes:
 
 
 def create_agent_key(settings: Settings, agent_id: str) -> None:
-    """Derive the HMAC key of an agent from the master key and write it to a file, always the same."""
+    """Derive an agent's HMAC key from the master key, and write it to a file unless that file exists."""
     path = get_keys_dir(settings) / f"agent.{_validate_id(agent_id)}.key"
     write_key(settings, path, base64.b64encode(derive_agent_secret(load_master(settings), agent_id)))
 
@@ -250,9 +256,10 @@ def _parse_ed25519(path: Path, key_id: str, text: str) -> Ed25519Signer:
 
 
 def load_agent_signer(settings: Settings, agent_id: str, *, first_salts: bool = False) -> HmacKey | Ed25519Signer:
-    """The signer of an agent from its own key file; raises BadInput when it has none.
+    """Load an agent's signer from its key file. Raises BadInput if the agent has no key.
 
-    With ``first_salts`` a job keeps its hash across a renewal, if this folder has the former master keys.
+    With ``first_salts``, the salts of jobs come from the tenant's first master key, if this folder still has it. A job
+    then has the same hash before and after a renewal of the keys.
     """
     path = get_keys_dir(settings) / f"agent.{_validate_id(agent_id)}.key"
     if (member_signer := _load_member_signer(settings, "agent", agent_id)) is not None:
@@ -287,10 +294,12 @@ def load_person_signer(settings: Settings, person_id: str) -> Ed25519Signer:
 
 
 def load_operator_signer(settings: Settings, operator_id: str) -> Ed25519Signer:
-    """The signer of an operator; an enrolled one need not give a name. Raises BadInput when there is no key file."""
-    return _load_signer(
-        settings, "operator", settings.instance(operator_id) if operator_id == "operator" else operator_id
-    )
+    """Load an operator's signer. Raises BadInput if there is no key file.
+
+    On an enrolled host, the default name `operator` stands for the name under which the host was enrolled.
+    """
+    name = settings.instance(operator_id) if operator_id == "operator" else operator_id
+    return _load_signer(settings, "operator", name)
 
 
 def load_monitor_signer(settings: Settings, monitor_id: str) -> Ed25519Signer:
@@ -355,7 +364,9 @@ def create_monitor_key(settings: Settings, monitor_id: str) -> str:
 
 def _create_trusted_key(settings: Settings, kind: str, name: str, file: str) -> str:
     """Make a key on first use and trust it in ``file``; return its base64 public key."""
-    key_id, public, trusted = f"{kind}/{name}", _create_key(settings, kind, name), read_trust_file(settings, file)
+    key_id = f"{kind}/{name}"
+    public = _create_key(settings, kind, name)
+    trusted = read_trust_file(settings, file)
     if trusted.get(key_id) != public:
         if file == OPERATORS and has_secret(settings, ENROLLED_MARKER):
             raise BadInput(
@@ -368,10 +379,7 @@ def _create_trusted_key(settings: Settings, kind: str, name: str, file: str) -> 
 
 
 def read_trust_file(settings: Settings, file: str) -> dict[str, str]:
-    """Key id to public key in base64, from one of the lists of trusted keys; empty if it is missing.
-
-    Raises BadInput.
-    """
+    """Return the base64 public keys in a trust file, by key id. A missing file counts as empty. Raises BadInput."""
     path = get_keys_dir(settings) / file
     if not has_secret(settings, file):
         return {}
@@ -404,7 +412,7 @@ def check_trust(settings: Settings) -> None:
 
 
 def load_trusted_operators(settings: Settings) -> dict[str, Ed25519Verifier]:
-    """Key id to verifier of everyone whose commands count here.
+    """Return the verifiers of everyone whose commands count on this host, by key id.
 
     This includes oversight, which may only start and end audit epochs and revoke single jobs.
     """
@@ -412,9 +420,9 @@ def load_trusted_operators(settings: Settings) -> dict[str, Ed25519Verifier]:
 
 
 def load_public_keys(settings: Settings) -> dict[str, Ed25519Verifier]:
-    """Key id to verifier of the keys that no policy names: operators, monitors, services, and the log's own.
+    """Return the verifiers that no policy names, by key id: those of operators, monitors, services and the log.
 
-    Raises BadInput if the log's is missing.
+    Raises BadInput if the log's key is missing.
     """
     trusted = load_trusted_operators(settings) | load_trusted_monitors(settings) | load_trusted_services(settings)
     trusted |= _load_verifiers(settings, LOG_KEYS, "log")
@@ -427,29 +435,29 @@ def load_public_keys(settings: Settings) -> dict[str, Ed25519Verifier]:
 
 
 def load_trusted_pools(settings: Settings) -> dict[str, Ed25519Verifier]:
-    """Key id to verifier of each worker pool that may ask for the keys of jobs."""
+    """Return the verifiers of the worker pools that may ask for the keys of jobs, by key id."""
     return _load_verifiers(settings, POOLS, "pool")
 
 
 def load_new_pool_keys(settings: Settings, known: Collection[str]) -> dict[str, Ed25519Verifier]:
-    """Return the verifiers of pools whose key ids are not ``known``, for a running process. Raises BadInput.
+    """Return the verifiers of pools that were added since a process loaded the ``known`` key ids. Raises BadInput.
 
-    What a renewal has changed is left out, because it ends all running processes.
+    Keys that a renewal has changed are left out, because a renewal stops all running processes anyway.
     """
     pools = load_trusted_pools(settings)
     return {key_id: key for key_id, key in pools.items() if key_id not in known and not is_former_id(key_id)}
 
 
 def load_trusted_gates(settings: Settings) -> dict[str, Ed25519Verifier]:
-    """Key id to verifier of the gates whose grants count; empty if no grant can be checked here."""
+    """Return the verifiers of the gates whose grants count, by key id. If there is none, no grant can be checked."""
     return _load_verifiers(settings, GATES, "gate")
 
 
 def load_trusted_services(settings: Settings) -> dict[str, Ed25519Verifier]:
-    """Key id to verifier of the services and the worker pools."""
+    """Return the verifiers of the services and the worker pools, by key id."""
     return _load_verifiers(settings, GATES, *SIGNING_SERVICES) | load_trusted_pools(settings)
 
 
 def load_trusted_monitors(settings: Settings) -> dict[str, Ed25519Verifier]:
-    """Key id to verifier of each monitor whose incidents count here."""
+    """Return the verifiers of the monitors whose incidents count on this host, by key id."""
     return _load_verifiers(settings, MONITORS, "monitor")

@@ -1,8 +1,19 @@
-"""Record signatures. They cover a record's exact bytes and prove who wrote it, which Kafka does not record.
+"""Sign records and verify their signatures, because Kafka does not store who wrote a record. Pure.
 
-The signature covers topic, key id, record id, issue time, key and value, each with its length. The topic is the Kafka
-name, so a record cannot be moved to another tenant. Agents sign with HMAC-SHA256 and their own derived key, or with
-Ed25519; people, operators and monitors with Ed25519. Pure: no clock and no I/O, so that a step can verify.
+A signature covers the topic, key id, record id, issue time, key and value. The topic is the Kafka name, so a signed
+record cannot be moved to another tenant:
+
+    >>> key = HmacKey("agent/helper", b"secret")
+    >>> headers = sign_record(key, "acme.job.intents", "r1", 0, b"helper", b"refund 5")
+    >>> keys = {"agent/helper": key}.get
+    >>> check_signature(headers, "acme.job.intents", b"helper", b"refund 5", keys).principal
+    Principal(kind='agent', id='helper')
+    >>> check_signature(headers, "other.job.intents", b"helper", b"refund 5", keys).code
+    'bad_signature'
+
+A *principal* is whoever signs, and its *key id* is `kind/name`. Agents sign with HMAC-SHA256 and their own derived key,
+or with Ed25519. All other principals sign with Ed25519. This module uses no clock and no I/O, so that a step can verify
+signatures.
 """
 
 from __future__ import annotations
@@ -90,9 +101,9 @@ class HmacKey:
         return hmac.compare_digest(self.sign(message), signature)
 
     def salt(self, job_id: str) -> bytes:
-        """The salt of a job: always the same, and unknown to anyone without the key.
+        """Return the salt for a job's hash. It is the same on every call, and unknown to anyone without the secret.
 
-        So a job that another process sends again has the same hash, and nobody can guess a payload from its hash.
+        So a job has the same hash when another process sends it again, and nobody can guess a payload from its hash.
         """
         return hmac.digest(self._salt_secret, join_framed(b"salt", job_id.encode()), "sha256")[:16]
 
@@ -188,7 +199,7 @@ def sign_record(signer: Signer, topic: str, record_id: str, issued_at_ms: int, k
 
 
 class SignatureCheck(msgspec.Struct, frozen=True):
-    """The result of a signature check. ``code`` is None if it is valid; then ``principal`` is set."""
+    """The result of a signature check. If the signature is valid, ``code`` is None and ``principal`` is the signer."""
 
     principal: Principal | None
     code: str | None
@@ -251,8 +262,7 @@ def check_signature(headers: Headers, topic: str, key: bytes, value: bytes, keys
     verifier = keys(key_id) if kind in _KINDS and name else None
     if verifier is None:
         return SignatureCheck(None, "unknown_key", f"key `{key_id}` is unknown; add its owner first")
-    if not verifier.verify(
-        build_signed_message(topic, key_id, record_id, issued_at_ms, key, value), header_values[SIGNATURE]
-    ):
+    message = build_signed_message(topic, key_id, record_id, issued_at_ms, key, value)
+    if not verifier.verify(message, header_values[SIGNATURE]):
         return SignatureCheck(None, "bad_signature", f"the signature does not match this record and key `{key_id}`")
     return SignatureCheck(Principal(kind, name), None)  # type: ignore[arg-type]  # checked against _KINDS above

@@ -1,4 +1,8 @@
-"""The encryption keys of a client: from the key service, or none if encryption is off."""
+"""Give a client, such as an agent, a worker or a reviewer, the keys that encrypt and decrypt its jobs.
+
+`ServiceKeyring` asks the key service for one key at a time, and caches each key for `CACHE_TTL_SEC`. If encryption is
+off, `create_keyring` returns a keyring without keys. Steps need the keys of all jobs, and use `seeds.py` instead.
+"""
 
 from __future__ import annotations
 
@@ -69,16 +73,21 @@ class ServiceKeyring(LeafKeyring):
     ) -> None:
         """Create a keyring that fetches its keys through ``client``.
 
-        ``may_create`` lets an agent create its key, of which there is one a month. ``request_id`` names the approval
-        request that a person reads. A request that gets no answer is retried for ``retry_sec``. If that is 0, further
-        requests fail fast for a short time, so that a caller with many keys does not wait for each.
-        ``records_looks`` is as in `KeyIssued`.
+        Args:
+            client: The connection to the key service.
+            may_create: Lets an agent create its keys for a new month.
+            request_id: The approval request that a person is reading.
+            records_looks: As in `KeyIssued`.
+            retry_sec: How long to retry a request that gets no answer. With 0, further requests fail at once for a
+                short time, so that a caller with many keys does not wait for a timeout on each.
         """
         self._client, self._retry_sec_max = client, retry_sec
         self._may_create, self._request_id, self._records_looks = may_create, request_id, records_looks
         self._last_failure: tuple[float, str] = (0.0, "")
+        """When the service may be asked again after a failure, and that failure's message."""
         self._lock = threading.Lock()
         self._cache: OrderedDict[str, tuple[float, bytes]] = OrderedDict()
+        """The expiry time and the key for each key id, oldest first."""
 
     def leaf(self, key_id: str) -> bytes:
         """As `Keyring.leaf`."""

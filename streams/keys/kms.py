@@ -1,6 +1,8 @@
-"""A key in a key management service: AWS KMS, or the transit engine of Vault. Needs the extra `kms`.
+"""Encrypt and decrypt with a key in a key management service (KMS): AWS KMS, or Vault's transit engine.
 
-Each library finds its address and login where it always does, such as `AWS_DEFAULT_REGION` or `VAULT_ADDR`.
+`wrapping.py` uses this to protect the key store. The setting `keys_kms` names the key, for example
+`aws:alias/sluicegate` or `vault:transit/sluicegate`. The client libraries come with the extra `kms`. Each library finds
+its address and login in its usual places, such as `AWS_DEFAULT_REGION` or `VAULT_ADDR`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,10 @@
-"""Kafka logins: their names, their passwords (0600, never printed), and the connection settings of a client."""
+"""Name Kafka logins, store their passwords, and build the connection settings of a client.
+
+Code names a login by its role, such as `gate`, `agent.helper` or `worker.billing`. In Kafka, the name also has the
+tenant's prefix, as in `acme.gate`. An enrolled host has one login of its own, such as `acme.gate@MEMBER_ID`.
+
+The passwords are in one JSON file that only its owner can read (0600). They are never printed.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +48,7 @@ _SHORT_TIMEOUTS: Final = {
     "socket.connection.setup.timeout.ms": "10000",
     "topic.metadata.refresh.interval.ms": "10000",
 }
-"""A broker that hangs or is cut off closes no connection. By default clients would stay with it for minutes."""
+"""Make clients leave a broker that hangs or is cut off. It closes no connection, so they would stay for minutes."""
 
 
 def generate_password() -> str:
@@ -111,7 +117,7 @@ def list_member_logins(settings: Settings) -> list[str]:
 
 
 def list_valid_member_logins(members: Mapping[str, Member]) -> list[str]:
-    """The logins of the hosts that the log has as enrolled and not revoked, without the tenant."""
+    """Return the logins, without the tenant, of all hosts that are enrolled and not revoked according to the log."""
     valid = {key: member for key, member in members.items() if member.is_valid_at(None)}
     return [build_member_login(member.role, member.subject, key) for key, member in valid.items()]
 
@@ -183,9 +189,7 @@ def build_kafka_config(settings: Settings, user: str, **extra: str | int) -> dic
 
 def read_enrolled_ca(settings: Settings) -> str | None:
     """Kafka's certificate authority from the enrolment, unless the settings name another."""
-    enrolment = None if settings.ssl_ca_location else settings.enrolment
-    return (
-        enrolment.files[KAFKA_CA].decode("ascii", "ignore")
-        if enrolment is not None and KAFKA_CA in enrolment.files
-        else None
-    )
+    enrolment = settings.enrolment
+    if settings.ssl_ca_location or enrolment is None or KAFKA_CA not in enrolment.files:
+        return None
+    return enrolment.files[KAFKA_CA].decode("ascii", "ignore")

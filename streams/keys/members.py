@@ -1,9 +1,16 @@
-"""Members: hosts that were enrolled for one role, each with its own key and Kafka login. Pure.
+"""Decide in whose name an enrolled host may sign. Pure.
 
-A member signs for a principal as ``kind/name#member``. Its public key is in `control.commands`, so every process
-learns of an enrolment and of a revocation as it learns of a pause.
+A *member* is a host that was enrolled for one role. It has its own key and Kafka login, because a copy of the role's
+key could not be revoked separately. A member signs with the key id ``kind/name#member``. Its role and *subject* (the
+agent, pool or person that it was enrolled for) limit the names that it may use:
 
-A host does not get a copy of its role's key, because a copy could not be revoked separately.
+    >>> can_sign_for("worker", "billing", "pool", "billing"), can_sign_for("worker", "billing", "pool", "deploy")
+    (True, False)
+    >>> can_sign_for("api", "", "agent", "helper")  # the agent API acts for any agent
+    True
+
+A member's public key is published in `control.commands`. So every process learns of an enrolment or a revocation in the
+same way as it learns of a pause.
 """
 
 from __future__ import annotations
@@ -70,12 +77,10 @@ def can_sign_for(role: str, subject: str, kind: str, name: str) -> bool:
 def find_signing_member(members: Mapping[str, Member], key_id: str, at_ms: int | None) -> Member | None:
     """The member of a key id, if it may sign under that id at that time (see `Member.is_valid_at`)."""
     member = members.get(key_id.partition(MEMBER_SEPARATOR)[2])
-    allowed = (
-        member is not None
-        and member.is_valid_at(at_ms)
-        and can_sign_for(member.role, member.subject, *parse_principal(key_id))
-    )
-    return member if allowed else None
+    if member is None or not member.is_valid_at(at_ms):
+        return None
+    kind, name = parse_principal(key_id)
+    return member if can_sign_for(member.role, member.subject, kind, name) else None
 
 
 def build_key_lookup(
@@ -100,7 +105,7 @@ def build_key_lookup(
 
 
 def build_consent_message(tenant: str, member_key: str) -> bytes:
-    """What a person signs to let a member's key, in base64, sign for them."""
+    """Return the message that a person signs to let a member sign in their name. ``member_key`` is in base64."""
     return join_framed(b"sluicegate.consent.v1", tenant.encode(), member_key.encode())
 
 

@@ -1,7 +1,7 @@
-"""Make secrets that carry a mark, so that output review and other secret scanners recognise them wherever they appear.
+"""Generate secrets with a fixed prefix, so that output review and other secret scanners recognise them anywhere.
 
-The patterns for these marks are in `policies/detectors/credentials.yaml`. Nothing requires a mark when it reads a
-secret, because those of 0.3.0 have none.
+The patterns for these prefixes ("marks") are in `policies/detectors/credentials.yaml`. No code requires a mark when it
+reads a secret, because the secrets of version 0.3.0 have none.
 """
 
 from __future__ import annotations

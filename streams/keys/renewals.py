@@ -1,7 +1,13 @@
-"""Which of a tenant's keys counts for a record, after `sluicegate keys renew`. Pure.
+"""Choose which of a tenant's keys verifies a record, after `sluicegate keys renew` has replaced them. Pure.
 
-The files of trusted keys keep each former key under the id `ID before renewal N`. The log says when each renewal took
-effect. So a former key still verifies the records from before, and no later one.
+The trust files keep each former key under the id `ID before renewal N`, and the log says when each renewal took effect.
+A former key therefore still verifies the records from before its renewal, but no later record:
+
+    >>> trusted = {"pool/billing before renewal 1": "old key", "pool/billing": "new key"}
+    >>> def find_key_at(at_ms):
+    ...     return find_key(trusted, "pool/billing", count_renewals([5_000], "pool/billing", at_ms))
+    >>> find_key_at(4_999), find_key_at(5_000)
+    ('old key', 'new key')
 """
 
 from __future__ import annotations
@@ -12,8 +18,11 @@ from typing import Final, TypeVar
 K = TypeVar("K")
 _FORMER: Final = " before renewal "
 GRACE_MS: Final = 1_000
-"""A gate or desk that still runs needs a moment to learn that its key has ended. What it writes until then counts,
-because its state says that it is written: the job would otherwise wait forever."""
+"""How long the key of a gate or desk still counts after its revocation or renewal.
+
+A running gate or desk needs a moment to learn that its key is no longer valid. The records that it writes meanwhile
+must count, because its state says that they were written. Otherwise their jobs would wait forever.
+"""
 
 
 def get_grace_ms(kind: str) -> int:
@@ -22,7 +31,7 @@ def get_grace_ms(kind: str) -> int:
 
 
 def build_former_id(key_id: str, number: int) -> str:
-    """Return the id under which the key is listed that renewal ``number``, from 1, has replaced."""
+    """Return the id under which the trust files list the key that a renewal replaced. Renewals count from 1."""
     return f"{key_id}{_FORMER}{number}"
 
 
@@ -56,5 +65,5 @@ def select_keys(trusted: Mapping[str, K], renewals: int) -> dict[str, K]:
 
 
 def list_keys_ever(trusted: Mapping[str, K]) -> list[dict[str, K]]:
-    """Return the first keys, and those after each renewal."""
+    """Return one set of keys for each period: the original keys first, then the keys after each renewal."""
     return [select_keys(trusted, renewals) for renewals in range(count_listed_renewals(trusted) + 1)]

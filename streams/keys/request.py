@@ -1,8 +1,14 @@
-"""How to ask the key service for a key: a signed HTTP request, with a time and a nonce.
+"""The protocol of the key service: its requests and responses, and how a job's key is derived from a seed.
 
-The body is JSON, ``{"question": base64, "by": key id, "signature": base64}``. The signature covers the exact bytes of
-the request and a fixed prefix, so that the signature of a record is never valid here. Agents and people sign with
-their usual key, a pool of workers with ``keys/pool.<pool>.key``.
+A client posts JSON to `PATH`:
+
+    {"question": "<a KeyRequest as JSON, in base64>", "by": "agent/helper", "signature": "<base64>"}
+
+The `KeyRequest` has a time and a nonce, so that a recorded request cannot be replayed. The signature covers the
+request's exact bytes and a fixed prefix, so the signature of a Kafka record is never valid here. Agents and people sign
+with their usual key, and a pool of workers with ``keys/pool.<pool>.key``.
+
+`store.py` explains the terms *seed*, *leaf* and *unit*.
 """
 
 from __future__ import annotations
@@ -93,9 +99,9 @@ class TitleKeys(msgspec.Struct):
 
 
 class Seed(msgspec.Struct, frozen=True):
-    """The node of a key tree above a job. It gives the key of every job whose digits begin with ``prefix``.
+    """A node of a key tree, from which the key of every job whose digits begin with ``prefix`` is derived.
 
-    Without a ``seed`` all those keys were erased, at ``erased_at_ms``; ``erased`` says by whom and why.
+    If ``seed`` is None, all those keys were erased at ``erased_at_ms``, and ``erased`` says by whom and why.
     """
 
     prefix: str
@@ -131,12 +137,16 @@ def derive_key(key_id: KeyId, get_seed: Callable[[KeyId, bool], Seed], create: b
     key = get_seed(key_id, create).derive_leaf(key_id)
     if key_id.trigger is None:
         return key
-    trigger_key = get_seed(key_id.trigger, False).derive_leaf(key_id.trigger)  # a callable's argument
+    trigger_key = get_seed(key_id.trigger, False).derive_leaf(key_id.trigger)
     return hmac.digest(key, join_framed(b"sluicegate.step.v1", trigger_key), "sha256")
 
 
 class StoreStatus(msgspec.Struct):
-    """How many units (agent and month) the log names, how many of them the store lacks, and the first of those."""
+    """Compares the store with the log, in units (the keys of one agent and month).
+
+    ``units`` is how many the log names, ``missing_units`` how many of these the store lacks, and ``missing`` lists the
+    first missing units.
+    """
 
     units: int
     missing_units: int
@@ -144,7 +154,7 @@ class StoreStatus(msgspec.Struct):
 
 
 class ErasedUnit(msgspec.Struct, frozen=True):
-    """One unit of an erasure. ``before`` says that everything was already erased."""
+    """One unit that an erasure covered. ``before`` is true if the requested keys had already been erased."""
 
     agent_id: str
     month: str

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 CACHE_SEC_MAX: Final = 60.0
-"""How long seeds stay in memory, and so how long an erased key may still be used if no command reports it."""
+"""How long seeds stay in memory. If no command reports an erasure, an erased key can be used for this long."""
 CACHE_SIZE_MAX: Final = 20_000
 """The most seeds that a keyring keeps in memory, and the most keys."""
 STEP_TIMEOUT_SEC: Final = 2.0
@@ -63,7 +63,8 @@ class SeedKeyring(LeafKeyring):
             if len(self._leaves) >= CACHE_SIZE_MAX:
                 self._leaves.clear()
             parsed = parse_key_id(key_id)
-            self._leaves[key_id] = derive_key(parsed, self._get_seed, create and parsed.agent_id.startswith(WORKFLOW))
+            may_create = create and parsed.agent_id.startswith(WORKFLOW)
+            self._leaves[key_id] = derive_key(parsed, self._get_seed, may_create)
         return self._leaves[key_id]
 
     def leaf_to_seal(self, key_id: str) -> bytes:
@@ -71,9 +72,10 @@ class SeedKeyring(LeafKeyring):
         return self.leaf(key_id, self._may_create)
 
     def open(self, sealed: Sealed) -> tuple[bytes, bytes]:
-        """As `Keyring.open`. A missing key raises the same error as a wrong key.
+        """As `Keyring.open`, but a key that does not exist raises the same error as a wrong key.
 
-        The key may be created later, and then a replay must still get the same error.
+        The key may be created later. A replay would then find a wrong key, and must get the same error as the first
+        run.
         """
         try:
             return super().open(sealed)
@@ -103,7 +105,10 @@ def make_seed_source(client: KeyClient) -> SeedSource:
 
 
 def create_auditor_keyring(settings: Settings) -> Keyring:
-    """Return a keyring that decrypts all but cannot create or erase keys. Raises BadInput without its key file."""
+    """Return a keyring that can decrypt everything, but cannot create or erase keys.
+
+    Raises BadInput if the auditor's key file is missing.
+    """
     if settings.sealing == NONE:
         return NoKeyring()
     return SeedKeyring(

@@ -1,4 +1,8 @@
-"""Decrypts titles with keys from the key service, many at a time. These keys cannot decrypt payloads."""
+"""Decrypt the titles of jobs, which are the short descriptions that lists and notifications show.
+
+Titles have their own keys, which cannot decrypt payloads. A list shows many titles, so the keys are fetched from the
+key service in batches.
+"""
 
 from __future__ import annotations
 
@@ -43,9 +47,8 @@ class ServiceTitles:
     def open(self, sealed: Sequence[Sealed]) -> list[Title | None]:
         """As `TitleReader.open`."""
         keys: dict[str, bytes] = {}
-        for batch in _split_batches(
-            {envelope.key_id for envelope in sealed if 0 < len(envelope.key_id) <= KEY_ID_CHARS_MAX}
-        ):
+        key_ids = {envelope.key_id for envelope in sealed if 0 < len(envelope.key_id) <= KEY_ID_CHARS_MAX}
+        for batch in _split_batches(key_ids):
             keys |= self._fetch_keys(batch).keys
         return [open_title(envelope, keys.get(envelope.key_id)) for envelope in sealed]
 

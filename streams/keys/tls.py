@@ -1,8 +1,11 @@
-"""How the key service and the audit service are reached: plain HTTP locally, pinned TLS from other hosts.
+"""Secure the connections to the key service and the audit service: plain HTTP locally, pinned TLS from other hosts.
 
-Each service has a self-signed certificate of its own, so neither can pose as the other. ``<service>.tls`` holds it with
-its private key, for the service alone. ``<service>.crt`` holds the certificates that clients accept. They accept no
-other, so host names and certificate authorities play no part.
+Each service has its own self-signed certificate, so neither can pose as the other. ``<service>.tls`` holds the
+certificate with its private key, and only the service gets this file. ``<service>.crt`` holds the certificates that
+clients accept. Clients accept no others, so host names and certificate authorities play no part.
+
+A certificate is replaced in two steps. After `add_certificate`, clients accept both the old and the new certificate.
+After `switch_certificate`, the service uses the new one.
 """
 
 from __future__ import annotations
@@ -43,7 +46,10 @@ def make_service_secrets(settings: Settings) -> None:
 
 
 def add_certificate(settings: Settings, service: Service) -> None:
-    """Make a service's next certificate, which clients accept beside the one in use. Raises BadInput if none is."""
+    """Create a service's next certificate, and add it to those that clients accept.
+
+    Raises BadInput if the service has no current certificate.
+    """
     read_secret(settings, f"{service}.tls", _REMEDY)
     write_private(get_keys_dir(settings) / f"{service}.next.tls", _generate_certificate(service), replace=False)
     _write_accepted_certificates(settings, service)

@@ -1,7 +1,11 @@
-"""Encrypts the seeds in the key store, so that the file and its backups are useless without the KMS.
+"""Encrypt the seeds in the key store, so that the file and its backups are useless without the KMS.
 
-One data key encrypts all seeds (AES-256-GCM). The store holds it encrypted by the KMS. So the KMS is asked when the key
-service starts, and never for a job.
+One *data key* encrypts all seeds with AES-256-GCM. The store holds the data key, encrypted by the key management
+service (KMS):
+
+    KMS key --encrypts--> data key --encrypts--> each seed
+
+The KMS is therefore asked when the key service starts, and never for a single job.
 """
 
 from __future__ import annotations
@@ -19,9 +23,9 @@ from sluicegate.streams.keys.file import WRAPPED_VERSION, read_format
 from sluicegate.streams.keys.kms import open_kms
 
 SeedLocation = tuple[int, str, str]
-"""Where a seed belongs: unit, class of keys, and prefix.
+"""Where a seed belongs: its unit, class and prefix.
 
-It is the associated data, so a moved seed does not decrypt.
+The location is AES-GCM's associated data, so a seed that was moved to another row does not decrypt.
 """
 
 
@@ -37,12 +41,10 @@ class SeedWrapper:
     def unwrap(self, connection: sqlite3.Connection, location: SeedLocation, stored: bytes) -> bytes:
         """Return a seed from its stored bytes, decrypting them if the store is encrypted."""
         _, key = self._get_data_key(connection)
+        if not key:
+            return stored
         try:
-            return (
-                AESGCM(key).decrypt(stored[:NONCE_BYTES], stored[NONCE_BYTES:], _build_associated_data(location))
-                if key
-                else stored
-            )
+            return AESGCM(key).decrypt(stored[:NONCE_BYTES], stored[NONCE_BYTES:], _build_associated_data(location))
         except (InvalidTag, ValueError):
             raise sqlite3.DatabaseError("a seed cannot be decrypted") from None
 
