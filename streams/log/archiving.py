@@ -1,4 +1,9 @@
-"""Archives what is committed in Kafka and is not in the archive yet."""
+"""Copy committed records from Kafka to the archive, continuing where the archive ends.
+
+Kafka deletes the records of some topics by age, but `sluicegate verify` needs every input. For example, if the archive
+of a partition ends at offset 100 and Kafka has the offsets 120 to 199, `archive_log` adds those records and reports the
+offsets 100 to 119 as lost. `segments.py` describes the files.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +32,8 @@ SEGMENT_BYTES_MAX: Final = 32 * 1024 * 1024
 class ArchiveResult(msgspec.Struct):
     """The result of one archive run.
 
-    ``lost`` are ranges that Kafka deleted before they were archived; log and archive disagree at the
-    ``differing`` places.
+    ``lost`` lists the offset ranges that Kafka deleted before they were archived. ``differing`` lists the positions at
+    which the log and the archive disagree.
     """
 
     records: int = 0
@@ -45,10 +50,18 @@ def archive_log(
     user: str = AUDITOR_LOGIN,
     only_expiring: bool = False,
 ) -> ArchiveResult:
-    """Archive what is committed now and is new; with ``only_expiring``, of the topics that Kafka deletes by age.
+    """Archive all committed records that are not in the archive yet.
 
-    Nothing is deleted from an archive. So the automatic runs, which set ``only_expiring``, archive no raw outputs.
-    ``user`` is the Kafka login. Raises BadInput when the archive belongs to another log.
+    Args:
+        settings: Where Kafka is.
+        segments: The archive, opened for appending.
+        check: Whether to compare the archive with the records that Kafka still has.
+        user: The Kafka login.
+        only_expiring: Archive only the topics that Kafka deletes by age, and leave out the content of raw outputs.
+            The automatic runs set this, because nothing is ever deleted from an archive.
+
+    Raises:
+        BadInput: The archive belongs to another log.
     """
     partitions = [
         (topic, partition)
@@ -76,7 +89,7 @@ def archive_log(
     buffers: dict[PartitionId, list[Record]] = defaultdict(list)
     sizes: dict[PartitionId, int] = defaultdict(int)
 
-    def add(tp: PartitionId, end: int) -> None:
+    def write_segment(tp: PartitionId, end: int) -> None:
         segments.add(tp, start_offsets[tp], end, buffers[tp])
         result.records += len(buffers.pop(tp, ()))
         result.segments += 1
@@ -88,17 +101,18 @@ def archive_log(
         buffers[tp].append(remove_output(record, codec) if only_expiring else record)
         sizes[tp] += len(record.value)
         if sizes[tp] >= SEGMENT_BYTES_MAX:
-            add(tp, record.offset + 1)
+            write_segment(tp, record.offset + 1)
     for tp, start in list(start_offsets.items()):
         if start < end_offsets[tp]:
-            add(tp, end_offsets[tp])
+            write_segment(tp, end_offsets[tp])
     return result
 
 
 def remove_output(record: Record, codec: Codec) -> Record:
-    """Return a record of `job.outputs` with zeros in place of the output, and any other record as it is.
+    """Return a record of `job.outputs` with zeros in place of the output. Return any other record unchanged.
 
-    Zeros keep all sizes, on which a step and the rows in ClickHouse depend, and take no room in a compressed file.
+    The zeros preserve all sizes, on which a step and the rows in ClickHouse depend. They take almost no room in a
+    compressed file.
     """
     event = codec.decode_or_none(record.value) if record.topic == OUTPUTS else None
     if not isinstance(event, Output):
@@ -117,11 +131,14 @@ def _find_differences(settings: Settings, segments: SegmentArchive, lows: dict[P
         for record in read_from(settings, {tp: lows[tp] for tp in end_offsets}, end_offsets)
     }
     codec = Codec(get_registry(settings.registry_url))
+    # Matching records are removed from `live`, and records that only the archive has are added. What remains differs.
     for tp, end in end_offsets.items():
         for record in segments.records(tp, lows[tp], end):
             position = (*tp, record.offset)
-            other = live.get(position)
-            if other is not None and (remove_output(other, codec) if record.original_sha256 else other) == record:
+            in_kafka = live.get(position)
+            if in_kafka is not None and record.original_sha256:
+                in_kafka = remove_output(in_kafka, codec)
+            if in_kafka == record:
                 del live[position]
             else:
                 live.setdefault(position, record)

@@ -1,9 +1,13 @@
-"""A copy of the log in one file of JSON lines, for auditors and independent checkers.
+"""Write and read a copy of the log in one file of JSON lines, for auditors and independent checkers.
 
-The first line is ``{"tenant", "partitions", "starts", "schema_ids"}``; the last maps the ids of a schema registry to
-those that `docs/protocol.md` computes. Each other line is one record with ``topic`` (logical name),
-``partition``, ``offset``, ``timestamp_ms``, and ``key``, ``value`` and header values in base64. A record whose
-output the archive has removed also has ``original_sha256``, in hex.
+The first line describes the log, and each further line is one record:
+
+    {"tenant": "acme", "partitions": 3, "starts": {"job.intents/0": 0, ...}, "schema_ids": {}}
+    {"topic": "job.intents", "partition": 0, "offset": 0, "timestamp_ms": 1767225600000, "key": "aGVscGVy", ...}
+
+``schema_ids`` maps the ids of a schema registry to the ids that `docs/protocol.md` computes. ``topic`` is the logical
+name. ``key``, ``value`` and the values of ``headers`` are in base64. If the archive has removed a record's output, the
+record also has ``original_sha256``, in hex.
 """
 
 from __future__ import annotations
@@ -102,7 +106,8 @@ class _Head(msgspec.Struct):
 
 def _read_head(path: Path) -> _Head:
     try:
-        return msgspec.convert(next(_read_json_lines(path), ("", None))[1], _Head, str_keys=True)
+        _, first_line = next(_read_json_lines(path), ("", None))
+        return msgspec.convert(first_line, _Head, str_keys=True)
     except msgspec.ValidationError:
         raise BadInput(f"`{path}` is not a copy of a log; make one with `sluicegate verify --copy FILE`") from None
 
@@ -114,9 +119,10 @@ def parse_partition_name(name: str) -> tuple[str, int]:
 
 
 def read_records(path: Path) -> Iterator[Record]:
-    """The records of a copy. Raises BadInput with the line number for a line that `write_copy` would not write.
+    """Yield the records of a copy.
 
-    So no line can say one thing to us and another to a different reader.
+    Raises BadInput, with the line number, for any line that `write_copy` would have written differently. Otherwise a
+    forged line, such as one with a duplicate key, could mean one thing to us and another to a different JSON parser.
     """
     lines = _read_json_lines(path)
     next(lines, None)
@@ -140,9 +146,12 @@ def read_records(path: Path) -> Iterator[Record]:
 
 def load_records(path: Path) -> StoredRecords:
     """As `read_records`, in a temporary file. Also raises BadInput if two lines are about one position."""
+    # `numbers` counts the lines. A record replaces an earlier one at its position, so duplicates leave fewer records.
     numbers = itertools.count()
     records = StoredRecords(record for record, _ in zip(read_records(path), numbers, strict=False))
-    if next(numbers) != sum(records.count(*partition) for partition in records.list_ends()):
+    line_count = next(numbers)
+    stored_count = sum(records.count(*partition) for partition in records.list_ends())
+    if line_count != stored_count:
         raise BadInput(f"`{path}` was changed: it has two records at one offset; make the copy again")
     return records
 

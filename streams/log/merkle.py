@@ -1,6 +1,15 @@
-"""The Merkle tree of RFC 6962 (Certificate Transparency), section 2.1, with SHA-256. Pure.
+"""Compute and check the hashes of the log's Merkle tree. Pure.
 
-Go's `golang.org/x/mod/sumdb/tlog` checks the same hashes and proofs; see `examples/go/checkproof`.
+The root hash depends on every record, so a signed root hash exposes any later change. An *audit path* proves that one
+record is in the tree without showing the others. In a tree with three leaves, the path of `b` is `a` and `c`:
+
+    >>> a, b, c = (hashlib.sha256(text).digest() for text in (b"a", b"b", b"c"))
+    >>> root = hash_children(hash_children(a, b), c)
+    >>> check_inclusion(b, 1, [a, c], 3, root), check_inclusion(b, 0, [a, c], 3, root)
+    (True, False)
+
+The tree is that of RFC 6962 (Certificate Transparency), section 2.1, with SHA-256. Go's `golang.org/x/mod/sumdb/tlog`
+checks the same hashes and proofs; see `examples/go/checkproof`.
 """
 
 from __future__ import annotations
@@ -18,7 +27,10 @@ NodeSource = Callable[[int, int], bytes]
 
 
 def hash_record(record: Record) -> bytes:
-    """Return the leaf hash of a record. It covers the value by its hash, so an output can expire and its leaf stay."""
+    """Return the leaf hash of a record.
+
+    The leaf covers the hash of the value, not the value itself. So it can still be checked after an output has expired.
+    """
     headers = join_framed(*[part for name, value in record.headers for part in (name.encode(), value)])
     numbers = (b"%d" % record.partition, b"%d" % record.offset, b"%d" % record.timestamp_ms)
     leaf = join_framed(b"sluicegate.leaf.v1", record.topic.encode(), *numbers, record.key, record.hash_value(), headers)
@@ -31,11 +43,12 @@ def hash_children(left: bytes, right: bytes) -> bytes:
 
 
 def append_leaf(subtrees: list[bytes], size: int, leaf: bytes) -> list[bytes]:
-    """Add a leaf to a tree of ``size`` leaves, given as its complete ``subtrees``, largest first; they are changed.
+    """Add a leaf to a tree of ``size`` leaves, and return the inner nodes that the leaf completes, lowest first.
 
-    Returns the nodes that the leaf completes, by height from 1.
+    ``subtrees`` has the hashes of the tree's complete subtrees, largest first. The list is updated in place.
     """
     completed = []
+    # The tree has one complete subtree for each 1 bit of its size. Adding a leaf merges them like a binary carry.
     while size & 1:
         leaf, size = hash_children(subtrees.pop(), leaf), size >> 1
         completed.append(leaf)
@@ -58,19 +71,23 @@ def _split(start: int, end: int) -> int:
 def hash_range(get_node: NodeSource, start: int, end: int) -> bytes:
     """Return the hash of the node over the leaves from ``start`` to before ``end``."""
     count = end - start
-    if not count & (count - 1):
+    if not count & (count - 1):  # a power of two, so these leaves are a complete subtree
         return get_node(count.bit_length() - 1, start // count)
     middle = _split(start, end)
     return hash_children(hash_range(get_node, start, middle), hash_range(get_node, middle, end))
 
 
 def _list_siblings(leaf: int, size: int) -> list[tuple[int, int]]:
-    """Return the ranges of leaves beside the way from a leaf up to the root."""
+    """Return the leaf range of each sibling on the path from a leaf to the root, lowest first."""
     siblings, start, end = [], 0, size
     while end - start > 1:
         middle = _split(start, end)
-        siblings.append((middle, end) if leaf < middle else (start, middle))
-        start, end = (start, middle) if leaf < middle else (middle, end)
+        if leaf < middle:
+            siblings.append((middle, end))
+            end = middle
+        else:
+            siblings.append((start, middle))
+            start = middle
     return siblings[::-1]
 
 
@@ -90,10 +107,17 @@ def check_inclusion(leaf_hash: bytes, leaf: int, path: Sequence[bytes], size: in
 
 
 def prove_consistency(get_node: NodeSource, old_size: int, size: int) -> list[bytes]:
-    """Return the proof that the tree of ``size`` leaves begins with that of ``old_size``, which is not larger."""
+    """Return the proof that the tree of ``size`` leaves extends the tree of its first ``old_size`` leaves."""
     proof, start, end = [], 0, size
     while 0 < old_size < end:
         middle = _split(start, end)
-        proof.append(hash_range(get_node, *((middle, end) if old_size <= middle else (start, middle))))
-        start, end = (start, middle) if old_size <= middle else (middle, end)
-    return [*([hash_range(get_node, start, end)] if start else []), *proof[::-1]]
+        if old_size <= middle:
+            proof.append(hash_range(get_node, middle, end))
+            end = middle
+        else:
+            proof.append(hash_range(get_node, start, middle))
+            start = middle
+    # If the remaining subtree starts at 0, it is the whole old tree, whose root the verifier already has.
+    if start:
+        proof.append(hash_range(get_node, start, end))
+    return proof[::-1]

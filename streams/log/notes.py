@@ -1,4 +1,16 @@
-"""Signed notes and checkpoints, as c2sp.org/signed-note and c2sp.org/tlog-checkpoint define them. Pure."""
+"""Sign, verify and find the checkpoints of the log's Merkle tree. Pure.
+
+A *note* is a text with signatures below it. A *checkpoint* is a note that states the log's name, its number of leaves
+and its root hash:
+
+    sluicegate/acme/3f9c2a7d41b8e605
+    103
+    <root hash in base64>
+
+    — sluicegate/acme/3f9c2a7d41b8e605 <key id and signature in base64>
+
+The formats are those of c2sp.org/signed-note and c2sp.org/tlog-checkpoint, so other tools can check them.
+"""
 
 from __future__ import annotations
 
@@ -95,8 +107,11 @@ def open_note(note: str, keys: Iterable[NoteKey]) -> tuple[str, NoteKey] | None:
 def open_checkpoint(note: str, keys: Iterable[NoteKey]) -> TreeHead | None:
     """Return what a checkpoint says; None unless one of these keys has signed it for its own log."""
     opened = open_note(note, keys)
-    match = None if opened is None else _CHECKPOINT.fullmatch(opened[0])
-    if opened is None or match is None or match[1] != opened[1].name:
+    if opened is None:
+        return None
+    text, key = opened
+    match = _CHECKPOINT.fullmatch(text)
+    if match is None or match[1] != key.name:
         return None
     return TreeHead(match[1], int(match[2]), base64.b64decode(match[3]))
 
@@ -104,12 +119,12 @@ def open_checkpoint(note: str, keys: Iterable[NoteKey]) -> TreeHead | None:
 def find_checkpoints(text: str) -> list[str]:
     """Return the checkpoints in a text, such as a mail or what a witness was sent. Signatures are not checked.
 
-    Raises BadInput if one is damaged: the one that is skipped may be the one that shows a fault.
+    Raises BadInput if a checkpoint is damaged. Skipping it would be unsafe, because that checkpoint might be the one
+    that reveals a change to the log.
     """
     if re.search(r"^content-transfer-encoding:", text, re.IGNORECASE | re.MULTILINE):
-        bodies = [
-            part.get_payload(decode=True) for part in email.message_from_bytes(text.encode(errors="replace")).walk()
-        ]
+        mail = email.message_from_bytes(text.encode(errors="replace"))
+        bodies = [part.get_payload(decode=True) for part in mail.walk()]
         text = "\n".join(body.decode(errors="replace") for body in bodies if isinstance(body, bytes))
     notes = [
         f"{found[1]}\n{found[2]}\n{found[3]}\n\n— {found[1]} {found['signature']}\n" for found in _NOTE.finditer(text)

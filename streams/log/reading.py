@@ -1,4 +1,8 @@
-"""Reads the log as the auditor: every topic of the tenant, committed records only."""
+"""Read the committed records of all of a tenant's topics, by default with the auditor's login.
+
+`read_log` first notes where each partition ends, and then reads up to those offsets, so it finishes even while others
+keep writing. Records that Kafka has already deleted come from the archive, if the archive has them.
+"""
 
 from __future__ import annotations
 
@@ -40,6 +44,7 @@ if TYPE_CHECKING:
 
 POLL_SEC: Final = 0.2
 REFERENCE_TOPIC: Final = DECISIONS
+"""A topic that every tenant has. It shows whether the tenant exists, and how many partitions its topics have."""
 PartitionId = tuple[str, int]
 R_co = TypeVar("R_co", bound=Iterable[Record], covariant=True)
 
@@ -92,10 +97,8 @@ def check_log_format(settings: Settings, user: str) -> None:
     tp = (SNAPSHOTS, 0)
     topic = to_kafka_name(settings.tenant, tp[0])
     with closing(create_consumer(settings, user, BrokerErrors(user))) as consumer:
-        if (
-            topic
-            not in retry_metadata_call(consumer, [topic], user, lambda sec: consumer.list_topics(timeout=sec)).topics
-        ):
+        metadata = retry_metadata_call(consumer, [topic], user, lambda sec: consumer.list_topics(timeout=sec))
+        if topic not in metadata.topics:
             return
     with closing(Tail(settings, user, (), start={tp: 0}, once=True)) as tail:
         for record in _read_to_ends(tail, {tp: min(1, tail.fetch_offset_range(*tp)[1])}, int):
@@ -108,6 +111,7 @@ def get_time_order(record: Record) -> tuple[int, int, int]:
 
 
 def _match_tenant_topic(tenant: str, kafka_name: str) -> str | None:
+    """Return the logical name of a Kafka topic, or None if it is not one of this tenant's topics."""
     try:
         name = to_logical_name(tenant, kafka_name)
         spec = get_topic_spec(name)
@@ -219,7 +223,9 @@ def fetch_offset_ranges(
             )
     except KafkaException as error:
         raise translate_error(error.args[0], user, "ask where the log ends") from None
-    return {tp: offsets[1][tp] if offset < 0 else offset for tp, offset in offsets[0].items()}, offsets[1]
+    starts, ends = offsets
+    # Kafka answers with a negative offset if a partition has no record from `since_ms` on.
+    return {tp: ends[tp] if start < 0 else start for tp, start in starts.items()}, ends
 
 
 def _read_to_ends(

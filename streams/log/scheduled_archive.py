@@ -1,7 +1,10 @@
-"""Archives what Kafka deletes by age, on a schedule, so that `verify` still has every input.
+"""Regularly archive the topics that Kafka deletes by age, so that `sluicegate verify` still has every input.
 
-It is a thread of the projector, which may read every topic: no further process or login. Topics that Kafka keeps for
-ever are left to `sluicegate archive`, and so is the content of raw outputs, which must not outlive its topic.
+The schedule runs as a thread of the projector. The projector may already read every topic, so no further process or
+login is needed.
+
+Only the command `sluicegate archive` copies the topics that Kafka keeps forever. The schedule also leaves out the
+content of raw outputs, which must not be kept for longer than their topic keeps them.
 """
 
 from __future__ import annotations
@@ -27,12 +30,12 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 STAMP_FILE: Final = ".scheduled"
-"""It is touched after each complete run, so that a restart keeps the schedule."""
+"""This file is touched after each complete run, so that the schedule survives a restart."""
 CHECK_EVERY_SEC: Final = 2.0
-"""Short, because Kafka may delete at any moment after a machine has slept for weeks."""
+"""How often to check whether a run is due. After a machine has slept for weeks, Kafka may delete at any moment."""
 RETRY_SEC: Final = 60.0
 STOP_SEC_MAX: Final = 2.0
-"""A longer run is cut off with the process; the next one resumes after its last complete segment."""
+"""How long a stopping process waits for a run. The next run resumes after the last complete segment."""
 
 
 class ArchiveSchedule:

@@ -1,7 +1,10 @@
-"""Collections in temporary files, for work on a log that does not fit into memory.
+"""Collections that live in temporary SQLite files, for work on a log that does not fit into memory.
 
-The files are in the folder that `TMPDIR` names, and only this user can read them. Every call raises ScratchFailed if
-a file cannot be written or read. Values are copies: to change one, store it again.
+`DiskDict` is a dictionary, `DiskLists` keeps a list for each key, and `StoredRecords` holds records by position. A
+value that you read is a copy, so to change a value you must store it again.
+
+The files are in the folder that `TMPDIR` names, and only this user can read them. Every call raises ScratchFailed if a
+file cannot be written or read.
 """
 
 from __future__ import annotations

@@ -1,8 +1,13 @@
-"""The archive: keeps the log for longer than Kafka.
+"""The files of the archive, which keeps records for longer than Kafka does.
 
-Each partition has a folder ``<topic>/<partition>`` with segments (gzip of the lines that `copy.py` writes) and a
-``manifest.jsonl`` with one line for each: its offsets, and the SHA-256 of its file, which finds damage. Files are only
-added. A change on purpose is found by the log's tree, which covers a record wherever it is kept.
+Each partition has a folder with segments and a manifest:
+
+    job.outputs/0/00000000000000000000.jsonl.gz    the records from offset 0, in the lines that `copy.py` writes
+    job.outputs/0/00000000000000000512.jsonl.gz    the records from offset 512
+    job.outputs/0/manifest.jsonl                   one line per segment, with its offsets and its SHA-256
+
+Segments are only ever added. The manifest's hashes detect accidental damage. Deliberate changes are detected by the
+log's Merkle tree, which covers a record wherever it is kept.
 """
 
 from __future__ import annotations
