@@ -1,10 +1,14 @@
-"""The rule for derived state: a damaged index, view or state store is set aside, and rebuilt from the log.
+"""Set a damaged index, view or state store aside, so that it can be rebuilt from the log.
 
-Each storage engine recognises its own damage: SQLite in `views/store.py`, RocksDB in `engines/state_files.py`, and
-ClickHouse in `log/clickhouse_embedded.py`. It then calls `set_aside`, and raises `DamagedState` instead of answering.
-A full disk is never damage. The key store cannot be rebuilt, so it must never be passed to this module.
+*Derived state* is anything that can be computed again from the log. Each storage engine recognises its own damage:
+SQLite in `views/store.py`, RocksDB in `engines/state_files.py`, and ClickHouse in `processors/clickhouse`. It then
+raises `DamagedState` instead of answering, and `set_aside` renames the store, for example from `0.sqlite` to
+`0.sqlite.damaged`.
 
-A copy holds content only as the log does: encrypted, and without keys. So `erase` makes the copy unreadable, too.
+A full disk never counts as damage. The key store cannot be rebuilt, so it must never be passed to this module.
+
+A copy that was set aside holds content only as the log does: encrypted, and without keys. So `erase` makes the content
+of the copy unreadable, too.
 """
 
 from __future__ import annotations
@@ -24,7 +28,7 @@ SUFFIX: Final = ".damaged"
 KEPT_SEC_MAX: Final = 7 * 86_400
 """How long a copy is kept for somebody who wants to find out what damaged it."""
 _COPY_PATTERNS: Final = (f"clickhouse{SUFFIX}", f"index/*{SUFFIX}", f"state/**/*{SUFFIX}")
-"""Only where derived state is: somebody may have given a damaged key store such a name by hand."""
+"""Matches copies only where derived state is kept. Somebody may have renamed a key store to `.damaged` by hand."""
 
 
 def set_aside(path: Path, reason: object, companions: Iterable[Path] = ()) -> None:

@@ -1,4 +1,4 @@
-"""Tells whether the disk of the run folder is full."""
+"""Detect that the disk of the run folder is full, so that a failure can be explained and retried when there is room."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from typing import Final
 FULL_BYTES: Final = 2**20
 """With less free space than this, the disk counts as full."""
 ROOM_BYTES: Final = 16 * 2**20
-"""How much must be free before what a full disk has stopped is started again. Recovery writes new files."""
+"""How much space must be free before services that a full disk stopped are restarted. Recovery writes new files."""
 _BYTES_PER_FILE: Final = 16_384
-"""A disk that can take no more files is full, too. So each file that can still be made counts as this much space."""
+"""A disk without free inodes is full, too. So each file that can still be created counts as this much space."""
 
 
 def measure_free_bytes(folder: Path) -> int:

@@ -1,6 +1,11 @@
-"""Health and metrics of a process: `/live` and `/ready` for probes, `/health` as JSON, `/metrics` for Prometheus.
+"""Serve the health and metrics of a process over HTTP.
 
-All come from one callback of the process, so they always agree.
+All four pages come from one callback of the process, so they always agree:
+
+    /live       503 only if the process needs a restart
+    /ready      503 while the process is not doing its work
+    /health     the full report as JSON, with 503 if the report is not ready
+    /metrics    the report's numbers and other metrics, for Prometheus
 """
 
 from __future__ import annotations
@@ -25,7 +30,7 @@ class Health(msgspec.Struct, frozen=True):
     ready: bool
     details: Mapping[str, Any] = {}
     live: bool = True
-    """False if only a restart helps. Not while Kafka is down: a restart would only lose the state in memory."""
+    """False if only a restart helps. It stays true while Kafka is down, because a restart would only lose state."""
 
     @property
     def is_running(self) -> bool:
@@ -56,9 +61,8 @@ class HealthServer(LoopbackServer):
 
 
 def _make_handler(report: Report, labels: Mapping[str, str]) -> type[Handler]:
-    metric_labels = {
-        name: value for name, value in labels.items() if name != "instance"
-    }  # Prometheus reserves that label
+    # Prometheus reserves the label `instance`.
+    metric_labels = {name: value for name, value in labels.items() if name != "instance"}
 
     class HealthHandler(Handler):
         timeout = REQUEST_SEC_MAX

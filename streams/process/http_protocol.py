@@ -1,4 +1,11 @@
-"""Limits on a connection that uvicorn does not have: for slow senders, slow readers and huge headers."""
+"""Add the connection limits that uvicorn lacks, so that slow or hostile clients cannot tie up a server.
+
+The agent API and the web UI treat such clients as follows:
+
+    the headers take longer than `SLOW_SEC_MAX`                   408, and the connection is closed
+    the headers are larger than `HEADER_BYTES_MAX`                431, and the connection is closed
+    the client reads nothing of a response for `SLOW_SEC_MAX`     the connection is dropped
+"""
 
 from __future__ import annotations
 
@@ -53,7 +60,7 @@ class Connection(H11Protocol):
         self._update_timer()
 
     def _update_timer(self) -> None:
-        """The application limits the time of a request. This limits what is sent before and after one."""
+        """Run the timer for slow senders only between requests. The application limits the time of a request itself."""
         if getattr(self.cycle, "response_complete", True):  # there is no cycle before the first request
             self._timer = self._timer or self.loop.call_later(SLOW_SEC_MAX, self._on_slow_sender)
         elif self._timer is not None:

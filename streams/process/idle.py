@@ -1,7 +1,10 @@
-"""A time limit for starting processes that does not depend on the speed of the machine.
+"""A timeout for starting processes that does not depend on the speed of the machine.
 
-Only time in which the processes are idle counts. While one computes, or waits for a core or a disk, it is
-slow and not stuck. Linux tells this in `/proc`; elsewhere all time counts.
+Kafka may start in seconds on an idle machine and take minutes on a busy one. A fixed timeout would either kill a
+healthy process or wait too long for a stuck one. So only the time in which the processes are idle counts. A process
+that computes, or waits for a core or a disk, is slow but not stuck.
+
+Linux shows the state of a process in `/proc`. On other systems, all time counts.
 """
 
 from __future__ import annotations
@@ -21,9 +24,9 @@ _BUSY_STATES: Final = (b"R", b"D", b"T")
 
 
 class IdleTimeout:
-    """Expires once the watched processes were idle for ``idle_sec_max`` in all.
+    """Expires once the watched processes have been idle for a total of ``idle_sec_max``.
 
-    Call `has_expired` often: it samples.
+    Call `has_expired` often, because it samples the state of the processes only when it is called.
     """
 
     def __init__(self, idle_sec_max: float) -> None:
@@ -59,6 +62,8 @@ def _is_busy(pid: int) -> bool:
     with suppress(OSError):
         for thread in Path(f"/proc/{pid}/task").iterdir():
             with suppress(OSError):
-                if (thread / "stat").read_bytes().rpartition(b") ")[2].startswith(_BUSY_STATES):
+                # The line is `PID (NAME) STATE ...`, and the name may itself contain parentheses.
+                after_name = (thread / "stat").read_bytes().rpartition(b") ")[2]
+                if after_name.startswith(_BUSY_STATES):
                     return True
     return False

@@ -1,4 +1,7 @@
-"""What the web UI and the agent API share as servers: a port that stays the same, and uvicorn in a thread."""
+"""Open the listening socket of the web UI or the agent API, and serve it with uvicorn in a thread.
+
+A server keeps its port from one start to the next; `ports.py` explains why.
+"""
 
 from __future__ import annotations
 
@@ -61,19 +64,28 @@ def listen(endpoint: Path, setting: str, port: int, host: str = "127.0.0.1", sch
 
     It writes the address to ``endpoint``. Raises Unavailable, which names the ``setting``, if the port is taken.
     """
-    listener = take_inherited_listener(setting.removesuffix("_port")) or open_listener(
-        host, port or read_last_port(endpoint) or find_free_port(), setting
-    )
+    listener = take_inherited_listener(setting.removesuffix("_port"))
+    if listener is None:
+        listener = open_listener(host, port or read_last_port(endpoint) or find_free_port(), setting)
     port = listener.getsockname()[1]
     # Headers and body are two packets, and the second would wait 40 ms for an acknowledgement.
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    name = socket.gethostname() if host in WILDCARD_HOSTS else f"[{host}]" if ":" in host else host
+    if host in WILDCARD_HOSTS:
+        name = socket.gethostname()
+    elif ":" in host:
+        name = f"[{host}]"
+    else:
+        name = host
     remember_address(endpoint, f"{scheme}://{name}:{port}")
     return listener
 
 
 def open_web_socket(settings: Settings) -> socket.socket:
-    """Open the listening socket. Raises BadInput for bad TLS files or no TLS outside loopback; Unavailable."""
+    """Open the web UI's listening socket.
+
+    Raises BadInput if the TLS files are unusable, or if logins from other hosts would arrive unencrypted. Raises
+    Unavailable if the port is taken.
+    """
     host, cert, key = settings.web_host, settings.web_tls_cert, settings.web_tls_key
     if cert and key:
         check_certificate(cert, key)

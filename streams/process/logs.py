@@ -1,4 +1,4 @@
-"""How a process logs: JSON lines to stderr, or lines for people when stderr is a terminal.
+"""Set up logging to stderr: JSON lines, or readable lines if stderr is a terminal.
 
 Our modules and all libraries (Faust, Quix, aiokafka) use the standard library's logging; structlog only formats the
 lines, so they all look the same.

@@ -1,4 +1,7 @@
-"""A threaded HTTP server for programs on this machine."""
+"""A small threaded HTTP server, by default for programs on this machine only.
+
+It is the base of the health server (`health.py`), and of the key service and the audit service (`network.py`).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""The Prometheus metrics of a service: values from its health report, and what is registered for it."""
+"""Build the Prometheus metrics of a service.
+
+The metrics have two sources: the service's health report, and the counters and histograms that it has registered with
+`get_metrics`. `HEALTH_METRICS` says how a value of the report is exported. For example, `{"lag_records":
+{"job.intents/0": 7}}` in the gate's report becomes:
+
+    sluicegate_lag_records{application="gate",partition="0",topic="job.intents"} 7.0
+"""
 
 from __future__ import annotations
 
@@ -17,9 +24,10 @@ M = TypeVar("M", Counter, Histogram)
 
 @cache
 def get_metrics(service: str) -> CollectorRegistry:
-    """Return the registry of a service. It has the processor time and memory of the process.
+    """Return the registry of a service. It already includes the CPU time and memory of the process.
 
-    It is not the library's default registry: services may share a process, and a worker is somebody else's program.
+    The library's default registry is not used, because services may share a process, and a worker runs inside somebody
+    else's program.
     """
     registry = CollectorRegistry()
     ProcessCollector(registry=registry)
@@ -56,7 +64,7 @@ HEALTH_METRICS: Final = {
     "running_jobs": MetricSpec("running_jobs", "Jobs that this worker runs now."),
     "jobs_max": MetricSpec("job_slots", "Jobs that this worker can run at once."),
 }
-"""By their names in a report. A metric whose name ends in `_total` is a counter."""
+"""The metric for each value of a health report, by the value's name. A metric that ends in `_total` is a counter."""
 
 
 class ScrapeCollector:
@@ -84,7 +92,8 @@ class ScrapeCollector:
 def _build_metric(spec: MetricSpec, value: Any) -> Metric:
     family = CounterMetricFamily if spec.name.endswith("_total") else GaugeMetricFamily
     metric = family(f"sluicegate_{spec.name}", spec.text, labels=spec.labels)
-    for key, number in (value if spec.labels else {"": value}).items():
+    numbers_by_key = value if spec.labels else {"": value}
+    for key, number in numbers_by_key.items():
         metric.add_metric(key.rsplit("/", len(spec.labels) - 1), number * spec.scale)
     return metric
 

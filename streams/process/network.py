@@ -1,8 +1,10 @@
-"""An HTTP service that other hosts reach with TLS, and that slow or hostile peers cannot block.
+"""An HTTP server that other hosts reach with TLS, and that slow or hostile peers cannot block.
 
-Each connection has a thread, which also does the handshake. When there are too many, a new one closes the oldest
-connection of the peer that has most. Authenticated peers are counted separately, so an anonymous peer
-never closes a connection of theirs.
+The key service and the audit service are built on it. Each connection has its own thread, which also does the TLS
+handshake. When there are too many connections, the server closes the oldest connection of the peer that has the most.
+So a peer that opens a thousand idle connections mostly displaces its own.
+
+Authenticated connections are counted separately, so an anonymous peer can never displace them.
 """
 
 from __future__ import annotations
@@ -63,7 +65,7 @@ class ConnectionLimiter:
 
 
 class _LimitedHeaderReader(io.BufferedIOBase):
-    """Reads headers up to a limit. Python's own is 6 MB for each connection."""
+    """Reads request headers up to `HEADER_BYTES_MAX`. Python's own limit would allow 6 MB for each connection."""
 
     def __init__(self, source: io.BufferedIOBase) -> None:
         self._source, self._remaining = source, HEADER_BYTES_MAX

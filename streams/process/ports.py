@@ -1,8 +1,11 @@
-"""Ports that stay the same between starts.
+"""Keep the port of each server the same from one start to the next.
 
-Hooks, browsers and scripts keep the address that they were given, and send their tokens to whoever listens there. So
-a server whose port is taken refuses to start. It never moves to another port by itself. Under `up` the supervisor
-holds the listening sockets and its processes inherit them, so no port is free while a server is restarted.
+Hooks, browsers and scripts keep the address that they were given, and send their tokens to whoever listens there. If a
+server moved to another port, any program that took the old port would receive those tokens. So a server whose port is
+taken refuses to start, and never moves by itself.
+
+Under `sluicegate up`, the supervisor holds the listening sockets and its processes inherit them. No port is therefore
+free while a server restarts.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.process.loopback import LOOPBACK
 
 PORTS: Final = range(20_000, 32_000)
-"""Lower than the ports of outgoing connections, which could otherwise occupy the port of a stopped server."""
+"""The range for new ports. It is below those of outgoing connections, which could take a stopped server's port."""
 NETWORK_SUFFIX: Final = "-network"
 """Added to the name of a server, it names its socket for other hosts."""
 _TRIES_MAX: Final = 200
@@ -72,7 +75,7 @@ def remember_address(file: Path, address: str) -> None:
 def keep_port(run_dir: Path, name: str, port: int) -> int:
     """Return the port for the service whose setting is `<name>_port`, and remember it. Raises OSError.
 
-    That is ``port``; for 0 the one from last time, or the first time a free one.
+    If ``port`` is 0, the service gets the port that it had last time, or a free port on its first start.
     """
     file = run_dir / f"{name}-port"
     port = port or read_last_port(file) or find_free_port()

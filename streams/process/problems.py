@@ -1,4 +1,9 @@
-"""Errors of our HTTP servers as problem details (RFC 9457)."""
+"""Build the error responses of our HTTP servers, as problem details (RFC 9457).
+
+Callers name an error by its code, and `CODES` gives the HTTP status. For example, the code `wrong_token` becomes:
+
+    {"type": "urn:sluicegate:problem:wrong_token", "title": "Unauthorized", "status": 401, "code": "wrong_token", ...}
+"""
 
 from __future__ import annotations
 

@@ -6,7 +6,7 @@ from typing import Final
 
 REVIEW: Final = "sluicegate.review"
 OPEN: Final = "sluicegate.open"
-"""Ids of the buttons. The value of the first is the request id; the second is a link."""
+"""The ids of the two buttons. The value of `REVIEW` is the request id, and `OPEN` is a link."""
 
 
 def escape_text(text: str) -> str:

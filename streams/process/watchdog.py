@@ -1,10 +1,15 @@
-"""Ends this process when it hangs.
+"""End this process when it hangs, so that its supervisor can restart it.
 
 A call into librdkafka can wait forever, for example when the coordinator of a transaction is killed at the wrong
-moment. Python runs signal handlers only between two steps of the main thread, so such a process ignores SIGTERM, too.
-The watchdog is a thread. It receives the signals, passes them on to the main thread, and ends the process if that does
-not stop in time, or if its work makes no progress. A supervisor then starts it again under the same name. Kafka aborts
-the transaction that was open, so nothing is lost or done twice.
+moment. Python runs signal handlers only between two instructions of the main thread, so such a process ignores SIGTERM,
+too.
+
+The watchdog therefore runs in its own thread. It receives the signals and passes them on to the main thread. It ends
+the process if the process does not stop within `STOP_SEC_MAX` after a signal, or if a watched loop makes no progress
+for `ITERATION_SEC_MAX`.
+
+A supervisor then starts the process again under the same name. Kafka aborts the transaction that was open, so nothing
+is lost or done twice.
 """
 
 from __future__ import annotations
@@ -75,9 +80,8 @@ class Watchdog:
                     os._exit(128 + received)
                 self.stopping = True
                 _thread.interrupt_main(received)
-                signal.pthread_kill(
-                    self._main, WAKE_SIGNAL
-                )  # a main thread that sleeps runs the handler only when it wakes
+                # A sleeping main thread runs the handler only when it wakes.
+                signal.pthread_kill(self._main, WAKE_SIGNAL)
                 stop_by = stop_by or time.monotonic() + STOP_SEC_MAX
             if stop_by is not None and time.monotonic() > stop_by:
                 _exit_hung(f"this process did not stop within {STOP_SEC_MAX:g} s after a signal")
