@@ -1,4 +1,11 @@
-"""The follower: a thread that reads topics into a sink, reconnects after errors, and knows how current the sink is."""
+"""Keep a view of the log current, in a background thread.
+
+A `Follower` reads topics, decodes the records, and passes the events to a `Sink`, which updates the view. After an
+error, the follower reconnects and asks the sink where to resume, so no event is lost.
+
+The follower also knows how current the view is. A caller that must see what was just written calls `wait_until_current`
+first.
+"""
 
 from __future__ import annotations
 
@@ -95,6 +102,7 @@ class Follower:
         self._closing = threading.Event()
         self._thread = threading.Thread(target=self._run, name=f"follower {sink.topics[0]}", daemon=True)
         self._tail: Tail | None = None
+        # `wait_until_current` requests a check by raising the first number, and waits until the second has reached it.
         self._checks_wanted = self._checks_done = 0
         self.changed = threading.Condition()
         """Notified after new events, after errors, and at the end."""
@@ -217,7 +225,9 @@ class Follower:
     def _begin_rebuild(self) -> bool:
         """Mark the sink as incomplete. Returns False if it already was."""
         with self.changed:
-            was_rebuilding, self.is_rebuilding, self.caught_up_at_ms = self.is_rebuilding, True, 0
+            was_rebuilding = self.is_rebuilding
+            self.is_rebuilding = True
+            self.caught_up_at_ms = 0
             return not was_rebuilding
 
     def _fail(self, error: Exception) -> None:
@@ -237,6 +247,7 @@ class Follower:
                 self._read_batch(tail)
 
     def _catch_up(self, tail: Tail) -> None:
+        """Read to the current end of the log, and then wake the callers of `wait_until_current`."""
         check, checked_at_ms = self._checks_wanted, wall_clock.now_ms()
         with self.changed:  # also if nothing is new: a reader may have found damage
             self._sink.maintain(checked_at_ms, self.caught_up_at_ms)
@@ -246,8 +257,11 @@ class Follower:
                 return
             self._read_batch(tail)
         with self.changed:
-            self._checks_done, self.caught_up_at_ms, self.failure = check, checked_at_ms, None
-            self.version += self.is_rebuilding
+            self._checks_done = check
+            self.caught_up_at_ms = checked_at_ms
+            self.failure = None
+            if self.is_rebuilding:
+                self.version += 1
             self.is_rebuilding = False
             self.changed.notify_all()
 
@@ -260,13 +274,14 @@ class Follower:
             records += more
         if not records:
             return
-        events = [
-            (event, record)
-            for record in records
-            if self._sink.key in (None, record.key)
-            and (event := self._codec.decode_or_none(record.value)) is not None
-            and is_allowed_on_topic(type(event).__name__, record.topic)  # only the topic proves who wrote it
-        ]
+        events: list[tuple[Event, Record]] = []
+        for record in records:
+            if self._sink.key not in (None, record.key):
+                continue
+            event = self._codec.decode_or_none(record.value)
+            # Only the topic proves who wrote an event, so an event on the wrong topic is skipped.
+            if event is not None and is_allowed_on_topic(type(event).__name__, record.topic):
+                events.append((event, record))
         with self.changed:
             self._sink.apply(events, tail.positions())
             self.version += bool(events)

@@ -1,9 +1,17 @@
-"""The state of a job, from the events about it. Pure. Every reader of the log uses this, so all agree.
+"""Compute the state of a job from the events about it. Pure.
 
-A job id can be used again after the idempotency window. Each use is a *submission*, named by `submission_seq`.
+Clients, the agent API, the web UI and metrics all use this module, so they always agree. For example, a job that needs
+approval passes through these states:
 
-Events may be duplicated and arrive in any order. A reader of fewer topics gets a state that is right but coarser:
+    Decision (REQUIRE_APPROVAL)    waiting
+    Granted                        queued
+    AttemptStarted                 running
+    Result (released)              succeeded
+
+Events may be duplicated and may arrive in any order. A reader of fewer topics gets a state that is correct but coarser:
 without `job.results` and the grants, `queued` also stands for `ready`, `running` and `output_held`.
+
+A job id can be used again after the idempotency window. Each use is a *submission*, identified by `submission_seq`.
 """
 
 from __future__ import annotations
@@ -41,7 +49,7 @@ __all__ = ["OUTCOMES", "JobState", "JobView", "apply", "get_outcome", "get_runne
 OUTCOMES: Final[frozenset[str]] = frozenset(get_args(get_args(JobOutcome)[0]))
 """The states of a job that has ended."""
 CLAIM_MS_MAX: Final = 5_000
-"""How long after an intent its `runner_id` counts. The call that sent it waits longer than this for the gate."""
+"""How long after an intent its `runner_id` counts. The caller that sent the intent waits longer than this."""
 _AttemptState = Literal["queued", "running", "output_held", "succeeded", "failed"]
 
 
@@ -126,10 +134,13 @@ def get_outcome(event: Event) -> JobOutcome | None:
 
 
 def get_runner_at_grant(event: Event, appended_ms: int) -> str | None:
-    """The call that has started an attempt by the grant itself; None if a `Started` is needed, or for another event.
+    """Return the id of the waiting call if this event both grants a job and counts as the start of its attempt.
 
-    A step has no clock, so a gate that was down cannot know that the caller has given up. The append time of its event
-    shows it. Output review and every agent API read the same time from the same record, so they always agree.
+    Return None for any other event, and for a grant whose attempt must be started with a separate `Started`.
+
+    A step has no clock, so a gate that was down cannot know that the caller has given up. The append time of the gate's
+    event shows whether the grant came too late. Output review and every agent API read that time from the same record,
+    so they always agree.
     """
     return event.runner_id if isinstance(event, Granted) and appended_ms <= event.at_ms + CLAIM_MS_MAX else None
 

@@ -1,4 +1,7 @@
-"""Permits and offers of permits, from the events in `agent.permits`. Pure. The command line and the web UI use this."""
+"""List permits and offers of permits, from the events in `agent.permits`. Pure.
+
+The command line and the web UI use this view. `docs/permits.md` explains what a permit is.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ class PermitView(msgspec.Struct):
 def fold_permits(events: Iterable[Event]) -> list[PermitView]:
     """Return the permits and offers, the latest first. Each agent's events must be in order.
 
-    Of the offers of the same scopes only the latest stays, and none that a later permit names in full.
+    An offer is left out if all its scopes are covered by later offers or permits that have not ended.
     """
     views: dict[str, PermitView] = {}
     for event in events:
@@ -30,10 +33,12 @@ def fold_permits(events: Iterable[Event]) -> list[PermitView]:
             views[event.permit_id].uses.append(event)
         elif isinstance(event, PermitEnded) and event.permit_id in views:
             views[event.permit_id].ended = event
-    kept, seen = [], set[str]()
+    kept: list[PermitView] = []
+    covered: set[str] = set()
     for view in sorted(views.values(), key=lambda view: (view.terms.at_ms, view.terms.number), reverse=True):
         digests = {view.terms.offered_scopes[number - 1].digest for number in view.terms.permit.scopes}
-        if isinstance(view.terms, PermitGiven) or not digests <= seen:
+        if isinstance(view.terms, PermitGiven) or not digests <= covered:
             kept.append(view)
-            seen |= digests if view.ended is None else set()
+            if view.ended is None:
+                covered |= digests
     return kept

@@ -1,4 +1,9 @@
-"""Connects a `RequestsView` to a follower: where it starts to read, and how it is stored between runs."""
+"""Feed a `RequestsView` from a follower, and store the view between runs.
+
+A reviewer's client should not have to read the whole log to list the open requests. If there is a stored view, the sink
+restores it and reads only newer records. Otherwise the sink starts at the time of the oldest open request, which the
+desk records in each `Resolved` event (`find_open_since_ms`).
+"""
 
 from __future__ import annotations
 
@@ -37,11 +42,11 @@ SAVE_SEC: Final = 5.0
 UNSAVED_MAX: Final = 500
 """The view is saved after this long, or after this many changed requests. What a crash loses is read again."""
 UNWRITABLE_MAX: Final = 10_000
-"""How many changed requests wait in memory while the store cannot be written. Then the sink gives the store up."""
+"""How many changed requests may wait in memory while the store cannot be written. The sink then drops the store."""
 BACKLOG_MAX: Final = 10_000
 """With more unread records than this, the sink checks whether rebuilding the view would read less."""
 _VERSION: Final = 2
-"""Raise it when the fold changes: stored views are then rebuilt."""
+"""Increase this when the fold in `requests.py` changes, so that stored views are rebuilt."""
 _TABLES: Final = """
 CREATE TABLE requests(request_id TEXT PRIMARY KEY, ended_ms INTEGER, unopened_ms INTEGER, state BLOB);
 CREATE INDEX requests_by_end ON requests(ended_ms);
@@ -184,25 +189,30 @@ class RequestsSink:
         return offsets
 
     def _read_store(self, store: SqliteStore) -> tuple[_DeskState | None, list[RequestState]]:
+        """Load the desk's state, all requests that have not ended, and as many recent closed requests as fit."""
         decode = partial(store.decode, cls=RequestState)
         with store.connection() as db:
             desks = [store.decode(row[0], _DeskState) for row in db.execute("SELECT state FROM desk")]
             states = [decode(row[0]) for row in db.execute("SELECT state FROM requests WHERE ended_ms IS NULL")]
-            latest, size = "SELECT state FROM requests WHERE ended_ms IS NOT NULL ORDER BY ended_ms DESC LIMIT ?", 0
+            latest = "SELECT state FROM requests WHERE ended_ms IS NOT NULL ORDER BY ended_ms DESC LIMIT ?"
+            size = 0
             with closing(db.execute(latest, (self._view.closed_cached_max,))) as rows:
                 for (encoded,) in rows:
                     state = decode(encoded)
-                    if (size := size + len(encoded)) > CLOSED_BYTES_MAX:
+                    size += len(encoded)
+                    if size > CLOSED_BYTES_MAX:
                         break
                     states.append(state)
         return next(iter(desks), None), states
 
     def _is_useful(self, desk: _DeskState, offsets: Offsets, source: Source) -> bool:
+        """Check that the stored view belongs to this log, and is not so old that rebuilding it would read less."""
         if desk.last_record is not None:
             topic, partition, offset, appended_at_ms = desk.last_record
             if source.offsets_at(appended_at_ms + 1)[topic, partition] <= offset:
                 return False  # Kafka was restored from a backup, and has grown past the stored offsets since
-        if sum(end for _, end in source.spans.values()) - sum(offsets.values()) <= BACKLOG_MAX:
+        backlog = sum(end for _, end in source.spans.values()) - sum(offsets.values())
+        if backlog <= BACKLOG_MAX:
             return True
         return sum(self._find_start(source).values()) <= sum(offsets.values())
 

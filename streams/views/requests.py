@@ -1,7 +1,16 @@
-"""The state of approval requests, from the desk's journal and the requests themselves. Pure.
+"""Compute the state of approval requests from the desk's journal and the requests themselves. Pure.
 
-Reviewers' clients, the web UI, oversight, notifications and the key service all use this one fold. It holds texts and
-titles only as the log does, encrypted. It hides nothing: `sluicegate.clients.desk` decides what each reader may see.
+`RequestState` is one request, and `RequestsView` holds all requests of a desk. A typical request gets these events:
+
+    ApprovalRequest    from `approval.requests`: what is to be decided
+    RequestOpened      from `approval.events`, like the rest: the request is now open and in a queue
+    Handled            a reviewer claims the request, so that others see who is working on it
+    VerdictAccepted    the reviewer's vote is added
+    Resolved           the request is closed
+
+Reviewers' clients, the web UI, oversight, notifications and the key service all use this view. It holds texts and
+titles only as the log does, encrypted. It does no access control: `sluicegate.clients.desk` decides what each reader
+may see.
 """
 
 from __future__ import annotations
@@ -47,7 +56,10 @@ CLOSED_BYTES_MAX: Final = 256 * 1024 * 1024
 LOADED_CACHE_MAX: Final = 100
 """How many requests stay in memory after they were read from the store."""
 Detail = Literal["texts", "key_ids", "journal"]
-"""What a view keeps of `approval.requests`: `texts` all, `key_ids` all but ciphertexts, `journal` nothing."""
+"""How much a view keeps of `approval.requests`.
+
+`texts` keeps everything, `key_ids` everything but the ciphertexts, and `journal` nothing.
+"""
 
 
 def to_person_id(key_id: str) -> str:
@@ -107,16 +119,19 @@ class ReadingTime(msgspec.Struct):
 
     claimed_at_ms: int = 0
     looked_at_ms: int = 0
-    """When they first opened it."""
+    """When the person first opened the request."""
     opened_at_ms: int = 0
-    """When they opened it the last time, if it is still open; else 0."""
+    """When the person last opened the request, or 0 if they no longer have it open."""
     shown_ms: int = 0
-    """How long they had it open before that."""
+    """The total time of the person's finished views of the request."""
     whole: bool = False
-    """Whether they were given all its texts."""
+    """Whether the person was shown all texts of the request."""
 
     def until(self, at_ms: int) -> int | None:
-        """How long they have read it until a time; None if unknown."""
+        """Return the person's reading time up to ``at_ms``, or None if it is unknown.
+
+        If no view was recorded, the time since the person claimed the request is used.
+        """
         if self.looked_at_ms:
             return self.shown_ms + (at_ms - self.opened_at_ms if self.opened_at_ms else 0)
         taken_ms = at_ms - self.claimed_at_ms if self.claimed_at_ms else 0
@@ -131,8 +146,9 @@ class RequestState(msgspec.Struct, omit_defaults=True):
     opened: RequestOpened | None = None
     resolved: Resolved | None = None
     title: Sealed | None = None
+    """The job's title as requested."""
     edited_title: Sealed | None = None
-    """The title as requested, and after a reviewer's edit."""
+    """The job's title after a reviewer's edit."""
     queues: list[str] = []
     """The queues it has been in; the last one is the current one."""
     expires_at_ms: int = 0
@@ -141,11 +157,12 @@ class RequestState(msgspec.Struct, omit_defaults=True):
     moved_at_ms: int = 0
     """When oversight last moved it to another queue."""
     claims: dict[str, int] = {}
+    """For each person who has claimed the request, when the claim ends."""
     snoozed: dict[str, int] = {}
-    """Who has claimed it, and who has snoozed it, each until when."""
+    """For each person who has snoozed the request, when the snooze ends."""
     readings: dict[str, ReadingTime] = {}
     viewers: list[str] = []
-    """Who may see its masked content, because the desk has recorded that they do."""
+    """The people who may see the masked content, because the desk has recorded their view."""
     votes: list[Vote] = []
     still_needed: tuple[str, ...] = ()
     inquiries: dict[str, Inquiry] = {}
@@ -154,15 +171,17 @@ class RequestState(msgspec.Struct, omit_defaults=True):
     in_second_review: bool = False
     """Whether enough people have approved it, and a second reviewer decides in this same request."""
     second_request_id: str | None = None
+    """The id of the second review, if that review is a separate request."""
     awaits_second_request: bool = False
-    """Its second review, if that is a separate request, and whether that is still open."""
+    """Whether that separate request is still open."""
     of_request_id: str | None = None
+    """If this request is a second review, the id of the request that was approved."""
     second_review_draw: SecondReviewDrawn | None = None
-    """For a second review: the request that was approved, and the event that started the review."""
+    """If this request is a second review, the event that started it."""
     reviewed_approvers: tuple[str, ...] = ()
     """The people whose approvals a second person reviews."""
     excluded_reviewers: tuple[str, ...] = ()
-    """The same people and those they acted for: none of them may be the second person."""
+    """Who may not be the second reviewer: everyone who has voted, and the people whom they acted for."""
     changed_at_ms: int = 0
 
     @property
@@ -271,6 +290,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
         )
 
     def _enter(self, queue: str) -> None:
+        """Make this the current queue, by moving it to the end of `queues`."""
         self.queues = [*[earlier for earlier in self.queues if earlier != queue], queue]
 
     def _add_history(
@@ -304,9 +324,9 @@ class RequestState(msgspec.Struct, omit_defaults=True):
                 renewed = self.claims.get(by, 0) > event.at_ms
                 self._claim(by, event)
                 reading = self.readings.setdefault(by, ReadingTime())
-                reading.claimed_at_ms = reading.claimed_at_ms if renewed else event.at_ms
-                if renewed:  # every few minutes while a web UI is open
+                if renewed:  # an open web UI renews its claim every few minutes, which would flood the history
                     return
+                reading.claimed_at_ms = event.at_ms
             case "release":
                 self.claims.pop(event.to or by, None)
             case "hand_over":
@@ -341,7 +361,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
         )
 
     def _claim(self, person: str, event: Handled) -> None:
-        # In the desk's order, because a lead hands over the first claim.
+        # Keep the claims in the same order as the desk does, because a lead hands over the first claim.
         lasting = {holder: self.claims[holder] for holder in self.held_by(event.at_ms)}
         self.claims = {**lasting, person: event.until_ms or 0}
 
@@ -378,8 +398,9 @@ class RequestState(msgspec.Struct, omit_defaults=True):
 class RequestsView:
     """The requests, reviewers and alarms of one desk. The two topics may be read in any order.
 
-    An open request is never dropped, nor the request that an open second review is about. Closed ones expire by age;
-    only the latest ``closed_cached_max`` of them are in memory, so without a store the others are gone sooner.
+    The view never drops an open request, or a request whose second review is still open. Closed requests expire by age.
+    Only the latest ``closed_cached_max`` closed requests stay in memory, so without a store the older ones are
+    forgotten before they expire.
     """
 
     def __init__(self, detail: Detail = "texts", closed_cached_max: int = CLOSED_CACHED_MAX) -> None:
@@ -389,9 +410,9 @@ class RequestsView:
     def clear(self) -> None:
         """Forget everything, so that the log can be read again."""
         self.open_requests: dict[str, RequestState] = {}
-        """By id, the oldest first."""
+        """The open requests by id, the oldest first."""
         self.closed_requests: OrderedDict[str, RequestState] = OrderedDict()
-        """Those in memory by id, in the order in which they ended."""
+        """The closed requests that are in memory, by id, in the order in which they ended."""
         self.blind_requests: dict[str, RequestState] = {}
         """The requests whose verdicts a second reviewer must not see."""
         self.people = ReviewerStats()
@@ -403,12 +424,15 @@ class RequestsView:
         self.unsaved: dict[str, RequestState] = {}
         """The requests that the store has to write. The store empties this."""
         self._incomplete: dict[str, RequestState] = {}
-        """Those that the desk has neither opened nor ended, as far as its journal was read."""
+        """The requests that the desk has neither opened nor ended, as far as its journal was read."""
         self._loaded_cache: OrderedDict[str, RequestState] = OrderedDict()
         self._sizes: dict[str, int] = {}
         self._closed_bytes = 0
         self._dropped_unread: dict[str, int] = {}
-        """When each closed request ended that was dropped before the request itself was read."""
+        """The closed requests that left memory before their `ApprovalRequest` was read, and when each ended.
+
+        That event is ignored when it arrives, because it would look like a new request.
+        """
 
     def get(self, request_id: str) -> RequestState | None:
         """A request, open or closed; None if it is unknown or has expired."""
@@ -489,7 +513,10 @@ class RequestsView:
         return self.get(request_id) or RequestState(request_id)
 
     def _get_current(self, request_id: str, at_ms: int) -> RequestState:
-        """As `_get_or_add`, but an id that the desk has forgotten by then names a new request."""
+        """As `_get_or_add`, but start a new request if the id's earlier request ended `CLOSED_RETENTION_MS` ago.
+
+        The desk has forgotten the earlier request by then, so the id can be used again.
+        """
         state = self._get_or_add(request_id)
         if state.resolved is None or at_ms < state.resolved.at_ms + CLOSED_RETENTION_MS:
             return state
@@ -504,12 +531,14 @@ class RequestsView:
         self._commit(state, appended_at_ms)
 
     def _commit(self, state: RequestState, appended_at_ms: int = 0) -> None:
+        """Mark a request as changed, so that the store saves it, and update the indexes."""
         state.changed_at_ms = max(self.at_ms, appended_at_ms)
         if self.load is not None:
             self.unsaved[state.request_id] = state
         self._index_by_status(state)
 
     def _index_by_status(self, state: RequestState) -> None:
+        """Put a request into the collections that match its status, and evict closed requests beyond the limits."""
         request_id = state.request_id
         for states, belongs in (
             (self.open_requests, state.is_open),
@@ -537,6 +566,7 @@ class RequestsView:
         self._release(request_id)
 
     def _release(self, request_id: str) -> None:
+        """Call `_on_evicted` if no collection in memory holds the request any more."""
         if self.get_cached(request_id) is None:
             self._on_evicted(request_id)
 
@@ -555,16 +585,13 @@ class RequestsView:
         first.apply(event)
         if event.second_request_id is not None:
             second = self._get_or_add(event.second_request_id)
-            second.of_request_id, second.reviewed_approvers, first.reviewed_approvers = (
-                event.request_id,
-                first.reviewed_approvers,
-                (),
-            )
-            second.second_review_draw, second.excluded_reviewers, second.title = (
-                event,
-                first.excluded_reviewers,
-                first.title,
-            )
+            second.of_request_id = event.request_id
+            # The verdict that rates the first approvers will be given in the second request.
+            second.reviewed_approvers = first.reviewed_approvers
+            first.reviewed_approvers = ()
+            second.second_review_draw = event
+            second.excluded_reviewers = first.excluded_reviewers
+            second.title = first.title
             second.copy_first_request(first.request)
             self._commit(second)
         self._commit(first)

@@ -1,4 +1,9 @@
-"""The status and statistics of each reviewer, from the events of the desk. Pure."""
+"""Compute each reviewer's availability and statistics from the desk's events. Pure.
+
+Availability means breaks and delegations. The statistics help to notice approvals that were given without reading: long
+streaks of approvals, verdicts faster than `READING_FLOOR_MS`, and disagreements in second reviews. `RequestsView`
+passes the events to `ReviewerStats`.
+"""
 
 from __future__ import annotations
 
@@ -61,8 +66,9 @@ class _ReviewerState(msgspec.Struct):
     """The state of one person."""
 
     mandatory_break_until_ms: int = 0
+    """The end of a break that the desk imposed."""
     away_until_ms: int = 0
-    """The end of a break that the desk imposed, and of one that they chose."""
+    """The end of a break that the person or a lead started."""
     decisions: int = 0
     approvals: int = 0
     approvals_in_a_row: int = 0
@@ -127,10 +133,12 @@ class ReviewerStats(msgspec.Struct):
         if event.verdict != "approve":
             return
         state.approvals += 1
-        state.approvals_in_a_row = (
-            1 if event.at_ms - state.approved_at_ms >= STREAK_GAP_MS else state.approvals_in_a_row + 1
-        )
-        state.approved_at_ms, state.longest_run = event.at_ms, max(state.longest_run, state.approvals_in_a_row)
+        if event.at_ms - state.approved_at_ms >= STREAK_GAP_MS:
+            state.approvals_in_a_row = 1
+        else:
+            state.approvals_in_a_row += 1
+        state.approved_at_ms = event.at_ms
+        state.longest_run = max(state.longest_run, state.approvals_in_a_row)
 
     def on_second_review(self, people: Iterable[str], *, disagreed: bool) -> None:
         """Process the result of a second review of their approvals."""

@@ -1,4 +1,14 @@
-"""A SQLite file with state and the offsets it was read to. It holds nothing that the log does not hold."""
+"""Store a view of the log in SQLite, together with the offsets up to which the log was read.
+
+Rows and offsets are written in one transaction, so after a crash no event is missed or applied twice:
+
+    offsets = store.resume(source.name, source.spans)    # where to continue reading
+    with store.transaction(offsets_after_batch) as db:
+        db.execute("REPLACE INTO requests VALUES (?, ?)", (request_id, encode_row(state)))
+
+A store holds nothing that the log does not hold. If its file is damaged, outdated or from another log, the store starts
+again with an empty file.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +60,7 @@ def encode_row(value: object) -> bytes:
 
 
 def _is_damage(error: sqlite3.Error) -> bool:
-    """Whether an error says that the file is broken. A full disk, a lock or a missing right does not."""
+    """Return whether an error means that the file is broken, unlike a full disk, a lock or denied access."""
     code = getattr(error, "sqlite_errorcode", 0)
     return (
         code & 0xFF in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
@@ -187,6 +197,7 @@ class SqliteStore:
 
     @contextmanager
     def _explaining_errors(self) -> Iterator[None]:
+        """Turn an error of SQLite or of decoding a row into DamagedState or Unavailable."""
         generation = self.generation
         try:
             yield
@@ -219,15 +230,14 @@ class SqliteStore:
                 known = {}
             gaps = self.has_gaps or any(first > known.get(place, 0) for place, (first, _) in spans.items())
             self._set_source(source, has_gaps=gaps)
-        return {
-            topic_partition: max(first, known.get(topic_partition, 0)) for topic_partition, (first, _) in spans.items()
-        }
+        return {place: max(first, known.get(place, 0)) for place, (first, _) in spans.items()}
 
     def _read_offsets(self, source: str, spans: Mapping[tuple[str, int], tuple[int, int]]) -> Offsets | None:
         """Return the stored offsets; None if the file is damaged, or does not fit the log."""
         try:
             known = {(row[0], row[1]): row[2] for row in self.rows("SELECT * FROM offsets")}
-            name, gaps = next(iter(self.rows("SELECT * FROM source") if known else ()), (source, False))
+            source_rows = self.rows("SELECT * FROM source") if known else []
+            name, gaps = next(iter(source_rows), (source, False))
             with self.decoding():
                 is_ahead = any(not 0 <= at <= spans.get(place, (0, 0))[1] for place, at in known.items())
         except DamagedState:
@@ -310,7 +320,10 @@ class SqliteStore:
 
 
 def _lock_free_file(folder: Path, name: str) -> tuple[IO[bytes], Path]:
-    """The first file that no other process uses, and its lock. The lock ends with the process."""
+    """Lock the first database file that no other process uses, and return the open lock file and the database's path.
+
+    The lock is released when the lock file is closed or the process exits.
+    """
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     for stem in [name] if name else map(str, range(FILES_MAX)):
         held = (folder / f"{stem}.lock").open("wb")
