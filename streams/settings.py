@@ -1,8 +1,13 @@
 """The settings of one tenant on one machine: addresses, folders and limits.
 
-A value comes from the arguments of `Settings`, else from `SLUICEGATE_<NAME>` in the environment, else from
-`sluicegate.yaml` in the working folder or the file that `SLUICEGATE_CONFIG` names. Importing this module loads neither
-Kafka nor ClickHouse, so that offline commands start quickly.
+Each setting is taken from the first of these sources that has it:
+
+1. An argument, such as `Settings(tenant="acme")`.
+2. An environment variable, such as `SLUICEGATE_TENANT=acme`.
+3. A line such as `tenant: acme` in the file that `SLUICEGATE_CONFIG` names, by default `sluicegate.yaml` in the
+   working folder.
+
+Importing this module loads neither Kafka nor ClickHouse, so that offline commands start quickly.
 """
 
 from __future__ import annotations
@@ -32,8 +37,11 @@ TENANT_CHARS_MAX: Final = 20
 """The name of a changelog topic repeats the tenant for each input, and Kafka allows 249 characters."""
 CONTENT_DAYS_MIN: Final = 7
 PARKED_FOR_EACH_JOB: Final = 4
-"""Per open job, how many worker messages `outputs` can buffer if it reads them before their grant after a crash. The
-excess is refused and lost, so this covers a start, heartbeats and an output."""
+"""How many worker messages output review can buffer for each open job.
+
+After a crash, output review may read a worker's messages before their grant. Messages beyond the limit are refused and
+lost, so the limit leaves room for a start, heartbeats and an output.
+"""
 _WORD: Final = re.compile(r"[a-z0-9][a-z0-9_-]*")
 _SERVICE_URL: Final = r"^(https://[^\s/]+:[0-9]{1,5})?$"
 RESERVED: Final = frozenset(
@@ -357,7 +365,9 @@ class _FileSource(PydanticBaseSettingsSource):
             content = path.read_bytes()
         except OSError as error:
             raise BadInput(f"settings file `{path}` cannot be read ({error.strerror})") from None
-        source = read_source(str(path), content, may_be_empty=True, secret=b"enrolment" in content or b"://" in content)
+        # An enrolment holds keys, and a URL may hold a password. Error messages must not quote either.
+        may_hold_secrets = b"enrolment" in content or b"://" in content
+        source = read_source(str(path), content, may_be_empty=True, secret=may_hold_secrets)
         values: Any = source.root.to_plain() if source.root is not None else {}
         for name in values:
             if check_names and name not in Settings.model_fields:
