@@ -1,8 +1,15 @@
-"""Check whether the branches of a condition miss a value, or whether two of them match the same value.
+"""Check whether the branches of a condition miss a value, or whether two branches match the same value.
 
-If every test compares one path with constants, the result cannot change between two neighbouring constants. So it is
-enough to try one value from each region, in all combinations of paths. Other conditions are not checked; there, a run
-asks people when no branch or several branches match.
+For example, these branches forget an amount of exactly 100:
+
+    >>> from sluicegate.policies.workflows.when import parse
+    >>> find_coverage_gaps({"small": parse("result.amount < 100"), "large": parse("result.amount > 100")})
+    (Gap(branches=(), example='`result.amount` is 100'),)
+
+If every test compares one path with constants, the result cannot change between two neighbouring constants. It is
+therefore enough to try one value from each region (here 99, 100 and 101), in all combinations of paths. Other
+conditions, such as `result.price < result.budget`, are not checked. If no branch or several branches of such a
+condition match during a run, the run asks people.
 """
 
 from __future__ import annotations
@@ -20,12 +27,17 @@ from sluicegate.policies.workflows.when import Path, Term, When, format_path
 from sluicegate.schemas.paths import COUNT, MISSING
 
 TRIALS_MAX: Final = 5_000
-"""How many branch values are computed at most; larger conditions are not checked."""
+"""The most evaluations of branches for one condition. A condition that would need more is not checked."""
 _OTHER: Final = "something else"
+"""A test value that stands for any text that the branches do not name."""
 
 
 class Gap(msgspec.Struct, frozen=True):
-    """An example for which no branch matches, or several do. With a single branch: it never matches."""
+    """A problem with the branches of a condition. The length of ``branches`` tells which problem it is.
+
+    With no branch, nothing matches ``example``. With several branches, all of them match ``example``. A single branch
+    never matches, and ``example`` is then empty.
+    """
 
     branches: tuple[str, ...]
     example: str
@@ -36,7 +48,9 @@ class _PathUsage(msgspec.Struct):
 
     constants: list[Any] = []
     ordered: bool = False
+    """Whether a branch compares the path with `<`, `<=`, `>` or `>=`."""
     presence: bool = False
+    """Whether a branch tests the path with `has`."""
 
 
 def find_coverage_gaps(branches: Mapping[str, When | None]) -> tuple[Gap, ...]:
@@ -49,10 +63,12 @@ def find_coverage_gaps(branches: Mapping[str, When | None]) -> tuple[Gap, ...]:
     if not all(_record_usage(when.term, usages) for when in conditions.values()) or _has_related_paths(usages):
         return ()
     points = [_pick_test_values(path, usage) for path, usage in usages.items()]
-    if math.prod(len(candidates) for candidates in points) * max(len(conditions), 1) > TRIALS_MAX or not all(points):
+    trials = math.prod(len(candidates) for candidates in points) * max(len(conditions), 1)
+    if trials > TRIALS_MAX or not all(points):
         return ()
-    has_default, never_matched = len(conditions) < len(branches), dict.fromkeys(conditions)
-    gaps: dict[bool, Gap] = {}
+    has_default = len(conditions) < len(branches)
+    never_matched = dict.fromkeys(conditions)
+    gaps: dict[bool, Gap] = {}  # the first overlap under True, the first uncovered example under False
     for values in product(*points):
         assignment = dict(zip(usages, values, strict=True))
         matching = _find_matching_branches(conditions, assignment)
@@ -101,7 +117,10 @@ def _record_usage(term: Term, usages: dict[Path, _PathUsage]) -> bool:
 
 
 def _extract_constants(term: Term, *, listed: bool) -> list[Any] | None:
-    """Return the constants of a term without paths, or None."""
+    """Return the values of a term that reads no path, or None if the term is not made of scalar constants.
+
+    With ``listed``, the term is the right side of `in` and must be a list.
+    """
     constant = When("", term)
     if constant.paths:
         return None
@@ -118,7 +137,7 @@ def _extract_constants(term: Term, *, listed: bool) -> list[Any] | None:
 
 
 def _has_related_paths(paths: Iterable[Path]) -> bool:
-    """Whether two paths may lead to the same value, or one into the other, so that their values are related."""
+    """Whether two paths may name the same value or a part of it, so that their values cannot be chosen separately."""
     return any(
         right[: len(left)] == left
         for first, second in permutations(paths, 2)
@@ -137,7 +156,10 @@ def _normalize_paths(first: Path, second: Path) -> tuple[Path, Path]:
 
 
 def _pick_test_values(path: Path, usage: _PathUsage) -> list[Any]:
-    """Pick one value from each region; none if constants of different types are compared, which always fails."""
+    """Pick one value from each region that the constants divide the path's values into.
+
+    The list is empty if the path is compared with constants of different types, because such a comparison raises.
+    """
     scalars = [constant for constant in usage.constants if constant is not None]
     kinds = {type(scalar) for scalar in scalars}
     if len(kinds) > 1:
@@ -147,15 +169,18 @@ def _pick_test_values(path: Path, usage: _PathUsage) -> list[Any]:
         points = [True, False]
     elif kinds == {Decimal}:
         points = list(_pick_numbers(sorted(set(scalars))))
-        if path[-1] == COUNT:
-            points = sorted(
-                {Decimal(0), *(point for point in points if point >= 0 and point == point.to_integral_value())}
-            )
+        if path[-1] == COUNT:  # the length of a list is a whole number, and never negative
+            lengths = [point for point in points if point >= 0 and point == point.to_integral_value()]
+            points = sorted({Decimal(0), *lengths})
     elif kinds == {str}:
         points = list(_pick_texts(sorted(set(scalars)))) if usage.ordered else [*dict.fromkeys(scalars), _OTHER]
     else:
         points = [_OTHER]
-    return points + [None] * (None in usage.constants) + [MISSING] * usage.presence
+    if None in usage.constants:
+        points.append(None)
+    if usage.presence:
+        points.append(MISSING)
+    return points
 
 
 def _pick_numbers(constants: Sequence[Decimal]) -> Iterator[Decimal]:

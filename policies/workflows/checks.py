@@ -1,7 +1,15 @@
-"""Checks of a workflow beyond types and keys.
+"""Find the mistakes in a workflow document that the types of its fields do not reveal.
 
-The first checks look at each step alone, and also run when other steps have wrong types. The others look at all steps
-together, and run only when no error was found before. Checks that need other documents are in `references`.
+For example, these steps are well-formed, but `pay` could start before the result that it needs exists:
+
+    look-up: { type: action, topic: job.support.look-up }
+    pay: { type: action, topic: job.support.pay, input: { amount: steps.look-up.result.amount } }
+
+`check_workflow` reports "`look-up` may not have finished when `pay` starts", and suggests a `depends_on`.
+
+The checks have two stages. The first stage looks at each step of the raw document, so it also works when other steps
+have wrong types. The second stage looks at the graph of all steps, and runs only if no error was found before. Checks
+that need other documents are in `references.py`.
 """
 
 from __future__ import annotations
@@ -122,7 +130,7 @@ def _check_timeout(source: Source, step_path: Path, body: Mapping[str, Any]) -> 
 
 
 def _iter_step_references(step_path: Path, step: Mapping[str, Any]) -> Iterator[tuple[Path, str]]:
-    """Yield the other steps that a step refers to, except the one it undoes, each with its path."""
+    """Yield the names of the steps that a step refers to, each with its path. `undoes` is checked separately."""
     for key in ("depends_on", "steps"):
         for index, name in iter_strings(step.get(key)):
             yield (*step_path, key, index), name
@@ -236,13 +244,14 @@ def _check_graph(source: Source, document: WorkflowDocument, steps: Mapping[str,
     before = find_earlier_steps(steps)
     for name, step in steps.items():
         _check_return(source, steps, step)
-        if source.has_text:
+        if source.has_text:  # newer checks apply only to files, because published documents are still in use
             _check_shared_approval(source, steps, step)
         step_path: Path = ("steps", name)
         body = document.steps[name].model_dump(exclude_none=True)
         for path, text in iter_expressions(step_path, body):
             if step.type == "subworkflow" and path[2] == "output":
                 continue  # it uses the steps of the subworkflow
+            # In `output`, `result` is the step's own result.
             self_reference = {name} if path[2] == "output" else set()
             for reference in parse(text).paths:
                 if reference[0] == "steps":
@@ -253,13 +262,14 @@ def _check_graph(source: Source, document: WorkflowDocument, steps: Mapping[str,
 
 def _check_return(source: Source, steps: Mapping[str, Step], step: Step) -> None:
     """Check that exactly one step can follow an approval that returns control to a condition."""
-    for approval in dict.fromkeys(
-        last for branch in step.branches for last in find_approval_chain(steps, branch.next)[-1:]
-    ):
+    chains = [find_approval_chain(steps, branch.next) for branch in step.branches]
+    last_approvals = dict.fromkeys(chain[-1] for chain in chains if chain)
+    for approval in last_approvals:
         _check_after_approval(source, steps, step, approval)
 
 
 def _check_after_approval(source: Source, steps: Mapping[str, Step], step: Step, approval: str) -> None:
+    """Check what follows when ``approval`` is given and the run continues at the condition ``step``."""
     targets = find_return_targets(steps, step.name)
     step_path: Path = ("steps", approval)
     if len(targets) > 1:
@@ -297,7 +307,8 @@ def _find_leading_steps(steps: Mapping[str, Step], name: str) -> list[str]:
     leaders: dict[str, None] = {}
     for step in steps.values():
         if name in iter_successors(step):
-            leaders |= dict.fromkeys((step.type == "approval" and _find_leading_steps(steps, step.name)) or [step.name])
+            indirect_leaders = _find_leading_steps(steps, step.name) if step.type == "approval" else []
+            leaders |= dict.fromkeys(indirect_leaders or [step.name])
     return list(leaders)
 
 
@@ -317,7 +328,10 @@ def _check_reference(
 
 
 def _check_result(source: Source, location: Path, steps: Mapping[str, Step], step: Step) -> None:
-    """Check that `result` refers to exactly one preceding step; steps without a result of their own pass it on."""
+    """Check that `result` in an expression refers to exactly one preceding step.
+
+    Conditions, approvals and waits pass on the result of the step before them, so the check continues through them.
+    """
     current = step
     while True:
         before = current.depends_on or ((current.undoes,) if current.undoes else ())

@@ -1,8 +1,18 @@
-"""Compile a workflow document: include its subworkflows, compile the expressions, and sort the steps.
+"""Compile a workflow document: include its subworkflows, parse the expressions, and sort the steps.
 
-A step of a subworkflow is named after the step that contains it, like ``fraud.score``. Its expressions are unchanged: a
-run gives `steps` and `trigger` their meaning inside the subworkflow. Subworkflows are included, so that a run has one
-state and runs need no messages between them.
+    >>> def document(name, steps):
+    ...     return WorkflowDocument.model_validate({"name": name, "trigger": f"{name}.wanted", "steps": steps})
+    >>> fraud_check = document("fraud-check", {"score": {"type": "action", "topic": "job.fraud.score"}})
+    >>> refund = document("refund", {
+    ...     "pay": {"type": "action", "topic": "job.support.pay", "depends_on": ["fraud"]},
+    ...     "fraud": {"type": "subworkflow", "workflow": "fraud-check"},
+    ... })
+    >>> list(compile_workflow(refund, {"fraud-check": fraud_check}).steps)
+    ['fraud', 'fraud.score', 'pay']
+
+The steps of a subworkflow become steps of the outer workflow, so a run has one state and runs need no messages between
+them. Their names start with the name of the step that contains them. Their expressions are not rewritten: `results.py`
+resolves `steps` and `trigger` relative to the subworkflow.
 """
 
 from __future__ import annotations
@@ -56,9 +66,9 @@ def build_steps(document: WorkflowDocument, parent: str | None = None) -> dict[s
     targets = {target for step in document.steps.values() for target in _iter_targets(step)}
     steps = {}
     for name, entry in document.steps.items():
-        implied = (
-            _find_waiting_conditions(document, name) if entry.type == "approval" and entry.next is None else frozenset()
-        )
+        implied: frozenset[str] = frozenset()
+        if entry.type == "approval" and entry.next is None:
+            implied = _find_waiting_conditions(document, name)
         depends_on = [dependency for dependency in dict.fromkeys(entry.depends_on) if dependency not in implied]
         step = _build_step(document, name, entry, parent, depends_on, led_to=name in targets)
         steps[step.name] = step
@@ -73,7 +83,11 @@ def _iter_targets(entry: WorkflowStep) -> Iterator[str]:
 
 
 def _find_waiting_conditions(document: WorkflowDocument, approval: str) -> frozenset[str]:
-    """Return the conditions to which an approval returns control. They finish after it, so it cannot wait for them."""
+    """Return the conditions that have a branch to this approval.
+
+    If the approval has no `next`, such a condition finishes only after the approval. A `depends_on` from the approval
+    to the condition would then be a cycle, so `build_steps` drops it.
+    """
     entries = document.steps.items()
     return frozenset(
         name for name, step in entries if any(branch.next == approval for branch in step.branches.values())
@@ -83,6 +97,10 @@ def _find_waiting_conditions(document: WorkflowDocument, approval: str) -> froze
 def _expand_subworkflows(
     document: WorkflowDocument, others: Mapping[str, WorkflowDocument], parent: str | None, chain: tuple[str, ...]
 ) -> Iterator[Step]:
+    """Yield a document's steps and those of its subworkflows.
+
+    ``chain`` has the names of the workflows that enclose this document, outermost first, and then its own name.
+    """
     for step, entry in zip(build_steps(document, parent).values(), document.steps.values(), strict=True):
         if entry.type != "subworkflow":
             yield step
@@ -103,7 +121,7 @@ def _expand_subworkflows(
 
 
 def _inherit_timeout(step: Step, subworkflow: WorkflowDocument) -> Step:
-    """Return a subworkflow step with the time limit of that workflow, if it has none of its own."""
+    """Give a subworkflow step the time limit of the workflow that it includes, unless the step has its own limit."""
     if step.timeout_sec is not None or subworkflow.timeout_sec is None:
         return step
     return msgspec.structs.replace(

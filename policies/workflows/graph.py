@@ -1,4 +1,20 @@
-"""Analyse the order of steps, independent of results: cycles and unreachable steps."""
+"""Analyse the order of a workflow's steps without running it: sort them, and find cycles and unreachable steps.
+
+    >>> pay = Step(name="pay", type="action", workflow="refund", depends_on=("check",))
+    >>> check = Step(name="check", type="action", workflow="refund")
+    >>> sort_steps({"pay": pay, "check": check})
+    ['check', 'pay']
+    >>> check = Step(name="check", type="action", workflow="refund", depends_on=("pay",))
+    >>> find_cycle({"pay": pay, "check": check})
+    ['pay', 'check', 'pay']
+
+The graph has two nodes for each step, its start and its end, which the code calls *moments*. One node would not be
+enough, because steps can be nested: a parallel step starts before the steps inside it, but ends after them.
+
+A condition that branches to an approval without `next` is nested in the same way. The condition stays open while people
+decide, and the run then continues with the steps that depend on the condition. In this package's words, the condition
+*gives control* to the approval, and the approval *returns control* to the condition.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +31,7 @@ COMBINATIONS_MAX: Final = 4_096
 """How many combinations of branches are tried; larger workflows are not searched for unreachable steps."""
 
 _Moment = tuple[str, bool]
-"""The start of a step, or with True its end."""
+"""A step's name, with False for the step's start or True for its end."""
 
 
 def iter_successors(step: Step) -> Iterator[str]:
@@ -27,9 +43,10 @@ def iter_successors(step: Step) -> Iterator[str]:
 
 
 def find_approval_chain(steps: Mapping[str, Step], name: str) -> list[str]:
-    """Return the approvals that get control, one after the other, after a condition has led to the first one.
+    """Return the approvals that a condition waits for if it branches to the step ``name``, in the order of asking.
 
-    Empty when a condition that leads there finishes at once.
+    The chain follows `next` from approval to approval, up to an approval without `next`. If it reaches any other type
+    of step, the condition does not wait, and the list is empty.
     """
     approvals: list[str] = []
     while steps[name].type == "approval" and name not in approvals:
@@ -42,7 +59,10 @@ def find_approval_chain(steps: Mapping[str, Step], name: str) -> list[str]:
 
 
 def find_return_targets(steps: Mapping[str, Step], condition: str) -> list[str]:
-    """Return the steps that depend on a condition and must be led to. One of them follows after the approval."""
+    """Return the steps that can follow when an approval returns control to a condition.
+
+    These steps depend on the condition, and start only when something leads to them. `checks.py` allows at most one.
+    """
     return [name for name, step in steps.items() if condition in step.depends_on and step.is_successor]
 
 
@@ -52,6 +72,7 @@ def find_cycle(steps: Mapping[str, Step]) -> list[str]:
         TopologicalSorter(_build_precedence(steps)).prepare()
     except CycleError as error:
         names = [name for name, _ in reversed(error.args[1][1:])]
+        # The start and the end of one step can be neighbours in the cycle. Name such a step only once.
         cycle = [name for position, name in enumerate(names) if name != names[position - 1]] or names[:1]
         first = min(range(len(cycle)), key=lambda position: list(steps).index(cycle[position]))
         return [*cycle[first:], *cycle[:first], cycle[first]]
@@ -59,7 +80,8 @@ def find_cycle(steps: Mapping[str, Step]) -> list[str]:
     for name, step in steps.items():
         chains = {branch.next: find_approval_chain(steps, branch.next) for branch in step.branches}
         for one, other in permutations((first for first, chain in chains.items() if chain), 2):
-            # A branch that was not taken is known after the approval with control, which may follow only by `next`.
+            # If the condition branches to `one`, then `other` is skipped only after the condition has ended, and the
+            # condition waits for `one`. So `one` must not wait for `other`, unless it merely follows `other` by `next`.
             waits = _collect_dependencies(steps, one) if one in chains[other] else before[one]
             if other in waits:
                 return [name, one, other, name]
@@ -87,17 +109,21 @@ def sort_steps(steps: Mapping[str, Step]) -> list[str]:
 
 def find_earlier_steps(steps: Mapping[str, Step]) -> dict[str, set[str]]:
     """Return, for each step, all steps that may have finished when it starts. There must be no cycle."""
-    before, finished_by = _build_precedence(steps), dict[_Moment, set[str]]()
+    before = _build_precedence(steps)
+    finished_by: dict[_Moment, set[str]] = {}
     for moment in _sort_moments(before):
-        finished_sets = (
-            finished_by[previous] | ({previous[0]} if previous[1] else set()) for previous in before[moment]
-        )
-        finished_by[moment] = set[str]().union(*finished_sets)
+        finished: set[str] = set()
+        for previous in before[moment]:
+            previous_name, is_end = previous
+            finished |= finished_by[previous]
+            if is_end:
+                finished.add(previous_name)
+        finished_by[moment] = finished
     return {name: finished_by[name, False] for name in steps}
 
 
 def _sort_moments(before: Mapping[_Moment, list[_Moment]]) -> list[_Moment]:
-    """Sort all starts and ends topologically. Ties are broken by document order."""
+    """Sort all starts and ends topologically. Where there is a choice, ends come first, and then document order."""
     sorter = TopologicalSorter(before)
     sorter.prepare()
     priorities = {moment: (not moment[1], index) for index, moment in enumerate(before)}
@@ -130,7 +156,7 @@ def _build_precedence(steps: Mapping[str, Step]) -> dict[_Moment, list[_Moment]]
         for inner in within:
             before[inner, False].add((name, False))
             before[name, True].add((inner, True))
-        # A branch that was not taken is known when the condition has finished.
+        # The targets of the other branches start, or are skipped, only after the condition has ended.
         others = {branch.next for branch in step.branches} - {*within}
         for target in others:
             before[target, False].add((name, True))
@@ -154,7 +180,7 @@ def find_unreachable(steps: Mapping[str, Step]) -> list[str]:
 
 
 def _find_started(steps: Mapping[str, Step], order: list[str], taken: Mapping[str, Branch]) -> set[str]:
-    """Return the steps that start when these branches are taken."""
+    """Return the steps that start if each condition takes the branch that ``taken`` gives for it."""
     started: set[str] = set()
     successors: set[str] = set()
     for name in order:

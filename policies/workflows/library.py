@@ -1,6 +1,15 @@
-"""The workflows of a snapshot: which trigger starts which one, and each with its subworkflows as one text. Pure.
+"""Hold the workflows of one policy snapshot, and find the workflow that a trigger starts. Pure.
 
-A run keeps that text and uses it until its end, even when other workflows are published.
+A run must not change its course when somebody publishes a new policy. When a run starts, it therefore stores its
+workflow and all subworkflows as one JSON text, and `load_definition` compiles that text for the rest of the run:
+
+    >>> steps = {"pay": {"type": "action", "topic": "job.support.pay"}}
+    >>> refund = WorkflowDocument.model_validate({"name": "refund", "trigger": "refund.wanted", "steps": steps})
+    >>> workflows = Workflows({"refund": refund})
+    >>> workflows.find_by_trigger("refund.wanted")
+    'refund'
+    >>> load_definition(workflows.to_json("refund"), "refund").steps["pay"].topic
+    'job.support.pay'
 """
 
 from __future__ import annotations

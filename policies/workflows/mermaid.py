@@ -1,4 +1,11 @@
-"""Draw a workflow as a Mermaid flowchart.
+"""Draw a workflow as a Mermaid flowchart, for `sluicegate workflow simulate --draw`.
+
+    >>> pay = Step(name="pay", type="action", workflow="refund", topic="job.support.pay")
+    >>> print(render_mermaid(Definition(name="refund", trigger="refund.wanted", steps={"pay": pay})), end="")
+    flowchart TD
+      begin(["refund.wanted"])
+      s1["pay<br/>job.support.pay"]
+      begin --> s1
 
 Conditions are diamonds and approvals are hexagons. Parallel steps and subworkflows are frames. Special characters in
 labels are written as numeric entities, so that neither Mermaid nor a browser interprets them.
@@ -92,11 +99,9 @@ def _render_arrows(steps: Mapping[str, Step], node_ids: Mapping[str, str]) -> It
 
 
 def _quote_label(*parts: str) -> str:
-    truncated = (
-        part if len(part) <= LABEL_CHARS_MAX else part[: LABEL_CHARS_MAX - 3] + "..." for part in parts if part
-    )
-    return (
-        '"'
-        + "<br/>".join(re.sub(r"[^\w .,:/-]", lambda match: f"#{ord(match.group())};", part) for part in truncated)
-        + '"'
-    )
+    """Return a quoted label with one shortened and escaped line for each part that is not empty."""
+    lines = []
+    for part in filter(None, parts):
+        truncated = part if len(part) <= LABEL_CHARS_MAX else part[: LABEL_CHARS_MAX - 3] + "..."
+        lines.append(re.sub(r"[^\w .,:/-]", lambda match: f"#{ord(match.group())};", truncated))
+    return '"' + "<br/>".join(lines) + '"'

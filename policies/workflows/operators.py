@@ -1,8 +1,16 @@
-"""Operations on values in workflow expressions: compare, search and compute.
+"""The operators of workflow expressions: comparisons, `in` and arithmetic.
 
-Numbers are Decimals with a fixed context, so that amounts add up exactly and no setting of a process changes a result.
-Values that do not fit together raise `ExpressionError` and are never false, because an unreadable condition must not
-choose a branch. Messages name only the types of values, because the values may be confidential.
+Numbers are Decimals with a fixed context, so amounts add up exactly and no setting of a process changes a result:
+
+    >>> compute("+", to_operand(0.1), to_operand(0.2))
+    Decimal('0.3')
+
+Operands of the wrong types raise `ExpressionError`. The result is never simply false, because a condition that cannot
+be evaluated must not choose a branch. Messages name only the types, because the values may be confidential:
+
+    >>> is_less("250", to_operand(100))
+    Traceback (most recent call last):
+    sluicegate.policies.documents.definition.ExpressionError: text and a number have no order
 """
 
 from __future__ import annotations

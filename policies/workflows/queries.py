@@ -1,6 +1,11 @@
-"""Read-only queries about the steps of a run: whether one may start, was refused, is waiting or can be undone.
+"""Answer questions about the steps of a run without changing the run, above all whether a step may start. Pure.
 
-The module `steps` decides how steps follow each other. Pure.
+`RunQueries` is the base class of `StepScheduler` in `steps.py`, which acts on the answers.
+
+The hardest question is whether a step is *blocked*. Suppose that a parallel step with `wait_for: any` contains the
+action `scan` and the approval `sign-off`, and that `deploy` depends on `sign-off`. If `scan` finishes first, the
+parallel step succeeds and `sign-off` is withdrawn. All dependencies of `deploy` are now over, but nobody has approved
+it. `sign-off` counts as blocked, so `deploy` is skipped, even if it has other dependencies that succeeded.
 """
 
 from __future__ import annotations
@@ -32,6 +37,7 @@ class RunQueries:
         return all(self.run.steps[step.name].phase == "over" for step in inner)
 
     def _get_readiness(self, step: Step, state: StepState) -> Literal["begin", "skip", "wait"]:
+        """Return whether a waiting step can begin now, must be skipped, or has to wait longer."""
         states = self.run.steps
         if step.parent is not None and states[step.parent].phase != "running":
             return "skip" if states[step.parent].phase == "over" else "wait"
@@ -39,10 +45,12 @@ class RunQueries:
         if any(dependency.phase != "over" for dependency in dependencies):
             return "wait"
         if any(map(self._is_blocked, step.depends_on)):
-            return "skip"  # a parallel step succeeded without it, so what it would have allowed or returned is missing
+            # A parallel step has succeeded without this dependency, so its approval or its result is missing.
+            return "skip"
         if dependencies and all(dependency.outcome in ("skipped", "withdrawn") for dependency in dependencies):
             return "skip"
         if step.is_successor and state.predecessor is None:
+            # Nothing has led to this step yet. Once all steps that could do so are over, nothing ever will.
             return "skip" if all(states[name].phase == "over" for name in self._get_leading_steps(step)) else "wait"
         return "skip" if step.type == "approval" and self._is_unneeded(step) else "begin"
 
@@ -65,43 +73,51 @@ class RunQueries:
         ]
 
     def _has_begun(self, container: Step) -> bool:
-        """Whether an action inside a step was submitted early, to ask for the approval that the step waits for."""
+        """Whether an action inside a container was submitted early, in order to carry an approval's request."""
         inner = (step for step in self.definition.steps.values() if is_container_of(container, step))
         return any(self.run.steps[step.name].phase == "asked" or self._has_begun(step) for step in inner)
 
     def _is_blocked(self, name: str) -> bool:
-        """Whether a step was refused or failed, or did not start because of a step before it."""
+        """Whether a step was refused or failed, or did not start because an earlier step was refused or failed.
+
+        The search walks backwards through skipped and withdrawn steps. Each node is a step's name, together with
+        whether the walk has passed a step that asks people.
+        """
         start = (name, self._has_approval(name))
-        visited, stack, is_final = {start}, [start], True
+        visited = {start}
+        stack = [start]
+        is_final = True
         while stack:
             node = stack.pop()
-            step, state, cached = self.definition.steps[node[0]], self.run.steps[node[0]], self._blocked_cache.get(node)
-            if cached or (cached is None and self._is_refused(step, asks=node[1])):
+            step_name, asks = node
+            step, state = self.definition.steps[step_name], self.run.steps[step_name]
+            cached = self._blocked_cache.get(node)
+            if cached or (cached is None and self._is_refused(step, asks=asks)):
                 self._blocked_cache[start] = True
                 return True
             is_final = is_final and state.phase == "over"
             if cached is None and state.outcome in ("skipped", "withdrawn"):
                 leaders = self._get_leading_steps(step) if state.predecessor is None else []
-                before = {
-                    (previous, node[1] or self._has_approval(previous)) for previous in (*step.depends_on, *leaders)
-                } - visited
-                visited |= before
-                stack += before
-        if is_final:  # cache it: no earlier step was or will be refused, so a long chain is walked once
+                earlier = {(other, asks or self._has_approval(other)) for other in (*step.depends_on, *leaders)}
+                unvisited = earlier - visited
+                visited |= unvisited
+                stack += unvisited
+        # If all visited steps are over, the answer cannot change. Caching it means that a long chain is walked once.
+        if is_final:
             self._blocked_cache |= dict.fromkeys(visited, False)
         return False
 
     def _has_approval(self, name: str) -> bool:
-        """Whether a step or one of its branches asks people."""
+        """Whether a step is an approval, or a condition with a branch to an approval."""
         step = self.definition.steps[name]
         return step.type == "approval" or any(
             self.definition.steps[branch.next].type == "approval" for branch in step.branches
         )
 
     def _is_refused(self, step: Step, *, asks: bool = False) -> bool:
-        """Whether a step was refused or failed, or people did not agree to continue it or a part of it.
+        """Whether a step failed, was denied or expired, or was withdrawn without an approval that it may have needed.
 
-        With ``asks``, people may have been asked between it and the step in question.
+        ``asks`` says that there is an approval on the way from this step to the step whose readiness is being checked.
         """
         state = self.run.steps[step.name]
         if state.outcome != "withdrawn":
@@ -112,7 +128,11 @@ class RunQueries:
         return step.type == "approval" or any(map(self._is_refused, inner))
 
     def _has_failed(self, name: str) -> bool:
-        """Whether a step did not succeed, except because its approval was skipped, which is not a refusal."""
+        """Whether a step did not succeed.
+
+        A withdrawn condition or parallel step does not count. It ends that way if its approval was skipped, and a
+        skipped approval is not a refusal.
+        """
         outcome, step = self.run.steps[name].outcome, self.definition.steps[name]
         return outcome in FAILURES_WORST_FIRST or (
             outcome == "withdrawn" and step.type not in ("condition", "parallel")
@@ -131,9 +151,10 @@ class RunQueries:
         return leading
 
     def _is_waiting(self, *, to_undo: bool = True) -> bool:
-        """Whether the run waits for anything.
+        """Whether the run still waits for a step.
 
-        Steps that the run no longer waits for count only if everything must be undone.
+        An action that has timed out may still finish, and may then have to be undone, so the run waits for it too.
+        Without ``to_undo``, the run does not wait for such an action if it has continued as if the action were done.
         """
         states = self.run.steps.values()
         return any(
@@ -142,19 +163,15 @@ class RunQueries:
         )
 
     def _find_compensation(self, name: str) -> Step | None:
+        """Return the `compensate` step that undoes an action, or None."""
         return next((step for step in self.definition.steps.values() if step.undoes == name), None)
 
     def _find_parallel(self, step: Step) -> Step | None:
         """Return the running parallel step that contains this one, or None."""
-        steps = self.definition.steps.values()
-        return next(
-            (
-                parallel
-                for parallel in steps
-                if step.name in parallel.steps and self.run.steps[parallel.name].phase == "running"
-            ),
-            None,
-        )
+        for parallel in self.definition.steps.values():
+            if step.name in parallel.steps and self.run.steps[parallel.name].phase == "running":
+                return parallel
+        return None
 
 
 def is_container_of(container: Step, step: Step) -> bool:

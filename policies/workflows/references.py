@@ -1,4 +1,12 @@
-"""Check the workflows of a bundle together: unique names and triggers, and existing subworkflows."""
+"""Find the mistakes that only show when all workflows of a policy folder are looked at together.
+
+No two workflows may have the same name or trigger. Each subworkflow must exist, and a workflow must not contain itself.
+For example, if `refund` includes `fraud-check` and `fraud-check` includes `refund`, the first file gets this error:
+
+    a workflow contains itself: `refund` -> `fraud-check` -> `refund`
+
+`checks.py` has the checks for a single document.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +23,7 @@ from sluicegate.schemas.errors import BadInput
 
 
 def check_workflows(sources: Mapping[str, Source], models: Mapping[str, BaseModel | None]) -> None:
-    """Record missing subworkflows and duplicate names or triggers in each source."""
+    """Record each mistake in the source that has it. Both arguments are by file name; an invalid file has no model."""
     by_file = {file: model for file, model in models.items() if isinstance(model, WorkflowDocument)}
     _check_unique(sources, by_file)
     by_name = {document.name: document for document in by_file.values()}
@@ -67,6 +75,7 @@ def _check_output(source: Source, step: str, document: WorkflowDocument, subwork
 def _check_sizes(
     sources: Mapping[str, Source], by_file: Mapping[str, WorkflowDocument], by_name: Mapping[str, WorkflowDocument]
 ) -> None:
+    """Compile each workflow, to find those that are too large or nested too deeply once subworkflows are included."""
     for file, document in by_file.items():
         try:
             compile_workflow(document, by_name)

@@ -1,7 +1,19 @@
-"""The values of a run: its trigger payload, the reviewed results of its steps, and the input of the next step.
+"""Compute the values of a run: the results of its steps, and the payload of the next action. Pure.
 
-Values are computed when needed, from the reviewed results, so the same log gives the same values. A value that is not
-available (no result, an erased key) raises `ExpressionError`. Pure.
+An action without `input` receives the trigger's payload, merged with the results of the steps directly before it:
+
+    >>> from sluicegate.policies.workflows.run import new_run
+    >>> check = Step(name="check", type="action", workflow="refund")
+    >>> pay = Step(name="pay", type="action", workflow="refund", depends_on=("check",))
+    >>> definition = Definition(name="refund", trigger="refund.wanted", steps={"check": check, "pay": pay})
+    >>> run = new_run(definition)
+    >>> run.steps["check"].outcome = "done"
+    >>> values = RunValues(definition, trigger=lambda: {"order": 17}, result=lambda name: {"amount": 45})
+    >>> values.build_payload(run, pay)
+    {'order': 17, 'amount': 45}
+
+Values are computed on demand from the results that output review has released, so the same log always gives the same
+values. A value that is not available raises `ExpressionError`, for example if a step has no result or a key was erased.
 """
 
 from __future__ import annotations
@@ -17,7 +29,7 @@ from sluicegate.policies.workflows.run import Run
 PASS_THROUGH_TYPES: Final = ("condition", "approval", "wait")
 """Steps without their own result. They pass on the result of the step before."""
 INTEGER_MAX: Final = 10**34
-"""Smaller whole numbers stay whole, because a float would change the last digits of long ids."""
+"""Whole numbers below this limit become ints, because a float would change the last digits of a long id."""
 
 
 class LazyMapping(Mapping[str, Any]):
@@ -45,7 +57,11 @@ class LazyMapping(Mapping[str, Any]):
 
 
 class RunValues:
-    """The values of one run. ``trigger`` and ``result`` (of an action, by name) may raise ExpressionError."""
+    """Computes the values of one run.
+
+    ``trigger`` returns the payload that started the run, and ``result`` returns the reviewed result of the action with
+    a given name. Both functions may raise ExpressionError.
+    """
 
     def __init__(self, definition: Definition, trigger: Callable[[], Any], result: Callable[[str], Any]) -> None:
         self._definition = definition
@@ -76,6 +92,8 @@ class RunValues:
         return self._build_scope(run, step.parent, lambda: self._get_previous_result(run, step))
 
     def _build_scope(self, run: Run, parent: str | None, result: Callable[[], Any]) -> Mapping[str, Any]:
+        """Return the names for an expression inside the subworkflow step ``parent``, or at the top level for None."""
+
         def make_step_factory(name: str) -> Callable[[], Any]:
             return lambda: LazyMapping({"result": lambda: self._get_lazy_result(run, self._definition.steps[name])})
 
@@ -99,12 +117,11 @@ class RunValues:
         merged = _to_mapping("trigger", self._get_start_payload(run, step.parent))
         for name in self._find_input_steps(run, step):
             with suppress(ValueAbsentError):  # other errors propagate, so stale data is never used silently
-                merged |= _to_mapping(
-                    name,
-                    _to_plain_json(self._get_compensated_result(run, step))
-                    if step.undoes
-                    else self.get_result(run, name),
-                )
+                if step.undoes:
+                    result = _to_plain_json(self._get_compensated_result(run, step))
+                else:
+                    result = self.get_result(run, name)
+                merged |= _to_mapping(name, result)
         return merged
 
     def _get_start_payload(self, run: Run, parent: str | None) -> Any:
@@ -140,7 +157,7 @@ class RunValues:
     def _memoize(self, kind: str, run: Run, step: Step, factory: Callable[[], Any]) -> Any:
         """Compute a value once per attempt, and cache it.
 
-        Otherwise outputs that use others twice could take exponential time.
+        Without the cache, a chain of steps whose `output` each reads the previous result twice takes exponential time.
         """
         key = (kind, step.name, run.steps[step.name].attempt)
         if key not in self._cache:
@@ -151,11 +168,9 @@ class RunValues:
         if step.type == "subworkflow":
             return self._compute_subworkflow_result(run, step)
         raw = self._read_result(step.name)
-        return (
-            raw
-            if step.output is None
-            else self._evaluate_output(step, self._build_scope(run, step.parent, lambda: raw))
-        )
+        if step.output is None:
+            return raw
+        return self._evaluate_output(step, self._build_scope(run, step.parent, lambda: raw))
 
     def _compute_subworkflow_result(self, run: Run, step: Step) -> Any:
         """Return the ``output`` of a subworkflow, else the result of its last finished action."""
@@ -182,7 +197,10 @@ class RunValues:
         return None
 
     def _get_compensated_result(self, run: Run, step: Step) -> Any:
-        """Return the result of the action that a `compensate` step undoes. It took effect, even if it is ignored."""
+        """Return the result of the action that a `compensate` step undoes.
+
+        The action's outcome is not checked: an action that was withdrawn or timed out can still have finished.
+        """
         undone = self._definition.steps[str(step.undoes)]
         return self._memoize("result", run, undone, lambda: self._compute_result(run, undone))
 
@@ -191,7 +209,10 @@ class RunValues:
         return [name for name in parallel.steps if self._definition.steps[name].type not in PASS_THROUGH_TYPES]
 
     def _find_predecessors(self, run: Run, step: Step) -> tuple[str, ...]:
-        """Return a step's dependencies, else what led to it. Steps in a parallel step share its predecessors."""
+        """Return a step's dependencies or, if it has none, the step that led to it.
+
+        A step that a parallel step has started gets the predecessors of that parallel step.
+        """
         before = run.steps[step.name].input_step
         if step.depends_on or before is None:
             return step.depends_on

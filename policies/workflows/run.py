@@ -1,4 +1,8 @@
-"""The state of a workflow run, and the effects that its steps ask for. `steps` has the logic. Pure."""
+"""The state of a workflow run, and the effects that a run can ask for. `steps.py` has the logic. Pure.
+
+An *effect* is an instruction such as `SubmitAction` or `StartTimer`. The state machine only lists effects. Its caller
+carries them out, either by writing events to Kafka or by simulating them.
+"""
 
 from __future__ import annotations
 
@@ -10,8 +14,15 @@ from sluicegate.policies.documents.definition import Definition
 from sluicegate.schemas.records import RunOutcome, StepEventKind
 
 Phase = Literal["waiting", "running", "asked", "held", "retrying", "withdrawing", "over"]
-"""``asked``: waits for people. ``held``: a condition that waits for an approval step. ``retrying``: failed, and will be
-retried. ``withdrawing``: withdrawn; if it still takes effect, it is undone.
+"""Where a step is in its life.
+
+- ``waiting``: the step has not started.
+- ``running``: the step has started. For an action, this means that its intent was submitted.
+- ``asked``: the step waits for an answer from people.
+- ``held``: the step is a condition that waits for an approval step.
+- ``retrying``: an attempt failed or was postponed, and a timer will start the next attempt.
+- ``withdrawing``: the action was withdrawn, and the run waits to learn whether it took effect anyway.
+- ``over``: the step has an outcome.
 """
 StepOutcome = Literal["done", "skipped", "failed", "denied", "expired", "withdrawn"]
 TimerKind = Literal["timeout", "retry", "wait"]
@@ -28,25 +39,26 @@ class StepState(msgspec.Struct, kw_only=True, omit_defaults=True):
     failures: int = 0
     """How many attempts failed."""
     postponements: int = 0
-    """How often it was postponed because the agent had reached its limit."""
+    """How often the action was postponed because the workflow's agent had reached a limit at the gate."""
     predecessor: str | None = None
-    """The step that has led to it."""
+    """The step that has led to this step, through a branch, a `next` or the `steps` of a parallel step."""
     input_step: str | None = None
-    """The step whose result it gets, if it depends on none."""
+    """The step whose result this step receives if it has no `depends_on`."""
     requesting_action: str | None = None
     """For an approval: the action whose intent carries the request to the reviewers."""
     approval: str | None = None
-    """For an action: the approval that its intent asks for. Until there is an answer its phase is ``asked``."""
+    """For an action: the approval step that its intent asks for. The action is ``asked`` until people answer."""
     is_approved: bool = False
     """For an action: whether people have approved it, which also covers its retries under ``retry``."""
     may_still_run: bool = False
     """For an action: its last attempt was submitted and may still run, even if the run no longer waits for it."""
     approval_waived: bool = False
-    """For an action that is ``withdrawing``: the approval that its intent asks for is not needed any more, so it starts
-    again.
+    """For a ``withdrawing`` action: its intent was withdrawn only because the approval in it is no longer needed.
+
+    The action itself is still wanted, so it starts again if the withdrawal succeeds.
     """
     may_finish_late: bool = False
-    """For an action after its timeout that can be undone: it may still take effect."""
+    """For an action with a `compensate` step: the action has timed out, but may still take effect."""
     is_effect_unknown: bool = False
     """For an action: a worker was lost while it ran, and no repeat has succeeded."""
     review_step: str | None = None
@@ -56,14 +68,15 @@ class StepState(msgspec.Struct, kw_only=True, omit_defaults=True):
 class Run(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The state of a run.
 
-    ``finished`` are the actions that took effect, in order; ``undone`` are those that were undone.
+    ``finished`` lists the actions that took effect, in order. ``undone`` lists the actions whose `compensate` step has
+    started.
     """
 
     steps: dict[str, StepState]
     finished: list[str] = []
     undone: list[str] = []
     pending_outcome: RunOutcome | None = None
-    """The outcome of the run after everything has been undone."""
+    """Set as soon as the run is ending early. It becomes ``outcome`` after the `compensate` steps have run."""
     outcome: RunOutcome | None = None
     reason: str = ""
     paused: bool = False
@@ -74,7 +87,7 @@ class Run(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 class SubmitAction(msgspec.Struct, frozen=True):
-    """Submit the intent of an action. With ``approval``, its request also asks for that step."""
+    """Submit the intent of an action. With ``approval``, the intent also asks people to decide that approval step."""
 
     step: str
     attempt: int
@@ -82,7 +95,7 @@ class SubmitAction(msgspec.Struct, frozen=True):
 
 
 class OpenRequest(msgspec.Struct, frozen=True):
-    """Open a request. With ``choices``, whoever approves must choose one."""
+    """Open an approval request. With ``choices``, the reviewer who approves must also choose one of these branches."""
 
     step: str
     attempt: int
@@ -140,4 +153,8 @@ def to_step_event(outcome: StepOutcome) -> StepEventKind:
 
 def to_run_outcome(outcome: StepOutcome | None) -> Literal["denied", "expired", "failed"]:
     """Return the outcome of a run that is ended by a step with this outcome."""
-    return "denied" if outcome == "denied" else "expired" if outcome == "expired" else "failed"
+    if outcome == "denied":
+        return "denied"
+    if outcome == "expired":
+        return "expired"
+    return "failed"

@@ -1,7 +1,21 @@
-"""Simulate a workflow without Kafka: a script answers for each step, and the clock moves only as the script says. Pure.
+"""Simulate a run of a workflow without Kafka, workers or reviewers, for `sluicegate workflow simulate`. Pure.
 
-The engine's `state_machine` orders the steps. Time is in seconds from 0. Events in the same second are in the
-order of their causes, and a timeout comes before an answer in the same second, as in the desk.
+A *script* says what the worker or the reviewers answer for each step, and after how many seconds:
+
+    >>> review = Step(name="review", type="approval", workflow="refund")
+    >>> pay = Step(name="pay", type="action", workflow="refund", depends_on=("review",))
+    >>> definition = Definition(name="refund", trigger="refund.wanted", steps={"review": review, "pay": pay})
+    >>> script = {"review": Answer(verdict="approve", after_sec=600), "pay": Answer(result={}, after_sec=2)}
+    >>> for event in simulate(definition, script).steps:
+    ...     print(event.at_sec, event.step, event.event)
+    0 review requested
+    600 review approved
+    600 pay started
+    602 pay completed
+
+The steps are ordered by the same `RunStateMachine` as in production. The clock starts at 0 and jumps from one event to
+the next. Simultaneous events happen in the order in which they were scheduled. If an answer is due exactly at a time
+limit, the timeout comes first, as it does at the desk.
 """
 
 from __future__ import annotations
@@ -136,7 +150,7 @@ def _get_run_name(definition: Definition) -> str:
 
 
 class _UnspecifiedPayload(Mapping[str, Any]):
-    """A trigger payload that was not given: every value may exist."""
+    """Stands in for a trigger payload that the user did not give. Any of its values may exist, but none can be read."""
 
     def __getitem__(self, name: str) -> Any:
         raise _UnspecifiedValue(f"the script does not give `{name}` of `trigger`")
@@ -153,15 +167,18 @@ class _UnspecifiedValue(ValueLostError):
 
 
 class _Simulation:
+    """One simulated run. It carries out the state machine's effects, and feeds the script's answers back as events."""
+
     def __init__(self, definition: Definition, script: Script, payload: Mapping[str, Any] | None) -> None:
         self._definition, self._script = definition, script
-        self._payload, self._is_probing_input = payload, False
+        self._payload = payload
+        self._is_probing_input = False
         self._results: dict[str, Any] = {}
         self._answer_counts: Counter[str] = Counter()
         self._last_answers: dict[str, Answer] = {}
         self._events: list[SimulatedEvent] = []
         self._scheduled: list[tuple[float, int, Callable[[], None], bool]] = []
-        """Scheduled events: time, order, callback, and whether it only extends the run's timeout."""
+        """A heap of future events: time, sequence number, callback, and whether it is the whole run's timer."""
         self._sequence = itertools.count()
         self._now = 0.0
         values = RunValues(definition, self._get_trigger, self._get_result)
@@ -178,16 +195,18 @@ class _Simulation:
         return SimulationResult(self._machine.run.outcome or "waiting", self._events)
 
     def _is_idle(self) -> bool:
-        """Whether no event is left except repeated extensions of the run's timeout."""
+        """Whether only the run's own timeout is left, which the script would answer in the same way forever."""
         name = _get_run_name(self._definition)
         return (
             self._answer_counts[name] > 0
             and not isinstance(self._script[name], list)
-            and all(entry[3] for entry in self._scheduled)
+            and all(of_run for _, _, _, of_run in self._scheduled)
         )
 
     def _get_trigger(self) -> Any:
-        return _UnspecifiedPayload() if self._is_probing_input and self._payload is None else dict(self._payload or {})
+        if self._is_probing_input and self._payload is None:
+            return _UnspecifiedPayload()
+        return dict(self._payload or {})
 
     def _get_result(self, name: str) -> Any:
         if name not in self._results:
@@ -241,6 +260,7 @@ class _Simulation:
 
     def _find_input_problem(self, step: Step) -> str | None:
         """Return why an action's input cannot be computed, or None. A missing trigger payload is not a reason."""
+        # Each input is tried separately, so that one that needs the trigger payload does not hide an error in another.
         inputs: list[Mapping[str, Expression] | None] = [
             {name: expression} for name, expression in (step.input or {}).items()
         ]
@@ -260,7 +280,8 @@ class _Simulation:
         self._machine.granted(action.step, action.attempt)
         if not self._is_at(action.step, action.attempt, "running"):
             return
-        answer, limit = self._next_answer(action.step, "result"), self._definition.steps[action.step].timeout_sec
+        answer = self._next_answer(action.step, "result")
+        limit = self._definition.steps[action.step].timeout_sec
         if limit is not None and answer.after_sec >= limit:
             return  # its timeout comes first
 
@@ -296,7 +317,9 @@ class _Simulation:
             return
         if step is not None and step.type in ACTION_TYPES:
             answer = self._last_answers[name].then
-        else:  # a step that contains others answers only here, either directly or like an action
+        else:
+            # A parallel step, a subworkflow or the run has timed out. The script gives the verdict either directly or,
+            # as for an action, under `then`.
             scripted = self._next_answer(name, "verdict") if name in self._script else None
             answer = scripted.then if scripted is not None and scripted.silent else scripted
         if answer is not None:
@@ -310,13 +333,13 @@ class _Simulation:
         approve: Callable[[str | None], None],
         refuse: Callable[[StepOutcome], None],
         *,
-        above: bool = False,
+        is_escalated: bool = False,
     ) -> None:
         """Schedule the reviewers' answer, or else the escalation or expiry of the request.
 
-        After an escalation (``above``) there is no time limit, unless the script says who answers next.
+        An escalated request has no time limit, unless the answer has a further `then`.
         """
-        limit = None if step is None or (above and not answer.then) else step.timeout_sec
+        limit = None if step is None or (is_escalated and not answer.then) else step.timeout_sec
         if limit is not None and (answer.silent or answer.after_sec >= limit):
             on_timeout: StepTimeout | None = None if step is None else step.on_timeout
             if step is not None and on_timeout == "escalate":
@@ -341,7 +364,7 @@ class _Simulation:
         self._record(step.name, "timed_out")
         self._record(step.name, "escalated")
         if answer is not None:
-            self._schedule_verdict(request, step, answer, approve, refuse, above=True)
+            self._schedule_verdict(request, step, answer, approve, refuse, is_escalated=True)
 
     def _is_at(self, name: str, attempt: int, phase: Phase) -> bool:
         state = self._machine.run.steps[name]
@@ -358,10 +381,10 @@ class _Simulation:
             hint = "`result: {...}`" if kind == "result" else "`verdict: approve`"
             subject = f"step `{name}`" if number == 1 else f"attempt {number} of step `{name}`"
             raise ScriptFault(f"{subject} is reached, but the script has no answer for it; give it {hint}")
-        if (kind == "result" and answer.verdict) or (kind == "verdict" and not (answer.verdict or answer.silent)):
-            hint = "does something; give it `result`, `fails` or `silent`"
-            verdict_hint = "asks people; give it `verdict` or `silent`"
-            raise ScriptFault(f"step `{name}` {hint if kind == 'result' else verdict_hint}")
+        if kind == "result" and answer.verdict:
+            raise ScriptFault(f"step `{name}` does something; give it `result`, `fails` or `silent`")
+        if kind == "verdict" and not (answer.verdict or answer.silent):
+            raise ScriptFault(f"step `{name}` asks people; give it `verdict` or `silent`")
         self._last_answers[name] = answer
         return answer
 

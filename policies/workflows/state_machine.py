@@ -1,6 +1,23 @@
-"""Apply one event to one run: an answer from the gate, a result, a decision by a person, or a timeout. Pure.
+"""Apply one event to one workflow run: an answer from the gate, a result, a person's decision or a timer. Pure.
 
-The engine and the simulation use the same `RunStateMachine`. The module `steps` decides how steps follow each other.
+Each event is a method of `RunStateMachine`. The method changes the run's state, and appends to `effects` what the
+caller must do next. This is a whole run of a workflow with a single action:
+
+    >>> from sluicegate.policies.documents.definition import Definition
+    >>> from sluicegate.policies.workflows.run import new_run
+    >>> pay = Step(name="pay", type="action", workflow="refund")
+    >>> definition = Definition(name="refund", trigger="refund.wanted", steps={"pay": pay})
+    >>> machine = RunStateMachine(definition, new_run(definition), names=lambda run, step: {})
+    >>> machine.begin()
+    >>> machine.effects[-1]
+    SubmitAction(step='pay', attempt=1, approval=None)
+    >>> machine.completed("pay", attempt=1)
+    True
+    >>> machine.effects[-1]
+    EndRun(outcome='completed', reason='')
+
+The workflows processor and the simulation both use this class. Its base class in `steps.py` decides how steps follow
+each other.
 """
 
 from __future__ import annotations
@@ -23,13 +40,17 @@ from sluicegate.policies.workflows.run import (
 from sluicegate.policies.workflows.steps import ACTION_TYPES, StepScheduler
 
 POSTPONE_SEC_MAX: Final = 60.0
-"""How long a run waits at most before it tries again to submit an action, when the agent has reached its limit."""
+"""The longest wait before an action is submitted again, after the gate refused it because of the agent's limits."""
 UNSUCCESSFUL: Final = ("failed", "denied", "expired", "withdrawn")
 """Outcomes after which a step starts again when its run is retried."""
 
 
 class RunStateMachine(StepScheduler):
-    """Applies events to a run. Handlers return False for an unexpected event (another attempt, a finished step)."""
+    """Applies events to a run.
+
+    A method returns False if the run does not wait for the event, for example because the event belongs to an earlier
+    attempt or to a step that is over.
+    """
 
     # --- input events
 
@@ -68,7 +89,8 @@ class RunStateMachine(StepScheduler):
         state = self._close_attempt(name, attempt)
         if state is None or (state.phase == "asked" and not state.may_finish_late):
             return False
-        step, state.is_effect_unknown = self.definition.steps[name], False
+        step = self.definition.steps[name]
+        state.is_effect_unknown = False
         if step.type == "action":
             self.run.finished.append(name)
         if state.may_finish_late:
@@ -77,9 +99,8 @@ class RunStateMachine(StepScheduler):
         if self.run.pending_outcome is not None:
             self._on_cleanup_ended(step, state, "done")
             return True
-        if (
-            state.phase == "withdrawing" and not state.approval_waived
-        ):  # the run went on without it, so its effect is undone
+        if state.phase == "withdrawing" and not state.approval_waived:
+            # The action was withdrawn but has completed anyway. The run went on without it, so it must be undone.
             state.phase, state.outcome = "over", "withdrawn"
             self._start_compensation(name)
         else:
@@ -101,7 +122,8 @@ class RunStateMachine(StepScheduler):
             return True
         if state.phase == "asked" and state.approval is not None:
             return self._on_not_approved(name, state, self.definition.steps[state.approval], outcome, reason)
-        step, state.failures = self.definition.steps[name], state.failures + 1
+        step = self.definition.steps[name]
+        state.failures += 1
         if can_retry and state.failures < step.retry.attempts and state.phase != "withdrawing":
             self._record(name, "failed", reason)
             state.phase = "retrying"
@@ -109,7 +131,7 @@ class RunStateMachine(StepScheduler):
             self.effects.append(StartTimer(name, attempt, "retry", wait_sec))
         elif self.run.pending_outcome is not None:
             self._on_cleanup_ended(step, state, outcome)
-        elif state.approval_waived:
+        elif state.approval_waived:  # only the approval was withdrawn, so the action itself starts again
             self.run.steps[name] = StepState(
                 attempt=attempt, predecessor=state.predecessor, input_step=state.input_step
             )
@@ -124,22 +146,24 @@ class RunStateMachine(StepScheduler):
         return True
 
     def lost(self, name: str, attempt: int) -> bool:
-        """Handle the loss of an action's worker. Unless a repeat succeeds, nobody knows whether it took effect.
+        """Handle the loss of an action's worker. Unless a repeat succeeds, nobody knows whether the action took effect.
 
-        Then it is not undone: undoing what never happened can do harm, and there is no result to do it with.
+        Such an action is not undone. Undoing something that never happened can do harm, and the `compensate` step would
+        have no result to work with.
         """
         state = self._get_awaited_state(name, attempt)
         if state is None:
             return False
         state.is_effect_unknown = True
-        if state.approval_waived:  # it must not start again
+        if state.approval_waived:  # the action has reached a worker, so it must not start a second time
             state.phase, state.approval_waived = "running", False
         return True
 
     def input_failed(self, name: str, attempt: int, reason: str) -> bool:
-        """Handle an action whose input cannot be computed, so that there is no intent.
+        """Handle an action whose input cannot be computed, so that no intent can be submitted.
 
-        People are still asked, then the action fails.
+        If the intent was to carry an open approval, that approval gets its own request instead. The action then fails
+        only after people have approved it.
         """
         state = self.run.steps[name]
         if state.phase != "asked" or state.approval is None:
@@ -156,7 +180,8 @@ class RunStateMachine(StepScheduler):
 
     def _on_not_approved(self, name: str, state: StepState, approval: Step, outcome: StepOutcome, reason: str) -> bool:
         """Handle a refusal of the approval that an action carried. If this was a retry, only the action fails."""
-        approval_state, step = self.run.steps[approval.name], self.definition.steps[name]
+        approval_state = self.run.steps[approval.name]
+        step = self.definition.steps[name]
         if approval_state.phase == "asked":
             return self.resolved(approval.name, approval_state.attempt, outcome, reason)
         approval_state.requesting_action = None
@@ -178,9 +203,8 @@ class RunStateMachine(StepScheduler):
             return self.failed(name, attempt, "withdrawn", reason)  # it is no longer needed, and it never ran
         self._record(name, "failed", reason)
         state.phase, state.postponements = "retrying", state.postponements + 1
-        self.effects.append(
-            StartTimer(name, attempt, "retry", min(POSTPONE_SEC_MAX, 2.0 ** min(state.postponements, 10)))
-        )
+        wait_sec = min(POSTPONE_SEC_MAX, 2.0 ** min(state.postponements, 10))
+        self.effects.append(StartTimer(name, attempt, "retry", wait_sec))
         return True
 
     def resolved(
@@ -195,7 +219,8 @@ class RunStateMachine(StepScheduler):
         step = self.definition.steps[name]
         if state.requesting_action is not None:
             requesting_action = self.run.steps[state.requesting_action]
-            requesting_action.phase, requesting_action.approval, state.requesting_action = "waiting", None, None
+            requesting_action.phase, requesting_action.approval = "waiting", None
+            state.requesting_action = None
         if outcome == "done":
             self.on_approved(step, choice)
         else:
@@ -258,7 +283,11 @@ class RunStateMachine(StepScheduler):
         return True
 
     def retry(self, name: str) -> str | None:
-        """Continue an ended run from a step and everything after it; returns a reason when this is not possible."""
+        """Restart a run that did not complete, from the step ``name``. Return the reason if that is not possible.
+
+        The steps after ``name`` start again too. So do the other steps that did not succeed, unless their parallel step
+        succeeded without them.
+        """
         run, step = self.run, self.definition.steps.get(name)
         if step is None:
             return f"there is no step `{name}`"
@@ -338,7 +367,10 @@ class RunStateMachine(StepScheduler):
     # --- helpers
 
     def _on_late_outcome(self, name: str, state: StepState) -> None:
-        """Handle an action's outcome after its timeout. If it took effect it is undone, since it counts as failed."""
+        """Handle the end of an action that has already timed out.
+
+        If the action took effect although the run counts it as unsuccessful, its `compensate` step runs.
+        """
         state.may_finish_late = False
         if self.run.outcome is not None:
             return
@@ -350,7 +382,7 @@ class RunStateMachine(StepScheduler):
         self.advance()
 
     def _get_awaited_state(self, name: str, attempt: int) -> StepState | None:
-        """Return the state of an action with an open intent; None while people decide whether to go on without it."""
+        """Return an action's state if the run still waits for the outcome of this attempt, and otherwise None."""
         state = self.run.steps.get(name)
         if state is None or state.attempt != attempt or self.definition.steps[name].type not in ACTION_TYPES:
             return None
@@ -362,7 +394,7 @@ class RunStateMachine(StepScheduler):
         return state if is_open else None
 
     def _close_attempt(self, name: str, attempt: int) -> StepState | None:
-        """Mark an action's intent as ended, so that it may be retried; then as `_get_awaited_state`."""
+        """Record that an attempt can no longer run, which `retry` requires. Return the same as `_get_awaited_state`."""
         state = self.run.steps.get(name)
         if state is not None and state.attempt == attempt:
             state.may_still_run = False
@@ -371,7 +403,7 @@ class RunStateMachine(StepScheduler):
     def _find_unneeded(self, downstream: set[str]) -> set[str]:
         """Return the steps that did not succeed but were not needed, because their parallel step succeeded.
 
-        They do not start again.
+        A retry does not start these steps again, unless their parallel step is in ``downstream``.
         """
         steps, states = self.definition.steps.values(), self.run.steps
         succeeded = [step for step in steps if states[step.name].outcome == "done" and step.name not in downstream]
@@ -386,13 +418,17 @@ class RunStateMachine(StepScheduler):
         return {name for name in inner if states[name].outcome != "done"}
 
     def _find_downstream(self, name: str) -> set[str]:
-        """Return a step and everything after it, without what succeeded inside it if the step itself did not.
+        """Return the steps that start again when the step ``name`` is retried: the step and everything after it.
 
-        A parallel step depends on the steps inside it: it starts again together with them, and without the others
-        inside it.
+        If the step is a parallel step or a subworkflow that did not succeed, the steps that succeeded inside it keep
+        their results. If a successful step inside a parallel step starts again, the parallel step starts again too,
+        but its other steps do not.
         """
         states = self.run.steps
-        downstream, inside_unfinished, enclosing_only, stack = {name}, {name}, set[str](), [name]
+        downstream = {name}
+        inside_unfinished = {name}  # the retried step, and the unsuccessful steps nested in it
+        enclosing_only: set[str] = set()  # parallel steps that start again only because a step inside them does
+        stack = [name]
         while stack:
             current = self.definition.steps[stack.pop()]
             is_done = states[current.name].outcome == "done"
@@ -400,22 +436,23 @@ class RunStateMachine(StepScheduler):
                 if is_container_of(current, step):
                     is_unfinished = current.name in inside_unfinished and not is_done
                     if current.name in enclosing_only or (is_unfinished and states[step.name].outcome == "done"):
-                        continue  # it has succeeded already
+                        continue  # this inner step keeps its outcome
                     if is_unfinished:
                         inside_unfinished.add(step.name)
                 follows = (
                     current.name in step.depends_on
                     or step.parent == current.name
                     or step.name in iter_successors(current)
+                    or states[step.name].review_step == current.name  # a condition that gave control to this approval
                 )
-                follows = (
-                    follows or states[step.name].review_step == current.name
-                )  # it had given control to an approval
                 only_encloses = is_done and current.name in step.steps and not follows
-                if (follows and step.name in enclosing_only) or (
-                    (follows or only_encloses) and step.name not in downstream
-                ):
-                    (enclosing_only.add if only_encloses else enclosing_only.discard)(step.name)
+                is_new = step.name not in downstream
+                if only_encloses and is_new:
+                    enclosing_only.add(step.name)
+                    downstream.add(step.name)
+                    stack.append(step.name)
+                elif follows and (is_new or step.name in enclosing_only):
+                    enclosing_only.discard(step.name)
                     downstream.add(step.name)
                     stack.append(step.name)
         return downstream

@@ -1,14 +1,26 @@
-"""How the steps of a run follow each other: which start, who is asked, and when the run ends. Pure.
+"""Decide how the steps of a run follow each other: which steps start, who is asked, and when the run ends. Pure.
 
-- A step starts when all steps that it depends on have finished and not all of them were skipped. If something leads to
-  it (a branch, a ``next``, a parallel step), that must have happened too. Steps that nothing can lead to any more are
+Take a refund workflow. The condition `decide` branches to the action `pay` for small amounts and to the approval
+`review` for large amounts, and `pay` depends on `decide`. For a large amount, the phases of the steps change like this:
+
+    event                        decide   review   pay
+    the branch is taken          held     asked    asked      the intent of `pay` carries the request of `review`
+    the gate grants the intent   over     over     running
+    the result arrives           over     over     over       the run has completed
+
+`StepScheduler.advance` is the main loop. The rules are:
+
+- A step starts when all its dependencies are over and at least one of them was not skipped. If a branch, a ``next`` or
+  a parallel step can lead to the step, one of them must have done so. A step that nothing can lead to any more is
   skipped.
-- A condition takes the one branch that matches. If none or several match, or one raises an error, people decide:
-  through the branch to an approval, else under the name of the condition. A missing value is never false.
-- If exactly one action starts after an approval, its intent asks for the approval: one request at the gate, together
-  with the rules of the gate. An approval without ``next`` returns control to the condition that led to it.
-- A step that is denied, expired or failed ends the run, unless a parallel step around it can still succeed. Then the
-  finished actions are undone, the last one first, where the workflow says how.
+- A condition takes the one branch that matches, or else its default branch. If there is no such branch, or an
+  expression cannot be evaluated, people decide. They are asked through the branch to an approval if there is exactly
+  one, and otherwise about the condition itself.
+- If exactly one action starts after an approval, that action's intent carries the approval's request. Reviewers then
+  get one request, even if the gate's rules also require an approval for the action.
+- After an approval without ``next``, the run continues at the condition that led to the approval.
+- A step that is denied, expires or fails ends the run, unless a parallel step around it can still succeed. Before the
+  run ends, the finished actions that have a `compensate` step are undone, the last one first.
 """
 
 from __future__ import annotations
@@ -81,11 +93,11 @@ class StepScheduler(RunQueries):
         self.effects.append(EndRun(run.pending_outcome or "failed", run.reason))
 
     def _fail_cleanup(self, reason: str) -> None:
-        """Let an ending run fail, because something is not undone. Why it ends stays in its reason."""
+        """Make an ending run fail because an action is not undone. The run's earlier reason is kept as well."""
         self.run.pending_outcome, self.run.reason = "failed", "; ".join(filter(None, (self.run.reason, reason)))
 
     def _describe_unknown_effects(self, names: Iterable[str]) -> list[str]:
-        """Return a sentence for each of these steps that would be undone if it were known to have taken effect."""
+        """Return a warning for each of these steps that can be undone but whose effect is unknown."""
         return [
             f"`{name}` may have taken effect and is not undone: check it by hand"
             for name in names
@@ -93,7 +105,7 @@ class StepScheduler(RunQueries):
         ]
 
     def _start_compensation(self, name: str) -> bool:
-        """Start the step that undoes a finished action. Returns False when there is none, or when it has run."""
+        """Start the step that undoes a finished action. Return False if there is none, or it has started before."""
         compensation = self._find_compensation(name)
         if compensation is None or name in self.run.undone:
             return False
@@ -102,7 +114,7 @@ class StepScheduler(RunQueries):
         return True
 
     def _on_cleanup_ended(self, step: Step, state: StepState, outcome: StepOutcome) -> None:
-        """Handle the end of a `compensate` step or withdrawn step. If a `compensate` step fails, the run has failed."""
+        """Handle the end of a `compensate` step or a withdrawn action while the run is ending, and go on undoing."""
         if step.type == "compensate":
             self._record(step.name, "completed" if outcome == "done" else "failed")
             if outcome != "done":
@@ -114,7 +126,8 @@ class StepScheduler(RunQueries):
 
     def advance(self) -> None:
         """Start and skip steps until nothing changes, and end the run if it has finished."""
-        run, changed = self.run, True
+        run = self.run
+        changed = True
         while changed:
             changed = False
             for step in self.definition.steps.values():
@@ -161,9 +174,8 @@ class StepScheduler(RunQueries):
             for name in step.steps:
                 self._activate_successor(step, name)
             if step.type == "parallel":
-                self._evaluate_parallel(
-                    step
-                )  # another step may have led to the steps inside it, and these may have finished
+                # Another step may have led to the inner steps earlier, so they may have finished already.
+                self._evaluate_parallel(step)
 
     def _retry_action(self, step: Step, state: StepState) -> None:
         """Retry an action. While the run is paused, the retry waits too."""
@@ -176,14 +188,17 @@ class StepScheduler(RunQueries):
 
     def _submit(self, step: Step, state: StepState) -> None:
         """Submit an action. If people must approve it, its intent asks them once, for all retries."""
-        state.attempt, state.may_still_run = state.attempt + 1, True
+        state.attempt += 1
+        state.may_still_run = True
         approval = None if state.is_approved else state.approval
         if approval is None:
             state.phase = "running"
             self._record(step.name, "started")
         else:
-            state.phase, approval_state = "asked", self.run.steps[approval]
-            approval_state.attempt, approval_state.requesting_action = approval_state.attempt + 1, step.name
+            state.phase = "asked"
+            approval_state = self.run.steps[approval]
+            approval_state.attempt += 1
+            approval_state.requesting_action = step.name
             self._record(approval, "requested", self.definition.steps[approval].reason)
         self.effects.append(SubmitAction(step.name, state.attempt, approval))
 
@@ -213,7 +228,8 @@ class StepScheduler(RunQueries):
         """Return the branches of which people choose one; none when the approval alone decides what follows."""
         approval_branches = tuple(branch.name for branch in step.branches if self._is_approval_branch(branch))
         if approval_branches:
-            return approval_branches  # the person who answers here may not be allowed to approve there
+            # Only these branches are offered, because whoever answers here may not be allowed to give those approvals.
+            return approval_branches
         has_one_option = len(step.branches) == 1 or len(find_return_targets(self.definition.steps, step.name)) == 1
         return () if has_one_option else tuple(branch.name for branch in step.branches)
 
@@ -244,7 +260,7 @@ class StepScheduler(RunQueries):
         return next(iter(approval_branches.values())) if len(approval_branches) == 1 else None
 
     def _take_branch(self, step: Step, state: StepState, branch: Branch) -> None:
-        """Continue with a branch. An approval without ``next`` has control until it has finished."""
+        """Continue with a branch. If it leads to an approval without ``next``, the condition waits for the answer."""
         self._record(step.name, "completed", branch=branch.name)
         following = self.definition.steps[branch.next]
         self._activate_successor(step, following.name)
@@ -254,21 +270,23 @@ class StepScheduler(RunQueries):
             self._complete_step(step)
 
     def _await_approval(self, condition: Step, approval: str) -> None:
-        """Give control to an approval. It returns after the approval was given."""
+        """Hold a condition until an approval is over. If the approval is over already, continue from its outcome."""
         state = self.run.steps[condition.name]
-        approval_state, following = self.run.steps[approval], self.definition.steps[approval].next
+        approval_state = self.run.steps[approval]
+        following = self.definition.steps[approval].next
         if approval_state.phase != "over":
             state.phase, state.review_step = "held", approval
-        elif approval_state.outcome == "done":  # it was given before another step was retried, and is still valid
+        elif approval_state.outcome == "done":  # given just now, or before another step was retried
             if following is None:
                 self._finish_condition(condition)
             else:
                 self._await_approval(condition, following)
-        else:  # it was skipped before anything led to it, so nobody can allow what depends on the condition
+        else:  # the approval was skipped earlier, so nobody can approve the steps that depend on the condition
             state.phase, state.outcome = "over", "withdrawn"
             self._evaluate_parallel(self._find_parallel(condition), _format_skipped_approval(approval))
 
     def _request_approval(self, step: Step, state: StepState) -> None:
+        """Ask people, either through the intent of the action that follows the approval or in a separate request."""
         requesting_action = None if self._is_dry_run else self._find_requesting_action(step)
         if requesting_action is not None:
             action = self.run.steps[requesting_action]
@@ -280,9 +298,11 @@ class StepScheduler(RunQueries):
         self.effects.append(OpenRequest(step.name, state.attempt, step.reason))
 
     def _find_requesting_action(self, step: Step) -> str | None:
-        """Return the one action that alone starts after an approval, or None; found by a dry run on a copy.
+        """Return the action whose intent can carry an approval's request, or None.
 
-        If a condition comes between the two, the approval has its own request.
+        The action must be the only thing that the approval starts. To find out, this method gives the approval in a dry
+        run on a copy of the run. A dry run evaluates no conditions, so an approval that is followed by a condition gets
+        its own request.
         """
         trial = type(self)(self.definition, copy.deepcopy(self.run), self._resolve_names, trial=True)
         trial.run.steps[step.name].phase = "asked"
@@ -329,6 +349,7 @@ class StepScheduler(RunQueries):
         self._evaluate_parallel(self._find_parallel(step))
 
     def _activate_successor(self, leader: Step, name: str) -> None:
+        """Record that ``leader`` has led to a step, so that the step may start. Only the first leader counts."""
         state = self.run.steps[name]
         if state.phase in ("waiting", "asked") and state.predecessor is None:
             state.predecessor = state.input_step = leader.name
@@ -341,10 +362,8 @@ class StepScheduler(RunQueries):
             self._fail_step(step, "failed" if on_timeout == "fail" else "expired", reason)
         elif on_timeout == "escalate":
             state = self.run.steps[step.name]
-            state.phase, state.approval = (
-                "asked",
-                None,
-            )  # its intent is withdrawn, so only the answer of people counts now
+            # The step's intent has been withdrawn, so only the reviewers' answer counts now.
+            state.phase, state.approval = "asked", None
             self._record(step.name, "escalated")
             self.effects.append(
                 OpenRequest(step.name, state.attempt, f"`{step.name}` {reason}; continue the run without it?")
@@ -361,7 +380,8 @@ class StepScheduler(RunQueries):
         if step.type == "compensate":
             self._end_run("failed", _format_failed_compensation(step, state))
         elif conditions:
-            self._fail_step(self.definition.steps[conditions[0]], outcome, reason)  # it had given control to this step
+            # A condition waits for this approval, so the condition fails with it.
+            self._fail_step(self.definition.steps[conditions[0]], outcome, reason)
         elif parallel is not None:
             self._evaluate_parallel(parallel, reason)
         elif step.parent is not None:
@@ -378,14 +398,16 @@ class StepScheduler(RunQueries):
             return
         inner = [self.run.steps[name] for name in parallel.steps]
         states = [state for state in inner if state.outcome != "skipped"]  # skipped steps are not needed
-        succeeded, needed = sum(state.outcome == "done" for state in states), min(parallel.wait_for, len(states))
+        succeeded = sum(state.outcome == "done" for state in states)
+        needed = min(parallel.wait_for, len(states))
         if succeeded >= needed:
             self._withdraw_children(parallel)
             self._record(parallel.name, "completed")
             self._complete_step(parallel)
         elif succeeded + sum(state.phase != "over" for state in states) < needed:
             self._withdraw_children(parallel)
-            if not any(self._has_failed(name) for name in parallel.steps):  # like a condition without a parallel step
+            if not any(self._has_failed(name) for name in parallel.steps):
+                # Nothing failed; an approval was only skipped. Like a condition in that case, the step is withdrawn.
                 state = self.run.steps[parallel.name]
                 state.phase, state.outcome = "over", "withdrawn"
                 self._record(parallel.name, "withdrawn", reason)
@@ -406,10 +428,16 @@ class StepScheduler(RunQueries):
                 if state.review_step is not None:
                     self._withdraw_step(state.review_step)
                 if state.phase in ("waiting", "held"):
-                    state.phase, state.outcome = "over", "withdrawn" if step.type in ASKING_TYPES else "skipped"
+                    state.phase = "over"
+                    # A withdrawn approval blocks the steps that depend on it, while a skipped step does not.
+                    state.outcome = "withdrawn" if step.type in ASKING_TYPES else "skipped"
 
     def _withdraw_step(self, name: str) -> None:
-        """Withdraw what a step waits for. If it may still take effect and can be undone, the run waits for its end."""
+        """Withdraw a step's open intent or request.
+
+        A running action may already have its grant. If it has a `compensate` step, the action stays ``withdrawing``
+        until its outcome is known, so that it can be undone if it completes anyway.
+        """
         state, step = self.run.steps[name], self.definition.steps[name]
         if state.phase not in ACTIVE_PHASES:
             return
@@ -441,12 +469,13 @@ class StepScheduler(RunQueries):
     def _withdraw_requesting_action(self, requesting_action: str) -> None:
         """Withdraw an intent that asks for an approval which is no longer needed."""
         state = self.run.steps[requesting_action]
-        if (
-            state.phase == "asked"
-        ):  # it may have been granted in the meantime, so it starts again only after this is known
+        is_submitted = state.phase == "asked"
+        if is_submitted:
+            # The intent may have been granted in the meantime, so the action starts again only once that is known.
             self.effects.append(Withdraw(requesting_action, state.attempt))
-        state.approval_waived = state.phase == "asked"
-        state.phase, state.approval = "withdrawing" if state.approval_waived else "waiting", None
+        state.approval_waived = is_submitted
+        state.phase = "withdrawing" if is_submitted else "waiting"
+        state.approval = None
 
     # --- recording events
 

@@ -1,9 +1,22 @@
-"""The expressions of workflows: ``result.amount < 100 AND result.prior_refunds < 3``.
+"""Parse and evaluate the expressions in a workflow's `when`, `input`, `output` and `confidence`.
 
-They always end: the only function is `has`, there are no loops, and length, depth and digits are limited. A missing
-value or a value of a wrong type raises `ExpressionError` and is never false. AND is false when one side is false, and
-OR is true when one side is true, even if the other side raises. So `has(x) AND x > 3` works, and the order of the
-sides does not matter.
+    >>> parse("result.amount < 100 AND result.prior_refunds < 3").value({"result": {"amount": 45, "prior_refunds": 0}})
+    True
+
+A missing value or a value of the wrong type is never treated as false, because a run would then take a branch on the
+basis of data that it does not have. The expression raises `ExpressionError` instead:
+
+    >>> parse("result.amount > 100").value({"result": {}})
+    Traceback (most recent call last):
+    sluicegate.policies.documents.definition.ExpressionError: `result.amount` is missing
+
+AND is false if one side is false, and OR is true if one side is true, even if the other side raises. You can therefore
+guard a comparison with `has`, on either side:
+
+    >>> parse("result.amount > 100 AND has(result.amount)").value({"result": {}})
+    False
+
+Evaluation always terminates: `has` is the only function, there are no loops, and length, depth and digits are limited.
 """
 
 from __future__ import annotations
@@ -38,7 +51,7 @@ CHARS_MAX: Final = 2_000
 DEPTH_MAX: Final = 32
 """How deeply an expression may be nested."""
 STEPS_MAX: Final = 16
-"""How many steps a path may have."""
+"""How many keys and indices a path may have."""
 ROOTS: Final = ("result", "steps", "trigger")
 """What a path may begin with."""
 
@@ -88,6 +101,7 @@ PATH: /[A-Za-z_]\w*(-+\w+)*(\.\w+(-+\w+)*|\[[0-9]{1,6}\]|\['[^'\n]+'\]|\["[^"\n]
 %ignore /\s+/
 """
 _STEP: Final = re.compile(r"""\['(?P<one>[^']+)'\]|\["(?P<two>[^"]+)"\]|\[(?P<index>[0-9]+)\]|(?P<key>[^.\[\]]+)""")
+"""Matches one key or index of a path: `['first name']`, `["first name"]`, `[0]` or `amount`."""
 _COMMON_MISTAKES: Final[tuple[tuple[str, str, str], ...]] = (
     (r"(?<=<)>", "`<>` is not an operator", "write `!=`"),
     (r"^\s*(==|!=|<=?|>=?)", "a comparison needs a value on each side", "add the value before it"),
@@ -102,6 +116,7 @@ _COMMON_MISTAKES: Final[tuple[tuple[str, str, str], ...]] = (
     (r"\(", "only `has` can be called", "write `has(result.name)`, or compare values"),
     (r"[0-9]\S*[A-Za-z.]", "this is not a number", "write it like `1250.50`"),
 )
+"""A pattern, a message and a fix for each common mistake. The first pattern that matches at a syntax error is used."""
 
 
 class WhenError(SluicegateError):
@@ -115,7 +130,11 @@ class WhenError(SluicegateError):
 
 
 class Term(msgspec.Struct, frozen=True):
-    """A part of an expression: its grammar rule, its own parts, and a constant, path or operators."""
+    """A node of an expression's syntax tree.
+
+    ``kind`` names the grammar rule, and ``parts`` are the operands. ``value`` holds a constant, a path or the
+    operators, depending on the kind. ``span`` is the term's position in the text.
+    """
 
     kind: str
     parts: tuple[Term, ...]
@@ -176,8 +195,12 @@ def format_path(path: Path) -> str:
     """Format a path as it is written in an expression."""
     text = ""
     for step in path:
-        is_identifier = isinstance(step, str) and re.fullmatch(r"\w+(-+\w+)*|#", step)
-        text += f".{step}" if is_identifier else f"[{step}]" if isinstance(step, int) else f"['{step}']"
+        if isinstance(step, int):
+            text += f"[{step}]"
+        elif re.fullmatch(r"\w+(-+\w+)*|#", step):
+            text += f".{step}"
+        else:
+            text += f"['{step}']"
     return text[1:]
 
 
@@ -244,6 +267,7 @@ class _TermBuilder(Transformer_NonRecursive[Token, Term]):
         return self._build_term("negated", meta, [self._build_term("contained", meta, parts)])
 
     def bracketed(self, meta: Meta, parts: list[Term]) -> Term:
+        """Return the term inside the brackets, one level deeper, so that brackets count towards `DEPTH_MAX`."""
         (inner,) = parts
         deeper = self._build_term(inner.kind, meta, parts, inner.value)
         return msgspec.structs.replace(inner, depth=deeper.depth)
@@ -254,6 +278,7 @@ class _TermBuilder(Transformer_NonRecursive[Token, Term]):
         return self._build_term("computed", meta, parts[::2], tuple(str(operator) for operator in parts[1::2]))
 
     def signed(self, meta: Meta, parts: list[Any]) -> Term:
+        """Represent `-x` as `0 - x`, and `+x` as `0 + x`."""
         zero = self._build_term("constant", meta, value=Decimal(0))
         return self._build_term("computed", meta, (zero, parts[1]), (str(parts[0]),))
 
@@ -342,7 +367,7 @@ def _evaluate(term: Term, text: str, lookup: PathLookup) -> Any:
 
 
 def _evaluate_and_or(term: Term, text: str, lookup: PathLookup) -> bool:
-    """Evaluate OR (true if one part is) or AND (false if one is); otherwise an error in any part is raised."""
+    """Evaluate OR or AND. One true part decides an OR, and one false part decides an AND, even if other parts raise."""
     decisive = term.kind == "either"
     first_error: ExpressionError | None = None
     for part in term.parts:
