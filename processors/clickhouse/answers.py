@@ -1,4 +1,14 @@
-"""Answers the requests of the audit service from ClickHouse. Auditors' SQL is checked by `query`."""
+"""Answer the requests of the audit service from ClickHouse. `service.py` has already checked the request's token.
+
+    POST /query                   run the SQL in the body, and return the rows as JSON
+    GET /timeline?job=refund-17   every event about one job
+    GET /coverage?wait_sec=5      how far each partition is copied, after waiting for the projector to catch up
+    GET /health                   the projector's status
+    / and /ping                   ClickHouse's own HTTP protocol, for its clients and for dashboards
+
+`query.py` checks all SQL that comes from a client. Each result also says how current the copy is, so that an auditor
+does not mistake a row that has not been copied yet for an event that never happened.
+"""
 
 from __future__ import annotations
 
@@ -42,10 +52,10 @@ REBUILD_SEC_MAX: Final = 10.0
 """How long a query waits while ClickHouse is rebuilt."""
 
 _TIMELINE: Final = f"SELECT * FROM ({AUDITOR_VIEWS['job_timeline'][1]}) WHERE job_id = {{job:String}}"
-"""The view's query without its escaping of formulas, so that a job is found by its exact id and by the skip index."""
+"""The query of the view `job_timeline`, without escaping of spreadsheet formulas, so that the exact job id matches."""
 _TABLES: Final = """SELECT name, engine = 'View' AS is_view, comment FROM system.tables
 WHERE database = currentDatabase() ORDER BY name"""
-"""In place of `SHOW TABLES`, which does not say what each is for."""
+"""Runs in place of `SHOW TABLES`, whose result does not say what each table is for."""
 
 
 class AuditQueries:
@@ -65,7 +75,7 @@ class AuditQueries:
         )
 
     def answer(self, request: QueryRequest) -> Reply:
-        """Answer an authorised request, of ClickHouse's clients or of ours."""
+        """Answer an authorised request, either from one of ClickHouse's own clients or from one of ours."""
         path = request.target.partition("?")[0]
         try:
             if path not in ("/health", "/coverage", "/ping"):
@@ -84,17 +94,20 @@ class AuditQueries:
             self._rebuilding.unlink(missing_ok=True)
 
     def _answer_client(self, request: QueryRequest) -> Reply:
+        """Answer a request that uses ClickHouse's own HTTP protocol."""
         if request.target.startswith("/ping"):
             return Reply(HTTPStatus.OK, b"Ok.\n", {"Content-Type": "text/plain; charset=UTF-8"})
-        query, freshness = read_query(request, self._store.database), self.get_freshness()
+        query = read_query(request, self._store.database)
+        freshness = self.get_freshness()
         with _translate_query_errors():
             sql = self._check(query.sql, query.parameters)
             return to_reply(send_escaped(self._store, query._replace(sql=sql)), freshness)
 
     def query(self, sql: str, *, raw: bool = False) -> QueryResult:
-        """Run an auditor's SELECT, `SHOW TABLES` or `DESCRIBE <table>`. With ``raw`` plain names mean tables of events.
+        """Run an auditor's SELECT, `SHOW TABLES` or `DESCRIBE <table>`.
 
-        Raises BadInput for what is not allowed or fails in the engine, and Unavailable.
+        With ``raw``, unqualified names refer to the database of events instead of the database of views. Raises
+        BadInput if the SQL is not allowed or fails in ClickHouse, and Unavailable if ClickHouse does not answer.
         """
         freshness = self.get_freshness()
         with _translate_query_errors():
@@ -115,10 +128,11 @@ class AuditQueries:
             return {}
         status = self._projector.status()
         at_ms = status.complete_at_ms
-        timestamp = (
-            None if at_ms is None else datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")
-        )
-        return {"projected_to": timestamp and timestamp.replace("+00:00", "Z"), "behind": status.behind}
+        projected_to = None
+        if at_ms is not None:
+            timestamp = datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")
+            projected_to = timestamp.replace("+00:00", "Z")
+        return {"projected_to": projected_to, "behind": status.behind}
 
     def get_timeline(self, job_id: str) -> QueryResult:
         """Return every event about one job, oldest first."""

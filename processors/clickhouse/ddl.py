@@ -1,6 +1,12 @@
-"""The ClickHouse tables and views, made from the topic table and the Avro schemas.
+"""Build the SQL statements that create a tenant's ClickHouse tables and views.
 
-The tables are MergeTree, replicated or not: the projector never writes a record twice, so queries do not need FINAL.
+A tenant has two databases. For the default tenant, they are:
+
+    sluicegate        the views for auditors, such as `jobs` and `verdicts`
+    sluicegate_raw    the table `events`, one table for each event class, and the views for details
+
+The tables of events use the plain MergeTree engine or its replicated form. The projector never writes a record twice,
+so ClickHouse does not have to remove duplicates and queries do not need FINAL.
 """
 
 from __future__ import annotations
@@ -31,22 +37,30 @@ _ABSENCE_VIEWS: Final = {
     "denied_never_run": "denied_at",
     "reconciliation": "day",
 }
-"""Views that look for missing rows, with their time column. Beyond the retention, a missing row means nothing."""
+"""The views that look for missing rows, each with its time column.
+
+These views end at the retention. Otherwise, a job whose grant has been deleted would seem to have run without one.
+"""
 FREE_TEXTS: Final = tuple(
     """job_id agent_id run_id request_id grant_id command_id worker_id on_behalf_of topic job_topic job_hash kind scope
     outcome reason note why body choice error_class ticket ticket_system by person approver_id acting_for activated_by
     publisher git_commit policy_snapshot previous source domain stratum""".split()
 )
 FREE_TEXT_LISTS: Final = ("references", "risk_tags", "edited", "difference")
-"""Columns of the auditors' views whose text an agent, a handler or a person can choose, if only in a refused record."""
+"""`FREE_TEXTS` and these lists are the columns of auditors' views whose text an agent, handler or person can choose.
+
+A column counts even if such text can only reach it through a record that was refused.
+"""
 
 
 def build_ddl(database: str, *, replicated: bool = False, retention_days: int = 0) -> tuple[str, ...]:
-    """Return the statements that prepare both databases, in order; each is idempotent.
+    """Return the statements that prepare both databases, in order. Each statement is idempotent.
 
-    A ``replicated`` database must exist, and passes them on to all its servers. ``retention_days`` only shapes views.
+    With ``replicated``, the databases must exist already, and pass the statements on to all their servers.
+    ``retention_days`` only limits the views; `AuditStore.set_retention` makes ClickHouse delete old rows.
     """
-    engine_prefix, raw = "Replicated" if replicated else "", database + RAW_SUFFIX
+    engine_prefix = "Replicated" if replicated else ""
+    raw = database + RAW_SUFFIX
     auditor_views = {name: (doc, _escape_free_texts(query)) for name, (doc, query) in AUDITOR_VIEWS.items()}
     return (
         *[
@@ -62,7 +76,10 @@ def build_ddl(database: str, *, replicated: bool = False, retention_days: int = 
 
 
 def _build_replication_check(database: str) -> str:
-    """Return a statement that fails if tables from before `clickhouse_cluster` was set are still on one server."""
+    """Return a statement that fails unless the database exists and it and all its tables are replicated.
+
+    This catches tables that were created on a single server before `clickhouse_cluster` was set.
+    """
     return (
         "SELECT throwIf(count() = 0, '`clickhouse_cluster` is set, but the database is missing or not replicated') "
         f"FROM system.databases WHERE name = {quote_string(database)} AND engine = 'Replicated' "

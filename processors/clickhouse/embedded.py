@@ -1,7 +1,11 @@
-"""The embedded ClickHouse: chdb in a process of its own, which the projector uses over HTTP like any server.
+"""Run the embedded ClickHouse: the library chdb in a child process, which the projector uses over HTTP like a server.
 
-It starts only with a user `default` without a password, and its function `file` lets every user read every file of
-ours. So it answers only on loopback and at a random path, which nobody but the projector knows.
+    with run_embedded(folder, "sluicegate") as dsn:    # http://projector:PASSWORD@127.0.0.1:PORT?proxy_path=SECRET
+        store = AuditStore(dsn, "sluicegate")
+
+This build of ClickHouse starts only if it has a user `default` without a password, and its SQL function `file` lets
+every user read our files. To keep other users of the machine out, ClickHouse listens only on loopback, and answers only
+at a random URL path that nobody but the projector knows.
 """
 
 from __future__ import annotations
@@ -36,10 +40,10 @@ from sluicegate.streams.process.loopback import LOOPBACK
 log = logging.getLogger(__name__)
 
 START_SEC_MAX: Final = 60.0
-"""How long a start may make no progress."""
+"""How long a starting ClickHouse may make no progress before the start counts as failed."""
 LOCK_SEC_MAX: Final = 5.0
 MEMORY_BYTES_MAX: Final = (READERS + 1) * READER_MEMORY_BYTES_MAX
-"""ClickHouse is stopped above this. Its own limits miss some memory, such as time zones, which it never frees."""
+"""ClickHouse is killed if it uses more. Its own limits miss some memory, such as time zones, which it never frees."""
 _WATCH_SEC: Final = 1.0
 _POLL_SEC: Final = 0.02
 _UNREADABLE_FILE: Final = re.compile(r"DB::Exception.*\b(metadata|store)/")
@@ -47,7 +51,7 @@ _NO_RESOURCE: Final = re.compile(
     "NOT_ENOUGH_SPACE|No space left|quota exceeded|MEMORY|CANNOT_SCHEDULE_TASK|Permission denied|Read-only"
     "|Too many open"
 )
-"""A start that fails on one of its files has found damage, unless its message has one of these."""
+"""Matches a lack of space, memory or rights. If a start fails for such a reason, the data is not damaged."""
 _PASSED_VARIABLES: Final = ("HOME", "LD_LIBRARY_PATH", "PATH", "PYTHONHOME", "PYTHONPATH")
 _BACKOFF: Final = "task_sleep_seconds_when_no_work_multiplier"
 # Each table looks for background work, and waits longer each time it finds none; an insert wakes it. With the default
@@ -87,9 +91,10 @@ def run_embedded(folder: Path, database: str, stuck: threading.Event | None = No
 
 
 def find_damage(folder: Path, dsn: str, database: str, *, reads_all: bool = True) -> str:
-    """Say what is damaged in the data of a running ClickHouse; empty if nothing is, or if it does not answer.
+    """Describe the damage in the data of a running ClickHouse. Return "" if there is none, or if it does not answer.
 
-    Without ``reads_all`` it finds only what ClickHouse has left out when it started, which queries would not notice.
+    With ``reads_all``, every table is compared with its checksums. Otherwise, this finds only the parts and tables that
+    ClickHouse skipped when it started. Queries would not fail on those, but silently miss their rows.
     """
     if any(folder.glob("store/*/*/detached/broken*")):
         return "a part of a table is broken"
@@ -106,11 +111,13 @@ def find_damage(folder: Path, dsn: str, database: str, *, reads_all: bool = True
 
 @contextmanager
 def run_listener(folder: Path, sections: str, stuck: threading.Event | None = None) -> Iterator[int]:
-    """Run ClickHouse with these sections of its configuration, and yield its port on loopback.
+    """Run ClickHouse with these sections in its configuration, and yield its port on loopback.
 
-    It ends with this process, however that ends. Raises Unavailable if it does not start or the folder is in use.
-    Set ``stuck`` to kill it, which is the only way to end some queries. The event is also set, and ClickHouse killed,
-    if it takes more than `MEMORY_BYTES_MAX`, and when the block ends.
+    ClickHouse exits when this process does, even after a crash. Raises Unavailable if ClickHouse does not start or the
+    folder is in use.
+
+    Set ``stuck`` to kill ClickHouse, which is the only way to end some queries. This function sets the event itself
+    when ClickHouse uses more than `MEMORY_BYTES_MAX`, and when the block ends.
     """
     stuck = stuck or threading.Event()
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -119,7 +126,9 @@ def run_listener(folder: Path, sections: str, stuck: threading.Event | None = No
             raise Unavailable(f"another ClickHouse uses `{folder}`; only one projector can run in a run folder")
         write_private(folder / "config.xml", _CONFIG.format(sections=sections).encode(), replace=True)
         log_path = folder / "clickhouse.log"
-        own_end, child_end = socket.socketpair()  # a query could open a pipe as /dev/stdin, and would wait for ever
+        # The child exits when its standard input closes. That input is a socket, because a query could open a pipe as
+        # /dev/stdin, and would then wait forever.
+        own_end, child_end = socket.socketpair()
         with os.fdopen(os.open(log_path, os.O_CREAT | os.O_TRUNC | os.O_WRONLY, 0o600), "wb") as log_file, child_end:
             process = subprocess.Popen(
                 [sys.executable, "-P", clickhouse_listener.__file__],
@@ -141,8 +150,11 @@ def run_listener(folder: Path, sections: str, stuck: threading.Event | None = No
 
 
 def _kill_when_stuck(process: subprocess.Popen[bytes], stuck: threading.Event) -> None:
-    """No row is lost by this: an insert is complete before it is answered, and the projector resumes after a crash."""
-    with suppress(psutil.Error):  # it has ended by itself
+    """Kill ClickHouse once ``stuck`` is set or it uses too much memory.
+
+    No row is lost: ClickHouse completes an insert before it answers, and the projector resumes after a crash.
+    """
+    with suppress(psutil.Error):  # ClickHouse has already exited
         while not stuck.wait(_WATCH_SEC):
             if psutil.Process(process.pid).memory_info().rss > MEMORY_BYTES_MAX:
                 log.error("ClickHouse is stopped, because it takes more than %d bytes of memory", MEMORY_BYTES_MAX)
@@ -151,7 +163,10 @@ def _kill_when_stuck(process: subprocess.Popen[bytes], stuck: threading.Event) -
 
 
 def _wait_for_port(process: subprocess.Popen[bytes], log_path: Path) -> int:
-    """Ask the system where the process listens. A port that we chose could be taken by another program meanwhile."""
+    """Wait until ClickHouse listens, and return the port that the operating system has given it.
+
+    If we chose a free port in advance, another program could take that port first.
+    """
     timeout = IdleTimeout(START_SEC_MAX)
     while process.poll() is None and not timeout.has_expired([process.pid]):
         with suppress(psutil.Error):
@@ -164,6 +179,5 @@ def _wait_for_port(process: subprocess.Popen[bytes], log_path: Path) -> int:
         _UNREADABLE_FILE.search(output) and not _NO_RESOURCE.search(output) and not is_disk_full(log_path.parent)
     )
     reason = output[-400:] or "no output"
-    raise (DamagedState if is_damaged else Unavailable)(
-        f"the embedded ClickHouse did not start ({reason}); see `{log_path}`"
-    )
+    error_type = DamagedState if is_damaged else Unavailable
+    raise error_type(f"the embedded ClickHouse did not start ({reason}); see `{log_path}`")

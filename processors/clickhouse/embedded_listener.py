@@ -1,6 +1,7 @@
-"""ClickHouse with its own HTTP listener, as a script. It reads `config.xml` and keeps its data in the working folder.
+"""The script that `embedded.py` starts as a child process: ClickHouse with its own HTTP listener.
 
-It ends at SIGTERM, or when its standard input closes. It imports nothing of ours, to start fast.
+ClickHouse reads `config.xml` from the working folder, and keeps its data there. The process exits on SIGTERM, or when
+its standard input closes. The script imports nothing from Sluicegate, so that it starts quickly.
 """
 
 from __future__ import annotations
@@ -19,23 +20,28 @@ _LISTEN: Final = (
 )
 
 _SYSTEM_PATHS: Final = ("/usr/lib", "/lib", "/lib64", "/proc", "/sys", "/dev/null", "/dev/urandom", "/etc/ld.so.cache")
-"""No terminal, whose reading would never end, and no time zones: ClickHouse has its own, and never frees one."""
+"""What ClickHouse may read besides its own folder.
+
+Terminals are left out, because reading one would never end. Time zone files are left out too: ClickHouse has built-in
+time zones, and never frees one that it has loaded.
+"""
 # From linux/landlock.h and linux/prctl.h. The numbers of these system calls are the same on every architecture.
 _CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
 _READ_FILE, _REFER, _PATH_BENEATH, _NO_NEW_PRIVILEGES = 1 << 2, 1 << 13, 1, 38
 
 
 def _hide_other_files() -> None:
-    """Give up reading any file but libraries and our own data, where Linux has Landlock (5.19 or later).
+    """Give up the right to read any file except libraries and our own data. This needs Landlock in Linux 5.19 or later.
 
-    The check of each query keeps auditors from the function `file`. If it ever fails, the keys are still out of reach.
-    No check can stop a time zone that is computed as `file:PATH`.
+    `query.py` keeps auditors from calling the SQL function `file`. If that check ever fails, the keys are still out of
+    reach. Landlock also stops a query that computes a time zone named `file:PATH`, which no check of the SQL can do.
     """
     if sys.platform != "linux":
         return
     libc = ctypes.CDLL(None, use_errno=True)
     # Without `_REFER`, no file could be moved to another folder.
-    if (ruleset := libc.syscall(_CREATE_RULESET, struct.pack("=Q", _READ_FILE | _REFER), ctypes.c_size_t(8), 0)) < 0:
+    ruleset = libc.syscall(_CREATE_RULESET, struct.pack("=Q", _READ_FILE | _REFER), ctypes.c_size_t(8), 0)
+    if ruleset < 0:
         return
     for path, rights in ((".", _READ_FILE | _REFER), *((path, _READ_FILE) for path in _SYSTEM_PATHS)):
         if Path(path).exists():
@@ -57,7 +63,7 @@ def main() -> None:
     # Only this private function of chdb runs `clickhouse-local` itself; its sessions refuse to listen.
     from chdb import _chdb
 
-    _hide_other_files()  # before any thread begins: it holds only for this one and later ones
+    _hide_other_files()  # first, because Landlock applies only to this thread and to threads that start later
     threading.Thread(target=_exit_with_parent, daemon=True).start()
     sys.exit(_chdb.query(_LISTEN, "TabSeparated", path=".").error_message() or 1)  # type: ignore[attr-defined]
 

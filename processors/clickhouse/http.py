@@ -1,8 +1,14 @@
-"""Passes requests of ClickHouse's own clients on to its HTTP interface.
+"""Pass the requests of ClickHouse's own clients, such as a JDBC driver, on to ClickHouse's HTTP interface.
 
-ClickHouse does formats, parameters, compression and errors. This only finds the SQL, so that it can be checked, and
-lets through no option but those that choose how a result is written or that lower a limit. In CSV and TSV it
-escapes formulas.
+ClickHouse handles formats, parameters, compression and errors. This module extracts the SQL so that it can be checked,
+and filters the options in the URL. A client may choose the format of the result or lower a limit, but nothing else:
+
+    default_format=CSV         is passed on
+    max_execution_time=3600    is lowered to our own limit
+    session_id=abc             is ignored, because it changes no result
+    readonly=0                 is refused
+
+In CSV and TSV results, text that a spreadsheet would run as a formula is escaped.
 """
 
 from __future__ import annotations
@@ -23,7 +29,7 @@ _PASSED_OPTIONS: Final = re.compile(
     "database|default_format|query_id|compress|enable_http_compression|client_protocol_version"
     "|date_time_output_format|output_format_(arrow|binary|csv|json|native|parquet|pretty|tsv)_[a-z0-9_]+"
 )
-"""Not every `output_format_`: one of them names a file to write."""
+"""The options that reach ClickHouse. Not every `output_format_` option is safe: one of them names a file to write."""
 _LOWERED_LIMITS: Final = ("max_execution_time", "max_result_rows")
 _IGNORED_OPTIONS: Final = re.compile(
     "session_(id|timeout)|wait_end_of_query|buffer_size|async_insert|wait_for_async_insert"
@@ -45,7 +51,7 @@ _REPLY_HEADERS: Final = (
 
 
 class ClientQuery(NamedTuple):
-    """A client's SQL, and what may go with it: its ``parameters`` and other ``options`` of the URL, and headers."""
+    """A client's SQL, with the query ``parameters``, other URL ``options`` and ``headers`` that may be passed on."""
 
     sql: str
     parameters: dict[str, str]
@@ -54,10 +60,10 @@ class ClientQuery(NamedTuple):
 
 
 def read_query(request: QueryRequest, database: str) -> ClientQuery:
-    """Read a request. ``database`` is the default one.
+    """Extract the SQL and the options from a request. ``database`` is used if the client names none.
 
-    Raises BadInput for what ClickHouse would act on and is not allowed here. If it were ignored, somebody who sets a
-    limit would not learn that it has no effect.
+    Raises BadInput for an option that is not allowed. If the option were silently ignored, somebody who sets a limit
+    would not learn that it has no effect.
     """
     given: dict[str, str] = {}
     for name, value in parse_qsl(request.target.partition("?")[2], keep_blank_values=True):
@@ -65,7 +71,8 @@ def read_query(request: QueryRequest, database: str) -> ClientQuery:
             raise BadInput(f"the address has `{name[:40]}` twice; give it once")
         given[name] = value
     given |= _read_headers(request.headers)
-    sql, body = given.pop("query", ""), request.body() if request.method == "POST" else ""
+    sql = given.pop("query", "")
+    body = request.body() if request.method == "POST" else ""
     if sql and body.strip():
         raise BadInput("there is a query in the address and a text in the body; send only one of them")
     parameters = {name: given.pop(name) for name in list(given) if name.startswith("param_")}
@@ -121,7 +128,10 @@ def send_escaped(store: AuditStore, query: ClientQuery) -> HttpAnswer:
     if table_format is None:
         return answer
     has_own_compression = options.pop("compress", "0").lower() not in ("0", "false")
-    plain = store.send(query.sql, options) if has_own_compression or "Content-Encoding" in answer.headers else answer
+    plain = answer
+    if has_own_compression or "Content-Encoding" in answer.headers:
+        # Formulas can only be found in plain text, so run the query again without compression.
+        plain = store.send(query.sql, options)
     content = escape_formulas_in_table(plain.content, is_csv=bool(table_format["csv"]))
     if not has_own_compression:
         return HttpAnswer(plain.status, plain.headers, content)

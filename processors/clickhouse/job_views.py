@@ -1,6 +1,12 @@
-"""The ClickHouse views with one row for each job and each verdict, and the one that accounts for every intent.
+"""The SQL of three views for auditors. `views.py` registers them.
 
-They read the journals of the gate, `outputs` and the desk, which nobody else can write.
+- `JOBS` has one row for each job: what was decided, who approved it, and how it ended.
+- `VERDICTS` has one row for each verdict that the desk accepted.
+- `RECONCILIATION` counts, for each day and agent, how many intents became jobs, were repeats, were refused, or got no
+  answer.
+
+Outcomes come from the journals of the gate, the outputs processor and the desk. Nobody else can write those journals,
+so an agent or a worker cannot fake an outcome.
 """
 
 from __future__ import annotations
@@ -10,7 +16,7 @@ from typing import Final
 from sluicegate.schemas.ids import AGENT_POOL, BY_POLICY
 
 _JOB: Final = "agent_id, job_id, submission_seq"
-"""Agents choose job ids, and may use one again after the idempotency window."""
+"""The columns that identify a job. The id is not enough: an agent may reuse it after the idempotency window."""
 
 _OTHER_GATE_EVENTS: Final = "".join(
     f"""UNION ALL
@@ -26,8 +32,9 @@ _ANSWERS: Final = " UNION ALL ".join(
     for table, answer in (("decisions", 1), ("held", 1), ("compared", 1), ("repeated", 2), ("refused", 3))
 )
 
-# A job is judged again after an edit, a pause or a change of policy. Its amount is the last one. Its decision is the
-# last one that asked or denied, if there is one. A job that is paused before it is judged has only its intent's topic.
+# A job can have several decisions, because it is judged again after an edit, a pause or a change of policy. The view
+# shows the amount of the last decision. It shows the last decision that asked people or denied the job, or else simply
+# the last decision. A job that was paused before any decision takes its topic from its intent.
 JOBS: Final = f"""
 SELECT
     j.job_id AS job_id, j.agent_id AS agent_id, if(j.judged_topic = '', i.topic, j.judged_topic) AS topic,
@@ -116,7 +123,8 @@ LEFT ANY JOIN (
 LEFT ANY JOIN (SELECT request_id, toString(outcome) AS outcome FROM {db}.resolved) AS s ON s.request_id = v.request_id
 ORDER BY decided_at"""
 
-# The gate names the record that it answers. Withdrawals and answers are on the same topic, and are no intents.
+# Each of the gate's events names the record that caused it. `job.intents` also carries events that are not intents,
+# such as withdrawals and answers to questions, and the view leaves those out.
 RECONCILIATION: Final = f"""
 SELECT
     toDate(e.timestamp) AS day, e.key AS agent_id, count() AS intents, countIf(a.answer = 1) AS jobs,

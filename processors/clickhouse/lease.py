@@ -1,8 +1,13 @@
-"""The lease that lets one projector at a time write to a database on a ClickHouse server.
+"""A lease that lets only one projector at a time write to a database on a ClickHouse server.
 
-The projectors of a database form a Kafka consumer group on a topic with one partition. Whoever is assigned that
-partition has the lease. It passes on when its holder exits, or sends no heartbeat for the session timeout. Kafka
-accepts a commit only from a current member, so a commit proves that the lease is still held, and renews it.
+ClickHouse does not reject duplicate rows, so two projectors that write at once could store a record twice.
+
+The projectors of a database form a Kafka consumer group on a topic with one partition. The projector that is assigned
+this partition holds the lease. The lease passes on when its holder exits, or sends no heartbeat for the session
+timeout. Kafka accepts a commit only from a current member, so a commit both proves and renews the lease:
+
+    lease.acquire(stop)    # waits while another projector holds the lease
+    lease.renew()          # before each insert of events; raises Unavailable if the lease is lost
 """
 
 from __future__ import annotations
@@ -28,7 +33,7 @@ POLL_SEC: Final = 0.1
 
 
 class Lease:
-    """One projector's claim to a database. For one thread.
+    """One projector's right to write to a database. Only one thread may use it.
 
     Args:
         connection: The librdkafka configuration of the login `projector`.
@@ -78,10 +83,11 @@ class Lease:
 
     def renew(self) -> None:
         """Make sure that nobody else gets the lease within a session timeout. Raises Unavailable if it is lost."""
-        deadline, wait_sec = time.monotonic() + self._renew_sec_max, 0.0
+        deadline = time.monotonic() + self._renew_sec_max
+        wait_sec = 0.0
         while time.monotonic() < deadline:
             if self.poll(wait_sec):
-                with suppress(KafkaException):  # also while another projector joins
+                with suppress(KafkaException):  # a commit also fails while another projector joins the group
                     answers = self._consumer.commit(offsets=[TopicPartition(self._topic, 0, 0)], asynchronous=False)
                     if not any(answer.error for answer in answers):
                         return
@@ -94,6 +100,7 @@ class Lease:
 
 
 def _assign_without_reading(consumer: Consumer, partitions: list[TopicPartition]) -> None:
+    """Accept the partition but pause it. Only the assignment matters, not the records."""
     at_end = [TopicPartition(partition.topic, partition.partition, OFFSET_END) for partition in partitions]
     consumer.incremental_assign(at_end)
     consumer.pause(at_end)

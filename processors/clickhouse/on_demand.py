@@ -1,8 +1,13 @@
-"""Runs the embedded ClickHouse only while it is needed, because it takes more memory than any other process.
+"""Run the embedded ClickHouse only while it is needed, because it uses more memory than any other process.
 
-The audit service always listens and checks tokens. The first request starts a process with ClickHouse and the
-projector, and is passed on when that has caught up with the log. The process ends after `UNUSED_SEC_MAX` without a
-request. It also runs every `COPY_EVERY_SEC`, so that it has little to catch up on and Kafka deletes nothing before it.
+The audit service always listens and checks tokens. ClickHouse and the projector run in a child process:
+
+    a request arrives                    start the child, let it catch up with the log, and forward the request
+    no request for `UNUSED_SEC_MAX`      stop the child
+    every `COPY_EVERY_SEC`               start the child just to copy the log
+
+The regular copy keeps the backlog small, and copies records before Kafka deletes them. `serve_on_demand` is the
+parent's loop, and `main` is the child.
 """
 
 from __future__ import annotations
@@ -46,11 +51,11 @@ log = logging.getLogger("sluicegate.projector")
 UNUSED_SEC_MAX: Final = 300.0
 COPY_EVERY_SEC: Final = 3_600.0
 FIRST_COPY_SEC: Final = 300.0
-"""How long after a start nothing is copied unasked: the machine has enough to do."""
+"""How long after a start the first regular copy waits, because the machine is busy while everything starts."""
 CHECK_SEC: Final = 5.0
 START_SEC_MAX: Final = 120.0
 CATCH_UP_SEC_MAX: Final = 15.0
-"""How long the first request waits for the copy. A later answer says how far behind the log it is."""
+"""How long the first request waits for the copy to catch up. After that, the answer says how far the copy is behind."""
 _FOLDER: Final = "run/clickhouse"
 """Where the process of ClickHouse writes its address and token, in the run folder."""
 _OWN_HEADERS: Final = frozenset(("authorization", "content-length", "transfer-encoding", "x-clickhouse-key"))
@@ -87,7 +92,7 @@ class OnDemandStore:
         """Copy what is new in the log. A failure is logged."""
         try:
             with self._use(0.0):
-                # After a long pause one wait is not enough, and the process would be stopped with the rest undone.
+                # After a long pause, `CATCH_UP_SEC_MAX` is not enough. Wait longer, or the child is stopped too early.
                 reply = self._forward("GET", f"/coverage?wait_sec={WAIT_SEC_MAX:g}", [], None)
             if reply.status != HTTPStatus.OK:
                 raise Unavailable(json.loads(reply.content)["error"])
@@ -96,7 +101,7 @@ class OnDemandStore:
 
     def stop_if_unused(self) -> None:
         """Stop ClickHouse if nobody has needed it lately."""
-        if self._lock.acquire(blocking=False):  # else it is starting
+        if self._lock.acquire(blocking=False):  # the lock is held while ClickHouse starts
             try:
                 if not self._open_requests and time.monotonic() >= self._needed_until:
                     self._stop()
@@ -113,6 +118,7 @@ class OnDemandStore:
 
     @contextmanager
     def _use(self, keep_sec: float) -> Iterator[None]:
+        """Keep the child process running during the block, and for at least ``keep_sec`` afterwards."""
         with self._lock:
             if not self.is_running:
                 self._start()
@@ -129,12 +135,14 @@ class OnDemandStore:
         if self._is_closed:
             raise Unavailable("the audit service is stopping; start `sluicegate up` again")
         log.info("starting ClickHouse")
-        command, pipe = [sys.executable, "-P", "-m", __name__], subprocess.PIPE
+        command = [sys.executable, "-P", "-m", __name__]
         environment = os.environ | settings_to_env(self._settings)
-        process = self._process = subprocess.Popen(command, stdin=pipe, stdout=pipe, env=environment)
+        process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment)
+        self._process = process
         assert process.stdout is not None
         has_answered = select.select([process.stdout], [], [], START_SEC_MAX)[0]
-        failure = json.loads((has_answered and process.stdout.readline()) or b'"see the log of the projector"')
+        line = process.stdout.readline() if has_answered else b""
+        failure = json.loads(line or b'"see the log of the projector"')  # `main` prints null if it has started
         if failure is not None:
             self._stop()
             raise Unavailable(f"ClickHouse did not start: {failure}")
@@ -173,10 +181,12 @@ def serve_on_demand(
     tree: AuditBackend | None = None,
     has_kafka: Callable[[], bool] = lambda: True,
 ) -> None:
-    """Answer audit requests until ``stop`` is set. ``announce`` gets the health report; ``tree`` gives proofs.
+    """Answer audit requests until ``stop`` is set.
 
-    It is ready while ``has_kafka`` says so: nothing here talks to Kafka unless ClickHouse runs.
-    Raises as `AuditService`. A failure of ClickHouse ends nothing: the request that needed it gets the error.
+    ``announce`` receives the function that reports the service's health, and ``tree`` answers requests for proofs.
+    Readiness comes from ``has_kafka``, because nothing here talks to Kafka while ClickHouse is stopped.
+
+    Raises the same errors as `AuditService`. If ClickHouse fails, only the request that needed it gets the error.
     """
     with closing(OnDemandStore(settings)) as store, AuditService(store, settings, tree) as service:
         service.start()
@@ -199,7 +209,9 @@ def main() -> None:
 
     set_up_logs("clickhouse", "0")
     Watchdog().start()
-    stop, answers, settings = threading.Event(), os.fdopen(os.dup(1), "w", buffering=1), Settings()
+    stop = threading.Event()
+    answers = os.fdopen(os.dup(1), "w", buffering=1)  # a private copy of the pipe to the parent
+    settings = Settings()
     os.dup2(2, 1)  # what libraries print belongs in the log
 
     def stop_with_parent() -> None:

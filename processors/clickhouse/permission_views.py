@@ -1,16 +1,23 @@
-"""Three ClickHouse views that compare what ran with what was permitted.
+"""The SQL of three views that compare what ran with what was allowed to run. `views.py` registers them.
 
-Only the gate and `outputs` can write their journals, so grants, denials and refusals there are reliable. Events of
-workers are only claims: everyone with the login of a worker can write them.
+- `EXECUTIONS_WITHOUT_GRANT` lists the jobs that ran without a valid grant. It must be empty.
+- `APPROVED_NEVER_RUN` lists the approved jobs that never started, and how they ended.
+- `DENIED_NEVER_RUN` lists the denied jobs with their numbers of starts, grants and results, which must all be 0.
+
+Only the gate and the outputs processor can write their journals, so the grants, denials and refusals there are
+reliable. The events of workers are unverified statements, because anybody with a worker's login can write them.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-# A refusal names the offset of the start that it answers, unless that start had waited for its grant: then only grant
-# and worker are known. Workers that never reported a start are searched only among the refusals of outputs. Those are
-# few, so the query scales to millions of jobs. A slow worker's late output does not count: its start was in time.
+# The first half of the UNION finds starts that had no grant or were refused. A refusal normally names the offset of the
+# start. If the start had to wait for its grant to arrive, the refusal names only the grant and the worker.
+#
+# The second half finds workers that reported an output or an end, but never a start. It searches only among refused
+# events, which are few, so the query scales to millions of jobs. A slow worker's late output is not listed, because
+# that worker's start was in time.
 EXECUTIONS_WITHOUT_GRANT: Final = """
 WITH refusals AS (
     SELECT
@@ -62,7 +69,8 @@ ORDER BY log_timestamp, log_topic, log_partition, log_offset"""
 _STARTS_AT_GRANT: Final = """SELECT log_timestamp, agent_id, job_id, attempt, grant_id, worker_id
     FROM {db}.attempt_started
     WHERE (grant_id, worker_id) IN (SELECT grant_id, runner_id FROM {db}.granted WHERE runner_id IS NOT NULL)"""
-# An agent API hands out no permission for a start that outputs refuses as `taken`, so nothing ran under it.
+# If the outputs processor refuses a start as `taken`, the agent API does not let the agent run the job. Such a start is
+# therefore left out.
 STARTS_THAT_RAN: Final = f"""(
     {_STARTS_AT_GRANT}
     UNION ALL
@@ -112,8 +120,8 @@ WHERE (a.agent_id, a.job_id) NOT IN (
 )
 ORDER BY approved_at, job_id"""
 
-# A job whose further attempt was denied had run before, with permission, and is not listed. `seq` shows this: the
-# gate's journal numbers an agent's grants and denials in one sequence, and no one else can write there.
+# If only a further attempt was denied, the job ran legitimately before and is not listed. The order is known from
+# `seq`: the gate's journal numbers an agent's grants and denials in one sequence, and nobody else can write there.
 DENIED_NEVER_RUN: Final = f"""
 WITH denials AS (
     SELECT agent_id, job_id, log_timestamp AS at, seq, 'policy' AS by, reason AS said

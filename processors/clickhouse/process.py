@@ -1,4 +1,12 @@
-"""Runs the projector and the audit service together."""
+"""Run the projector and the audit service together in one process, and recover when ClickHouse fails.
+
+`serve` opens ClickHouse, creates the tables, and then copies the log and answers requests. Failures are handled like
+this:
+
+    the embedded ClickHouse is damaged     `serve` sets its folder aside, and rebuilds it from the log
+    the embedded ClickHouse was stuck      it is killed, and `serve_through_outages` starts a new one
+    a ClickHouse server is unavailable     `serve_through_outages` waits and tries again
+"""
 
 from __future__ import annotations
 
@@ -42,7 +50,7 @@ REPLACE_SEC_MAX: Final = 20.0
 """How long a request waits for the ClickHouse that replaces a damaged one to start."""
 FOLDER: Final = "clickhouse"
 REBUILDING_FILE: Final = "rebuilding"
-"""In the folder of the embedded ClickHouse, from when it begins empty until it has caught up with the log."""
+"""This file exists in a new embedded ClickHouse's folder until the copy has caught up with the log."""
 
 
 class ClickHouseKilled(Unavailable):
@@ -69,8 +77,8 @@ class _LastingService:
             self._service.start()
 
     def answer(self, request: QueryRequest) -> Reply:
-        """Answer an authorised request. One that meets damage only reads, so it is repeated on the new store."""
-        request = msgspec.structs.replace(request, body=cache(request.body))
+        """Answer an authorised request. If it runs into damage, repeat it on the new store; requests only read."""
+        request = msgspec.structs.replace(request, body=cache(request.body))  # the socket yields the body only once
         deadline = time.monotonic() + REPLACE_SEC_MAX
         while True:
             with self._replaced:
@@ -95,14 +103,18 @@ def serve(
     service_settings: Settings | None = None,
     tree: AuditBackend | None = None,
 ) -> None:
-    """Project and answer until ``stop`` is set; what `sluicegate run projector` does.
+    """Copy the log and answer requests until ``stop`` is set. This is what `sluicegate run projector` does.
 
-    ``on_start`` is called with the projector, before it reads. On a server that is only once it has the lease.
-    ``service_settings`` say where to listen, if not ``settings``; ``tree`` answers requests for proofs.
-    A damaged embedded ClickHouse is set aside and rebuilt, with a new projector. Raises ClickHouseKilled if it was
-    stuck, and what opening the store, the broker or the projection raises; starting again is always safe.
+    ``on_start`` is called with the projector before it starts to read. With a ClickHouse server, that happens only once
+    the projector holds the lease. ``service_settings`` override where the audit service listens, and ``tree`` answers
+    requests for proofs.
+
+    A damaged embedded ClickHouse is set aside and rebuilt with a new projector. Raises ClickHouseKilled if ClickHouse
+    was stuck, and passes on the errors of the store, the broker and the projector. It is always safe to call this
+    function again.
     """
-    folder, was_damaged = settings.run_dir / FOLDER, False
+    folder = settings.run_dir / FOLDER
+    was_damaged = False
     with contextlib.closing(_LastingService(service_settings or settings, tree)) as service:
         while not stop.is_set():
             try:
@@ -118,7 +130,9 @@ def serve(
 def _serve_store(
     settings: Settings, stop: threading.Event, on_start: Callable[[Projector], object], service: _LastingService
 ) -> None:
-    folder, rebuilding = settings.run_dir / FOLDER, None
+    """Open ClickHouse, prepare its tables, and run one projector until it stops. No DSN means the embedded one."""
+    folder = settings.run_dir / FOLDER
+    rebuilding = None
     if not settings.clickhouse_dsn and not (folder / "metadata").exists():
         settings.run_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         folder.mkdir(mode=0o700, exist_ok=True)
@@ -134,11 +148,13 @@ def _serve_store(
         if not settings.clickhouse_dsn:
             if damage := find_damage(folder, dsn, database, reads_all=False):
                 raise DamagedState(damage)
-            store.find_damage, rebuilding = partial(find_damage, folder, dsn, database), folder / REBUILDING_FILE
+            store.find_damage = partial(find_damage, folder, dsn, database)
+            rebuilding = folder / REBUILDING_FILE
         stack.enter_context(store.explain_failures())
         store.check_rights()
         store.prepare(ddl)
-        connection, lease = build_kafka_config(settings, "projector"), None
+        connection = build_kafka_config(settings, "projector")
+        lease = None
         if settings.clickhouse_dsn:
             lease = stack.enter_context(contextlib.closing(Lease(connection, settings.tenant, store.store_id())))
             if not lease.acquire(stop):
@@ -166,9 +182,9 @@ def serve_through_outages(
     on_outage: Callable[[], object],
     tree: AuditBackend,
 ) -> None:
-    """Like `serve`, but when a ClickHouse server is away or was killed, call ``on_outage``, wait, and begin again.
+    """Like `serve`, but if a server is unavailable or ClickHouse was killed, call ``on_outage``, wait and start again.
 
-    The tree is signed in this process, so its end would let whoever can stop that server stop the checkpoints.
+    This process also signs the Merkle tree. If it exited, anybody who can stop ClickHouse could stop the checkpoints.
     """
     while not stop.is_set():
         try:

@@ -1,4 +1,14 @@
-"""Convert log records to ClickHouse rows. Pure, so tests and offline commands need neither Kafka nor ClickHouse."""
+"""Convert log records to ClickHouse rows. Pure, so tests and offline commands need neither Kafka nor ClickHouse.
+
+Every record gets a row in `events`, even if it is not a valid event. A valid event also gets a *typed* row in the table
+of its class:
+
+    a Decision on job.decisions     `events` with type "Decision", and `decisions`
+    a Verdict on job.intents        only `events`, with type "misplaced"
+    bytes that are not an event     only `events`, with type "undecodable"
+
+Events on the topics in `COPY_TOPICS` repeat events of other topics, so they get no second typed row.
+"""
 
 from __future__ import annotations
 
@@ -47,9 +57,10 @@ def to_rows(record: Record, codec: Codec) -> RecordRows:
     if not is_allowed_on_topic(name, record.topic):
         return RecordRows(_build_event_row(record, MISPLACED, {MISPLACED: name}))
     body = to_stored_body(event)
-    # Without the fields that came after the record's schema, so that every version makes the same row.
-    count = codec.count_fields(record.value)
-    row = _build_event_row(record, name, body if count == len(body) else dict(islice(body.items(), count)))
+    # The JSON body leaves out fields that are newer than the record's schema, so every version stores the same row.
+    field_count = codec.count_fields(record.value)
+    written_fields = body if field_count == len(body) else dict(islice(body.items(), field_count))
+    row = _build_event_row(record, name, written_fields)
     if record.topic in COPY_TOPICS:
         return RecordRows(row)
     table = get_tables()[name]

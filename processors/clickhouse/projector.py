@@ -1,10 +1,16 @@
-"""Copies every record of the log into ClickHouse exactly once, even after a crash.
+"""Copy every record of the log into ClickHouse exactly once, even across crashes.
 
-A consumer reads all partitions of the tenant's topics, committed records only. It stores no offsets in Kafka: the table
-`events` says where to continue. Each batch writes the typed tables first and `events` last. Rows that a table already
-has are left out, so a batch that is repeated, in whole or in part, changes nothing.
+One consumer reads the committed records of all the tenant's topics. It stores no offsets in Kafka. Instead, the highest
+offsets in the table `events` say where to continue, so each batch writes the typed tables first and `events` last.
+Suppose that the projector crashes in the middle of a batch:
 
-One projector writes at a time. The embedded ClickHouse has only one; on a server they take turns by a `Lease`.
+    offsets 100 to 199 are written to `decisions`
+    the process crashes before it writes them to `events`
+    a new projector finds that `events` ends at offset 99, and reads from offset 100
+    it skips the rows that `decisions` already has, and writes `events`
+
+Only one projector may write at a time. The embedded ClickHouse has only one projector, and the projectors of a server
+take turns with a `Lease`.
 """
 
 from __future__ import annotations
@@ -52,8 +58,9 @@ _LOG: Final = logging.getLogger("sluicegate.projector")
 class ProjectorStatus(msgspec.Struct, frozen=True):
     """The projector's progress since it was started.
 
-    ``ready``: it reads, and the broker answers. ``behind`` is the lag in offsets; ``expired`` counts those deleted
-    before they were read. All that was in the log at ``complete_at_ms`` is projected; None until that is known.
+    ``ready`` means that the projector is reading and the broker answers. ``behind`` is the lag in offsets. ``expired``
+    counts the offsets that Kafka deleted before they were copied. Everything that was in the log at ``complete_at_ms``
+    has been copied; the field is None until such a time is known.
     """
 
     ready: bool
@@ -102,7 +109,7 @@ class Projector:
                 "isolation.level": "read_committed",
                 "queued.max.messages.kbytes": 8_192,  # the process keeps the memory that a backlog once took
                 "fetch.queue.backoff.ms": 50,  # with the default of a second, a full queue can run empty
-                "fetch.min.bytes": 65_536,  # it writes once a second, so the broker may batch records
+                "fetch.min.bytes": 65_536,  # the projector writes once a second, so the broker may batch records
             }
         )
         self._resume_offsets = store.find_resume_point()
@@ -112,12 +119,16 @@ class Projector:
         self._recorded_coverage: dict[PartitionId, tuple[int, int]] = {}
         self._end_offsets: dict[PartitionId, int] = {}
         self._completion_target: tuple[int, dict[PartitionId, int]] | None = None
-        """A time and the end offsets then; once those are written, the projection is complete up to that time.
-        No event's time could say this, because partitions do not wait for each other."""
+        """A time, and the log's end offsets at that time. Once they are written, the copy is complete up to that time.
+
+        The time of the newest copied event would not tell this, because another partition may be further behind.
+        """
         self._complete_at_ms: int | None = None
         self._counts = {"events": 0, "undecodable": 0, "expired": 0}
         self._written_at_ms: int | None = None
         self._broker_reachable = True
+        # When to look for new partitions, write a batch at the earliest and at the latest (0 while the batch is empty),
+        # fetch the end offsets, and record the coverage. All values are in `time.monotonic` seconds.
         self._due_at = {"discover": 0.0, "write": 0.0, "latest": 0.0, "ends": 0.0, "record": 0.0}
         self._changed = threading.Condition()
         self._ended = False
@@ -208,15 +219,19 @@ class Projector:
         if now >= self._due_at["discover"]:
             self._due_at["discover"] = now + DISCOVER_EVERY_SEC
             self._assign_new_partitions()
-        batch, consumer, count_max = self._batch, self._consumer, RECORDS_PER_POLL_MAX
-        messages = consumer.consume(count_max, POLL_SEC) if batch.events else poll_batch(consumer, count_max, IDLE_SEC)
-        quiet = not self._add_messages(messages)
-        full = self._is_batch_full()
+        batch = self._batch
+        if batch.events:
+            messages = self._consumer.consume(RECORDS_PER_POLL_MAX, POLL_SEC)
+        else:
+            messages = poll_batch(self._consumer, RECORDS_PER_POLL_MAX, IDLE_SEC)
+        is_quiet = not self._add_messages(messages)
+        is_full = self._is_batch_full()
         if batch.events and not self._due_at["latest"]:
             self._due_at["latest"] = time.monotonic() + WRITE_EVERY_SEC
         now = time.monotonic()
         # Keep a burst in one batch: wait for an empty poll, but no longer than a second.
-        if full or (batch.events and now >= self._due_at["write"] and (quiet or now >= self._due_at["latest"])):
+        is_due = now >= self._due_at["write"] and (is_quiet or now >= self._due_at["latest"])
+        if is_full or (batch.events and is_due):
             self._write_batch()
         elif not batch.events:
             self._mark_written()
@@ -272,11 +287,12 @@ class Projector:
         """Record that everything read so far has been written."""
         with self._changed:
             self._written_offsets = dict(self._read_offsets)
-            if self._completion_target is not None and all(
-                self._written_offsets[topic_partition] >= end
-                for topic_partition, end in self._completion_target[1].items()
-            ):
-                self._complete_at_ms, self._completion_target = self._completion_target[0], None
+            if self._completion_target is None:
+                return
+            target_at_ms, target_offsets = self._completion_target
+            if all(self._written_offsets[topic_partition] >= end for topic_partition, end in target_offsets.items()):
+                self._complete_at_ms = target_at_ms
+                self._completion_target = None
 
     def _record_ends(self) -> None:
         """Fetch the log's end offsets, and store them with the projected offsets."""
@@ -357,7 +373,8 @@ class Projector:
             new = [topic_partition for topic_partition in listed if topic_partition not in self._read_offsets]
             if not new:
                 return
-            earliest, end_offsets = self._fetch_offsets(new, OffsetSpec.earliest()), self._fetch_end_offsets(new)
+            earliest = self._fetch_offsets(new, OffsetSpec.earliest())
+            end_offsets = self._fetch_end_offsets(new)
         except KafkaException as error:
             self._broker_reachable = False
             self._renew_admin()
@@ -406,7 +423,10 @@ class Projector:
                 self._end_offsets.pop(topic_partition, None)
 
     def _copy_deleted(self, topic_partition: PartitionId, start: int, end: int) -> None:
-        """Take the records from ``start`` to before ``end`` from the archive, and count those that it lacks."""
+        """Copy records that Kafka has deleted from the archive instead. Those that the archive lacks count as expired.
+
+        The records are those from the offset ``start`` up to, but not including, ``end``.
+        """
         first = copied_end = end
         if self._archive is not None:
             try:

@@ -1,9 +1,20 @@
-"""Checks what ClickHouse's access control cannot: that an auditor's SQL calls only functions that compute.
+"""Check that an auditor's SQL calls only functions that compute values, which ClickHouse cannot enforce itself.
 
-ClickHouse itself keeps a query from writing, from reading other databases and from changing settings: it runs
-read-only, as a user with rights on this tenant alone. But it has no rights for functions. The embedded one answers
-`file('/etc/passwd')` to everybody, and some functions take hours where no time limit is checked. So ClickHouse's parser
-lists the nodes of the very text that will run (`EXPLAIN AST`, which runs nothing), and each must be on an allowlist.
+ClickHouse already keeps a query from writing, reading other databases and changing settings, because the query runs
+read-only as a user with rights on one tenant. But ClickHouse has no access rights for functions. The embedded
+ClickHouse answers `file('/etc/passwd')` for any user, and some functions can run for hours without checking the time
+limit.
+
+The check has two stages. `check_text` accepts only a SELECT, or a simple statement such as `SHOW TABLES`:
+
+    >>> check_text("/* how many? */ SELECT count() FROM jobs;")
+    ('SELECT count() FROM jobs', True)
+    >>> check_text("DROP TABLE events")
+    Traceback (most recent call last):
+    sluicegate.schemas.errors.BadInput: a query must start with SELECT or WITH, not `DROP`; ...
+
+For a SELECT, the caller then has ClickHouse parse the exact text that will run, with `EXPLAIN AST`, which executes
+nothing. `check_tree` requires every node and function of that syntax tree to be on an allowlist.
 """
 
 from __future__ import annotations
@@ -20,7 +31,8 @@ from sluicegate.schemas.errors import BadInput
 _LEADING_COMMENTS: Final = re.compile(r"(?>\s+|--[^\n]*|/\*.*?\*/)*", re.DOTALL)
 _SELECT: Final = re.compile(r"(desc(ribe)?(\s+table)?\s*\()?[(\s]*+(select|with)\b", re.IGNORECASE)
 _NAME: Final = r"""(\w+|`[\w-]+`|"[\w-]+")"""
-# These must fit whole: the syntax tree of SHOW leaves out its WHERE, which could call any function.
+# This pattern must match the whole statement. `check_tree` cannot check a SHOW, because its syntax tree leaves out the
+# WHERE clause, which could call any function.
 _LISTING: Final = re.compile(
     rf"(show (databases|(full )?(temporary )?(tables|columns from {_NAME}(\.{_NAME})?)( (from|in) {_NAME})?)"
     rf"( like '([\w%-]|\\\\)*')?"
@@ -78,14 +90,17 @@ _DENIED_FUNCTIONS: Final = frozenset(
 _DENIED_PATTERN: Final = re.compile("distance|levenshtein|similarity|naivebayes|random|^kql|^timeseries|shuffle")
 """Functions that take quadratic time within one row, which no time limit interrupts, or are useless for a log."""
 _SEARCH_FUNCTIONS: Final = re.compile("has|indexof|countequal|mapcontains.*")
-"""These search an array or map in place. Others copy it per element of a lambda, so the memory limit stops them."""
+"""Functions that search an array or a map without copying it. Inside a lambda, they can take quadratic time.
+
+Other functions copy the collection for each element of the lambda, so the memory limit stops them.
+"""
 
 FUNCTIONS_SQL: Final = (
     "SELECT lower(f.name) AS name, f.is_aggregate OR o.is_aggregate AS is_aggregate, f.origin = 'System' AND "
     f"if(f.alias_to = '', f.categories, o.categories) IN ({', '.join(repr(name) for name in _CATEGORIES)}) AS computes "
     "FROM system.functions AS f LEFT ANY JOIN system.functions AS o ON f.alias_to = o.name AND f.alias_to != ''"
 )
-"""Asks the engine for its functions, and which are of an allowed kind: what a newer engine adds elsewhere is not."""
+"""Lists ClickHouse's functions, and whether each is in an allowed category. Any new category is forbidden."""
 COMBINATORS_SQL: Final = "SELECT lower(name) FROM system.aggregate_function_combinators"
 
 
@@ -94,7 +109,11 @@ def _is_denied(name: str) -> bool:
 
 
 class FunctionAllowlist(msgspec.Struct, frozen=True):
-    """The allowed functions of an engine (lower case), the aggregates among them, its combinators, and all others."""
+    """Which functions of a ClickHouse version an auditor may call. All names are in lower case.
+
+    ``functions`` are allowed, and ``aggregates`` are the aggregate functions among them. ``combinators`` are the
+    suffixes that an aggregate can take, such as the `if` of `countIf`. ``forbidden`` are all other known functions.
+    """
 
     functions: frozenset[str]
     aggregates: frozenset[str]
@@ -148,12 +167,17 @@ def check_text(sql: str) -> tuple[str, bool]:
 
 
 def check_tree(lines: Sequence[str], allowlist: FunctionAllowlist) -> None:
-    """Check each node of the engine's own syntax tree. Raises BadInput, naming what is not allowed."""
-    path: list[str] = []
+    """Check each line of the output of `EXPLAIN AST`. Raises BadInput, naming what is not allowed.
+
+    Each line is one node, indented by one space for each level: `  Function count (children 1)`.
+    """
+    path: list[str] = []  # the nodes from the root to the current node
+    # A quoted name can contain text that looks like further nodes. To notice that, track the depth that each of the
+    # remaining lines must have, according to the numbers of children announced so far.
     awaited_depths = [0]
     for index, line in enumerate(lines):
         depth = len(line) - len(line.lstrip(" "))
-        if not awaited_depths or awaited_depths.pop() != depth:  # a name can hold text that looks like nodes
+        if not awaited_depths or awaited_depths.pop() != depth:
             raise BadInput("a quoted name contains a line break, or ends like a node of the syntax tree; rename it")
         children = _CHILDREN.search(line)
         awaited_depths += [depth + 1] * min(int(children[1]) if children else 0, len(lines))
@@ -178,9 +202,10 @@ def check_tree(lines: Sequence[str], allowlist: FunctionAllowlist) -> None:
 
 
 def _is_unbounded_search(function: str, arguments: Sequence[str]) -> bool:
-    """Check whether a call searches a possibly long collection; ``arguments[1]`` is its first argument.
+    """Check whether a call searches a collection that may be long.
 
-    A literal is bounded by the length of the query.
+    ``arguments`` are the two lines after the call's own line: the node of the argument list, and the first argument. A
+    literal collection is harmless, because the length of the query limits its size.
     """
     is_literal = any(line.strip().startswith(("Literal ", "Function array ")) for line in arguments[1:])
     return _SEARCH_FUNCTIONS.fullmatch(function.lower()) is not None and not is_literal

@@ -1,4 +1,11 @@
-"""The SQL that sets up a tenant on a ClickHouse server: database, user, roles, limits and row policies."""
+"""Build the SQL that sets up a tenant on a ClickHouse server: databases, user, roles, limits and row policies.
+
+`sluicegate clickhouse plan` prints these statements, and the server's administrator runs them. Sluicegate therefore
+never needs an administrator's login. The plan for the default tenant has two roles:
+
+    sluicegate_projectors    may create the tenant's tables and views, insert and read, but not update or delete rows
+    sluicegate_auditors      may only read, within limits on time and memory
+"""
 
 from __future__ import annotations
 
@@ -28,7 +35,7 @@ PROJECTOR_LIMITS: Final = {
     "max_concurrent_queries_for_user": 16,
 }
 AUDITOR_LIMITS: Final = {
-    "readonly": 2,  # dashboards change settings; the limits are constants
+    "readonly": 2,  # lets dashboards change settings; they still cannot change these limits, which are CONST
     "max_execution_time": 60,
     "max_threads": 2,
     "max_memory_usage": 2 * 1024**3,
@@ -39,14 +46,15 @@ AUDITOR_QUOTA: Final = "FOR INTERVAL 1 hour MAX queries = 10000, execution_time 
 
 
 def plan_server(settings: Settings, salt: str) -> list[str]:
-    """The statements, in order; each is idempotent. ``salt`` is random hex, for the hash of the password.
+    """Return the statements in order. Each is idempotent. ``salt`` is random hex for the hash of the password.
 
-    Raises BadInput if `clickhouse_dsn` has no user of its own with a password.
+    Raises BadInput unless `clickhouse_dsn` names a user other than `default`, with a password.
     """
     user, password = _parse_login(settings.clickhouse_dsn)
     name = get_database_name(settings.tenant)
     projector, auditor = f"`{name}_projectors`", f"`{name}_auditors`"
-    roles, databases = f"{projector}, {auditor}", (name, name + RAW_SUFFIX)
+    roles = f"{projector}, {auditor}"
+    databases = (name, name + RAW_SUFFIX)
     on_cluster = f" ON CLUSTER `{settings.clickhouse_cluster}`" if settings.clickhouse_cluster else ""
     # With this engine the projector can add the tables of a new version without rights on the cluster.
     engine = " ENGINE = Replicated('/clickhouse/databases/{}', '{{shard}}', '{{replica}}')" if on_cluster else ""
@@ -74,7 +82,7 @@ def plan_server(settings: Settings, salt: str) -> list[str]:
 
 
 def list_projector_grants(database: str, *, replicated: bool = False) -> list[str]:
-    """What the projector may do, each as it stands between GRANT and TO."""
+    """Return the projector's rights, each as the text between GRANT and TO."""
     return [
         *[f"{PROJECTOR_RIGHTS} ON `{name}`.*" for name in (database, database + RAW_SUFFIX)],
         *[f"TABLE ENGINE ON {'Replicated' * replicated}{engine}" for engine in ENGINES],

@@ -1,7 +1,14 @@
-"""The audit service: the HTTP server for the `audit` commands, the web UI, and ClickHouse's own clients (at `/`).
+"""The audit service: the HTTP server for the `audit` commands, the web UI and ClickHouse's own clients.
 
-Every request needs the token from the run folder (mode 0600, new at each start), or the permanent token for other
-hosts. This module imports nothing of ClickHouse, because it also runs while ClickHouse does not.
+The server checks each request's token and passes the request to a backend. The Merkle tree answers `TREE_PATHS`, and
+`answers.py` answers everything else. A client can send the token in any of these ways:
+
+    Authorization: Bearer TOKEN
+    Authorization: Basic ...        with the token as the password, and any user name
+    X-ClickHouse-Key: TOKEN
+
+Local clients read the token from the run folder, where it has mode 0600 and changes at each start. Other hosts use a
+permanent token. This module imports no ClickHouse code, because the service also runs while ClickHouse is stopped.
 """
 
 from __future__ import annotations
@@ -29,6 +36,7 @@ if TYPE_CHECKING:
 TOKEN_FILE: Final = "audit-token"
 ENDPOINT_FILE: Final = "audit-endpoint"
 PATHS: Final = ("/", "/ping")
+"""The paths of ClickHouse's own HTTP protocol. Errors at these paths have ClickHouse's format instead of our JSON."""
 TREE_PATHS: Final = ("/proof", "/checkpoint", "/version")
 """The tree answers these, also while ClickHouse does not run."""
 _CLICKHOUSE_ERRORS: Final = {
@@ -73,10 +81,11 @@ class AuditService(Service):
         """Raises Unavailable when the port is taken, and BadInput if a file for `audit_host` is missing."""
         self.audit = audit
         run_dir, token = settings.run_dir, generate_token()
-        network = (
-            Network(settings.audit_host, create_server_context(settings, "audit")) if settings.audit_host else None
-        )
-        tokens = [token] if network is None else [token, read_audit_token(settings)]
+        network = None
+        tokens = [token]
+        if settings.audit_host:
+            network = Network(settings.audit_host, create_server_context(settings, "audit"))
+            tokens.append(read_audit_token(settings))
         super().__init__(
             _make_handler(audit, tree or audit, tokens), "audit", run_dir / ENDPOINT_FILE, settings.audit_port, network
         )
@@ -101,7 +110,8 @@ def _extract_token(headers: Message) -> bytes:
 
 def _read_body(headers: Message, source: BufferedIOBase) -> bytes:
     """Read a body, which may come in chunks. Raises BadInput."""
-    is_chunked, body = headers.get("Transfer-Encoding", "").lower() == "chunked", b""
+    is_chunked = headers.get("Transfer-Encoding", "").lower() == "chunked"
+    body = b""
     while True:
         try:
             size = int(source.readline(20), 16) if is_chunked else int(headers.get("Content-Length", ""))
@@ -109,7 +119,7 @@ def _read_body(headers: Message, source: BufferedIOBase) -> bytes:
             raise BadInput("the length of the body is missing; send the SQL with `Content-Length`") from None
         if size < 0 or len(body) + size > BODY_BYTES_MAX:
             raise BadInput(f"the body has {len(body) + size} bytes, more than {BODY_BYTES_MAX}")
-        body += source.read(size + 2)[:size] if is_chunked else source.read(size)
+        body += source.read(size + 2)[:size] if is_chunked else source.read(size)  # a chunk ends with CR LF
         if not is_chunked or not size:
             return body
 

@@ -1,7 +1,13 @@
-"""Writes and reads the ClickHouse tables over HTTP, on a server or in `clickhouse_embedded`.
+"""Write and read a tenant's ClickHouse tables over HTTP, on a server or in the embedded ClickHouse.
 
-A tenant has two databases: one with the views for auditors, and one with a table for each event class. Writing uses
-clickhouse-connect. Reading sends each query by itself, read-only, so that none can change what another one does.
+    store = AuditStore(dsn, "sluicegate")
+    store.prepare(build_ddl("sluicegate"))            # create the tables and views
+    store.insert_missing(table, names, columns)       # the projector writes a batch
+    store.read("SELECT count() FROM jobs").rows       # an auditor reads, after `query.py` has checked the SQL
+
+A tenant has two databases: one with the views for auditors, and one with the tables of events. Writing uses the driver
+clickhouse-connect. Reading sends each query as a separate read-only request with fixed limits, so that no query can
+change the settings of another.
 """
 
 from __future__ import annotations
@@ -43,14 +49,14 @@ from sluicegate.text.urls import mask_passwords, mask_url
 log = logging.getLogger(__name__)
 
 RAW_SUFFIX: Final = "_raw"
-"""Added to the name of the database with the views, it names the one with the events."""
+"""The database of events has the name of the database of views, plus this suffix."""
 QUERY_SEC_MAX: Final = 10
 QUERY_ROWS_MAX: Final = 10_000
 EXPORT_ROWS_MAX: Final = 1_000_000
-"""The limit for ClickHouse's own clients."""
+"""The most rows in a result for ClickHouse's own clients."""
 RESULT_BYTES_MAX: Final = 64 * 1024 * 1024
 RESPONSE_BYTES_MAX: Final = 4 * RESULT_BYTES_MAX
-"""A format such as JSON is larger than the result."""
+"""Larger than `RESULT_BYTES_MAX`, because a format such as JSON needs more bytes than the result has in ClickHouse."""
 RESPONSE_SEC_MAX: Final = 30.0
 READER_MEMORY_BYTES_MAX: Final = 1024 * 1024 * 1024
 READERS: Final = 3
@@ -68,7 +74,10 @@ SERVER_SETTINGS: Final = {
 }
 """For the writer; they matter only for replicated tables."""
 GRACE_DAYS: Final = 2
-"""Rows are deleted at midnight, one to two days after the retention, so a retained job start still has its grant."""
+"""Rows are deleted at midnight, one to two days after the retention ends.
+
+This margin ensures that a job's start within the retention still has the row of its grant.
+"""
 READ_SETTINGS: Final = {
     "max_threads": 1,
     "max_block_size": 4_096,  # ClickHouse checks the time limit only between blocks
@@ -96,7 +105,7 @@ _LOGIN_ERRORS: Final = ("194", "516")
 _READ_ERRORS: Final = frozenset(
     map(str, (27, 32, 33, 39, 40, 49, 74, 89, 107, 117, 128, 131, 226, 228, 246, 271, 432, 1001))
 )
-"""The codes that a damaged file can cause. A query can provoke some of them, so they are only a reason to check."""
+"""The error codes that a damaged file can cause. A query can cause some of them too, so they only trigger a check."""
 PartitionId = tuple[str, int]
 """A logical topic and a partition."""
 
@@ -186,7 +195,7 @@ class AuditStore:
         """Column types by table and column names. Asking for them takes a fifth of the time of a small insert."""
         self._readers = threading.Semaphore(READERS)
         self.find_damage: Callable[[], str] = str
-        """Checks the files after an error, and says what is damaged. A server looks after its own files."""
+        """Checks the files after an error, and describes the damage. The default, for a server, finds nothing."""
         self._damage = ""
 
     def check_files(self) -> None:
@@ -295,10 +304,8 @@ class AuditStore:
         """Let ClickHouse delete rows that are older than ``days``; 0 keeps all. Only what differs is changed."""
         self._retention_days = days
         engines = self._read_engines()
-        for table, prefix in {
-            EVENTS: "",
-            **{typed_table.name: "log_" for typed_table in get_tables().values()},
-        }.items():
+        column_prefixes = {EVENTS: "", **{typed_table.name: "log_" for typed_table in get_tables().values()}}
+        for table, prefix in column_prefixes.items():
             ttl_prefix = f"TTL toStartOfDay({prefix}timestamp) + toIntervalDay"
             ttl = f"{ttl_prefix}({days + GRACE_DAYS})"
             alter = f"ALTER TABLE `{self.raw_database}`.`{table}`"
@@ -345,7 +352,10 @@ class AuditStore:
         data.clear()  # the context refers to itself, so it would keep the rows until a full garbage collection
 
     def insert_missing(self, table: str, names: Sequence[str], columns: Sequence[Sequence[Any]]) -> None:
-        """As `insert`, without the rows that the table has. The first columns are topic, partition and offset."""
+        """Like `insert`, but skip the rows that the table already has.
+
+        The first three columns must be the topic, the partition and the offset, which identify a row.
+        """
         offsets: dict[PartitionId, list[int]] = {}
         positions = list(zip(*columns[:3], strict=True))
         for topic, partition, offset in positions:
@@ -371,18 +381,19 @@ class AuditStore:
         return {str(name) for (name,) in result.result_rows}
 
     def find_resume_point(self) -> dict[PartitionId, int]:
-        """The next offset of each partition, by `events`. A crash can leave later rows in the typed tables.
+        """Return the next offset to read for each partition, according to `events`.
 
-        Raises Unavailable on a replica that cannot catch up with the others.
+        After a crash, the typed tables may have later rows. Raises Unavailable on a replica that cannot catch up with
+        the others.
         """
         self._sync_replica()
         next_offsets = self._read_end_offsets(EVENTS, "offset + 1")
-        if self._retention_days:  # a quiet partition may have no row left
+        if self._retention_days:  # the retention may have deleted all rows of a quiet partition
             next_offsets = self._read_end_offsets(LOG_ENDS, "projected_to") | next_offsets
         return next_offsets
 
     def store_id(self) -> str:
-        """Distinguishes this database from those of other servers; it is the same on all its replicas."""
+        """Return an id that tells this database from those on other servers. All its replicas have the same id."""
         return str(self._writer.query(_STORE_ID, parameters={"database": self.raw_database}).result_rows[0][0])
 
     def read_identity(self) -> list[tuple[str, str]]:
@@ -393,9 +404,10 @@ class AuditStore:
         return [(str(cluster), str(tenant)) for cluster, tenant in rows]
 
     def explain_ast(self, sql: str, options: Mapping[str, str]) -> list[str]:
-        """The syntax tree of a SELECT, one node a line. ``options`` hold its parameters, as in ClickHouse's URLs.
+        """Return the syntax tree of a SELECT, with one node per line. Raises QueryFailed for a syntax error.
 
-        ClickHouse takes a FORMAT at the end as a part of the SELECT. Raises QueryFailed for a syntax error.
+        ``options`` hold the query's parameters, as in ClickHouse's URLs. ClickHouse parses a final FORMAT clause as
+        part of the SELECT.
         """
         return [str(row[0]) for row in self._fetch_json(f"EXPLAIN AST {sql}", options)["data"]]
 
@@ -405,9 +417,11 @@ class AuditStore:
         ``sql`` must have been checked. With ``raw``, plain names mean the tables of events. Raises QueryFailed.
         """
         options = {"database": self.raw_database if raw else self.database, "limit": QUERY_ROWS_MAX + 1}
-        result = self._fetch_json(sql, options | (bind_query(sql, dict(parameters))[1] if parameters else {}))
+        bound_parameters = bind_query(sql, dict(parameters))[1] if parameters else {}
+        result = self._fetch_json(sql, options | bound_parameters)
         rows = result["data"]
-        names, types = [column["name"] for column in result["meta"]], [column["type"] for column in result["meta"]]
+        names = [column["name"] for column in result["meta"]]
+        types = [column["type"] for column in result["meta"]], [column["type"] for column in result["meta"]]
         return QueryResult(names, types, rows[:QUERY_ROWS_MAX], len(rows) > QUERY_ROWS_MAX)
 
     def _fetch_json(self, sql: str, options: Mapping[str, Any]) -> Any:
@@ -421,7 +435,7 @@ class AuditStore:
     def send(self, sql: str, options: Mapping[str, Any], headers: Mapping[str, str] | None = None) -> HttpAnswer:
         """Send a query with `READ_SETTINGS`, and return ClickHouse's response. All arguments must have been checked.
 
-        ``options`` are the parameters of its URL. Raises Unavailable if ClickHouse is away or busy, and QueryFailed if
+        ``options`` are the parameters of its URL. Raises Unavailable if ClickHouse is down or busy, and QueryFailed if
         the response is too large or too late.
         """
         if not self._readers.acquire(timeout=QUERY_SEC_MAX):

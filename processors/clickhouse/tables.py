@@ -1,7 +1,15 @@
-"""The columns of the ClickHouse tables: `events`, and one table for each event class, made from the Avro schemas.
+"""Define the columns of the ClickHouse tables: `events`, and one table for each event class.
 
-Topic, partition and offset identify each row. Encrypted content is never stored here: only its algorithm, key id and
-size, both in the columns and in the JSON body.
+The table of an event class is derived from its Avro schema, so a new field becomes a column automatically:
+
+    >>> get_table_name("ApprovalRequest")
+    'approval_requests'
+
+Topic, partition and offset identify each row. Encrypted content is never stored in ClickHouse. The columns and the JSON
+body keep only its algorithm, key id and size:
+
+    >>> strip_ciphertext({"payload": {"algorithm": "aes", "key_id": "k1", "nonce": b"...", "bytes": b"secret"}})
+    {'payload': {'algorithm': 'aes', 'key_id': 'k1', 'size_bytes': 6}}
 """
 
 from __future__ import annotations
@@ -29,7 +37,7 @@ UNDECODABLE: Final = "undecodable"
 MISPLACED: Final = "misplaced"
 """The type of an event that does not belong on its topic, such as a verdict that an agent sent as an intent."""
 PERMANENT_TOPICS: Final = (COMMANDS, SNAPSHOTS)
-"""Their rows outlive the retention: a policy or command from years ago may still apply."""
+"""The retention does not delete rows of these topics, because a policy or command from years ago may still apply."""
 
 _BLOOM: Final = "TYPE bloom_filter(0.001) GRANULARITY 1"
 _INDEXED_COLUMNS: Final = ("job_id", "request_id")
@@ -78,9 +86,10 @@ def render_column(name: str, kind: str, doc: str) -> str:
 
 
 def list_indices(column_names: Collection[str]) -> dict[str, str]:
-    """Return the skip indices of a table with these columns: each name, and the SQL that follows it.
+    """Return the skip indices for a table with these columns, as a mapping from name to SQL definition.
 
-    Each id is indexed twice: a filter on a view compares the escaped id, and only an index of that expression fits it.
+    Each id is indexed twice. A filter on an auditor's view compares the id with spreadsheet formulas escaped, and
+    ClickHouse can only use an index on that same expression.
     """
     columns = [name for name in _INDEXED_COLUMNS if name in column_names]
     exact = {f"{name}_skip": f"`{name}` {_BLOOM}" for name in columns}
@@ -127,7 +136,8 @@ def to_text(value: bytes) -> str:
 
 def to_stored_body(event: Event) -> dict[str, Any]:
     """The fields of an event for storage; see `strip_ciphertext`."""
-    if isinstance(event, TreeExtended):  # no query can use them, and as text they would be a fifth of the database
+    if isinstance(event, TreeExtended):
+        # No query can use the leaves' gaps and hashes, and as text they would take up a fifth of the database.
         event = msgspec.structs.replace(event, gaps=[], hashes=b"")
     body: dict[str, Any] = strip_ciphertext(msgspec.to_builtins(event, builtin_types=(bytes,)))
     return body
@@ -157,7 +167,7 @@ def from_stored_body(name: str, body: str) -> Event:
 
 
 def _restore_envelope(value: Any) -> Any:
-    """An envelope with nothing in it, if the value is what `strip_ciphertext` made of one."""
+    """Return an empty envelope in place of one that `strip_ciphertext` has reduced. Other values stay unchanged."""
     if isinstance(value, dict) and value.keys() == {"algorithm", "key_id", "size_bytes"}:
         return {"algorithm": value["algorithm"], "key_id": value["key_id"], "nonce": b"", "bytes": b""}
     return value
@@ -211,7 +221,11 @@ def _resolve_type(kind: Any, named_types: dict[str, Any]) -> tuple[Any, bool]:
 def _build_columns(
     name: str, kind: Any, doc: str, read: ColumnReader, named_types: dict[str, Any], optional: bool = False
 ) -> list[Column]:
-    """The columns of one field: records are spread as ``name_field``, arrays of records as Nested ``name.field``."""
+    """Return the columns of one field of an Avro schema.
+
+    A record becomes one column ``name_field`` for each of its fields. An array of records becomes one array column
+    ``name.field`` for each field. ``optional`` says that an enclosing record may be null.
+    """
     kind, nullable = _resolve_type(kind, named_types)
     nullable = nullable or optional
     if isinstance(kind, dict) and kind["type"] == "record":
@@ -233,9 +247,9 @@ def _build_columns(
         return _build_array_columns(name, kind["items"], doc, read, named_types)
     if isinstance(kind, dict) and kind["type"] == "map":
         return [Column(name, "Map(String, String)", doc, read)]
-    scalar_type = "String" if isinstance(kind, dict) else _PRIMITIVES[kind]
-    if isinstance(kind, dict):
+    if isinstance(kind, dict):  # an enum
         return [Column(name, f"LowCardinality({'Nullable(String)' if nullable else 'String'})", doc, read)]
+    scalar_type = _PRIMITIVES[kind]
     return [Column(name, f"Nullable({scalar_type})" if nullable else scalar_type, doc, read)]
 
 

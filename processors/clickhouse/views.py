@@ -1,8 +1,14 @@
-"""The ClickHouse views: answers to common questions that need more than one table, in plain SQL.
+"""The ClickHouse views, which answer common questions that need more than one table.
 
-Auditors meet `AUDITOR_VIEWS`. The others stand with the tables of events, in a database of their own.
+For example, an auditor can find out who approved a job without knowing any event class:
 
-Each record is in a table only once, so simple joins and counts are exact.
+    SELECT outcome, approvers FROM jobs WHERE job_id = 'refund-17'
+
+Start reading at the end of this file, where `AUDITOR_VIEWS` and `DETAIL_VIEWS` describe each view. Auditors' views are
+in the tenant's main database, and the detail views are in the database of events. In each query, `ddl.py` replaces
+`{db}` with the name of the database of events.
+
+A table has each record only once, so plain joins and counts are exact.
 """
 
 from __future__ import annotations
@@ -46,8 +52,8 @@ _TIMELINE_COLUMNS: Final = """
     ) AS reason,
     e.body AS body, e.hash AS hash"""
 
-# A verdict names a request and no job; the request's job is found among the requests. Two halves, so that the
-# first is a look-up by the skip index and the second reads three topics only.
+# A verdict names a request but no job, so its job must be looked up among the requests. The timeline is therefore a
+# UNION: the first half finds events by job id through the skip index, and the second half reads only three topics.
 _IS_ABOUT_REQUEST: Final = """e.request_id != '' AND (
         (e.topic IN ('approval.requests', 'approval.verdicts') AND e.job_id = '') OR e.type = 'VerdictAccepted'
     )"""
@@ -102,8 +108,8 @@ LEFT ANY JOIN (
 ) AS q ON s.request_id = q.request_id
 ORDER BY resolved_at, request_id, decision_ts"""
 
-# Whoever can write to `control.commands` can copy the id of a command. An id means the first command that has it and
-# that the gates did not refuse. Acknowledgements name the offset, which nobody can copy.
+# Anybody who can write to `control.commands` can reuse the id of another command. An id therefore refers to the first
+# command with that id that the gates did not refuse. Acknowledgements name a command's offset, which cannot be reused.
 _COMMANDS_BY_ID: Final = """(
     SELECT * FROM {db}.commands WHERE log_offset NOT IN (
         SELECT control_offset FROM {db}.acknowledged WHERE topic = 'control.commands'
@@ -166,8 +172,9 @@ LEFT JOIN (
 ) AS b ON b.agent_id = g.agent_id AND b.job_id = g.job_id AND b.grant_id = g.grant_id
 ORDER BY granted_at, job_id, attempt"""
 
-# The gate takes an agent's level from the policy when it first judges it in a domain; later policies change nothing. So
-# the level comes from the decisions, and its signer from the policy of that time, if that names the same level.
+# The gate takes an agent's initial level from the policy when it first judges the agent in a domain, and later policies
+# do not change that level. The view therefore reads the initial level from the decisions. It takes the signer from the
+# policy of that time, provided that this policy names the same level.
 _AUTONOMY_HISTORY: Final = r"""
 WITH changes AS (
     SELECT agent_id, ifNull(domain, '') AS domain, level, level_before, toString(change) AS change, by, reason, job_id,
@@ -424,7 +431,7 @@ LEFT ANY JOIN {db}.approval_requests AS q ON q.request_id = l.request_id
 GROUP BY person, job_id, agent_id, kind, request_id
 ORDER BY first_at, person"""
 
-# A run's state is its last journal event; a step without a later event still waits for something named there.
+# `last_step` and `last_word` come from the run's last step event. For an open run, they show what happened last.
 _WORKFLOW_RUNS: Final = """
 SELECT
     s.run_id AS run_id, s.workflow AS workflow, s.agent_id AS begun_by, s.trigger AS trigger,
