@@ -1,7 +1,18 @@
-"""The audit report: jobs that ran without a person's approval, and how often finished jobs were wrong. Pure.
+"""Build the report of `sluicegate audit report`: how often jobs were wrong, and which ran without approval. Pure.
 
-Error rates are Horvitz-Thompson estimates with exact bounds, over groups with equal sampling probability (see
-`policies.trust.statistics`). Jobs count in the period in which they ended, with all findings about them.
+Reviewers check only a sample of the finished jobs, and some jobs are sampled more often than others. Simply dividing
+errors by reviews would give those jobs too much weight. For example:
+
+    group       jobs    reviewed    wrong
+    payments     100         100       10
+    searches     900          90        0
+
+10 of the 190 reviewed jobs were wrong, which is 5 %, but the estimate for all 1,000 jobs is 1 %. The report computes
+such Horvitz-Thompson estimates with exact bounds, over groups with equal sampling probability (see
+`policies/trust/statistics.py`).
+
+A job belongs to the period in which it ended, even if it was reviewed later. The report also lists the requests that a
+timeout approved, and the jobs that ran under emergency access ("break glass").
 """
 
 from __future__ import annotations
@@ -61,7 +72,10 @@ class ErrorRate(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Detection(msgspec.Struct, frozen=True, kw_only=True):
-    """How many jobs it takes to sample an error at least once, with 95 % confidence, by error rate; None for never."""
+    """How many jobs must finish until an error is sampled with 95 % confidence, for each error rate in `DEFECTS`.
+
+    None means that no number of jobs is enough.
+    """
 
     stratum: str
     rate: float
@@ -121,7 +135,7 @@ class ReportEvidence(msgspec.Struct, frozen=True, kw_only=True):
     policy_digest: str | None
     epochs: list[EpochUse]
     without_key: int
-    """Jobs that were all sampled, because there was no sampling key."""
+    """How many jobs ended while there was no sampling key. All such jobs are sampled."""
 
 
 class AuditReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -161,9 +175,11 @@ def build_audit_report(
 ) -> AuditReport:
     """Return the report on the jobs that ended in ``period`` (start inclusive, end exclusive), optionally of one agent.
 
-    ``operators`` are those whose commands count. Emergency access is always reported, but only with this agent's jobs.
+    ``operators`` are the keys whose control commands count. With ``agent_id``, every use of emergency access is still
+    reported, but lists only that agent's jobs.
     """
-    log, (from_ms, to_ms) = read_audits(records, codec), period
+    log = read_audits(records, codec)
+    from_ms, to_ms = period
     control = summarize_control(records, codec, tenant, operators, to_ms)
 
     def is_selected(at_ms: int, agent: str) -> bool:
@@ -295,14 +311,14 @@ def _collect_break_glass(
     from_ms, to_ms = period
     uses = []
     for command_id in sorted({*control.break_glass_commands, *log.break_glass_jobs}):
-        access, jobs = control.break_glass_commands.get(command_id), log.break_glass_jobs.get(command_id, [])
+        access = control.break_glass_commands.get(command_id)
+        jobs = log.break_glass_jobs.get(command_id, [])
         in_period = (
             access is not None and access.accepted and (access.at_ms or 0) < to_ms and (access.until_ms or 0) > from_ms
         )
         if in_period or any(from_ms <= job.at_ms < to_ms for job in jobs):
-            uses.append(
-                _build_break_glass_use(command_id, access, [job for job in jobs if agent_id in (None, job.agent_id)])
-            )
+            selected_jobs = [job for job in jobs if agent_id in (None, job.agent_id)]
+            uses.append(_build_break_glass_use(command_id, access, selected_jobs))
     return sorted(uses, key=lambda use: (use.at_ms or 0, use.command_id))
 
 

@@ -1,7 +1,14 @@
-"""The baseline of the anomaly score: what all agents together usually do on a topic, learned from the log. Pure.
+"""Learn from the log what all agents together usually do on each topic, as a baseline for the anomaly score. Pure.
 
-The gate has state per agent only, so this baseline is computed by a command and published with the policy. It learns
-from the same data as the gate: the features of jobs whose result was ALLOW or REDACT, in the order of results.
+The gate keeps its state per agent, so it cannot learn this itself. Instead, `sluicegate policy impact --baseline`
+computes the baseline, and an operator publishes it with the policy.
+
+The baseline learns from the same data as the gate: the features of jobs whose output was allowed or redacted, in the
+order in which the jobs ended. Three events of a job are needed for that:
+
+    Decision on job.decisions    has the job's features
+    Closed on job.decisions      says when the job ended, and points to its result
+    Result on job.results        says what output review decided
 """
 
 from __future__ import annotations
@@ -21,20 +28,20 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import DECISIONS, RESULTS
 
 REQUIRED_TOPICS: Final = (DECISIONS, RESULTS)
-"""The topics that this needs."""
+"""The topics whose records `learn_baseline` needs."""
 
 
 class LearnedBaseline(msgspec.Struct, frozen=True, kw_only=True):
-    """A baseline, and the number of events behind it by topic."""
+    """A baseline, and for each topic the number of jobs that it was learned from."""
 
     document: dict[str, Any]
     topics: dict[str, int]
     too_few: dict[str, int]
-    """Topics with too few events for a baseline."""
+    """The topics that have too few jobs for a baseline, with their numbers of jobs."""
     featureless: int
     """Jobs without features, because no rule used the anomaly score."""
     unfit: int
-    """Jobs with features in another format."""
+    """Jobs whose features do not have the format that this version uses."""
 
 
 class _FinishedJob(msgspec.Struct, frozen=True, order=True):
@@ -82,7 +89,7 @@ def _build_baseline(finished: list[_FinishedJob]) -> LearnedBaseline:
             left_out["featureless"] += 1
             continue
         try:
-            blank.compute_strangeness(job.features)
+            blank.compute_strangeness(job.features)  # only to check the format
         except ValueError:
             left_out["unfit"] += 1
             continue

@@ -1,7 +1,11 @@
-"""How well agents' stated confidence matches the outcome of their jobs. Pure.
+"""Report how well the confidence that agents state matches the outcomes of their jobs. Pure.
 
-A job is labelled if its outcome is known: it failed, people reviewed it, or a person approved it and nobody found an
-error. Other jobs only count for how many a rule would have held.
+A rule such as `confidence_below: 0.7` only helps if wrong jobs tend to have a low confidence. Suppose that an agent
+states 0.95 for 100 reviewed jobs, and 20 of them were wrong. The report's bin from 0.9 to 1 then shows an error rate of
+0.2 and a *gap* of 0.15: the agent is overconfident, and the rule would have missed all 20 errors.
+
+A job is *labelled* if its outcome is known: it failed, people reviewed it, or a person approved it and nobody found an
+error. Other jobs count only towards the number of jobs that a rule would have held.
 
 Error rates have exact bounds (Clopper and Pearson, 1934). The Brier score is the mean squared difference between the
 stated confidence and the outcome (Brier, Verification of forecasts expressed in terms of probability, 1950).
@@ -27,7 +31,7 @@ BINS: Final = tuple(Fraction(edge) for edge in ("0", "0.5", "0.7", "0.9", "1"))
 """The edges of the bins. Each includes its lower edge, the last also its upper one."""
 THRESHOLDS: Final = tuple(Fraction(edge) for edge in ("0.5", "0.6", "0.7", "0.8", "0.9", "0.95"))
 LABELS_MIN: Final = 20
-"""With fewer labels the figures mean nothing."""
+"""With fewer labelled jobs, a result is marked as `too_few` to be meaningful."""
 DIGITS: Final = 6
 
 
@@ -50,9 +54,10 @@ class Bin(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Threshold(msgspec.Struct, frozen=True, kw_only=True):
-    """What a rule `confidence_below: below` would have held, and the errors it would have missed.
+    """How many jobs a rule `confidence_below: below` would have held, and how many errors it would have missed.
 
-    ``missed_share`` is the share of all labelled errors. Errors found by sampling weigh 1/p. None without errors.
+    ``missed_share`` is the missed share of all labelled errors, or None if there are no errors. In that share, an error
+    that was sampled with probability p counts as 1/p errors.
     """
 
     below: float
@@ -63,7 +68,7 @@ class Threshold(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Calibration(msgspec.Struct, frozen=True, kw_only=True):
-    """The jobs of one agent on one topic with a stated confidence; both are None for the total."""
+    """The results for the jobs of one agent on one topic. For the total, ``agent_id`` and ``topic`` are None."""
 
     agent_id: str | None
     topic: str | None
@@ -109,18 +114,18 @@ def build_confidence_report(
         if from_ms <= job.event.at_ms < to_ms and agent_id in (None, job.event.agent_id)
     ]
     groups: defaultdict[tuple[str, str], list[_JobConfidence]] = defaultdict(list)
-    silent = 0
+    without_confidence = 0
     for job in finished:
         confidence = job.event.confidence
         if confidence is None:
-            silent += 1
+            without_confidence += 1
         else:
             groups[job.event.agent_id, job.event.topic].append(_label_job(job, Fraction(repr(confidence))))
     return ConfidenceReport(
         from_ms=from_ms,
         to_ms=to_ms,
         agent_id=agent_id,
-        without_confidence=silent,
+        without_confidence=without_confidence,
         labels_min=LABELS_MIN,
         whole=_compute_calibration(None, None, [job for jobs in groups.values() for job in jobs]),
         groups=[_compute_calibration(agent, topic, jobs) for (agent, topic), jobs in sorted(groups.items())],
@@ -134,11 +139,14 @@ def _label_job(job: FinishedJob, confidence: Fraction) -> _JobConfidence:
         return _JobConfidence(confidence, True, Fraction(1))
     if job.judged:
         return _JobConfidence(confidence, job.wrong, 1 / Fraction(job.probability))
-    return _JobConfidence(confidence, False if event.approved_by else None, Fraction(1))
+    if event.approved_by:
+        return _JobConfidence(confidence, False, Fraction(1))
+    return _JobConfidence(confidence, None, Fraction(1))
 
 
 def _compute_calibration(agent_id: str | None, topic: str | None, jobs: Sequence[_JobConfidence]) -> Calibration:
     labelled = [job for job in jobs if job.error is not None]
+    # The outcome is 1 for a correct job and 0 for an error.
     squares = [(job.confidence - (not job.error)) ** 2 for job in labelled]
     return Calibration(
         agent_id=agent_id,

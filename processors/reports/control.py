@@ -1,6 +1,8 @@
-"""The part of the audit report from the control topics: emergency access, sampling epochs, the active policy. Pure.
+"""Read the control topics for the audit report: emergency access, sampling epochs and the active policy. Pure.
 
-Commands are processed in the same way as by the gates, so that refused ones do not count.
+A command in the log has not necessarily taken effect. For example, the gates refuse a `break_glass` command without a
+valid signature. This module therefore applies the commands with the same `ControlFold` as the gates, and reports such a
+command as not accepted.
 """
 
 from __future__ import annotations
@@ -69,11 +71,12 @@ class ControlSummary(msgspec.Struct, frozen=True, kw_only=True):
 def summarize_control(
     records: Iterable[Record], codec: Codec, tenant: str, operators: Mapping[str, Ed25519Verifier], to_ms: int
 ) -> ControlSummary:
-    """Read the control topics; the active policy is the one just before ``to_ms``.
+    """Summarize the control topics. The active policy is the one that applied just before ``to_ms``.
 
-    All snapshots are processed first; the fold itself checks whether one was published too late.
+    All snapshots are applied before the commands. The fold itself checks whether a snapshot was published too late.
     """
-    fold, state = ControlFold(codec, tenant, operators, load_snapshot_terms), ControlState()
+    fold = ControlFold(codec, tenant, operators, load_snapshot_terms)
+    state = ControlState()
     ordered = sorted([item for item in records if item.topic in (SNAPSHOTS, COMMANDS)], key=lambda item: item.offset)
     for record in ordered:
         if record.topic == SNAPSHOTS:
@@ -86,12 +89,16 @@ def summarize_control(
         if record.topic != COMMANDS:
             continue
         state = fold(state, record)
-        period_end_state = state if record.timestamp_ms < to_ms else period_end_state
+        if record.timestamp_ms < to_ms:
+            period_end_state = state
         accepted = state.last_result is not None and state.last_result.accepted
-        commands, refused = commands + 1, refused + (not accepted)
+        commands += 1
+        if not accepted:
+            refused += 1
         event = codec.decode_or_none(record.value)
         if not isinstance(event, Command):
             continue
+        # A refused command must not replace an earlier command with the same id.
         if event.kind == "break_glass" and (accepted or event.command_id not in break_glass):
             break_glass[event.command_id] = _to_break_glass_command(event, record, accepted)
         elif accepted and event.kind == "epoch":
@@ -99,18 +106,17 @@ def summarize_control(
         elif accepted and event.kind == "reveal" and event.epoch in epochs:
             epochs[event.epoch].revealed_at_ms = record.timestamp_ms
             epochs[event.epoch].revealed_key = event.revealed
+    active = period_end_state.active
     return ControlSummary(
         offset=state.offset,
         commands=commands,
         refused=refused,
         break_glass_commands=break_glass,
         epochs=epochs,
-        snapshot=None if period_end_state.active is None else period_end_state.active.name,
-        digest=None if period_end_state.active is None else period_end_state.active.digest,
+        snapshot=None if active is None else active.name,
+        digest=None if active is None else active.digest,
         rate_scale="1" if period_end_state.epoch is None else period_end_state.epoch.scale,
-        terms=None
-        if period_end_state.active is None
-        else Control(period_end_state, tenant, None, dict(operators)).policy.audit,
+        terms=None if active is None else Control(period_end_state, tenant, None, dict(operators)).policy.audit,
     )
 
 

@@ -1,11 +1,19 @@
-"""What a new policy would have done with past intents: how many need approval, and what becomes less strict. Pure.
+"""Compare a new policy's decisions with the earlier ones, for `sluicegate policy impact`. Pure.
 
-Each intent has a decision before and after. If the old policy enforced, the enforced decision counts; if it only
-observed, the observed one. So a log from observe mode can be compared with a policy that enforces, and a policy that
-stops enforcing shows everything that it lets through.
+Before you publish a policy, the report shows how many past intents it would hold for approval, and which intents it
+would treat less strictly. `replay.py` supplies each intent with its decision *before* and *after* the change:
 
-A decision is wider if it is less strict than before (DENY, REQUIRE_APPROVAL, ALLOW_WITH_CONSTRAINTS, ALLOW), or equally
-strict with a constraint removed or loosened. For a stricter decision, constraints do not matter.
+    before                             after                               the decision is
+    REQUIRE_APPROVAL                   ALLOW                               widened
+    ALLOW_WITH_CONSTRAINTS, 60 s       ALLOW_WITH_CONSTRAINTS, 300 s       widened
+    ALLOW_WITH_CONSTRAINTS, 60 s       REQUIRE_APPROVAL, no constraints    tightened
+
+From strictest to least strict, the decisions are DENY, REQUIRE_APPROVAL, ALLOW_WITH_CONSTRAINTS and ALLOW. Constraints
+are compared only if both decisions are equally strict.
+
+If the old policy was enforced, the enforced decisions are compared. If it only observed, the observed decisions are
+compared. You can therefore compare a log from observe mode with a policy that enforces, and a policy that stops
+enforcing shows everything that it would let through.
 """
 
 from __future__ import annotations
@@ -59,13 +67,14 @@ class JudgedIntent(msgspec.Struct, kw_only=True):
     before: PolicyDecision | None
     after: PolicyDecision
     only_observed: bool = False
-    """Whether the new policy would hold or deny it, but only observes."""
+    """Whether the new policy would hold or deny the intent, but lets it through because it only observes."""
     request_outcome: RequestEnding = "nobody_asked"
-    """How its approval request ended."""
+    """How the intent's approval request ended."""
     break_glass: BreakGlass | None = None
     review: RequestEnding = "open"
+    """For a job under emergency access: how its later review ended."""
     failed: bool = False
-    """Whether it ran and failed."""
+    """Whether the job ran and failed."""
     incident: bool = False
 
 
@@ -112,7 +121,7 @@ class PolicySummary(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RuleShare(msgspec.Struct, frozen=True, kw_only=True):
-    """How many intents a rule holds, before and after; ``place`` rates the share after."""
+    """How many intents a rule holds, before and after. ``place`` compares ``share_after`` with `HELD_SHARE`."""
 
     rule: str
     before: int
@@ -148,6 +157,7 @@ class ImpactReport(msgspec.Struct, frozen=True, kw_only=True):
     without_time: int
     only_observed: int
     enrols_nobody: bool
+    """Whether the new policy lists no agents."""
     before: PolicySummary | None
     after: PolicySummary
     held_rules: list[RuleShare]
@@ -187,6 +197,10 @@ def build_impact_report(
         elif _is_tightened(intent):
             stricter.append(intent)
     break_glass_runs = [_to_break_glass_run(intent) for intent in intents if intent.break_glass is not None]
+    summary_before = None
+    if compared:
+        decisions_before = [(intent.at_ms, intent.before) for intent in compared if intent.before]
+        summary_before = _summarize_policy(decisions_before, timed)
     return ImpactReport(
         break_glass_count=len(break_glass_runs),
         break_glass=break_glass_runs[:LISTED_MAX],
@@ -201,9 +215,7 @@ def build_impact_report(
         without_time=len(intents) - len(times),
         only_observed=sum(intent.only_observed for intent in intents),
         enrols_nobody=not policy.agents,
-        before=_summarize_policy([(intent.at_ms, intent.before) for intent in compared if intent.before], timed)
-        if compared
-        else None,
+        before=summary_before,
         after=_summarize_policy([(intent.at_ms, intent.after) for intent in intents], timed),
         held_rules=_count_held_by_rule(intents, len(compared)),
         held_topics=rank_counts(Counter(intent.topic for intent in intents if intent.after.decision == _HELD)),
@@ -222,7 +234,10 @@ def _rank_strictness(decision: ImpactDecision) -> int:
 
 
 def _is_tightened(intent: JudgedIntent) -> bool:
-    """Check whether a decision is stricter than before, or its constraints are tighter."""
+    """Check whether a decision is stricter than before, or has other constraints.
+
+    Call this only if `_find_widening` found nothing. Only then do different constraints mean tighter constraints.
+    """
     before, after = intent.before, intent.after
     if before is None or after.decision == "REFUSED":
         return False
@@ -275,22 +290,24 @@ def _summarize_policy(decisions: Sequence[tuple[int | None, PolicyDecision]], ti
     held = [at_ms for at_ms, decided in decisions if decided.decision == _HELD]
     share = compute_share(len(held), len(decisions))
     mean: float | None = None
-    busiest: tuple[int | None, int | None] = (None, None)
+    busiest_hour_ms: int | None = None
+    busiest_count: int | None = None
     if timed:
         times = [at_ms for at_ms, _ in decisions if at_ms is not None]
         # Less than an hour counts as an hour, so that the mean is not exaggerated.
         mean = round(len(held) * HOUR_MS / max(HOUR_MS, max(times) - min(times)), 2)
         hours = Counter(at_ms // HOUR_MS for at_ms in held if at_ms is not None)
+        # If several hours are equally busy, take the earliest.
         hour, busiest_count = max(hours.items(), key=lambda item: (item[1], -item[0]), default=(None, 0))
-        busiest = (None if hour is None else hour * HOUR_MS, busiest_count)
+        busiest_hour_ms = None if hour is None else hour * HOUR_MS
     return PolicySummary(
         decisions=rank_counts(Counter(decided.decision for _, decided in decisions)),
         held=len(held),
         held_share=share,
         held_rating=rate_share(share),
         requests_per_hour_mean=mean,
-        requests_busiest_hour=busiest[1],
-        busiest_hour_ms=busiest[0],
+        requests_busiest_hour=busiest_count,
+        busiest_hour_ms=busiest_hour_ms,
     )
 
 
@@ -302,7 +319,11 @@ def compute_share(part: int, total: int) -> float:
 def rate_share(share: float) -> ShareRating:
     """Check whether a share of held intents is below, within or above `HELD_SHARE`."""
     low, high = HELD_SHARE
-    return "below" if share < low else "above" if share > high else "within"
+    if share < low:
+        return "below"
+    if share > high:
+        return "above"
+    return "within"
 
 
 def _count_held_by_rule(intents: Sequence[JudgedIntent], compared_count: int) -> list[RuleShare]:

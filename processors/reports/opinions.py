@@ -1,4 +1,16 @@
-"""Read from the log what people said about each job, for `policy suggest`. Pure. The log is trusted here."""
+"""Read from the log what people said about each job, as the evidence for `sluicegate policy suggest`. Pure.
+
+Each job gets one `Opinion`. The first line that applies decides:
+
+    wrong        the job had an incident, or a later review such as an audit objected to it
+    denied       a reviewer denied the intent, or the agent's user declined it
+    permitted    the job ran under a permit
+    approved     people saw the full request and approved it unchanged
+    confirmed    the agent's user confirmed the job
+    none         nobody said anything that counts
+
+`policies/suggestions/` turns these opinions into suggestions. This module trusts the log; `verify` checks it.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +43,11 @@ _LATER_REVIEWS: Final = ("audit", "second_review", "break_glass")
 
 
 class _Opinions:
-    """What was said, by agent, job id and job hash. An incident names no hash, so it counts for each job of that id."""
+    """An index of what people said about jobs.
+
+    Resolutions are matched by agent, job id and job hash. An incident has no hash, so it counts for every job of the
+    agent with that id.
+    """
 
     def __init__(self, events: Iterable[Event | None]) -> None:
         self._resolutions: defaultdict[tuple[str, str, str], list[Resolution]] = defaultdict(list)
@@ -53,11 +69,17 @@ class _Opinions:
         key = decision.agent_id, decision.job_id, decision.job_hash
         resolutions = self._resolutions.get(key, [])
         answer = self._answers.get((decision.agent_id, decision.submission_seq))
-        denied = {one.kind for one in resolutions if any(verdict.verdict == "deny" for verdict in one.verdicts)}
-        if key[:2] in self._incidents or not denied.isdisjoint(_LATER_REVIEWS):
+        denied_kinds = {
+            resolution.kind
+            for resolution in resolutions
+            if any(verdict.verdict == "deny" for verdict in resolution.verdicts)
+        }
+        had_incident = (decision.agent_id, decision.job_id) in self._incidents
+        if had_incident or not denied_kinds.isdisjoint(_LATER_REVIEWS):
             return "wrong"
-        # Claude Code does not report a no. All that shows is that the call did not run after its prompt.
-        if "intent" in denied or answer in ("declined", "prompted"):
+        # Claude Code does not report that its user said no. The log only shows that the call did not run after the
+        # prompt, so an answer that is still `prompted` counts as a denial.
+        if "intent" in denied_kinds or answer in ("declined", "prompted"):
             return "denied"
         if decision.permit_ids:
             return "permitted"
@@ -66,7 +88,7 @@ class _Opinions:
         return "confirmed" if answer == "confirmed" else "none"
 
     def _is_plain_approval(self, resolution: Resolution) -> bool:
-        """Return whether people approved the job as it was, each after they were shown all of it."""
+        """Return whether people approved the job without edits or constraints, and each of them saw all of it."""
         is_unchanged = (resolution.kind, resolution.outcome, resolution.edits) == ("intent", "approved", None)
         return is_unchanged and all(
             (resolution.request_id, verdict.verdict_id) in self._seen_whole and verdict.constraints == "{}"
@@ -84,7 +106,8 @@ def suggest_from_log(
     records = [*records]
     topics = (RESOLUTIONS, APPROVAL_EVENTS, DECISIONS)
     opinions = _Opinions(codec.decode_or_none(record.value) for record in records if record.topic in topics)
-    jobs, unreadable = [], 0
+    jobs = []
+    unreadable = 0
     for decision, job in replay.list_past_jobs(records, codec, compile_bundle(bundle), keys):
         opinion = opinions.find(decision)
         if job is None:

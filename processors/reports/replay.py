@@ -1,8 +1,18 @@
-"""Applies a new policy to past intents from the log or a file, with the facts that the gate would have had. Pure.
+"""Judge past intents again under a new policy, with the facts that the gate would have had. Pure.
 
-Each agent's events are processed in order. The first decision of each job is made again. Results are learned at the
-same points as in the gate, so time windows, retries, first-time actions and the anomaly score are the same as online.
-Intents that are missing or cannot be decrypted are skipped and counted.
+A decision can depend on the agent's past. For example, a rule that limits the sum of refunds per day may allow the
+first refund and hold the fifth, so the fifth cannot be judged alone. This module goes through each agent's events in
+order, and rebuilds the agent's history with the gate's own functions:
+
+    the first Decision of a job    judge the intent again, and add it to the history
+    a later Decision of that job   do not judge it again
+    Closed                         learn from the job's result, as the gate did at that point
+
+Time windows, retries, first-time actions and the anomaly score therefore work as they do in the gate. Intents that are
+missing or cannot be decrypted are skipped and counted.
+
+Start at `compute_log_impact` for the log, or at `compute_intents_impact` for a file of recorded intents. `impact.py`
+builds the report.
 """
 
 from __future__ import annotations
@@ -64,7 +74,7 @@ REQUIRED_TOPICS: Final = (
     RESOLUTIONS,
     COMMANDS,
 )
-"""The topics that this needs."""
+"""The topics whose records a replay of the log needs."""
 INTENT_DELETED_REASON: Final = "the intent is not in the log any more"
 SEALED: Final = "there is no key to decrypt the payload"
 ERASED: Final = "the key of the payload was erased"
@@ -78,7 +88,7 @@ S = TypeVar("S")
 
 
 class _AgentHistory:
-    """The past of one agent under the new policy."""
+    """The past of one agent under the new policy. It stands in for the gate's state store, in memory."""
 
     __slots__ = ("entries", "jobs", "state")
 
@@ -116,7 +126,8 @@ class PolicyReplay:
 
     def __init__(self, policy: CompiledPolicy, keys: Keyring | None = None) -> None:
         """``keys`` decrypts the sessions of intents."""
-        self.policy, self._keys = policy, NoKeyring() if keys is None else keys
+        self.policy = policy
+        self._keys = NoKeyring() if keys is None else keys
         self._agents: defaultdict[str, _AgentHistory] = defaultdict(_AgentHistory)
 
     def judge(
@@ -139,7 +150,7 @@ class PolicyReplay:
     def rebuild_job(
         self, intent: Intent, payload: Any, at_ms: int | None, level: int | None, recorded_facts: Sequence[Fact]
     ) -> PastJob | None:
-        """Return what `judge` judges; None if the policy does not list the agent."""
+        """Return the job with the facts that `judge` would use, or None if the policy does not list the agent."""
         policy = self.policy
         if policy.agents and policy.get_agent(intent.agent_id) is None:
             return None
@@ -212,14 +223,15 @@ def list_past_jobs(
     records: Iterable[Record], codec: Codec, policy: CompiledPolicy, keys: Keyring | None
 ) -> list[tuple[Decision, PastJob | None]]:
     """Return the first decision of each job, with the job as a policy sees it; None if it cannot be judged again."""
-    log, jobs = _LogIndex(codec, records, NoKeyring() if keys is None else keys), list[Any]()
+    log = _LogIndex(codec, records, NoKeyring() if keys is None else keys)
+    jobs: list[Any] = []
     for _, events in log.journals:
         _AgentJournalPass(log, PolicyReplay(policy, keys), Counter(), 0, on_job=jobs.append).run(events)
     return jobs
 
 
 class _LogIndex:
-    """The records, indexed."""
+    """The records that a replay needs: each agent's journal in order, and the other records indexed for look-up."""
 
     def __init__(self, codec: Codec, records: Iterable[Record], keys: Keyring) -> None:
         self._codec, self._keys = codec, keys
@@ -312,7 +324,7 @@ class _AgentJournalPass:
                 self._on_decision(event)
             elif isinstance(event, Closed):
                 self._on_closed(event)
-            elif event.job_id in self._entries:
+            elif event.job_id in self._entries:  # an `IncidentRecorded`
                 self._entries[event.job_id].incident = True
         return self._in_period
 
@@ -320,7 +332,8 @@ class _AgentJournalPass:
         if event.cause.topic == INTENTS:
             self._intent_causes[event.job_id] = event.cause
         if event.scope == _OPEN_REQUESTS_SCOPE and event.job_id not in self._decided:
-            # It was judged and counted, although the decision waits for a free place in the queue.
+            # The agent has too many open requests, so the decision is deferred. The gate has nevertheless judged the
+            # job and added it to the agent's history at this time.
             opened = self._log.find_intent(self._intent_causes.get(event.job_id))
             if not isinstance(opened, str):
                 self._replay.judge(*opened, event.at_ms)
@@ -448,7 +461,7 @@ def _to_intent(recorded: RecordedIntent) -> Intent:
 def _build_judged_intent(
     at_ms: int | None, intent: Intent, after: Judgement | str, before_observed: bool
 ) -> JudgedIntent:
-    """Pair an intent with its new decision, to be compared as in `impact`."""
+    """Pair an intent with its new decision. If the old policy only observed, use the new observed decision too."""
     only_observed = False
     if isinstance(after, str):
         decision = PolicyDecision("REFUSED", why=after)

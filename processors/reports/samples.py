@@ -1,6 +1,14 @@
-"""Finished jobs, samples, findings, and jobs that ran without a person's approval, read from the log. Pure.
+"""Read the data for the audit and confidence reports from the log. Pure.
 
-The log is trusted here; `verify` checks it.
+The gate writes an `AuditDrawn` event for a finished job whether or not the job is sampled. `read_audits` joins each
+such event with what happened later, by the id of the audit request:
+
+    AuditDrawn(drawn=False)                                 the job was not sampled
+    AuditDrawn(drawn=True)                                  the job is `waiting` for a review
+    AuditDrawn(drawn=True) and Finding(finding="wrong")     the job is `judged` and `wrong`
+
+It also collects the jobs that ran without a person's approval, through a timeout or under emergency access. This module
+trusts the log; `verify` checks it.
 """
 
 from __future__ import annotations
@@ -44,7 +52,7 @@ class FinishedJob(msgspec.Struct, frozen=True):
     event: AuditDrawn
     finding: Finding | None
     overdue: int
-    """How often it passed its deadline without a review."""
+    """How often the audit request passed its deadline without a review."""
 
     @property
     def probability(self) -> Decimal:
@@ -134,7 +142,10 @@ class _AuditCollector:
                 self.approved.append(event)
 
     def find_review_outcome(self, event: Decision) -> RequestEnding:
-        """Return how the review of a job ended: the first one after the decision, because job ids can be used again."""
+        """Return how the review of a job under emergency access ended.
+
+        Job ids can be used again, so this is the first review with that id after the decision.
+        """
         later = [
             resolution
             for resolution in self.reviews[event.agent_id, event.job_id]
@@ -145,9 +156,12 @@ class _AuditCollector:
 
 def read_audits(records: Iterable[Record], codec: Codec) -> AuditLog:
     """Read the data for a report. The order of the records does not matter."""
-    collector, count, newest_ms = _AuditCollector(), 0, 0
+    collector = _AuditCollector()
+    count = 0
+    newest_ms = 0
     for record in records:
-        count, newest_ms = count + 1, max(newest_ms, record.timestamp_ms)
+        count += 1
+        newest_ms = max(newest_ms, record.timestamp_ms)
         if record.topic == AUDITS:
             partition_name = f"{record.topic}/{record.partition}"
             collector.ends[partition_name] = max(record.offset + 1, collector.ends.get(partition_name, 0))

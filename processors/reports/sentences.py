@@ -1,7 +1,13 @@
-"""Each event as one plain sentence, for `tail`, the demo and proofs. Pure.
+"""Describe each event in one plain sentence, for `sluicegate tail`, the demo and proofs. Pure.
 
-A template names fields of its event. `{by: by @}` puts the field in place of `@`, or nothing if the field is empty. All
-text is escaped first, so that nothing in the log can control a terminal.
+    >>> describe_event(ev.MemberRevoked(command_id="c1", by="person/ada", member_id="m-7"))
+    'ada revokes the enrolment m-7'
+
+Each event class has a template that names its fields. A template can make a phrase optional: `{reason:, because @}`
+prints the phrase after the colon with the field in place of `@`, or nothing if the field is empty. In templates that
+are f-strings, the braces around fields are doubled.
+
+All text from events is escaped, so that nothing in the log can send control codes to a terminal.
 """
 
 from __future__ import annotations
@@ -154,7 +160,8 @@ def describe_event(event: ev.Event) -> str:
     if runner.partition(".")[0] == AGENT_POOL and type(event) in _AGENT_RUN_SENTENCES:
         return _AGENT_RUN_SENTENCES[type(event)].format_map(_Fields(event))
     choose = _TEMPLATE_CHOOSERS.get(type(event))
-    return (SENTENCES[type(event)] if choose is None else choose(event)).format_map(_Fields(event))
+    template = SENTENCES[type(event)] if choose is None else choose(event)
+    return template.format_map(_Fields(event))
 
 
 def _choose_refused(event: ev.Refused) -> str:
@@ -245,7 +252,9 @@ class _Field:
 
     def __format__(self, phrase: str) -> str:
         text = format_field(self._name, self._value)
-        return phrase.replace("@", text) if phrase and text else text if not phrase else ""
+        if not phrase:
+            return text
+        return phrase.replace("@", text) if text else ""
 
 
 def format_field(name: str, value: Any) -> str:

@@ -1,4 +1,14 @@
-"""Whether a policy has enough reviewers for its targets, for each queue, by the Erlang C formula."""
+"""Check whether each queue has enough reviewers for the policy's target waiting times.
+
+This is the report of `sluicegate reviewers list --check`. Suppose that a queue gets 40 requests per hour, and that a
+decision takes four minutes. That is 160 minutes of work per hour, so with two reviewers the queue grows without end,
+and with three the waits can still be long. The Erlang C formula in `policies/people/staffing.py` gives the waiting
+times.
+
+This module collects the inputs of that formula for each queue: how many people are at work, how much of their time
+other queues take, how many requests arrive, and how long a decision takes. The last two numbers are *given* by the user
+or *measured* by `workload.py`. If neither is the case, the time for a decision is *assumed*.
+"""
 
 from __future__ import annotations
 
@@ -43,10 +53,10 @@ Source = Literal["given", "measured", "assumed"]
 
 
 class Assumptions(msgspec.Struct, frozen=True):
-    """Figures that replace measured ones.
+    """Numbers that the user gives in place of measured ones.
 
-    ``per_hour`` is the number of requests for each queue, except those that only get escalations; ``routed`` lists the
-    queues that get both.
+    ``per_hour`` is the rate of requests for every queue, except the queues that get only escalations. ``routed`` names
+    the queues that get requests directly, even if other queues also escalate to them.
     """
 
     per_hour: float | None = None
@@ -66,7 +76,7 @@ _JSON_NAMES: Final = {
 
 
 class ClaimLimitCheck(msgspec.Struct, frozen=True, rename=_JSON_NAMES):
-    """How many requests one person may claim, compared with the target for the 95th percentile."""
+    """Whether a reviewer who claims the most requests allowed can decide them all within the 95th percentile target."""
 
     claim_limit: int
     within_sec: float
@@ -78,12 +88,12 @@ class ClaimLimitCheck(msgspec.Struct, frozen=True, rename=_JSON_NAMES):
 
 
 class QueueStaff(msgspec.Struct, frozen=True, kw_only=True, rename=_JSON_NAMES):
-    """One queue. None means unknown: without requests per hour there are no waiting times."""
+    """The result for one queue. None means unknown: without a rate of requests, no waiting time can be computed."""
 
     queue: str
     members: int
     at_work: int
-    """How many typically work at the same time, while anybody does."""
+    """The median number of members at work, over the hours in which at least one member works."""
     busy_elsewhere: float
     """The share of their time that other queues need."""
     per_hour: float | None
@@ -102,8 +112,9 @@ class QueueStaff(msgspec.Struct, frozen=True, kw_only=True, rename=_JSON_NAMES):
     unserved_arrivals: int
     """Requests that arrived in the hours without a reviewer."""
     is_unserved_too_often: bool
-    """Whether so many arrived in those hours that no number of people can meet the 95th percentile target."""
+    """Whether so many requests arrived in those hours that no number of people can meet the 95th percentile target."""
     lacks_escalation: bool
+    """Whether the policy's queue escalates to no other queue, and is not itself a queue that others escalate to."""
 
 
 class StaffReport(msgspec.Struct, frozen=True, kw_only=True, rename=_JSON_NAMES):
@@ -144,9 +155,10 @@ def build_staff_report(terms: DeskTerms, assumptions: Assumptions, work: Workloa
     week = _WeekSchedule(terms, loads, now_ms)
     queues = [_assess_queue(name, week, targets, terms, flows.get(name)) for name in names]
     limit = _check_claim_limit(terms, targets, *_choose_handling_time(assumptions, overall, None))
+    is_limit_feasible = limit is None or limit.meets_targets
+    has_failing_queue = any(queue.meets_targets is False or queue.is_unserved_too_often for queue in queues)
     return StaffReport(
-        meets_targets=(limit is None or limit.meets_targets)
-        and not any(queue.meets_targets is False or queue.is_unserved_too_often for queue in queues),
+        meets_targets=is_limit_feasible and not has_failing_queue,
         targets=targets,
         limit=limit,
         queues=queues,
@@ -201,6 +213,7 @@ class _WeekSchedule:
         self.people = {
             queue: median_low([count for count in counts if count] or [0]) for queue, counts in self.counts.items()
         }
+        """How many people of a queue typically work at once. Half hours in which nobody works are left out."""
 
     def compute_shared_work(self, queue: str) -> QueueLoad:
         """Return the work that other queues need from the people of this one, spread evenly over their people."""
@@ -216,13 +229,30 @@ class _WeekSchedule:
 def _assess_queue(
     name: str, week: _WeekSchedule, targets: WaitTargets, terms: DeskTerms, flow: QueueFlow | None
 ) -> QueueStaff:
-    load, people, shared_work = week.loads[name], week.people[name], week.compute_shared_work(name)
-    total_work = None if load.per_hour is None else load.work.combine(shared_work)
-    meets_targets = None if total_work is None else load.per_hour == 0 or holds(people, total_work, targets)
-    fails = meets_targets is False and total_work is not None and load.per_hour is not None
+    load = week.loads[name]
+    people = week.people[name]
+    shared_work = week.compute_shared_work(name)
+    total_work = None
+    meets_targets = None
+    if load.per_hour is not None:
+        total_work = load.work.combine(shared_work)
+        meets_targets = load.per_hour == 0 or holds(people, total_work, targets)
+    fails = meets_targets is False
+
     unserved = {number for number, count in enumerate(week.counts[name]) if not count}
     arrivals = () if flow is None else flow.arrivals
+    # Arrivals count half hours since 1 January 1970, which was a Thursday. A day has 48 half hours.
     missed = sum((half_hour + THURSDAY * 48) % HALF_HOURS_PER_WEEK in unserved for half_hour in arrivals)
+
+    handling_sec_max = None
+    if fails and people and load.per_hour:
+        handling_sec_max = int(find_max_handling_sec(people, load.per_hour, targets, shared_work))
+    per_hour_max = 0.0
+    if people:
+        per_hour_max = int(find_max_per_hour(people, load.handling_sec, targets, shared_work) * 10) / 10
+    lacks_escalation = (
+        name in terms.queues and terms.get_escalation_queue(name) is None and not _is_escalation_target(terms, name)
+    )
     return QueueStaff(
         queue=name,
         members=len(week.members[name]),
@@ -236,19 +266,13 @@ def _assess_queue(
         p95_wait_sec=None if total_work is None else _round_sec(compute_wait_quantile(people, total_work, P95)),
         meets_targets=meets_targets,
         people_needed=find_min_reviewers(total_work, targets) if fails and total_work is not None else None,
-        handling_sec_max=int(find_max_handling_sec(people, load.per_hour, targets, shared_work))
-        if fails and people and load.per_hour
-        else None,
-        per_hour_max=int(find_max_per_hour(people, load.handling_sec, targets, shared_work) * 10) / 10
-        if people
-        else 0.0,
+        handling_sec_max=handling_sec_max,
+        per_hour_max=per_hour_max,
         unserved_hours=len(unserved) / 2,
         unserved=format_spans(unserved),
         unserved_arrivals=missed,
         is_unserved_too_often=targets.p95_sec is not None and missed > (1 - P95) * len(arrivals),
-        lacks_escalation=name in terms.queues
-        and terms.get_escalation_queue(name) is None
-        and not _is_escalation_target(terms, name),
+        lacks_escalation=lacks_escalation,
     )
 
 

@@ -1,7 +1,13 @@
-"""The reviewers' work, measured from the log: requests per queue, time per decision, and which rules hold jobs.
+"""Measure the reviewers' work from the log: requests per queue, time per decision, and which rules hold jobs.
 
-The time for a decision is how long the request was open in the web UI. If that is unknown, it counts from the claim or
-from the person's previous decision, whichever is later, so that ten claims at once do not count as ten long decisions.
+The time for a decision is how long the reviewer had the request open in the web UI. If that is unknown, the time counts
+from the reviewer's claim or from their previous verdict, whichever is later. For example:
+
+    10:00    a reviewer claims the requests A and B
+    10:03    verdict on A: took 3 minutes
+    10:05    verdict on B: took 2 minutes, not 5
+
+`staffing.py` uses these measurements.
 """
 
 from __future__ import annotations
@@ -22,7 +28,7 @@ from sluicegate.streams.contract.topics import APPROVAL_EVENTS, DECISIONS
 from sluicegate.streams.views.requests import to_person_id
 
 REQUIRED_TOPICS: Final = (DECISIONS, APPROVAL_EVENTS)
-"""The topics that this needs."""
+"""The topics whose records `measure_workload` needs."""
 DECIDED_MIN: Final = 5
 """The fewest measured decisions for a mean."""
 ALWAYS_MIN: Final = 20
@@ -142,6 +148,7 @@ class _DeskStats:
             request_person = (event.request_id, event.approver_id)
             began_ms = max(self._claimed_at.get(request_person, 0), self._last_verdict_at.get(event.approver_id, 0))
             took_ms = event.at_ms - began_ms
+            # After a longer gap, the reviewer has rested in between, so the time for this decision is unknown.
             self._elapsed_ms[request_person] = took_ms if took_ms <= REST_GAP_MS else None
             self._last_verdict_at[event.approver_id] = event.at_ms
         elif isinstance(event, Resolved) and is_decided_by_person(event):
@@ -178,11 +185,9 @@ def _compute_rule_stats(gate: _GateStats, desk: _DeskStats) -> list[RuleStats]:
             outcomes[rule][outcome] += 1
     stats = []
     for rule, count in sorted(held.items(), key=lambda item: (-item[1], item[0])):
-        share, approved, decided = (
-            compute_share(count, len(gate.jobs)),
-            outcomes[rule]["approved"],
-            outcomes[rule].total(),
-        )
+        share = compute_share(count, len(gate.jobs))
+        approved = outcomes[rule]["approved"]
+        decided = outcomes[rule].total()
         always = decided >= ALWAYS_MIN and approved == decided
         stats.append(RuleStats(rule, count, share, rate_share(share), decided, approved, always))
     return stats
