@@ -1,8 +1,14 @@
-"""The channels: Slack, signed webhooks, mail. Each sends once and reports the outcome.
+"""Send one notification to Slack, to a signed webhook or by mail, and report the outcome. `process.py` retries.
 
-`refused` means that the message was certainly not delivered: there was no connection, or the other side refused it. If
-the whole message may have been sent and there is no clear answer, the outcome is `unknown`. The detail quotes answers,
-but never addresses or secrets; the address of a webhook is often a secret, too.
+The outcome decides whether a retry could produce a duplicate. `refused` means that the message was certainly not
+delivered, because there was no connection or the receiver rejected it. `unknown` means that the whole message may have
+been sent, but there was no clear answer:
+
+    >>> [classify_response(HttpResult(status)).status for status in (204, 400, 503, 502)]
+    ['sent', 'refused', 'refused', 'unknown']
+
+An outcome's detail is written to the log. It may quote the receiver's answer, but we never add an address or a secret,
+because the address of a webhook is often a secret too.
 """
 
 from __future__ import annotations
@@ -48,15 +54,17 @@ RETRY_SEC_MAX: Final = 3_600.0
 AMBIGUOUS_SLACK_ERRORS: Final = frozenset(("fatal_error", "internal_error"))
 """Errors after which Slack may still have done part of the work."""
 _CLEAR_REFUSALS: Final = frozenset((429, 503))
-"""Status codes from 500 on that are a clear refusal, like all from 400 to 499."""
+"""Status codes that say that the receiver did not process the request. Other codes from 500 on leave that open."""
 _TRY_LATER: Final = frozenset((408, 425, 429))
-"""Status codes below 500 that say nothing against the message itself."""
+"""Status codes below 500 that mean "try again later", and not that the message itself is wrong."""
 
 
 class SendResult(msgspec.Struct, frozen=True):
-    """The outcome of one send. ``ref`` is the id of the message there, ``retry_sec`` the pause that it asked for.
+    """The outcome of one attempt to send.
 
-    ``is_outage`` says that a webhook's receiver is unavailable for now, as opposed to rejecting the message.
+    ``ref`` is the receiver's id of the message, with which the message can be updated later. ``retry_sec`` is how long
+    the receiver asked us to wait. ``is_outage`` says that a webhook's receiver is unavailable for now, as opposed to
+    rejecting the message.
     """
 
     status: NoticeStatus
@@ -70,6 +78,7 @@ class Channel(Protocol):
     """A way to notify people."""
 
     changes_messages: bool
+    """Whether the channel can update a message that it has sent, to show how the request ended."""
     is_repeatable: bool
     """Whether the receiver can recognise a repeat, so that a message that may have arrived can be sent again."""
 
@@ -79,7 +88,7 @@ class Channel(Protocol):
 
 
 class HttpResult(msgspec.Struct, frozen=True):
-    """An HTTP answer. Without one, ``status`` is 0, and ``may_have_arrived`` is about the request."""
+    """An HTTP response. If there was none, ``status`` is 0 and ``may_have_arrived`` says if the request got out."""
 
     status: int
     body: bytes = b""
@@ -187,7 +196,8 @@ class WebhookChannel:
 
     def __init__(self, entry: WebhookEntry, name: str) -> None:
         description = f"the secret of the webhook `{name}`"
-        self._url, self._key = entry.url, parse_webhook_key(entry.secret.read(description), description)
+        self._url = entry.url
+        self._key = parse_webhook_key(entry.secret.read(description), description)
 
     async def send(self, notification: Notification, notice_id: str, ref: str | None) -> SendResult:
         event_type = "alarm" if notification.subject == "alarm" else f"request.{notification.subject}"
@@ -196,7 +206,8 @@ class WebhookChannel:
             "timestamp": datetime.fromtimestamp(notification.at_ms / 1000, UTC).isoformat(),
             "data": _to_webhook_data(notification),
         }
-        body, timestamp = json.dumps(payload, ensure_ascii=False).encode(), str(int(time.time()))
+        body = json.dumps(payload, ensure_ascii=False).encode()
+        timestamp = str(int(time.time()))
         signature = hmac.digest(self._key, f"{notice_id}.{timestamp}.".encode() + body, "sha256")
         headers = {
             "Content-Type": "application/json",
@@ -234,22 +245,27 @@ class MailChannel:
 
     def build_mail(self, notification: Notification, notice_id: str) -> EmailMessage:
         """Build the mail. All mails about one request form a thread."""
-        mail, domain = EmailMessage(), self._entry.sender.partition("@")[2]
-        # `=?` begins an encoded word (RFC 2047), with which a value could write any character.
+        mail = EmailMessage()
+        domain = self._entry.sender.partition("@")[2]
+        # `=?` begins an encoded word (RFC 2047), with which untrusted text could put any character into the subject.
         mail["Subject"] = strip_to_line(notification.heading, 200).replace("=?", "= ?")
         mail["From"], mail["To"] = self._entry.sender, ", ".join(self._to)
         mail["Message-ID"] = f"<{notice_id}@{domain}>"
         if notification.request_id:
             mail["References"] = f"<{strip_to_line(notification.request_id, 200).replace(' ', '')}@{domain}>"
         mail["Auto-Submitted"] = "auto-generated"
-        lines = [f"{name}: {value}" for name, value in notification.list_details()]
-        mail.set_content(
-            "\n".join([notification.title, "", *lines, *(["", notification.url] if notification.url else [])]) + "\n"
-        )
+        lines = [notification.title, ""]
+        lines += [f"{name}: {value}" for name, value in notification.list_details()]
+        if notification.url:
+            lines += ["", notification.url]
+        mail.set_content("\n".join(lines) + "\n")
         return mail
 
     def _send(self, mail: EmailMessage) -> SendResult:
-        """Send step by step: a failure before the server has the whole text is a refusal; later its reply decides."""
+        """Send the mail one SMTP command at a time, to tell a refusal from an unknown outcome.
+
+        A failure before the mail's text is sent is a refusal. After that, only the server's reply tells the outcome.
+        """
         try:
             server = self._connect()
         except (OSError, smtplib.SMTPException) as error:
@@ -265,7 +281,10 @@ class MailChannel:
             server.close()
 
     def _send_envelope(self, server: smtplib.SMTP) -> int | None:
-        """Send sender and recipients. Return how many were refused; None if all were, or the sender."""
+        """Send the sender and the recipients, and return how many recipients the server refused.
+
+        Return None if the server refused the sender or all recipients.
+        """
         if server.mail(self._entry.sender)[0] != 250:
             return None
         refused = [address for address in self._to if server.rcpt(address)[0] not in (250, 251)]

@@ -1,8 +1,20 @@
-"""Which notifications were sent, from the events in `approval.notices`. This is the only state of notify. Pure.
+"""Work out from the notices on `approval.notices` what has been sent, so that a restart repeats nothing. Pure.
 
-A channel gets the events of each partition one after the other, and the next one only after the last is finished. So it
-is enough to know the last event of each channel and partition, and the outcome of its notices: earlier events are
-finished, later ones are new. The state does not grow with the history; only messages of open requests are kept.
+    >>> cause = Cause(topic="approval.events", partition=0, offset=7)
+    >>> def notice(status, attempt):
+    ...     return Notice(notice_id="n", channel="leads", subject="opened", status=status, attempt=attempt, cause=cause)
+    >>> state = DeliveryState(attempts_max=6)
+    >>> state.fold(notice("refused", attempt=1))
+    >>> state.get_next_offset("leads", partition=0)  # the event at offset 7 must be tried again
+    7
+    >>> state.fold(notice("sent", attempt=2))
+    >>> state.get_next_offset("leads", partition=0)
+    8
+
+A channel handles the events of each partition in order, and starts the next event only after it has finished the
+previous one. It is therefore enough to remember the last event of each channel and partition, with its notices: earlier
+events are finished, and later events are new. Apart from that, the state keeps only the messages of open requests that
+can still be updated, so it does not grow with the history.
 """
 
 from __future__ import annotations
@@ -13,9 +25,9 @@ from sluicegate.schemas.events import Cause, Notice
 from sluicegate.schemas.ids import derive_id
 
 BEGIN: Final = "begin"
-"""The subject of a notice that marks the position of a channel: `cause` and everything after it is still to be sent.
+"""The subject of a notice that marks a channel's position: the event at `cause` and all later events are still due.
 
-It is written for a new channel, at each start and each day, so that a start only needs to read recent notices.
+Notify writes it for a new channel, at each start and once a day, so that a start only needs to read recent notices.
 """
 CHANNEL: Final = "channel"
 """The subject of a notice about a channel itself: it fails (`refused`), or works again (`sent`)."""
@@ -73,7 +85,7 @@ class DeliveryState:
         self.track_message(notice)
 
     def track_message(self, notice: Notice) -> None:
-        """Process a notice only for the message that it has sent or updated."""
+        """Remember the message that a notice has sent, or forget the message once it shows the request's outcome."""
         if notice.request_id is None or notice.ref is None or notice.status == "intended":
             return
         refs = self._message_refs.setdefault((notice.channel, notice.request_id), [])
@@ -92,7 +104,7 @@ class DeliveryState:
         return notice.status == "refused" and notice.attempt < self._attempts_max
 
     def list_interrupted(self) -> list[Notice]:
-        """List the notices without an outcome, because notify ended while sending them."""
+        """List the notices that have no outcome, because notify stopped while it was sending."""
         return list(self._in_flight.values())
 
     def get_next_offset(self, channel: str, partition: int) -> int | None:

@@ -1,7 +1,13 @@
-"""Turns events of the desk into notifications. Pure.
+"""Turn the desk's events into notifications, independently of the channel that will send them. Pure.
 
-Notifications contain topics, agents and reasons, which are partly text from others, but never the payload: it is
-encrypted, and people read it in the web UI. Only a channel that asks for titles gets the values in those.
+    RequestOpened       "Approval needed", or another title for other kinds of request
+    RequestEscalated    "Escalated to finance-leads"
+    Resolved            "Approved", "Denied", "Expired" or "Withdrawn"
+    Alarmed             "Alarm: queue unserved"
+
+A notification names the topic, the agent and the reason. Some of that is untrusted text, so it is cleaned and
+shortened. A notification never contains the payload, which people read in the web UI. Only a channel that asks for job
+titles gets the payload values that appear in those titles.
 """
 
 from __future__ import annotations
@@ -111,9 +117,10 @@ class NotificationBuilder:
         return 0 if opened is None else opened.at_ms
 
     def get_sealed_title(self, notification: Notification) -> Sealed | None:
-        """Return the encrypted title for a notification, if that names its job."""
+        """Return the encrypted title of a notification's job. Return None if the notification must not name the job."""
         state = self._requests.get(notification.request_id or "") if notification.topic else None
-        # After an edit the old title was not approved, and the new one would tell a second reviewer what was changed.
+        # An edited job gets no title. The old title describes something that was not approved, and the new title would
+        # tell a second reviewer what the first reviewer has changed.
         return None if state is None or state.is_edited else state.title
 
     def _get_opened_event(self, request_id: str) -> RequestOpened | None:
@@ -145,7 +152,7 @@ class NotificationBuilder:
             case Resolved():
                 self._requests.expire(event.at_ms - CLOSED_RETENTION_MS)
                 return self._build_resolved(event, cause)
-            case Handled(action="move"):  # the people of the other queue do not know it yet
+            case Handled(action="move"):  # for the people of the new queue, this is a new request
                 queue = strip_to_line(event.queue, NAME_CHARS_MAX)
                 notification = self._build_for_request(event.request_id, "opened", cause, f"Moved to {queue}")
                 return msgspec.structs.replace(notification, queue=queue)
@@ -197,7 +204,8 @@ class NotificationBuilder:
             notification, kind=opened.kind, queue=strip_to_line(opened.queue, NAME_CHARS_MAX), tier=opened.tier
         )
         if opened.kind == "second_review":
-            return notification  # the agent and topic would lead to the first verdict, a few messages above
+            # With the agent and the topic, the second reviewer could find the first verdict a few messages above.
+            return notification
         return msgspec.structs.replace(
             notification,
             agent_id=strip_to_line(opened.agent_id, NAME_CHARS_MAX),

@@ -1,15 +1,21 @@
-"""Notify: sends notifications about requests to Slack, mail and webhooks.
+"""The notify service: read the desk's events, and send notifications to Slack, by mail and to webhooks.
 
-Nobody can know for sure whether another system got a message. So notify writes a record to the log before each
-send, and the outcome after it. If it crashes in between, the outcome is recorded as `unknown` at the next start.
-Slack messages and mails with an unknown outcome are never sent again. Webhooks are, because they carry an id by which
-the receiver recognises a repeat.
+After a crash, nobody can know for sure whether another system received a message. Notify therefore writes a notice to
+the log before each attempt, and another notice with the outcome:
 
-1. Each channel has an outbox that sends one event at a time. A channel that fails backs off exponentially, and does
-   not block the others.
-2. An event's offset is acknowledged once all channels are done. After a crash it is read again, and the recorded
-   notices (`sluicegate.processors.notify.delivery_state`) say what was already sent.
-3. When partitions are revoked, running sends finish first; then the process restarts from the recorded notices.
+    intended, sent                       the normal case
+    intended, refused, intended, sent    the first attempt certainly failed, so notify tried again
+    intended, (crash), unknown           the next start records that the outcome is unknown
+
+A Slack message or a mail with an unknown outcome is never sent again. A webhook is, because it carries an id by which
+the receiver can recognise a repeat.
+
+Each channel has an outbox that sends one event at a time. A channel that fails backs off exponentially, and does not
+block the other channels.
+
+An event's offset is acknowledged once all channels have finished the event. After a crash, the event is read again, and
+the notices say what has already been sent (see `delivery_state.py`). When Kafka revokes partitions, the running sends
+finish first, and then the process restarts from the notices.
 """
 
 from __future__ import annotations
@@ -82,7 +88,10 @@ INBOX_MAX: Final = 1_000
 FAILURES_MAX: Final = 3
 """After this many failed sends in a row there is an alarm for the channel."""
 LOOK_BACK_DAYS: Final = 14
-"""After a longer pause notify starts with new events. A start reads further back only for requests that were open."""
+"""How many days of notices a start reads. After a longer downtime, notify sends only new events.
+
+A start reads further back only to learn the details and the messages of requests that were still open.
+"""
 RENEW_SEC: Final = 24 * 3_600.0
 """How often the position of each channel is written again."""
 CATCH_UP_SEC_MAX: Final = 50.0
@@ -148,7 +157,10 @@ class ChannelOutbox:
         return self._entry.matches(notification.subject, notification.queue, notification.tier)
 
     def must_handle(self, notification: Notification) -> bool:
-        """Check whether this channel must process it: that includes outcomes, to update earlier messages."""
+        """Check whether this channel must process a notification.
+
+        A channel that can update its messages processes resolutions even if it has not subscribed to them.
+        """
         return self.is_subscribed(notification) or (
             notification.subject == "resolved" and self.channel.changes_messages
         )
@@ -156,7 +168,8 @@ class ChannelOutbox:
     async def add(self, event: WaitingEvent) -> WaitingEvent | None:
         """Queue an event; return the oldest waiting event if that had to be dropped to make room.
 
-        All channels share one reader. It waits for a full channel that works, but not for one that fails.
+        All channels share one reader. If the queue is full and the channel works, the reader waits. If the channel is
+        failing, waiting would hold up all other channels, so an event is dropped instead.
         """
         while self.queue.full() and not self._is_stalled():  # noqa: ASYNC110  # either condition ends the wait
             await asyncio.sleep(_TICK_SEC)
@@ -182,9 +195,9 @@ class ChannelOutbox:
 
 
 class NotifyService:
-    """One instance, on a Faust application that is not started yet.
+    """One instance of notify, on a Faust application that has not been started yet.
 
-    ``restore`` restores the state; see `restore_state`.
+    ``restore`` reads the state back from the log; see `restore_state`.
     """
 
     name = "notify"
@@ -200,7 +213,8 @@ class NotifyService:
         restore: Callable[[DeliveryState, NotificationBuilder], dict[int, int]],
         titles: TitleResolver,
     ) -> None:
-        self.app, self._titles = app, titles
+        self.app = app
+        self._titles = titles
         self.ready = asyncio.Event()
         self._codec, self._tenant, self._builder, self._restore = codec, tenant, builder, restore
         self._retry = document.retry
@@ -239,7 +253,8 @@ class NotifyService:
     async def run(self) -> None:
         """Send notifications until cancelled. Raises the error of a failed write; the process then restarts."""
         await self._assigned.wait()
-        await self._recover(await asyncio.to_thread(self._restore, self._deliveries, self._builder))
+        end_offsets = await asyncio.to_thread(self._restore, self._deliveries, self._builder)
+        await self._recover(end_offsets)
         self.ready.set()
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -256,7 +271,7 @@ class NotifyService:
             raise failures.exceptions[0] from None
 
     async def finish(self, task: asyncio.Task[None]) -> None:
-        """End ``task``, the task of `run`, between two sends: an interrupted one would have an unknown outcome."""
+        """Cancel ``task``, the task of `run`, between two sends. An interrupted send would have an unknown outcome."""
         await self._stop_sending()
         task.cancel()
 
@@ -301,11 +316,12 @@ class NotifyService:
             await asyncio.sleep(_TICK_SEC)
 
     def _check_not_suspended(self) -> None:
+        """Raise if the process stood still for so long that Kafka may have given its partitions to another instance."""
         if time.monotonic() - self._ticked_at > SESSION_TIMEOUT_SEC:
             raise Unavailable("the process was suspended for longer than its Kafka session; it restarts")
 
     async def _recover(self, end_offsets: Mapping[int, int]) -> None:
-        """Record what a crash interrupted, and start new channels at the end: they get no old events."""
+        """Record the sends that a crash interrupted. New channels start at the end, so that they get no old events."""
         self._ticked_at = time.monotonic()
         for notice in self._deliveries.list_interrupted():
             detail = "notify stopped while sending; it is unknown whether this arrived"
@@ -330,6 +346,7 @@ class NotifyService:
             await self._write_positions()
 
     async def _route(self) -> None:
+        """Put each event into the outbox of every channel that must handle it."""
         while True:
             event = await self._inbox.get()
             message = event.message
@@ -339,17 +356,15 @@ class NotifyService:
             except Undecodable as error:  # an event of a newer version
                 log.warning("skipped an event that this version cannot read: %s", error)
                 notification = None
-            outboxes = [
-                outbox
-                for outbox in self._outboxes.values()
-                if notification is not None and outbox.must_handle(notification)
-            ]
+            if notification is None:
+                event.ack()
+                continue
+            outboxes = [outbox for outbox in self._outboxes.values() if outbox.must_handle(notification)]
             pending_ack = PendingAck(event, len(outboxes))
             for outbox in outboxes:
-                if notification is not None:
-                    dropped = await outbox.add(WaitingEvent(notification, notification.subject, pending_ack))
-                    if dropped is not None:
-                        await self._record_dropped(outbox, dropped)
+                dropped = await outbox.add(WaitingEvent(notification, notification.subject, pending_ack))
+                if dropped is not None:
+                    await self._record_dropped(outbox, dropped)
 
     async def _record_dropped(self, outbox: ChannelOutbox, event: WaitingEvent) -> None:
         notification = event.notification
@@ -372,7 +387,11 @@ class NotifyService:
     def _plan_notices(
         self, outbox: ChannelOutbox, notification: Notification, subject: str
     ) -> list[tuple[str, str | None]]:
-        """Return the notice ids for an event, each with the message to update: an outcome updates earlier ones."""
+        """Return what a channel must send for an event, as pairs of a notice id and the message to update.
+
+        Most events need one new message, and the message to update is then None. A resolution instead updates each
+        earlier message about its request, if the channel has any.
+        """
         cause = notification.cause
         if subject == WARNING:
             return [(derive_notice_id(outbox.name, cause, f"{WARNING}/{notification.title}"), None)]
@@ -389,15 +408,16 @@ class NotifyService:
     async def _send_with_retries(
         self, outbox: ChannelOutbox, notification: Notification, subject: str, delivery_id: str, ref: str | None
     ) -> None:
-        attempt = (
-            0 if subject == WARNING else self._deliveries.count_attempts(outbox.name, notification.cause, delivery_id)
-        )
+        attempt: int | None = 0
+        if subject != WARNING:  # a warning is not an event of the log, so no earlier attempts are recorded for it
+            attempt = self._deliveries.count_attempts(outbox.name, notification.cause, delivery_id)
         if attempt is None:
             return
         is_repeatable = outbox.channel.is_repeatable
         attempts_max = self._retry.outage_attempts_max if is_repeatable else self._retry.attempts_max
         # Rejections have the lower limit, so that one bad message does not hold up its channel as long as an outage.
-        rejections, result = 0, SendResult("unknown", "notify stopped during or after the last attempt")
+        rejections = 0
+        result = SendResult("unknown", "notify stopped during or after the last attempt")
         while attempt < attempts_max and rejections < self._retry.attempts_max:
             attempt += 1
             await outbox.wait_for_backoff()
@@ -416,7 +436,8 @@ class NotifyService:
             await self._update_channel_health(outbox, result, notification.cause)
             if result.status == "sent" or (result.status == "unknown" and not is_repeatable):
                 return
-            rejections += not result.is_outage
+            if not result.is_outage:
+                rejections += 1
         await self._give_up(outbox, notification, delivery_id, attempt, result)
 
     async def _give_up(
@@ -477,12 +498,14 @@ class NotifyService:
 
     async def _write(self, notice: Notice) -> None:
         """Write a notice, wait for Kafka, and update the state."""
-        record_id = f"{notice.notice_id}/{notice.attempt}/{GIVEN_UP if notice.subject == GIVEN_UP else notice.status}"
+        stage = GIVEN_UP if notice.subject == GIVEN_UP else notice.status
+        record_id = f"{notice.notice_id}/{notice.attempt}/{stage}"
         headers = dict(build_event_headers(notice, f"sluicegate/{self._tenant}/notify", record_id))
         try:
             async with asyncio.timeout(SEND_SEC_MAX):
                 key, value = notice.channel.encode(), self._codec.encode(notice)
-                await (await self._notices.send(key=key, value=value, headers=headers))
+                delivery = await self._notices.send(key=key, value=value, headers=headers)
+                await delivery
         except TimeoutError:
             raise Unavailable(
                 f"Kafka did not answer within {SEND_SEC_MAX:g} s; check that `sluicegate up` is running"
@@ -506,8 +529,13 @@ def restore_state(
     since_ms = min(recent_ms, find_open_since_ms(settings, "notify", DEFAULT_DESK, recent_ms))
 
     def fold_notice(record: Record) -> None:
-        if isinstance(notice := codec.decode(record.value), Notice):
-            (deliveries.fold if record.timestamp_ms >= recent_ms else deliveries.track_message)(notice)
+        notice = codec.decode(record.value)
+        if not isinstance(notice, Notice):
+            return
+        if record.timestamp_ms >= recent_ms:
+            deliveries.fold(notice)
+        else:
+            deliveries.track_message(notice)
 
     _fold_topic(settings, NOTICES, fold_notice, since_ms)
     return _fold_topic(settings, EVENTS, lambda record: _remember_event(codec, builder, record.value), since_ms)

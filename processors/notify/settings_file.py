@@ -1,7 +1,15 @@
-"""`notify.yaml`: who gets messages about what, and through which channel. It names secrets but never contains one.
+"""Read `notify.yaml`, which says who is told about what, and through which channel.
 
-Notify reads it, and the web UI's process reads it for the secrets with which it answers Slack. It is in the run folder
-and not with the policies, because policies are published to everybody.
+    slack:
+      token: {env: SLACK_BOT_TOKEN}
+    channels:
+      finance:
+        slack: C0123456789
+        tell: [{kinds: [opened, escalated], queues: [finance]}]
+
+The file says where each secret is stored, but never contains a secret. Notify reads the file, and so does the web UI's
+process, which needs the secrets to answer Slack's buttons. The file is in the run folder and not with the policies,
+because policies are published to everybody.
 """
 
 from __future__ import annotations

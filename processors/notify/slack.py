@@ -1,7 +1,16 @@
-"""A notification as a Slack message. Pure.
+"""Format a notification as a Slack message. Pure.
 
-Text from others is always of the type `plain_text`, in which Slack ignores links, mentions and formats. Formatted text
-(`mrkdwn`) is our own, and other text in it is escaped.
+A notification contains untrusted text, which must not be able to mention a whole channel or to add a link. Such text
+always goes into blocks of the type `plain_text`, in which Slack ignores links, mentions and formatting. In the
+message's fallback `text`, it is escaped:
+
+    >>> from sluicegate.schemas.events import Cause
+    >>> cause = Cause(topic="approval.events", partition=0, offset=7)
+    >>> message = build_message(Notification(subject="alarm", cause=cause, title="<!channel>"), in_place=False)
+    >>> message["blocks"][0]["text"]
+    {'type': 'plain_text', 'text': '<!channel>', 'emoji': False}
+    >>> message["text"]
+    '&lt;!channel&gt;'
 """
 
 from __future__ import annotations
@@ -20,7 +29,7 @@ _SEPARATE_DETAILS: Final = ("Job", "Reason", "Decide before", "Request")
 
 
 def build_message(notification: Notification, *, in_place: bool) -> dict[str, Any]:
-    """Build the text and blocks of a message; ``in_place`` means that its buttons work."""
+    """Build the text and blocks of a message. With ``in_place``, reviewers can open the request inside Slack."""
     title = strip_to_line(notification.heading, HEADER_CHARS_MAX)
     blocks: list[dict[str, Any]] = [{"type": "header", "text": _to_plain_text(title)}]
     if notification.job_title and len(notification.heading) > HEADER_CHARS_MAX:

@@ -1,4 +1,8 @@
-"""Adds the job's title to a notification just before it is sent, so that an erased title is never sent."""
+"""Decrypt a job's title and add it to a notification, for channels with `titles: true`.
+
+A notification can wait a long time for its channel. The title is decrypted only just before each attempt to send, so a
+title that was erased in the meantime is not sent.
+"""
 
 from __future__ import annotations
 
