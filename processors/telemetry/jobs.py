@@ -1,6 +1,11 @@
-"""Follows each open job through the journals: when it arrived, and the stages that it went through.
+"""Follow each open job through the journals, and record when it entered and left each stage.
 
-It keeps only fixed strings and values that the gate has validated: no payload, output, reason or name of a person.
+A job that needs approval typically goes through these stages, each of which becomes a span of its trace:
+
+    gate -> wait for a person -> gate -> wait for a worker -> worker -> review
+
+Traces and metrics leave the system, so a job keeps only fixed strings and values that the gate has validated. It has no
+payload, output, reason or name of a person.
 """
 
 from __future__ import annotations
@@ -51,6 +56,7 @@ class TracedJob(msgspec.Struct):
     traceparent: str
     began_ms: int
     reached_ms: int
+    """The latest time at which a stage of the job began or ended."""
     topic: str = ""
     pool: str = ""
     outcome: str = ""
@@ -62,11 +68,12 @@ class TracedJob(msgspec.Struct):
     stages: list[Stage] = []
     current_stage: Stage | None = None
     judged: Cause | None = None
+    """The input that caused the job's last decision."""
     parked_ms: dict[str, int] = {}
-    """The append times of the worker events that `outputs` parked, by event class."""
+    """The append times of worker events that arrived early and were parked by the outputs processor, by event class."""
 
     def enter(self, name: str, at_ms: int, **attributes: Value) -> None:
-        """End the current stage and begin the next. Time never goes back, though the clocks of brokers differ."""
+        """End the current stage and begin the next. The job's time never goes back, even if brokers' clocks differ."""
         self.end_stage(at_ms)
         self.current_stage = Stage(name, self.reached_ms, self.reached_ms, attributes)
         self.waited_for_person = self.waited_for_person or name == PERSON
@@ -97,12 +104,17 @@ class Jobs:
         """Return the job after this event; None if the event has no job, or the job's first event was not read."""
         event = seen.event
         key = getattr(event, "agent_id", ""), getattr(event, "job_id", "")
-        if isinstance(event, SubmissionEvent) and seen.record.topic == DECISIONS and event.seq == event.submission_seq:
-            self.open[key] = TracedJob(*key, get_traceparent(seen.record.headers), seen.input_ms, seen.input_ms)
+        is_first_event = (
+            isinstance(event, SubmissionEvent) and seen.record.topic == DECISIONS and event.seq == event.submission_seq
+        )
+        if is_first_event:
+            traceparent = get_traceparent(seen.record.headers)
+            self.open[key] = TracedJob(*key, traceparent, began_ms=seen.input_ms, reached_ms=seen.input_ms)
         job = self.open.get(key)
         if job is not None:
             self.changed.add(key)
-            state_before, job.view = job.view.state, apply(job.view, event)
+            state_before = job.view.state
+            job.view = apply(job.view, event)
             _time_stages(job, seen, has_moved=job.view.state != state_before)
             job.outcome = get_outcome(event) or ""
             if job.outcome:
@@ -112,7 +124,10 @@ class Jobs:
 
 
 def _time_stages(job: TracedJob, seen: JournalEntry, *, has_moved: bool) -> None:
-    """Record what the steps did in an event, and begin the stage of the job's new state."""
+    """Update a job's stages for one event. ``has_moved`` says whether the event changed the job's state.
+
+    A processor's own stage, such as `gate`, begins when its input was appended, so it includes the wait in a backlog.
+    """
     event, input_ms, written_ms = seen.event, seen.input_ms, seen.record.timestamp_ms
     match event:
         case Held() if job.current_stage is None or job.current_stage.name != "paused":
@@ -120,13 +135,15 @@ def _time_stages(job: TracedJob, seen: JournalEntry, *, has_moved: bool) -> None
         case Compared():
             job.enter("compare with other agents", input_ms)
         case Decision():
-            job.topic, job.judged, job.decisions = event.topic, event.cause, job.decisions + 1
+            job.topic = event.topic
+            job.judged = event.cause
+            job.decisions += 1
             job.enter(
                 "gate", input_ms, decision=event.decision, rules=list_rule_names(event), policy=event.policy_snapshot
             )
             has_moved = True  # a job that is judged again may wait again
         case Granted():
-            if event.cause != job.judged:
+            if event.cause != job.judged:  # a later input caused the grant, such as an approval
                 job.enter("gate", input_ms)
             job.pool = event.pool
             job.enter(QUEUED, written_ms, pool=event.pool, attempt=event.attempt)

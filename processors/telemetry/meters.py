@@ -1,4 +1,12 @@
-"""Counters and histograms from the journals. No label value is chosen by an agent or a worker."""
+"""Count the events of the journals in Prometheus counters and histograms.
+
+For example, a decision to deny a job because of the rule `no-deletes` in the layer `safety` increments:
+
+    sluicegate_decisions_total{decision="DENY"}
+    sluicegate_rule_decisions_total{decision="DENY", rule="safety/no-deletes"}
+
+No label has a value that an agent or a worker chooses, because each new value would create another time series.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""Puts the events of several journals into an order in which each comes after its cause."""
+"""Order the events of several journals so that each event comes after its cause.
+
+Kafka orders records only within a partition. A reader may therefore get the gate's `Closed` for a job before the
+`Result` that caused it, and would end the job's trace without its review. `CausalOrder` holds such an event back:
+
+    read Closed (cause: job.results offset 7)    nothing is released
+    read Result at job.results offset 7          Result is released, and then Closed
+"""
 
 from __future__ import annotations
 
@@ -28,15 +35,23 @@ JOURNALS: Final = {
 }
 """The processor that writes each journal."""
 INPUTS: Final = (INTENTS, STARTS, OUTPUTS, RESOLUTIONS)
-"""Topics read only for their append times. A journal's `at_ms` never goes back, so it hides the wait in a backlog."""
+"""The topics that are read only for their records' append times.
+
+A journal event's own `at_ms` cannot replace those times: it never goes back, so it can hide the wait in a backlog.
+"""
 TIMES_MAX: Final = 200_000
+"""How many append times of inputs are remembered. Beyond that, the oldest are forgotten."""
 HELD_MAX: Final = 20_000
 """How many events may wait for their causes. Beyond that they are released unordered."""
 PartitionKey = tuple[str, int]
 
 
 class JournalEntry(NamedTuple):
-    """A step's event. ``input_ms`` is when its input was appended; ``new`` is False if it was there at the start."""
+    """An event of a journal, with its record.
+
+    ``input_ms`` is when the input that caused the event was appended. ``new`` is False if the event was already in the
+    log when reading started.
+    """
 
     record: Record
     event: Event
@@ -83,19 +98,24 @@ class CausalOrder:
             yield from self._release(waits=False)
 
     def _release(self, *, waits: bool) -> Iterator[JournalEntry]:
+        """Yield the held events of each partition in order. With ``waits``, stop at an event whose cause is unread."""
         for topic_partition, held in self._held.items():
             while held:
                 record, event = held[0]
                 input_ms = getattr(event, "at_ms", record.timestamp_ms)
-                if (cause := getattr(event, "cause", None)) is not None:
-                    reached = self._next_offsets.get((cause.topic, cause.partition))
+                cause = getattr(event, "cause", None)
+                if cause is not None:
+                    reached = self._next_offsets.get((cause.topic, cause.partition))  # None for a topic we do not read
                     if waits and reached is not None and reached <= cause.offset:
                         break
-                    key = cause.topic, cause.partition, cause.offset
-                    if topic_partition not in self._last_inputs or self._last_inputs[topic_partition][0] != key:
-                        self._last_inputs[topic_partition] = key, self._input_times.pop(key, input_ms)
-                    input_ms = self._last_inputs[topic_partition][1]
+                    position = cause.topic, cause.partition, cause.offset
+                    last_input = self._last_inputs.get(topic_partition)
+                    if last_input is None or last_input[0] != position:
+                        last_input = position, self._input_times.pop(position, input_ms)
+                        self._last_inputs[topic_partition] = last_input
+                    input_ms = last_input[1]
                 held.popleft()
                 self._next_offsets[topic_partition] = record.offset + 1
                 if event is not None:
-                    yield JournalEntry(record, event, input_ms, record.offset >= self._ends.get(topic_partition, 0))
+                    is_new = record.offset >= self._ends.get(topic_partition, 0)
+                    yield JournalEntry(record, event, input_ms, is_new)

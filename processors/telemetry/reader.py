@@ -1,7 +1,15 @@
-"""Reads the log for metrics and traces, in a thread of the projector: it is a singleton and may read every topic.
+"""Read the log for metrics and traces, in a background thread of the projector.
 
-It reads committed records only, and stores the open jobs in the run folder. At startup it catches up on their
-events without counting them in metrics. A failure here never stops the copy to ClickHouse.
+Each record takes this path:
+
+    Kafka -> CausalOrder -> Jobs -> JobMetrics, and for a job that has ended, a trace and a log line
+
+The thread runs in the projector because a tenant has only one, and it may read every topic. A failure in this thread
+never stops the copy to ClickHouse.
+
+Only committed records are read, so work that a crash undid is not counted. At a start, the reader restores the open
+jobs from the run folder and catches up on their events. It does not count those events, so that a restart counts
+nothing twice.
 """
 
 from __future__ import annotations
@@ -36,7 +44,7 @@ log = logging.getLogger("sluicegate.jobs")
 
 USER: Final = "projector"
 LOOK_BACK: Final = {DECISIONS: 100_000, RESULTS: 150_000}
-"""Without stored jobs: how many offsets of the past are read at the start, in all partitions together."""
+"""How many past offsets a start reads if no jobs are stored, summed over all partitions of the topic."""
 SAVE_SEC: Final = 5.0
 POLL_SEC: Final = 0.2
 RETRY_SEC: Final = 5.0
@@ -54,7 +62,8 @@ class Telemetry:
         trace: Callable[[TracedJob], str] | None = None,
     ) -> None:
         self._order, self._trace = order, trace
-        self._jobs, self._metrics = jobs, JobMetrics(registry)
+        self._jobs = jobs
+        self._metrics = JobMetrics(registry)
         self.read_to_ms = time.time() * 1000
         """Up to what time the log was read."""
         registry.register(self)
@@ -78,7 +87,8 @@ class Telemetry:
         """Yield the gauges; safe from any thread."""
         ages_ms: dict[str, float] = {}
         for job in list(self._jobs.open.values()):
-            if (stage := job.current_stage) is not None and stage.name == QUEUED:
+            stage = job.current_stage
+            if stage is not None and stage.name == QUEUED:
                 ages_ms[job.pool] = max(ages_ms.get(job.pool, 0), self.read_to_ms - stage.began_ms)
         help_text = "For how long a granted job has waited for a worker."
         oldest = GaugeMetricFamily("sluicegate_oldest_grant_age_seconds", help_text, labels=["pool"])
@@ -92,15 +102,17 @@ class Telemetry:
 
 
 def is_tracing_enabled(environment: Mapping[str, str]) -> bool:
-    """Check whether the standard variables of OpenTelemetry ask for traces in a protocol that is sent here."""
+    """Check whether OpenTelemetry's standard variables ask for traces over OTLP/HTTP, the only protocol we send."""
 
     def otlp(name: str) -> str | None:
         return environment.get(f"OTEL_EXPORTER_OTLP_TRACES_{name}") or environment.get(f"OTEL_EXPORTER_OTLP_{name}")
 
     disabled = environment.get("OTEL_SDK_DISABLED", "").lower() == "true"
-    if disabled or not otlp("ENDPOINT") or "otlp" not in (environment.get("OTEL_TRACES_EXPORTER") or "otlp"):
+    exporters = environment.get("OTEL_TRACES_EXPORTER") or "otlp"
+    if disabled or not otlp("ENDPOINT") or "otlp" not in exporters:
         return False
-    if (protocol := otlp("PROTOCOL")) and protocol != "http/protobuf":
+    protocol = otlp("PROTOCOL")
+    if protocol and protocol != "http/protobuf":
         log.error("no traces are sent with `%s`; set OTEL_EXPORTER_OTLP_TRACES_PROTOCOL to `http/protobuf`", protocol)
         return False
     return True
@@ -117,9 +129,12 @@ def run_telemetry(settings: Settings) -> Iterator[None]:
         yield
         return
     with closing(Tail(settings, USER, (*JOURNALS, DEAD_LETTERS, *INPUTS), start="end", once=True)) as tail:
-        end_offsets, source = tail.positions(), f"{tail.cluster_id(DECISIONS)} {settings.tenant}"
+        end_offsets = tail.positions()
+        source = f"{tail.cluster_id(DECISIONS)} {settings.tenant}"
         spans = {place: tail.fetch_offset_range(*place) for place in end_offsets if place[0] in (DECISIONS, RESULTS)}
-    jobs, stop, trace = Jobs(), threading.Event(), None
+    jobs = Jobs()
+    stop = threading.Event()
+    trace = None
     with ExitStack() as stack:
         store = stack.enter_context(
             closing(JobsStore(settings.run_dir / "state" / "telemetry" / settings.tenant, jobs))
@@ -139,8 +154,9 @@ def run_telemetry(settings: Settings) -> Iterator[None]:
             store.save({place: order.get_next_offset(place) for place in spans})
 
         reader = Telemetry(order, jobs, get_metrics(USER), trace)
+        resources = stack.pop_all()  # from here on, the thread closes them
         thread = threading.Thread(
-            target=_read_until_stopped, args=(tail, reader, save, stop, stack.pop_all()), name="telemetry", daemon=True
+            target=_read_until_stopped, args=(tail, reader, save, stop, resources), name="telemetry", daemon=True
         )
     thread.start()
     try:
@@ -161,7 +177,8 @@ def _read_until_stopped(
                 save()
                 save_at = time.monotonic() + SAVE_SEC
             try:
-                reader.feed(records := tail.poll(POLL_SEC))
+                records = tail.poll(POLL_SEC)
+                reader.feed(records)
                 if tail.is_at_end():
                     reader.read_to_ms = time.time() * 1000
                     stop.wait(POLL_SEC)  # larger batches are cheaper

@@ -1,4 +1,9 @@
-"""Keeps the open jobs of metrics and traces between runs, so that a restart drops none, however old it is."""
+"""Keep the open jobs of metrics and traces in SQLite, so that they survive a restart.
+
+A job can wait days for a reviewer. Without this store, a restarted reader knows only the jobs in the most recent
+records, and an older job ends without a trace. The jobs and the offsets after their events are written in one
+transaction, so the reader continues exactly where the stored jobs end.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +35,10 @@ class JobsStore:
         self._has_missed_changes = False
 
     def restore(self, source: str, spans: Mapping[tuple[str, int], tuple[int, int]]) -> Offsets:
-        """Fill the jobs. Arguments as `SqliteStore.resume`; returns the offsets to resume at, if any."""
+        """Load the stored jobs, and return the offsets to resume at. The result is empty if nothing usable is stored.
+
+        The arguments are those of `SqliteStore.resume`.
+        """
         layout = (LOGIC_VERSION, *(cls.__struct_fields__ for cls in (TracedJob, Stage, JobView)))
         self._source = source
         try:
@@ -60,7 +68,7 @@ class JobsStore:
                 self._has_missed_changes = True
                 self._store.clear(self._source)
             with self._store.transaction(offsets) as db:
-                if self._has_missed_changes:
+                if self._has_missed_changes:  # the rows are incomplete or out of date, so write all of them again
                     db.execute("DELETE FROM jobs")
                     changed = set(self._jobs.open)
                 rows = [(*key, encode_row(job)) for key in changed if (job := self._jobs.open.get(key))]

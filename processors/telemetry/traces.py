@@ -1,4 +1,9 @@
-"""Exports each finished job as an OpenTelemetry trace. This module is imported only if tracing is enabled."""
+"""Export each finished job as an OpenTelemetry trace. This module is imported only if tracing is enabled.
+
+The trace has a span `job`, with one child span for each stage that `jobs.py` has recorded. If the agent sent a
+`traceparent` with its intent, the job appears below the agent's own span. The spans are created after the job has
+ended, with the times from the log.
+"""
 
 from __future__ import annotations
 
