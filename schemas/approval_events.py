@@ -1,4 +1,14 @@
-"""Events of the desk: approval requests, verdicts, resolutions."""
+"""The events of an approval request, from its opening to its resolution.
+
+A request that is approved has these events:
+
+    ApprovalRequest    a processor, such as the gate, asks for a decision
+    RequestOpened      the desk has put the request into a queue
+    Verdict            a reviewer approves it
+    VerdictAccepted    the desk has checked the verdict
+    Resolved           the desk's journal records how the request ended
+    Resolution         the desk tells the processor that asked
+"""
 
 from typing import Annotated
 

@@ -1,4 +1,11 @@
-"""Avro schemas, made from the event classes: their fields, defaults, and the texts that describe them."""
+"""Derive the Avro schema of an event from its Python class.
+
+    >>> schema_json("CheckpointSigned")["fields"][0]
+    {'name': 'size', 'type': 'long', 'doc': 'number of leaves'}
+
+That field is declared as `size: Annotated[int, "number of leaves"]`. The text in `Annotated` and the first line of a
+class's docstring become part of the published schema, so they are not merely comments.
+"""
 
 from __future__ import annotations
 
@@ -18,6 +25,7 @@ _ENUMS: Final = {
     for name, kind in vars(records).items()
     if get_origin(kind) is Annotated and get_origin(get_args(kind)[0]) is Literal
 }
+"""The name and description of each enum in `records.py`, by its `Literal` type. Avro needs a name for an enum."""
 
 
 @cache
@@ -39,7 +47,10 @@ def _to_avro_type(kind: Any, seen: set[str]) -> Any:
         return {"type": "array", "items": _to_avro_type(parts[0], seen)}
     if origin is dict:
         return {"type": "map", "values": _to_avro_type(parts[1], seen)}
-    name, doc = _ENUMS[kind] if origin is Literal else (kind.__name__, _get_doc(kind))
+    if origin is Literal:
+        name, doc = _ENUMS[kind]
+    else:
+        name, doc = kind.__name__, _get_doc(kind)
     if name in seen:
         return f"{NAMESPACE}.{name}"
     seen.add(name)

@@ -1,7 +1,11 @@
-"""Every schema that this build can read: those of all releases, and those of today's event classes.
+"""List every schema that this build can read: those of all releases, and those of the current event classes.
 
-A released schema is the file `released/LOGIC_VERSION/Name.ID.avsc`. It is stored under the first version that had it,
-and never changes. The file's name says enough to list it, so a file is read only when a record needs it.
+The log keeps records that earlier releases wrote, so their schemas must stay available. Each released schema is a file
+that never changes, in the folder of the first logic version that had it:
+
+    released/1/Intent.1059827283.avsc    logic version 1, class `Intent`, schema id 1059827283
+
+The path has everything that is needed to list a schema, so the file is read only when the schema is used.
 """
 
 from __future__ import annotations
@@ -22,7 +26,7 @@ RELEASED_FOLDER: Final = Path(__file__).parent / "released"
 
 
 class SchemaVersion(NamedTuple):
-    """One schema of an event class. ``logic_version`` is the first in which steps read and write it."""
+    """One schema of an event class. ``logic_version`` is the first version whose steps read and write it."""
 
     name: str
     id: int
@@ -63,7 +67,11 @@ def list_all_versions() -> list[SchemaVersion]:
 
 @cache
 def load_schema(version: SchemaVersion) -> dict[str, Any]:
-    """Return a schema as JSON. A released one keeps its texts, because a registry gives other texts another id."""
+    """Return a schema as JSON.
+
+    A released schema comes from its file, with the descriptions that it had then. A schema registry would give a new id
+    to the same schema with different descriptions.
+    """
     if version not in list_released():
         return schema_json(version.name)
     return cast(dict[str, Any], json.loads(version.path.read_bytes()))

@@ -1,7 +1,11 @@
-"""Events to bytes and back, in the Confluent wire format: a zero byte, the schema id, then Avro.
+"""Convert events to bytes and back, in the Confluent wire format: a zero byte, a four-byte schema id, and Avro.
 
-An event is written with the oldest schema that holds it. So a new field changes no record until it is used: older
-processes go on reading what newer ones write, and a replay gives the same bytes.
+    >>> read_schema_id(bytes([0, 0, 0, 0, 42]) + b"the Avro body")
+    42
+
+An event is written with the oldest schema that can hold it. Suppose that a release adds the field `ticket` to an event.
+As long as `ticket` has its default value, the event is still written with the old schema. Older processes can therefore
+keep reading what newer processes write, and a replay produces the same bytes.
 """
 
 from __future__ import annotations
@@ -93,9 +97,11 @@ class Codec:
         fields = msgspec.to_builtins(event, builtin_types=(bytes,))
         newest = _write(*writers[-1], fields)
         for prefix, schema in writers[:-1]:
-            with suppress(ValueError):  # a value that its enum did not have yet
+            with suppress(ValueError):  # the event has an enum value that this older schema lacks
                 older = _write(prefix, schema, fields)
-                if _write(*writers[-1], msgspec.to_builtins(self.decode(older), builtin_types=(bytes,))) == newest:
+                # The older schema is good enough if a round trip through it loses nothing.
+                round_trip = msgspec.to_builtins(self.decode(older), builtin_types=(bytes,))
+                if _write(*writers[-1], round_trip) == newest:
                     return older
         return newest
 
@@ -109,14 +115,17 @@ class Codec:
         return self._get_reader(value)[2]
 
     def count_fields(self, value: bytes) -> int:
-        """Return how many fields the schema of wire bytes has; later ones only add some. Raises as `get_version`."""
+        """Return how many fields the schema of wire bytes has. Raises Undecodable if the schema is not one of ours.
+
+        Later schemas only append fields, so these are the first fields of the event's class.
+        """
         return len(self._get_reader(value)[1]["fields"])
 
     def decode(self, value: bytes, logic_version: int = LOGIC_VERSION) -> Event:
-        """Return the event in wire bytes; fields that its schema lacks have their defaults.
+        """Return the event in wire bytes. Fields that its schema lacks get their defaults.
 
-        Raises Undecodable, saying why, for anything else, and for a schema that came after ``logic_version``: an older
-        build cannot read that, and all builds must give one answer.
+        Raises Undecodable if the bytes are not an event, or if their schema is newer than ``logic_version``. An older
+        build could not read such a record, and all builds must give the same answer.
         """
         cls, schema, version = self._get_reader(value)
         if version.logic_version > logic_version:
@@ -134,16 +143,15 @@ class Codec:
             return None
 
     def decode_known_fields(self, value: bytes, headers: Iterable[tuple[str, bytes]]) -> Event | None:
-        """As `decode_or_none`; of a later version's schema, the fields that this one knows.
+        """Like `decode_or_none`, but also read an event of a later version, without the fields that this build lacks.
 
-        Later versions only add fields at an event's end, and the header `ce_type` names its class. Use this only for
-        what steps write, and never to permit something.
+        This works because later versions only append fields, and the header `ce_type` names the event's class. Use it
+        only for events that steps have written, and never to decide whether something is allowed.
         """
         with suppress(Undecodable):
             return self.decode(value)
-        name = (
-            dict(headers).get("ce_type", b"").decode(errors="replace").removeprefix("sluicegate.").removesuffix(".v1")
-        )
+        event_type = dict(headers).get("ce_type", b"").decode(errors="replace")
+        name = event_type.removeprefix("sluicegate.").removesuffix(".v1")
         if name in EVENT_TYPES:
             get_decoder(EVENT_TYPES[name])
             with suppress(Undecodable):

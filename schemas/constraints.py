@@ -1,4 +1,10 @@
-"""Find the policy constraints that an agent must enforce when it runs a job itself."""
+"""Find the constraints that nobody would enforce when an agent runs a job itself, without a worker.
+
+An adapter uses this to avoid running a job without its limits. Here, the adapter can enforce only `read_only`:
+
+    >>> find_unenforced({"max_runtime_sec": 60, "read_only": True, "network_allowlist": []}, enforces=["read_only"])
+    ['network_allowlist']
+"""
 
 from __future__ import annotations
 
@@ -6,12 +12,14 @@ from collections.abc import Collection
 from typing import Any, Final
 
 ENFORCED_BY_API: Final = ("max_runtime_sec", "max_output_bytes")
+"""The constraints that the agent API takes care of, so an adapter does not have to."""
 
 
 def find_unenforced(constraints: dict[str, Any] | None, enforces: Collection[str]) -> list[str]:
     """Return the sorted names of the constraints that nobody would enforce."""
-    return sorted(
-        name
-        for name, value in (constraints or {}).items()
-        if name not in (*ENFORCED_BY_API, *enforces) and not (name in ("read_only", "dry_run") and value is False)
-    )
+    unenforced = []
+    for name, value in (constraints or {}).items():
+        is_switched_off = name in ("read_only", "dry_run") and value is False
+        if name not in (*ENFORCED_BY_API, *enforces) and not is_switched_off:
+            unenforced.append(name)
+    return sorted(unenforced)

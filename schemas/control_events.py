@@ -1,4 +1,4 @@
-"""Events of control, of timers, of keys, and of inputs that could not be processed."""
+"""The events that operate the system: commands, policy snapshots, timers, enrolments, keys and dead letters."""
 
 from typing import Annotated
 

@@ -1,4 +1,8 @@
-"""More events of the desk: how requests are handled, who is on duty, alarms, questions, notifications."""
+"""The desk's events other than requests and verdicts, which are in `approval_events.py`.
+
+They cover claims and other handling of requests, duty and logins, alarms, second reviews, questions to agents,
+comparisons with the jobs of other agents, and notifications.
+"""
 
 from typing import Annotated
 

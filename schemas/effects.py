@@ -1,4 +1,7 @@
-"""What the gate has read in a call's arguments. An approval request has these, encrypted like the payload."""
+"""The effects that the gate has found in a call's arguments, such as the deletion of a file.
+
+An approval request carries a list of effects for the reviewer. The list quotes the payload, so it is encrypted too.
+"""
 
 from __future__ import annotations
 
@@ -10,9 +13,10 @@ from sluicegate.schemas.records import ScopeKind
 class Effect(msgspec.Struct, frozen=True, omit_defaults=True):
     """One thing that a call would do, or one of its targets that nobody named.
 
-    ``kind`` is a key of `sluicegate.policies.calls.effects.KINDS`. ``subject`` is what it concerns, such as a path; the
-    agent wrote it. ``argument`` is the path in the payload, and ``start`` and ``end`` mark characters of its text.
-    ``scope`` is its subject in a normal form, if a permit can name it, and ``scope_kind`` what that is.
+    ``kind`` is a key of `sluicegate.policies.calls.effects.KINDS`. ``subject`` is what the effect concerns, such as a
+    file's path, and is text from the agent. ``argument`` is the payload path of the text in which the effect was found,
+    and ``start`` and ``end`` mark the characters in that text. If a permit can name the subject, ``scope`` is the
+    subject's normal form and ``scope_kind`` is its type.
     """
 
     kind: str

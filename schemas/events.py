@@ -1,4 +1,4 @@
-"""All event classes by name, and the enums and records that events are made of."""
+"""Re-export all event classes, and the enums and records that they are made of. `EVENT_TYPES` lists them by name."""
 
 from typing import Final
 
@@ -19,4 +19,4 @@ EVENT_TYPES: Final[dict[str, type[Event]]] = {
     for name, kind in list(globals().items())
     if isinstance(kind, type) and issubclass(kind, Event) and not kind.__subclasses__()
 }
-"""Each event class. A class that others inherit, like `Journal`, is not an event itself."""
+"""Each event class by its name. Base classes such as `Journal` are left out, because they are never written."""

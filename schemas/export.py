@@ -1,7 +1,12 @@
-"""Write the Avro schemas as files, for schema registries and other languages, or record them for a release.
+"""Write the Avro schemas to files.
 
-python -m sluicegate.schemas.export DIR
-python -m sluicegate.schemas.export --release
+To export them for a schema registry or for clients in other languages:
+
+    python -m sluicegate.schemas.export DIR
+
+To record the new schemas of a release in `schemas/released`:
+
+    python -m sluicegate.schemas.export --release
 """
 
 from __future__ import annotations

@@ -1,4 +1,10 @@
-"""Deterministic ids: the same cause gives the same id, so a replay writes the same bytes."""
+"""Derive ids from their causes, and define the fixed names that several packages share.
+
+Steps use no random ids. The same cause always gives the same id, so a replay writes the same bytes:
+
+    >>> derive_id("grant", "refund-17", 1) == derive_id("grant", "refund-17", 1)
+    True
+"""
 
 from __future__ import annotations
 
@@ -48,7 +54,11 @@ def token_sha256(token: str) -> str:
 
 
 def is_in_conversation(correlation_id: str | None, conversation: str | None) -> bool:
-    """Return whether a job belongs to a conversation. A subagent's id is that of its conversation, `/` and more."""
-    return (
-        correlation_id is not None and conversation is not None and f"{correlation_id}/".startswith(f"{conversation}/")
-    )
+    """Return whether a job's correlation id belongs to a conversation or to one of its subagents.
+
+    >>> is_in_conversation("chat-7/subagent-2", "chat-7"), is_in_conversation("chat-70", "chat-7")
+    (True, False)
+    """
+    if correlation_id is None or conversation is None:
+        return False
+    return f"{correlation_id}/".startswith(f"{conversation}/")

@@ -1,4 +1,14 @@
-"""Events of a job: intent, decision, grant, attempt, output, result."""
+"""The events of a job, from its intent to its result.
+
+A job that is allowed and succeeds has these main events:
+
+    Intent               the agent wants to run the job
+    Decision, Granted    the gate has judged the intent, and records the grant in its journal
+    Grant                the grant goes to a pool of workers
+    Started, Output      a worker runs the job and returns its output
+    Result               output review releases the output to the agent
+    Closed               the gate records how the job ended
+"""
 
 from typing import Annotated
 

@@ -1,14 +1,20 @@
-"""Key ids: which key decrypts an envelope, and with which other keys it can be erased.
+"""Build and parse key ids. A key id names the key of an envelope, and shows which keys can be erased together. Pure.
 
-``<tenant>/<agent>/<yyyy-mm>/<job>`` decrypts everything that belongs to a job: payload, context, output, result. The
-job part is 10 hex digits of the SHA-256 of the job id, so that a key id does not reveal it. A quarantined output has
-its own key, ``<tenant>/<agent>/<yyyy-mm>/quarantine/<job>/<request>`` (32 hex digits of the SHA-256 of the request id):
-whoever may read the job cannot read it, and it is erased with the job. All keys of one tenant, agent and month (UTC)
-form an erasure unit.
+    >>> job_key("acme", "support-bot", at_ms=1_767_225_600_000, job_id="refund-17").text
+    'acme/support-bot/2026-01/...'
 
-The steps of a workflow run hold copies of its trigger. So the key id of a step ends in
-``/run/<agent>/<yyyy-mm>/<job>``, which names the key of the trigger, and the step's key is made of both keys. Erasing
-the trigger therefore makes every step unreadable at the same moment, and nobody has to find the steps first. Pure.
+There are three forms:
+
+- ``<tenant>/<agent>/<yyyy-mm>/<job>`` is the key of a job's payload, context, output and result. ``<job>`` is 10 hex
+  digits of the SHA-256 of the job id, so the key id does not show the job id.
+- ``<tenant>/<agent>/<yyyy-mm>/quarantine/<job>/<request>`` is the key of a quarantined output. ``<request>`` is 32 hex
+  digits of the SHA-256 of the request id. Somebody who may read the job cannot read this output, but the output is
+  erased with the job.
+- The key id of a workflow's step also ends in ``/run/<agent>/<yyyy-mm>/<job>``, which names the key of the run's
+  trigger. Steps hold copies of the trigger's data, so a step's key is derived from both keys. Erasing the trigger then
+  makes every step unreadable at once, and nobody has to find the steps first.
+
+All keys of one tenant, agent and month (UTC) form an *erasure unit*.
 """
 
 from __future__ import annotations
@@ -29,7 +35,7 @@ KEY_ID_CHARS_MAX: Final = 1_000
 JOB: Final = "job"
 QUARANTINE: Final = "quarantine"
 CLASSES: Final = (JOB, QUARANTINE)
-"""Each unit has a separate key tree for each class, so that keys of one reveal nothing about the other."""
+"""An erasure unit has a separate key tree for each class, so the keys of one class reveal nothing about the other."""
 MONTHS: Final = re.compile(r"[0-9]{4}-(?:0[1-9]|1[0-2])")
 _REQUEST_DIGITS: Final = 32
 _KEY_ID_PATTERN: Final = re.compile(
@@ -115,7 +121,8 @@ def parse_key_id(text: str) -> KeyId:
     """Parse a key id. Raises SealingError for any other text; each key has exactly one spelling."""
     match = _KEY_ID_PATTERN.fullmatch(text) if len(text) <= KEY_ID_CHARS_MAX else None
     if match is not None:
-        job, request = match["job"] or match["held"], match["request"] or ""
+        job = match["job"] or match["held"]
+        request = match["request"] or ""
         tenant, agent_id = _unescape(match["tenant"]), _unescape(match["agent"])
         trigger = None
         if match["run"] and agent_id.startswith(WORKFLOW):  # an agent must not make its keys depend on another's

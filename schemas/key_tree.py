@@ -1,11 +1,20 @@
-"""A puncturable tree of keys: one seed gives a key for each job, and the key of a single job can be erased.
+"""A tree of keys in which one seed gives a key for every job, but the key of a single job can still be erased. Pure.
 
-The tree is the pseudorandom function of Goldreich, Goldwasser and Micali (How to construct random functions, 1986)
-with 16 branches and 10 levels: a node's seed gives its children's, the leaf at ten hex digits is the key. Puncturing is
-as in Green and Miers (Forward secure asynchronous messaging from puncturable encryption, 2015): the seed above a leaf
-is replaced by those of the siblings along the path, 15 a level. They still give every other key, but not this one.
-Nodes are a mapping of prefix (0 to 10 hex digits) to seed (32 bytes); no prefix is the beginning of another one.
-Pure: the key store makes and keeps the seeds.
+The key store does not have to keep a key for each job. It keeps *nodes*, a mapping from a prefix of 0 to 10 hex digits
+to a seed of 32 bytes, and at first only the root. A node's seed gives the seeds of its 16 children, and the leaf at ten
+digits is a job's key. To erase a key, `puncture` replaces the seed above that leaf with the seeds of the siblings along
+the path, 15 for each level. They still give every other key, but not this one:
+
+    >>> nodes = {ROOT: bytes(SEED_BYTES)}
+    >>> other_key = leaf(nodes, "0123456780")
+    >>> remaining = puncture(nodes, "0123456789").added_nodes
+    >>> len(remaining), leaf(remaining, "0123456789"), leaf(remaining, "0123456780") == other_key
+    (150, None, True)
+
+No stored prefix is the beginning of another. The key store creates and keeps the seeds.
+
+The tree is the pseudorandom function of Goldreich, Goldwasser and Micali (How to construct random functions, 1986).
+Puncturing follows Green and Miers (Forward secure asynchronous messaging from puncturable encryption, 2015).
 """
 
 from __future__ import annotations

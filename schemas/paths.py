@@ -1,7 +1,17 @@
-"""Paths into a payload: keys joined by dots, `[n]` for a list entry, `#` at the end for the number of entries.
+"""Read and write values in a JSON payload by their paths, as policies and reviewers' edits name them.
 
-Examples: `order.lines[0].price`, `recipients.#`. A leading `$.` is allowed. There are no filters, so a path finds one
-value or nothing. Only a fact that is made from many values may have `[*]`, for every entry of a list.
+A path has keys joined by dots, `[n]` for an entry of a list, and an optional `#` at the end for the length of a list.
+It may start with `$.`.
+
+    >>> payload = {"order": {"lines": [{"price": 30}, {"price": 15}]}}
+    >>> read_path(payload, compile_path("order.lines[0].price")), read_path(payload, compile_path("order.lines.#"))
+    (30, 2)
+
+There are no filters, so a path finds one value or nothing. The exception is `[*]`, which means every entry of a list.
+Only a fact that is computed from many values, such as a sum, may use it:
+
+    >>> read_all(payload, compile_path("order.lines[*].price"))
+    [30, 15]
 """
 
 from __future__ import annotations
@@ -22,6 +32,7 @@ MISSING: Final = object()
 _STEP: Final = re.compile(
     r"(?:^|\.)(?P<key>[^.\[\]#$\s][^.\[\]#\s]*)|\[(?P<index>0|[1-9][0-9]{0,5}|\*)\]|(?:^|\.)(?P<count>#)$"
 )
+"""Matches one step of a path: a key such as `.price`, an index such as `[0]` or `[*]`, or a final `.#`."""
 
 
 def check_path(path: str, *, many: bool = False) -> tuple[str, str] | None:
@@ -126,6 +137,11 @@ def _parse_steps(path: str) -> tuple[str | int, ...] | None:
         if match is None:
             return None
         index = match["index"]
-        steps.append((match["key"] or COUNT) if index is None else ALL_ENTRIES if index == "*" else int(index))
+        if index is None:
+            steps.append(match["key"] or COUNT)
+        elif index == "*":
+            steps.append(ALL_ENTRIES)
+        else:
+            steps.append(int(index))
         position = match.end()
     return tuple(steps) or None

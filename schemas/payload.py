@@ -1,7 +1,16 @@
-"""Payloads: strict JSON, the envelope around it, and the job hash that an approval is bound to.
+"""Parse payloads as strict JSON, and compute the job hash that binds an approval to one exact job.
 
-The hash covers the exact submitted bytes, never JSON that was parsed and written again. So no byte can change between
-submission and worker without being noticed.
+The gate, the reviewer and the worker must all read a payload in the same way. `parse_strict` therefore refuses JSON
+that parsers interpret differently. Otherwise, the gate might judge one amount and the worker pay the other:
+
+    >>> parse_strict(b'{"amount": 5, "amount": 5000}')
+    Traceback (most recent call last):
+    sluicegate.schemas.errors.BadPayload: key 2 of an object with 2 keys occurs twice; remove one
+
+The job hash covers the exact bytes that were submitted, never JSON that was parsed and written again. No byte can
+change between the submission and the worker without being noticed.
+
+This module also has the unencrypted form of an envelope. `sealing.py` has the encrypted form.
 """
 
 from __future__ import annotations
@@ -27,7 +36,7 @@ ANSWER_BYTES_MAX: Final = 16_384
 NONE: Final = "none"
 """The algorithm of envelopes whose content is not encrypted."""
 SUMMARY: Final = re.compile(r"\[([a-z]+/[\w.+-]+), \d+ bytes, sha256 [0-9a-f]{64}\]")
-"""How a string begins that the log has in place of a large or binary one."""
+"""Matches the start of the summary that the log stores in place of a large or binary string."""
 
 
 _LENGTHS: Final = tuple(size.to_bytes(4, "big") for size in range(2_048))
@@ -65,7 +74,8 @@ def matches_output_hash(output_hash: str, content: bytes, salt: bytes) -> bool:
 def edit_payload(content: bytes, salt: bytes, values: dict[str, Any], request_id: str) -> tuple[bytes, bytes] | str:
     """Return a payload and its salt after the edits that were approved in a request, or why they do not fit."""
     payload = json.loads(content)
-    if (fault := write_edits(payload, values)) is not None:
+    fault = write_edits(payload, values)
+    if fault is not None:
         return f"the approved edit does not fit: {fault}"
     edited = json.dumps(payload, ensure_ascii=False, separators=(",", ":")).encode()
     return edited, hashlib.sha256(salt + request_id.encode()).digest()[:SALT_BYTES]
@@ -124,9 +134,11 @@ _DECODER: Final = json.JSONDecoder(
 _LENIENT_DECODER: Final = json.JSONDecoder(object_pairs_hook=_reject_duplicates, parse_int=_parse_int)
 # Possessive, so that even an unterminated string is scanned only once.
 _BRACKET: Final = re.compile(rb'"[^"\\]*+(?>\\.[^"\\]*+)*+"?|[\[{]|[\]}]', re.DOTALL)
+"""Matches a JSON string or one bracket. Strings are matched so that brackets inside them are not counted."""
 _ESCAPE: Final = re.compile(
     rb"\\(?:u[dD][89abAB][0-9a-fA-F]{2}\\u[dD][c-fC-F][0-9a-fA-F]{2}|(u[dD][89a-fA-F][0-9a-fA-F]{2})|.)", re.DOTALL
 )
+"""Matches one escape, or a whole surrogate pair. Group 1 is set only for a surrogate without its other half."""
 
 
 def _is_deep(content: bytes) -> bool:
@@ -148,10 +160,11 @@ def _is_deep(content: bytes) -> bool:
 def parse_strict(content: bytes, *, takes_any_value: bool = False) -> Any:
     """Parse strict JSON. The same bytes give the same value, or the same error, on every machine and Python version.
 
-    Raises BadPayload for duplicate keys, NaN, infinity, very long whole numbers, invalid UTF-8, half a surrogate pair
-    (RFC 8259, section 8.2: readers treat it differently, and it cannot be signed or shown) and deep nesting. The
-    message shows nothing of the payload but the beginning of a key. ``takes_any_value`` lets NaN, infinity and half a
-    surrogate pair through, as Python and JavaScript write them.
+    Raises BadPayload for duplicate keys, NaN, infinity, very long whole numbers, invalid UTF-8, deep nesting and half a
+    surrogate pair. Parsers treat such a half differently (RFC 8259, section 8.2), and it cannot be signed or shown. The
+    error's message quotes no keys, strings or numbers of the payload.
+
+    ``takes_any_value`` accepts NaN, infinity and half a surrogate pair, as Python and JavaScript write them.
     """
     try:
         text = content.decode("utf-8")

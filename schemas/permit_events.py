@@ -1,4 +1,8 @@
-"""Events of permits: what an approval lets run later without a question, each use of that, and its end."""
+"""The events of permits: how a permit is offered, given, used and ended.
+
+A *permit* lets later jobs of a certain kind run without asking a reviewer again, for a limited time and number of uses.
+See docs/permits.md.
+"""
 
 from typing import Annotated
 

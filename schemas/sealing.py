@@ -1,10 +1,19 @@
-"""Encryption with AES-256-GCM, with one key for each job and each quarantined output.
+"""Encrypt content into an *envelope* (`Sealed`) with AES-256-GCM, and decrypt it again. Pure.
 
-Each leaf of the key tree (32 bytes) gives two keys: one encrypts, one makes nonces. The nonce is the beginning of an
-HMAC-SHA256 over the event id and the SHA-256 of salt and content, a synthetic initialization vector (Rogaway and
-Shrimpton, 2006). So a replay encrypts to the same bytes, and different content never uses the same nonce with one key.
-Algorithm and key id are authenticated, too. The salt is encrypted before the content. Pure: the same arguments give the
-same envelope.
+Records in the log cannot be changed, so content is erased by erasing its key. Each job and each quarantined output has
+its own key, which is a leaf of the tree in `key_tree.py`:
+
+    >>> key, salt = bytes(SEED_BYTES), bytes(SALT_BYTES)
+    >>> envelope = seal_with(key, b'{"amount": 45}', salt, key_id="acme/support-bot/2026-01/0123456789")
+    >>> open_with(key, envelope) == (b'{"amount": 45}', salt)
+    True
+
+The nonce is not random, because a replay must encrypt to the same bytes. It is the beginning of an HMAC-SHA256, keyed
+with the leaf, over the event id and the SHA-256 of salt and content. Different content therefore never shares a nonce
+under one key. This is a synthetic initialization vector (Rogaway and Shrimpton, 2006).
+
+The AES key is derived from the leaf with another label. The salt is encrypted in front of the content, and the
+envelope's algorithm and key id are authenticated too.
 """
 
 from __future__ import annotations
@@ -47,7 +56,7 @@ class Keyring(Protocol):
 
 
 class LeafKeyring:
-    """A keyring over `leaf`, which subclasses provide. It also reads unencrypted envelopes."""
+    """A base class for keyrings. A subclass only has to provide `leaf`. It also opens unencrypted envelopes."""
 
     def leaf(self, key_id: str) -> bytes:
         """As `Keyring.leaf`."""

@@ -1,4 +1,14 @@
-"""JSON values as bytes: the payloads of agents and the results of handlers."""
+"""Encode an agent's payload or a handler's result as JSON that `parse_strict` will accept.
+
+    >>> to_json_bytes({"amount": 45, "tags": ["vip"]})
+    b'{"amount":45,"tags":["vip"]}'
+
+If a value cannot be encoded, the error says where it is:
+
+    >>> to_json_bytes({"order": {"tags": {"vip"}}})
+    Traceback (most recent call last):
+    sluicegate.schemas.errors.BadPayload: not JSON at `$.order.tags` ...
+"""
 
 from __future__ import annotations
 
@@ -28,10 +38,14 @@ def _dump(value: Any) -> bytes:
 
 
 def _find_invalid_path(value: Any) -> str:
+    """Return the path of the first value that cannot be encoded, by descending into the part that fails."""
     path = "$"
     for _ in range(DEPTH_MAX):
-        parts = value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else ()
-        if (faulty := next((part for part in parts if not _is_json(part[1])), None)) is None:
+        if not isinstance(value, dict | list):
+            break
+        parts = value.items() if isinstance(value, dict) else enumerate(value)
+        faulty = next((part for part in parts if not _is_json(part[1])), None)
+        if faulty is None:
             break
         step, value = faulty
         path += f"[{step}]" if isinstance(step, int) else f".{ascii(step).strip(chr(39))[:40]}"

@@ -1,7 +1,12 @@
-"""The title of a job: a template from the policy, filled with values from the payload.
+"""The title of a job: one line for people, made from a template in the policy and values of the payload.
 
-A title is as secret as its payload. Its key is derived one-way from the key of the job: it is erased with the job, and
-it cannot decrypt the payload.
+Values from the payload are shown in quotation marks, so that a reader can tell the agent's words from the policy's:
+
+    >>> Title((TitlePart("Deploy "), TitlePart("shop", quoted=True)), stakes=("production",)).line
+    'Deploy “shop” (“production”)'
+
+A title is as secret as its payload, so it is encrypted. Its key is derived one-way from the job's key. The title is
+therefore erased with the job, and somebody who has only the title's key cannot decrypt the payload.
 """
 
 from __future__ import annotations
@@ -24,7 +29,7 @@ _TITLE_KEY_LABEL: Final = join_framed(b"sluicegate.title.v1")
 
 
 class TitlePart(msgspec.Struct, frozen=True):
-    """A part of a title. It is ``quoted`` if it comes from the payload, so that the agent wrote it."""
+    """A part of a title. It is ``quoted`` if it comes from the payload, which means that the agent wrote it."""
 
     text: str
     quoted: bool = False
@@ -68,14 +73,18 @@ def title_key(job_key: bytes) -> bytes:
 
 def seal_title(title: Title, keys: Keyring, key_id: str) -> Sealed:
     """Return the envelope of a title; not encrypted if the job has no ``key_id``. Raises as `Keyring.leaf`."""
-    content, salt = msgspec.json.encode(title), bytes(SALT_BYTES)  # a salt only protects hashes, and titles have none
-    return seal_with(title_key(keys.leaf(key_id)), content, salt, key_id) if key_id else wrap_unencrypted(content, salt)
+    content = msgspec.json.encode(title)
+    salt = bytes(SALT_BYTES)  # a salt only protects hashes, and titles are not hashed
+    if not key_id:
+        return wrap_unencrypted(content, salt)
+    return seal_with(title_key(keys.leaf(key_id)), content, salt, key_id)
 
 
 def open_title(sealed: Sealed, key: bytes | None) -> Title | None:
     """Return the title in an envelope; None if it needs another key, or is no title."""
     try:
-        return from_json((unwrap_unencrypted(sealed) if key is None else open_with(key, sealed))[0], Title)
+        content, _ = unwrap_unencrypted(sealed) if key is None else open_with(key, sealed)
+        return from_json(content, Title)
     except (SealingError, msgspec.DecodeError, UnicodeDecodeError):
         return None
 

@@ -1,4 +1,14 @@
-"""The definition of an MCP tool as `actions.yaml` records it, and what has changed in one. Pure."""
+"""Normalise and compare the definitions of MCP tools, to notice when a server changes a tool. Pure.
+
+`actions.yaml` can record a tool's definition as it was when the policy was written. If the server later changes the
+description or the arguments, the policy may no longer fit the tool. The gate notices that by the hash, and
+`describe_changes` shows what is different:
+
+    >>> recorded = definition_text({"name": "tidy", "description": "Lists old files"})
+    >>> current = definition_text({"name": "tidy", "description": "Deletes old files"})
+    >>> describe_changes(recorded, current)
+    {'description': {'was': 'Lists old files', 'now': 'Deletes old files'}}
+"""
 
 from __future__ import annotations
 
@@ -8,7 +18,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 KEYS: Final = ("title", "description", "annotations", "inputSchema", "outputSchema")
-"""The fields of a tool that a model reads, and that a draft is made from."""
+"""The fields of a tool that a model reads, and that `sluicegate policy draft` bases its guesses on."""
 CHANGES_MAX: Final = 20
 SHOWN_CHARS_MAX: Final = 400
 
@@ -24,7 +34,8 @@ def _normalize(value: Any, key: str = "") -> Any:
     if not isinstance(value, list):
         return value
     parts = [_normalize(part) for part in value]
-    return sorted(parts, key=str) if key in ("required", "enum") else parts  # some servers make them from sets
+    # Some servers build these two lists from sets, so their order can change although the tool is the same.
+    return sorted(parts, key=str) if key in ("required", "enum") else parts
 
 
 def definition_hash(text: str) -> str:
@@ -47,10 +58,14 @@ def _compare(old: Any, new: Any, path: str) -> Iterator[tuple[str, dict[str, str
         was, now = (side if isinstance(side, str) else json.dumps(side) for side in (old, new))
         # Start just before the first difference, so that a long common prefix does not hide it.
         first = next((index for index, pair in enumerate(zip(was, now, strict=False)) if len(set(pair)) > 1), None)
-        start = max(0, (min(len(was), len(now)) if first is None else first) - SHOWN_CHARS_MAX // 4)
+        if first is None:  # one text is the beginning of the other
+            first = min(len(was), len(now))
+        start = max(0, first - SHOWN_CHARS_MAX // 4)
         yield path, {"was": _excerpt(was, start), "now": _excerpt(now, start)}
 
 
 def _excerpt(text: str, start: int) -> str:
     rest = len(text) - start - SHOWN_CHARS_MAX
-    return "..." * (start > 0) + text[start : start + SHOWN_CHARS_MAX] + f"... ({rest} more characters)" * (rest > 0)
+    before = "..." if start > 0 else ""
+    after = f"... ({rest} more characters)" if rest > 0 else ""
+    return before + text[start : start + SHOWN_CHARS_MAX] + after

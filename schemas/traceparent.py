@@ -1,4 +1,10 @@
-"""Read the W3C `traceparent` header from records or OpenTelemetry, and add its trace id to log lines."""
+"""Read the W3C `traceparent` header from records or from OpenTelemetry, and add its trace id to log lines.
+
+The header connects a job with the trace of the agent that submitted it:
+
+    >>> log_fields("support-bot", "refund-17", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")
+    {'agent_id': 'support-bot', 'job_id': 'refund-17', 'trace_id': '4bf92f3577b34da6a3ce929d0e0e4736'}
+"""
 
 from __future__ import annotations
 
@@ -19,8 +25,11 @@ def get_traceparent(headers: Iterable[tuple[str, bytes]]) -> str:
 
 def current_traceparent() -> str:
     """Return the `traceparent` of the caller's span if the program uses OpenTelemetry, else empty. Imports nothing."""
-    current = getattr(sys.modules.get("opentelemetry.trace"), "get_current_span", None)
-    if current is None or not (span := current().get_span_context()).is_valid:
+    get_current_span = getattr(sys.modules.get("opentelemetry.trace"), "get_current_span", None)
+    if get_current_span is None:
+        return ""
+    span = get_current_span().get_span_context()
+    if not span.is_valid:
         return ""
     return f"00-{span.trace_id:032x}-{span.span_id:016x}-{span.trace_flags:02x}"
 

@@ -1,4 +1,9 @@
-"""The versions of what steps compute. The log says which ones apply; see docs/upgrade.md."""
+"""The version numbers of what the processors' steps compute. See docs/upgrade.md.
+
+`verify` replays old records, so it must know how the steps behaved when they wrote them. Each journal event therefore
+records a logic version and a detector version. The constants here are the newest versions that this build has, and the
+log says which versions apply.
+"""
 
 from typing import Final
 
@@ -13,10 +18,11 @@ behaviour under `if ctx.logic_version >= N`. Wording does not count.
 DETECTOR_VERSION: Final = 2
 """The version of the code and tables that read payloads and outputs: command parsers and output review.
 
-Raise it once per release that changes them. A build has only this one, and takes earlier findings as recorded.
+Raise it once per release that changes them. A build contains only its own detectors, so a replay accepts the findings
+of other detector versions as they were recorded.
 """
 MEMBER_ID_SUFFIX: Final = f".v{LOGIC_VERSION}.{DETECTOR_VERSION}"
-"""How the `group.instance.id` of a step ends. So `sluicegate control upgrade` sees which build each one runs.
+"""The end of each step's `group.instance.id`, from which `sluicegate control upgrade` learns the step's versions.
 
-A client id would not do: Kafka keeps that of the first process when another comes back under the same instance id.
+The client id cannot be used for this: when a new process takes over an instance id, Kafka keeps the old client id.
 """

@@ -1,4 +1,4 @@
-"""Events of workflow runs: what starts and steers them, and their journal."""
+"""The events of workflow runs: the trigger that starts a run, the commands that steer it, and its journal."""
 
 from typing import Annotated
 
