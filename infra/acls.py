@@ -1,8 +1,15 @@
-"""Kafka ACLs, derived from the topic table. Each login gets only the rights it needs. Pure.
+"""Derive Kafka's access rules (ACLs) from the topic table, so that each login gets only the rights it needs. Pure.
+
+For example, a worker can read the grants of its own pool, but it cannot write a grant or read those of another pool:
+
+    >>> rights = iter_login_rights("acme", "worker.billing", pools=["billing", "mail"])
+    >>> [(right.operation, right.name) for right in rights if "grants" in right.name]
+    [('READ', 'acme.job.grants.billing')]
 
 A login may use the consumer group with its own name and groups ``<login>.*``. It may use transactional ids
-``<login>.*`` if it commits offsets together with its outputs. It may read and write topics as the table says. Only the
-admin may create, change or delete anything. Prefixes end with a dot, so `gate.` does not include `gatekeeper`.
+``<login>.*`` if it commits offsets together with its outputs. It may read and write topics as the table in
+`streams/contract/topics.py` says. Only the admin may create, change or delete anything. Prefixes end with a dot, so
+`gate.` does not include `gatekeeper`.
 """
 
 from __future__ import annotations
@@ -50,7 +57,7 @@ class Right(NamedTuple):
 def list_logins(agents: Iterable[str], pools: Iterable[str]) -> list[str]:
     """List a tenant's logins, without its prefix. Raises BadInput if one login's rights would include another's.
 
-    (The groups of agent `a` begin with `agent.a.`, and so would those of an agent `a.b`.)
+    For example, the consumer groups of agent `a` begin with `agent.a.`, and so would those of an agent `a.b`.
     """
     all_logins = [
         *SERVICES,
@@ -130,7 +137,7 @@ def _expand_topic_names(spec: TopicSpec, pools: tuple[str, ...]) -> list[str]:
 
 
 def _can_read_topic(spec: TopicSpec, name: str, login: str) -> bool:
-    """Check access to a per-pool or per-owner topic: workers read their pool's, steps their own timers, others all."""
+    """Return whether a login whose role reads this kind of topic may read the topic of this pool or timer owner."""
     suffix = name.removeprefix(f"{spec.name}.")
     if spec.one_per == "pool" and login.startswith(WORKER):
         return login == WORKER + suffix

@@ -1,7 +1,11 @@
-"""Sets up Kafka, embedded or your own: logins, topics, access rules, and a check of the topic settings.
+"""Create a tenant's logins, topics and access rules in Kafka, and check that the topics have the planned settings.
 
-Everything can be repeated; what is already correct is not touched. Rights that a login should not have are removed.
-Topics are not changed; a difference is reported instead. Only `content_retention_days` is applied.
+This works with the embedded Kafka, and with any other Kafka for which Sluicegate has the login `admin`. Every function
+can be called again, and leaves alone what is already correct. Rights that a login should not have are removed.
+
+Existing topics are not changed, except that the setting `content_retention_days` is applied. Any other difference
+("drift") is reported. For example, if somebody has set a topic's retention to one day, `check_drift` raises TopicDrift
+with the expected and the actual `retention.ms`, because Kafka would delete records that audits need.
 """
 
 from __future__ import annotations
@@ -71,7 +75,7 @@ _EXISTS: Final = KafkaError.TOPIC_ALREADY_EXISTS
 
 
 class TopicDrift(SluicegateError):
-    """The topics in Kafka differ from the topic table; nothing may use them."""
+    """The topics in Kafka differ from the topic table, so they must not be used."""
 
 
 class TopicDifference(NamedTuple):
@@ -157,7 +161,7 @@ def _create_topics(client: AdminClient, desired: Mapping[str, Topic]) -> None:
 def ensure_content_retention(settings: Settings, client: AdminClient) -> None:
     """Give raw outputs the retention of `content_retention_days`, and wait until it takes effect.
 
-    Unless that setting is given nothing is changed: a start that only forgot it must not shorten a longer retention.
+    Nothing is changed if the setting is absent: a start that merely omits it must not shorten a longer retention.
     """
     if "content_retention_days" not in settings.model_fields_set:
         return
@@ -242,7 +246,10 @@ def ensure_members(settings: Settings, members: Sequence[str], client: AdminClie
 
 
 def remove_logins(settings: Settings, logins: Sequence[str]) -> None:
-    """Delete these logins (Kafka names), if they exist. Rights go first: only that affects open connections."""
+    """Delete these logins (Kafka names), if they exist.
+
+    The rights are deleted first, because deleting a login does not affect connections that are already open.
+    """
     client = connect_admin(settings)
     _await_all(
         client.delete_acls(list(map(build_login_filter, logins)), request_timeout=REQUEST_TIMEOUT_SEC),
@@ -286,7 +293,7 @@ def _ensure_rights(desired: set[acls.Right], client: AdminClient) -> None:
 
 
 def _fetch_bindings(client: AdminClient, logins: Iterable[str]) -> list[AclBinding]:
-    """Fetch the ACLs of these logins. Those of other tenants are not read, because there can be very many."""
+    """Fetch the ACLs of these logins. Other tenants' ACLs are not read, because there can be very many."""
     futures = [client.describe_acls(build_login_filter(login), request_timeout=REQUEST_TIMEOUT_SEC) for login in logins]
     return [binding for future in futures for binding in _await_result(future, "list access rules")]
 
@@ -298,7 +305,10 @@ def build_login_filter(login: str) -> AclBindingFilter:
 
 
 def _to_right(binding: AclBinding) -> acls.Right:
-    """Convert a Kafka ACL. One that denies or names a host gets an operation name that matches none of our rights."""
+    """Convert a Kafka ACL to a `Right`.
+
+    An ACL that denies access or names a host gets an operation that no planned right has, so it counts as surplus.
+    """
     is_plain_allow = binding.permission_type is AclPermissionType.ALLOW and binding.host == "*"
     operation: Any = binding.operation.name if is_plain_allow else f"{binding.permission_type.name}@{binding.host}"
     resource: Any = binding.restype.name
@@ -356,6 +366,7 @@ def find_drift(settings: Settings, client: AdminClient | None = None) -> list[To
         differences += find_durability_drift(name, replicas, replicas_min, values)
         for setting, expected in config.items():
             value = values.get(setting)
+            # `find_durability_drift` has checked the minimum of in-sync replicas, for which a higher value is fine.
             if value != expected and setting != MIN_ISR_SETTING:
                 if setting == RETENTION and value is not None and is_archived(settings, client, name, value):
                     continue
@@ -379,25 +390,26 @@ def find_durability_drift(
 def check_drift(settings: Settings, client: AdminClient | None = None) -> None:
     """Raise TopicDrift if any topic differs from the table: audits rely on retention and timestamp type."""
     if differences := find_drift(settings, client):
-        lines = "; ".join(map(str, differences[:6])) + (
-            f"; and {len(differences) - 6} more" if len(differences) > 6 else ""
-        )
+        lines = "; ".join(map(str, differences[:6]))
+        if len(differences) > 6:
+            lines += f"; and {len(differences) - 6} more"
         retention_hint = (
             "; a shorter retention is accepted for records that `sluicegate archive` has saved in `archive_dir`"
         )
         outputs = to_kafka_name(settings.tenant, OUTPUTS)
-        if [difference[:2] for difference in differences] == [(outputs, RETENTION)]:
+        if [(difference.topic, difference.setting) for difference in differences] == [(outputs, RETENTION)]:
             raise TopicDrift(
                 f"{lines}; if `content_retention_days` was set before, set it again, or to 0 for the default of 30 "
                 f"days{retention_hint}"
             )
-        raise TopicDrift(
+        message = (
             f"{len(differences)} differences between Kafka's topics and the expected ones: {lines}; "
             "correct the topics with your broker's tools (the number of partitions needs "
             "a new tenant), or change the settings"
-            + retention_hint
-            * any(difference.setting == RETENTION for difference in differences)
         )
+        if any(difference.setting == RETENTION for difference in differences):
+            message += retention_hint
+        raise TopicDrift(message)
 
 
 def _wait_until(condition: Any, subject: str) -> None:

@@ -1,8 +1,15 @@
-"""The embedded Apache Kafka, for `up`, the demo and the tests: one node, with logins and access rules from the start.
+"""Run the embedded Apache Kafka for `sluicegate up`, the demo and the tests.
 
-Data, log, ports and `server.properties` (0600, because it contains passwords) are in ``<run_dir>/kafka`` (0700). After
-a crash it starts again at the same address with its data. Every program of the same user can read the passwords, so on
-one machine logins separate programs, not people.
+The broker is a single node that requires logins and access rules from its first start:
+
+    with EmbeddedBroker(run_dir, {"admin": admin_password, "broker": broker_password}) as broker:
+        print(broker.bootstrap)    # 127.0.0.1:<port>
+
+Most callers use `ensure_embedded` in `embedded.py`, which also creates the passwords and sets up the tenant.
+
+The data, log, ports and `server.properties` (mode 0600, because it contains passwords) are in ``<run_dir>/kafka`` (mode
+0700). After a crash, `start` brings the broker back at the same address and with its data. Every program of the same
+user can read the passwords, so on one machine the logins separate programs, not people.
 """
 
 from __future__ import annotations
@@ -44,7 +51,7 @@ from sluicegate.streams.process.ports import find_free_port, is_port_free, read_
 
 HOST: Final = "127.0.0.1"
 START_SEC_MAX: Final = 90.0
-"""How long a start may make no progress."""
+"""A start fails after this many seconds without progress."""
 STOP_SEC_MAX: Final = guard.GRACE_SEC + 10
 LOCK_SEC_MAX: Final = 25.0
 """How long a start waits for an older broker in the same folder that is still stopping."""
@@ -59,19 +66,19 @@ _FENCING_LOG_OPTIONS: Final = tuple(
 _FENCED_PATTERN: Final = re.compile(rb"Fencing broker .*Processed maybeFenceStaleBroker", re.DOTALL)
 """Log lines that show the broker's fencing is committed. Until then, a restart would find it still registered."""
 _BREAKS_JAR_URL: Final = re.compile("!/|[\\ud800-\\udfff\\U00010000-\\U0010ffff]")
-"""Java resolves links and makes a URL of each jar, which it cannot read back if the path has one of these."""
+"""Java resolves links and turns each jar's path into a URL. It cannot read that URL if the path matches this."""
 _JAVA_OPTIONS: Final = (
     "-Xmx512m",
     "-Xms72m",
-    "-Xmn24m",  # Java would size these two by the machine's memory, and use all of it
+    "-Xmn24m",  # by default, Java derives -Xms and -Xmn from the machine's memory, and uses all that it reserves
     "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",
-    "-XX:CompileThresholdScaling=0.2",  # else the first few hundred jobs run in the interpreter
+    "-XX:CompileThresholdScaling=0.2",  # otherwise the first few hundred jobs run in the interpreter
     "-XX:-UsePerfData",
-    "-XX:+IgnoreUnrecognizedVMOptions",  # Java has the next one since 17.0.9, and only on Linux
-    "-XX:TrimNativeHeapInterval=5000",  # else it keeps the memory that its compiler once needed
+    "-XX:+IgnoreUnrecognizedVMOptions",  # the next option exists only since Java 17.0.9, and only on Linux
+    "-XX:TrimNativeHeapInterval=5000",  # otherwise Java keeps the memory that its compiler once needed
     "-XX:+UnlockDiagnosticVMOptions",
-    "-XX:GuaranteedSafepointInterval=0",  # else all threads are stopped once a second, also without work
+    "-XX:GuaranteedSafepointInterval=0",  # otherwise Java pauses all threads once a second, even when idle
     "-Djava.awt.headless=true",
     "-Djava.net.preferIPv4Stack=true",
     "-Dfile.encoding=UTF-8",
@@ -236,7 +243,10 @@ class EmbeddedBroker:
             return read_last_port(self.folder / "endpoint"), 0
 
     def _choose_ports(self) -> tuple[int, int]:
-        """Choose the broker's ports. Clients were given its address, so it raises Unavailable if that is taken."""
+        """Return the client port and the controller port, reusing those of the last start where possible.
+
+        Raises Unavailable if the previous client port is taken, because clients have been given that address.
+        """
         client_port, controller_port = ports = self._read_last_ports()
         if client_port and not is_port_free(client_port):
             raise Unavailable(
@@ -244,7 +254,8 @@ class EmbeddedBroker:
                 f"that has the port (`lsof -i :{client_port}` names it), or delete `{self.folder / 'ports.json'}` to "
                 "get another port, and then restart agents and workers"
             )
-        if not (client_port and controller_port and is_port_free(controller_port)):
+        can_reuse_ports = client_port and controller_port and is_port_free(controller_port)
+        if not can_reuse_ports:
             client_port = client_port or find_free_port()
             ports = client_port, find_free_port(client_port)
             write_private(self.folder / "ports.json", json.dumps({"client": ports[0], "controller": ports[1]}).encode())
@@ -262,7 +273,7 @@ class EmbeddedBroker:
         write_private(self.folder / "server.properties", text.encode())
 
     def _format_storage(self, java: Java, jars: list[Path]) -> None:
-        """Create the storage with the first logins, once. An incomplete one is created again; it has no data."""
+        """Format Kafka's storage and create the first logins, once. An interrupted attempt is redone from scratch."""
         marker_file = self.folder / "formatted"
         if marker_file.exists():
             return
@@ -285,7 +296,7 @@ class EmbeddedBroker:
         finally:
             arguments.unlink()
         if exit_code != 0:
-            # Its standard output shows stored keys, its errors do not.
+            # Only the tool's standard error is quoted, because its standard output contains stored keys.
             raise Unavailable(f"the storage of Kafka cannot be created in `{self.folder}`: {errors.strip()[-500:]}")
         write_private(marker_file, cluster_id.encode())
 
@@ -310,6 +321,7 @@ class EmbeddedBroker:
         return [Path("jars", jar.name) for jar in jars]
 
     def _was_killed(self) -> bool:
+        """Return whether the broker has run before and did not shut down cleanly."""
         data = self.folder / "data"
         return (data / "__cluster_metadata-0").exists() and not (data / ".kafka_cleanshutdown").exists()
 
@@ -347,6 +359,7 @@ class EmbeddedBroker:
         return False
 
     def _spawn(self, java: Java, jars: list[Path], lock_fd: int, properties: str, *extra_options: str) -> None:
+        """Start Kafka with this properties file as a child of `guard.py`, which stops Kafka if this process exits."""
         program, *options = self._build_java_command(java, jars)
         command = [program, *options, *extra_options, "kafka.Kafka", properties]
         with os.fdopen(os.open(self.log_path, os.O_CREAT | os.O_APPEND | os.O_WRONLY, 0o600), "ab") as log:
@@ -400,6 +413,7 @@ class EmbeddedBroker:
                 )
 
     def _check_starting(self, timeout: IdleTimeout | None = None) -> None:
+        """Raise Unavailable if the starting broker has exited, or has made no progress within ``timeout``."""
         if not self.running:
             raise Unavailable(f"the embedded Kafka stopped while it was starting: {self._read_log_tail()}")
         if timeout is not None and timeout.has_expired([self._pid]):

@@ -1,4 +1,12 @@
-"""Sets up a tenant in Kafka, and starts the embedded Kafka if none is configured."""
+"""Set up a tenant in Kafka, and start the embedded Kafka if the settings name no other.
+
+`ensure_tenant` creates the topics, logins, rights and quotas in a running Kafka. `ensure_embedded` starts the broker
+first:
+
+    broker = ensure_embedded(settings, agents=["support"])    # the agent `support` can now log in
+    ...
+    broker.stop()
+"""
 
 from __future__ import annotations
 
@@ -65,11 +73,11 @@ def ensure_embedded(settings: Settings, agents: Iterable[str] = ()) -> EmbeddedB
 def _start_coordinators(connection: Mapping[str, str]) -> list[Producer]:
     """Make Kafka set up producer ids and transactions. Otherwise the first producer is told to retry, and waits.
 
-    This goes on in the background for as long as the result is kept.
+    The setup continues in the background for as long as the caller keeps the returned producers.
     """
     kinds: list[dict[str, str]] = [{"enable.idempotence": "true"}, {"transactional.id": "admin.warm-up"}]
     producers = [Producer({**connection, **kind}, logger=LOGGER) for kind in kinds]
-    with suppress(KafkaException):  # it runs out of time, as intended
+    with suppress(KafkaException):  # a timeout is expected: the requests only have to be sent
         producers[0].list_topics(timeout=1.0)
         producers[1].init_transactions(0.01)
     return producers
@@ -89,7 +97,7 @@ def ensure_tenant(settings: Settings, agents: Iterable[str] = ()) -> None:
     def ensure_logins() -> None:
         ensure_quotas(with_pools, logins)  # before the logins, so that none is ever without a quota
         ensure_users(with_pools, logins, client)
-        ensure_acls(with_pools, agents, client)  # last: when it has waited for the rights, the logins work too
+        ensure_acls(with_pools, agents, client)  # last, because once the rights take effect, so have the logins
 
     with ThreadPoolExecutor(1, "logins") as thread:
         logins_done = thread.submit(ensure_logins)

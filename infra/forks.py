@@ -1,7 +1,13 @@
-"""Starts Python processes as forks of one process that has imported everything: Python's own fork server.
+"""Start service processes quickly, by forking them from one process that has already imported their modules.
 
-Importing takes most of the time that a processor needs to start. Forked processes start sooner and share that memory.
-On macOS each is a new Python instead, because the system's libraries there may crash in a fork.
+Importing takes most of a processor's start time. Forked processes skip it, and share the memory of the imported
+modules. This uses the fork server of `multiprocessing`; `sluicegate/cli/operate/preloaded.py` lists what it imports.
+
+    process = ForkedProcess("sluicegate.cli.main", ["run", "gate"], os.environ, Path("gate.0.log"))
+    process.terminate()
+    process.wait(10)    # returns the exit code
+
+On macOS, each process is a new Python interpreter instead, because the system's libraries may crash after a fork.
 """
 
 from __future__ import annotations
@@ -32,9 +38,9 @@ _CAN_FORK: Final = platform.system() != "Darwin"
 _CONTEXT: Final = multiprocessing.get_context("forkserver") if _CAN_FORK else multiprocessing.get_context("spawn")
 _CONTEXT.set_forkserver_preload(["sluicegate.cli.operate.preloaded"])
 _TEMP_BYTES_MAX: Final = 70
-"""The server's socket is in the temporary folder, and the path of a Unix socket has at most 107 bytes."""
+"""The longest usable path of the temporary folder. The fork server's socket is in it, and is limited to 107 bytes."""
 ARENAS: Final = ("MALLOC_ARENA_MAX", "2")
-"""glibc would give each of the many threads of Kafka and its clients its own memory, up to eight for each core."""
+"""Limits glibc's memory arenas. By default, the many threads of Kafka and its clients get up to eight per core."""
 POLL_SEC: Final = 1.0
 _LOCK: Final = threading.Lock()
 """Starting a process also reads the exit codes of all others, and each can be read only once."""
@@ -56,11 +62,11 @@ def start_fork_server() -> None:
 
 
 class ForkedProcess:
-    """``python -m module arguments`` as a new process that writes to ``log``.
+    """A new process that calls the function `main` of ``module`` with these command-line arguments.
 
-    The module needs a function `main`. The process has its own process group, so that Ctrl-C in the terminal does not
-    reach it, and the name of its log. It ends when the process that started it ends, however that happens. Raises
-    OSError or EOFError if it cannot start.
+    The process writes its output to ``log`` and is named after that file. It has its own process group, so Ctrl-C in
+    the terminal does not reach it. It exits when the process that started it exits or is killed. Raises OSError or
+    EOFError if the process cannot start.
     """
 
     def __init__(
@@ -82,7 +88,7 @@ class ForkedProcess:
 
     @property
     def exit_code(self) -> int | None:
-        """None while it runs; negative for a signal."""
+        """The exit code, or None while the process runs. It is negative if a signal ended the process."""
         with _LOCK:
             return self._process.exitcode
 
@@ -95,7 +101,7 @@ class ForkedProcess:
         self._process.kill()
 
     def wait(self, timeout_sec: float) -> int | None:
-        """Wait until it ends; the exit code, or None if it still runs then."""
+        """Wait for the process to exit. Return its exit code, or None if it still runs after ``timeout_sec``."""
         wait([self._process.sentinel], timeout_sec)
         return self.exit_code
 
@@ -106,7 +112,7 @@ def _run_child(
     os.setpgid(0, 0)
     with suppress(OSError):  # only Linux has it
         Path("/proc/self/comm").write_text(log.stem)  # what `top` and `ps -e` show
-    # The thread inherits the mask. If it took a signal, a main thread that waits would not wake up.
+    # Block these signals in the new thread. If that thread received one, a waiting main thread would not wake up.
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGTERM, signal.SIGINT))
     threading.Thread(target=_exit_with_parent, name="end-with-parent", daemon=True).start()
     signal.pthread_sigmask(signal.SIG_SETMASK, mask)
@@ -124,7 +130,7 @@ def _run_child(
 
 
 def _exit_with_parent() -> None:
-    """Exit when the requesting process ends, or the fork server, which alone can report this process's exit."""
+    """Exit when the parent process exits, or when the fork server does: only the server can report our exit code."""
     parent, server = multiprocessing.parent_process(), os.getppid()
     assert parent is not None
     while parent.is_alive() and os.getppid() == server:

@@ -1,9 +1,14 @@
-"""Starts the embedded Kafka and stops it when the program that needs it ends. Run as a script.
+"""Run the embedded Kafka as a child process, and stop it when the program that needs it exits.
 
-``guard.py LOCK_FD COMMAND...`` starts the command and prints its process id. It stops the command (SIGTERM, then
-SIGKILL) if standard input closes, if its parent process ends, or on SIGTERM. If the guard itself is killed, the kernel
-kills the command. Both hold the lock on the data folder while they run. It uses only the standard library, to start
-fast.
+Without the guard, a crash of `sluicegate up` would leave Kafka running. `broker.py` runs this file as a script:
+
+    python guard.py LOCK_FD java ... kafka.Kafka server.properties
+
+The guard starts the command and prints its process id. It stops the command (SIGTERM, then SIGKILL) if standard input
+closes, if the guard's parent process exits, or on SIGTERM. On Linux, the kernel kills the command if the guard itself
+is killed. Both processes hold the lock on the data folder while they run.
+
+The script uses only the standard library, so that it starts quickly.
 """
 
 from __future__ import annotations

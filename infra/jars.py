@@ -1,7 +1,10 @@
-"""Kafka's jars: downloaded once into the user's cache folder, and checked with `kafka.lock` at every start.
+"""Download Kafka's jars into the user's cache folder once, and verify them against `kafka.lock` at every start.
 
-`kafka.lock` lists coordinates, size and SHA-256 of every jar, so no other jar can be used. To make a new lock, run
-``python -m sluicegate.infra.jars``, which resolves the dependencies and prints it.
+`kafka.lock` has one line for each jar, so a jar that was changed on a mirror or on disk is never run:
+
+    <SHA-256> <size in bytes> <group>:<artifact>:<version>
+
+To make a new lock file, run ``python -m sluicegate.infra.jars``. It resolves the dependencies and prints the lines.
 """
 
 from __future__ import annotations
@@ -47,12 +50,12 @@ class LockedJar(NamedTuple):
 
     @property
     def file(self) -> str:
-        """Its name in the cache folder."""
+        """The jar's file name in the cache folder."""
         return f"{self.artifact}-{self.version}.jar"
 
     @property
     def coordinates(self) -> str:
-        """Its name in a repository."""
+        """The jar's name in a Maven repository."""
         return f"{self.group}:{self.artifact}:{self.version}"
 
 

@@ -1,4 +1,8 @@
-"""The `server.properties` of the embedded Kafka: one KRaft node that requires logins and access rules everywhere."""
+"""Render the `server.properties` of the embedded Kafka: one KRaft node that requires logins and access rules.
+
+`FIXED_PROPERTIES` has the settings that are the same everywhere. `render_server_properties` adds the addresses and
+passwords. The Kafka of the Docker Compose deployment uses the same configuration.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,7 @@ FIXED_PROPERTIES: Final[dict[str, object]] = {
     "num.network.threads": 2,
     "num.io.threads": 2,
     "log.cleaner.dedupe.buffer.size": 8_388_608,
-    "metadata.max.idle.interval.ms": 0,  # else the controller writes an empty record twice a second
+    "metadata.max.idle.interval.ms": 0,  # otherwise the controller writes an empty record twice a second
     # Short-lived groups and transactions.
     "group.initial.rebalance.delay.ms": 0,
     "group.min.session.timeout.ms": 1_000,
@@ -50,7 +54,7 @@ FIXED_PROPERTIES: Final[dict[str, object]] = {
     # After weeks in which a laptop was off or asleep, the projector must archive before Kafka deletes.
     "log.initial.task.delay.ms": 600_000,
     "log.retention.check.interval.ms": 3_600_000,
-    # Quotas are averages over two seconds; with the default an agent could first write ten times as much.
+    # Quotas are averages over two seconds; with the default, an agent's first burst could be ten times its quota.
     "quota.window.num": 3,
     "unclean.leader.election.enable": "false",
     "message.max.bytes": DEAD_LETTER_BYTES_MAX,

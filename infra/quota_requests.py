@@ -1,4 +1,4 @@
-"""The two requests of Kafka's protocol about quotas (KIP-546), version 0, for aiokafka."""
+"""Define Kafka's requests to describe and to alter quotas (KIP-546, version 0) for aiokafka. `quotas.py` sends them."""
 
 from __future__ import annotations
 

@@ -1,9 +1,10 @@
-"""Limits what each login may write, read and ask of a broker, with Kafka's quotas.
+"""Set Kafka quotas, which limit how much each login may write, read and request.
 
 The gate reads a partition in order, so an agent that writes too fast delays all agents on that partition, even if its
-jobs are refused. Only Kafka can slow it down: it accepts the data, then does not answer on that connection until the
-average of the last seconds (`quota.window.num`) is low enough. librdkafka cannot set quotas, so this uses aiokafka
-(KIP-546, version 0 of both requests).
+jobs are refused. Only Kafka can slow that agent down. Kafka accepts the data, and then does not answer on that
+connection until the average of the last seconds (`quota.window.num`) is low enough.
+
+`plan_quotas` in `plan/desired.py` chooses the limits. librdkafka cannot set quotas, so this module uses aiokafka.
 """
 
 from __future__ import annotations
@@ -77,6 +78,7 @@ def _run_with_client(settings: Settings, action: Callable[[Any], Awaitable[T]]) 
 
 
 async def _find_outdated(client: Any, desired: dict[str, dict[str, int]]) -> list[str]:
+    """Return the logins whose quotas in Kafka are missing or differ from the desired ones."""
     existing = await _describe_quotas(client)
     return [login for login, limits in desired.items() if not limits.items() <= existing.get(login, {}).items()]
 

@@ -1,4 +1,9 @@
-"""Checks whether the archive has the records that Kafka deletes earlier than the topic table says."""
+"""Decide whether Kafka may keep a topic for a shorter time than the topic table says.
+
+A shorter retention is safe only if the archive holds every record that Kafka may delete. For example, if a topic keeps
+records for 7 days and the first newer record has offset 500, the archive must hold the offsets up to 499. Otherwise
+`find_drift` in `admin.py` reports the retention as a difference.
+"""
 
 from __future__ import annotations
 
@@ -20,12 +25,13 @@ REQUEST_TIMEOUT_SEC: Final = 30.0
 def is_archived(settings: Settings, client: AdminClient, topic: str, retention: str) -> bool:
     """Check that a topic (Kafka name) has a shortened retention, and that the archive has all that Kafka may delete.
 
-    That is everything before the first record in Kafka, and everything older than the retention. Raises BadInput if the
+    The archive needs all records before Kafka's first one, and all older than the retention. Raises BadInput if the
     archive was changed, KafkaException if Kafka does not answer.
     """
     name = to_logical_name(settings.tenant, topic)
     wanted_ms, actual_ms = get_topic_spec(name).retention_ms, int(retention)
-    if settings.archive_dir is None or actual_ms == FOREVER or FOREVER < wanted_ms <= actual_ms:
+    is_long_enough = actual_ms == FOREVER or FOREVER < wanted_ms <= actual_ms
+    if settings.archive_dir is None or is_long_enough:
         return False
     segments = SegmentArchive(settings.archive_path)
     partitions = client.list_topics(topic, timeout=REQUEST_TIMEOUT_SEC).topics[topic].partitions
@@ -34,7 +40,7 @@ def is_archived(settings: Settings, client: AdminClient, topic: str, retention: 
         _fetch_offsets(client, topic, partitions, spec)
         for spec in (OffsetSpec.earliest(), cutoff_spec, OffsetSpec.latest())
     )
-    # No record is newer, so Kafka may delete the whole partition.
+    # A negative offset means that no record is newer than the cutoff, so Kafka may delete the whole partition.
     needed = {
         partition: max(starts[partition], ends[partition] if cutoffs[partition] < 0 else cutoffs[partition])
         for partition in partitions

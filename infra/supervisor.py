@@ -1,8 +1,13 @@
-"""Runs services as processes: starts them, restarts them after a failure, and stops them cleanly.
+"""Run services as processes: start them, restart them after a failure, and stop them cleanly.
+
+    with Supervisor(settings, ["gate", "outputs"], instances={"gate": 2}) as supervisor:
+        supervisor.start()         # starts gate.0, gate.1 and outputs.0
+        supervisor.wait_ready()
+        supervisor.kill("gate")    # gate.0 is restarted after a short delay
 
 A child process does what ``sluicegate run NAME`` does, with the settings in its environment. It reports that it is
-ready in ``<run_dir>/run/<name>.<instance>.json`` and logs to ``<run_dir>/logs/<name>.<instance>.log``. It ends when the
-supervisor's process ends, however that happens. Services that share a process have a report each, and one log.
+ready in ``<run_dir>/run/<name>.<instance>.json`` and logs to ``<run_dir>/logs/<name>.<instance>.log``. It exits when
+the supervisor's process exits or is killed. Services that share a process have one report each, and a common log.
 """
 
 from __future__ import annotations
@@ -37,7 +42,7 @@ NOTIFY: Final = "notify"
 """The process that sends notifications, if they are configured."""
 PORTS_PER_INSTANCE: Final = 20
 READY_SEC_MAX: Final = 90.0
-"""How long a start may make no progress. Longer than a process's own limits, so that it gets a second try."""
+"""A start fails after this long without progress. A process's own timeouts are shorter, so it gets a second try."""
 STOP_SEC_MAX: Final = 10.0
 """How long a process may take to stop after SIGTERM before it is killed."""
 BACKOFF_FIRST_SEC: Final = 0.5
@@ -54,7 +59,7 @@ _TICK_SEC: Final = 0.05
 _READY_TICK_SEC: Final = 0.5
 """How often the processes are checked while one of them is starting, and while all are ready."""
 LATER_SEC: Final = 1.5
-"""Workers and agents that have waited for the start connect now, and should have the processors to themselves."""
+"""The delay before the ``later`` services start. Waiting workers and agents connect in this time, and need the CPU."""
 CHECK_SEC: Final = 2.0
 """How often the readiness and the size of the log of each process are checked."""
 
@@ -81,7 +86,7 @@ def build_health_url(port: int, host: str = LOOPBACK) -> str:
 
 
 class _Child:
-    """One process and its history. It is named after the first of its services. Needs the lock of the supervisor."""
+    """One process and its history, named after its first service. Changing it requires the supervisor's lock."""
 
     def __init__(self, names: Sequence[str], instance: str, run_dir: Path, metrics_port: int) -> None:
         self.name, self.names = names[0], names
@@ -124,9 +129,13 @@ class _Child:
     def get_state(self, name: str) -> ProcessState:
         running = self.process is not None
         report = self.read_report(name) if running else {}
-        phase: State = "ready" if report.get("ready") else "starting"
-        if not running:
-            phase = "failed" if self.failed else "waiting" if self.should_run else "stopped"
+        phase: State
+        if running:
+            phase = "ready" if report.get("ready") else "starting"
+        elif self.failed:
+            phase = "failed"
+        else:
+            phase = "waiting" if self.should_run else "stopped"
         return ProcessState(
             name=name,
             instance=self.instance,
@@ -141,11 +150,19 @@ class _Child:
 
 
 class Supervisor:
-    """Runs the named services, ``instances`` of each (default one). Tests can replace the ``module``.
+    """Runs the named services, each in one or more processes.
 
-    ``shared`` says which services run in the first process of another one, unless they have several instances. The
-    processes of the services in ``later`` start `LATER_SEC` after all others are ready. ``listeners`` has, by
-    ``<name>.<instance>``, the listening sockets that each run of a service inherits; the caller closes them.
+    Args:
+        settings: The settings, which each process gets through its environment.
+        names: The services to run.
+        instances: The number of processes for each service. The default is one.
+        shared: For a service, the other services that run inside its first process. A service with several instances
+            gets its own processes instead.
+        later: The services whose processes start `LATER_SEC` after all other processes are ready.
+        listeners: By ``<name>.<instance>``, the listening sockets that a service inherits each time it starts. The
+            caller closes them.
+        environment: Additional environment variables.
+        module: The module whose `main` the processes run. Tests can replace it.
     """
 
     def __init__(
@@ -178,7 +195,8 @@ class Supervisor:
             port_offset = port_offsets.setdefault(name, len(port_offsets) + 1)
             for number in range(count):
                 port = settings.metrics_port and settings.metrics_port + port_offset + PORTS_PER_INSTANCE * number
-                child = _Child([name, *(() if number else guests[name])], str(number), self._run_dir, port)
+                service_names = [name, *guests[name]] if number == 0 else [name]
+                child = _Child(service_names, str(number), self._run_dir, port)
                 self._children[child.label] = child
         self._services = {
             f"{name}.{child.instance}": child for child in self._children.values() for name in child.names
@@ -196,10 +214,11 @@ class Supervisor:
         self._thread.start()
 
     def wait_ready(self, timeout_sec: float = READY_SEC_MAX, *, later: bool = True) -> None:
-        """Wait until every service is ready, however slow the machine is; those that start later only with ``later``.
+        """Wait until every service is ready. With ``later=False``, do not wait for the services that start later.
 
-        ``timeout_sec`` limits the time in which no further process gets ready and the others are idle. Raises
-        Unavailable with the last log lines of one that is not ready.
+        ``timeout_sec`` counts only time without progress: no further process becomes ready, and the starting processes
+        are idle. A slow machine therefore causes no timeout. Raises Unavailable with the last log lines of a service
+        that is not ready.
         """
         timeout, pending_min = IdleTimeout(timeout_sec), len(self._services)
         while True:
@@ -243,7 +262,7 @@ class Supervisor:
             return child.process.pid
 
     def hold(self) -> None:
-        """Start no process until `resume`, because it could not work. Those that run go on."""
+        """Start or restart no process until `resume`, for example while the disk is full. Running ones continue."""
         self._is_held = True
 
     def resume(self) -> None:
@@ -290,10 +309,15 @@ class Supervisor:
         return child
 
     def _supervise(self) -> None:
-        children, tick_sec, check_at, later_at = self._children.values(), 0.0, 0.0, math.inf
+        """Start, watch and restart the processes until `stop` is called. This runs in the supervisor's thread."""
+        children = self._children.values()
+        tick_sec = 0.0
+        check_at = 0.0
+        later_at = math.inf  # when the ``later`` services may start; unknown until all others have been ready
         while not self._stopping.wait(tick_sec):
             is_check_due = time.monotonic() >= check_at
-            check_at = time.monotonic() + CHECK_SEC if is_check_due else check_at
+            if is_check_due:
+                check_at = time.monotonic() + CHECK_SEC
             with self._lock:
                 if later_at == math.inf and all(child.ready_at for child in children if child.name not in self._later):
                     later_at = time.monotonic() + LATER_SEC
@@ -303,6 +327,7 @@ class Supervisor:
                     is_allowed = child.name not in self._later or time.monotonic() >= later_at
                     if idle and is_allowed and time.monotonic() >= child.start_at:
                         self._spawn(child)
+                    # While a process is down, its sockets stay open. Its clients should fail instead of waiting.
                     for listener in () if child.process else child.listeners.values():
                         drop_waiting_connections(listener)
                     if is_check_due or not child.ready_at:
@@ -313,14 +338,16 @@ class Supervisor:
             tick_sec = _READY_TICK_SEC if is_quiet or self._is_held else _TICK_SEC
 
     def _reap(self, child: _Child) -> None:
+        """If the child's process has exited, record its exit code and schedule the restart with exponential backoff."""
         if child.process is None or child.process.exit_code is None:
             return
         child.exit_code = child.process.exit_code
         uptime_sec = time.monotonic() - child.started_at
         child.process = None
-        # A file that cannot be written looks like a wrong configuration to the process.
+        # On a full disk, a process may mistake a failed write for a bad configuration. It must still be restarted.
         child.failed = child.exit_code == EXIT_BAD_CONFIG and child.should_run and not is_disk_full(self._run_dir)
-        child.backoff_sec = BACKOFF_FIRST_SEC if uptime_sec > STABLE_SEC else child.backoff_sec
+        if uptime_sec > STABLE_SEC:
+            child.backoff_sec = BACKOFF_FIRST_SEC
         child.start_at = time.monotonic() + child.backoff_sec
         child.backoff_sec = min(child.backoff_sec * 2, BACKOFF_MAX_SEC)
 
@@ -367,9 +394,12 @@ def _stop_processes(processes: Sequence[ForkedProcess], timeout_sec: float) -> N
 def _describe_not_ready(state: ProcessState, timeout_sec: float) -> str:
     tail = read_last_lines(Path(state.log), LOG_LINES_SHOWN)
     log_text = "".join([f"\n  {line}" for line in tail]) or " nothing"
-    reason = f"cannot use its configuration (exit {state.exit_code})" if state.state == "failed" else "is not ready"
-    if state.state != "failed":
-        reason = f"{reason} after {timeout_sec:g} s without progress ({state.state}, restarted {state.restarts} times)"
+    if state.state == "failed":
+        reason = f"cannot use its configuration (exit {state.exit_code})"
+    else:
+        reason = (
+            f"is not ready after {timeout_sec:g} s without progress ({state.state}, restarted {state.restarts} times)"
+        )
     return f"`{state.name}.{state.instance}` {reason}; the last lines of its log `{state.log}`:{log_text}"
 
 

@@ -1,1 +1,5 @@
-"""The Kafka resources that a tenant needs: as data, as a script or Terraform, and checked against a cluster."""
+"""The *plan* of a tenant: the topics, logins, rights and quotas that the tenant needs in Kafka.
+
+Start with `desired.py`, which computes the plan. For a Kafka that others administer, `render.py` prints the plan as a
+shell script or as Terraform, and `check.py` and `probe.py` compare the cluster with the plan.
+"""

@@ -1,4 +1,11 @@
-"""Compares a Kafka that others administer with a plan, using only the tenant's own logins."""
+"""Compare an externally administered Kafka with the plan, using only the tenant's own logins.
+
+Each difference is a `Gap`. A gap is *fatal* if the tenant cannot run safely with it. For example:
+
+    the topic `job.decisions` is missing          fatal
+    an agent's login may write `job.decisions`    fatal
+    the grants topic of one pool is missing       not fatal, because only that pool cannot work
+"""
 
 from __future__ import annotations
 
@@ -70,12 +77,12 @@ def find_gaps(settings: Settings, plan: Plan | None = None) -> list[Gap]:
         raise Unavailable(f"Kafka did not describe the topics: {error}; try again") from None
     missing_topics = {difference.topic for difference in differences if difference.setting == "topic"}
     hint = f" that `{connection['sasl.username']}` may see"
-    all_gaps = [
-        Gap(f"{difference}{hint}", fatal=not is_worker_topic(difference.topic))
-        if difference.topic in missing_topics
-        else Gap(str(difference), fatal=not _only_limits_a_pool(difference))
-        for difference in differences
-    ]
+    all_gaps: list[Gap] = []
+    for difference in differences:
+        if difference.topic in missing_topics:
+            all_gaps.append(Gap(f"{difference}{hint}", fatal=not is_worker_topic(difference.topic)))
+        else:
+            all_gaps.append(Gap(str(difference), fatal=not _only_limits_a_pool(difference)))
     if plan is not None and settings.enrolment is None:  # an enrolled host has no other passwords
         topics = [name for name in plan_topics(settings) if name not in missing_topics]
         with ThreadPoolExecutor(_LOGINS_AT_ONCE) as pool:
@@ -85,7 +92,7 @@ def find_gaps(settings: Settings, plan: Plan | None = None) -> list[Gap]:
 
 
 def _only_limits_a_pool(difference: TopicDifference) -> bool:
-    """Whether a pool's topic takes only smaller records than planned. The gate ends the jobs that do not fit."""
+    """Return whether a pool's topic merely has a smaller size limit. The gate ends the jobs that do not fit."""
     is_size = difference.setting == "max.message.bytes" and difference.found.isdecimal()
     return is_size and is_worker_topic(difference.topic) and int(difference.found) < int(difference.expected)
 

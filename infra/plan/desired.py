@@ -1,4 +1,12 @@
-"""The topics, logins, rights and quotas of a tenant. `up` creates them, and `kafka plan` prints them. Pure."""
+"""Compute the topics, logins, rights and quotas that a tenant needs in Kafka. Pure.
+
+`plan_tenant` returns them as a `Plan`. `sluicegate up` creates these resources itself, and `sluicegate kafka plan`
+prints them for Kafka's administrator. For a tenant `acme` with the agent `support`, the plan includes:
+
+    topics    acme.job.intents, with its partitions, replicas and settings
+    logins    acme.agent.support, with its quotas
+    rights    acme.agent.support may WRITE acme.job.intents
+"""
 
 from __future__ import annotations
 
@@ -33,7 +41,7 @@ class Plan(NamedTuple):
     rights: Sequence[Right]
     mechanism: str
     without_password: Sequence[str] = ()
-    """The logins of enrolled hosts whose password the logins file lacks. They keep the one that they have in Kafka."""
+    """The logins of enrolled hosts whose password is not in the logins file. They keep their password in Kafka."""
 
     @property
     def scram(self) -> bool:
@@ -71,7 +79,7 @@ def plan_topics(settings: Settings) -> dict[str, Topic]:
 
 def plan_quotas(settings: Settings, user: str) -> dict[str, int]:
     """Return the Kafka quotas of a login (named without the tenant). Each applies per broker."""
-    # A web UI writes little, and every process must read what it writes to `control.commands`.
+    # A web UI gets the low limit too: it writes little, and all processes must read its `control.commands` records.
     is_low_volume = user.startswith(AGENT) or user.partition("@")[0] == "web"
     write_rate = settings.agent_bytes_per_sec_max if is_low_volume else settings.service_bytes_per_sec_max
     return {

@@ -1,7 +1,13 @@
-"""Checks a login's rights against a plan without admin access: it logs in and asks Kafka what it may do.
+"""Check a login's rights against the plan without admin access, by logging in and asking Kafka what it may do.
 
-Kafka answers for topics and groups (KIP-430), whatever rules lead to the answer. So this also finds a rule for
-`User:*`, and a cluster without an authorizer. A transactional id can only be checked by using it.
+A missing right and a surplus right each become a `Gap`:
+
+    login `gate` lacks WRITE on topic `job.decisions`
+    login `agent.support` must not have WRITE on topic `job.decisions`
+
+For topics and groups, Kafka reports the effective rights (KIP-430), whichever rules grant them. The check therefore
+also detects a rule for `User:*`, and a cluster without an authorizer. A transactional id can be checked only by using
+it.
 """
 
 from __future__ import annotations
@@ -44,7 +50,8 @@ def find_login_gaps(
 ) -> list[Gap]:
     """List the ``rights`` that this login lacks, and any extra rights it has on the tenant's existing ``topics``.
 
-    An extra right is always fatal; a missing one only if the login is ``needed``. Raises Unavailable.
+    An extra right is always fatal. A missing right is fatal only if the login is ``needed``, and never on the topic of
+    a single worker pool. Raises Unavailable.
     """
     login = connection["sasl.username"]
     try:
@@ -102,8 +109,11 @@ def _find_missing_non_topic_rights(
     client: AdminClient, connection: Mapping[str, str], rights: Sequence[Right]
 ) -> Iterator[str]:
     for right in rights:
-        prefixed = right.pattern == "PREFIXED"
-        name, label = right.name + _PROBE_SUFFIX * prefixed, right.name + "*" * prefixed
+        if right.pattern == "PREFIXED":
+            name = right.name + _PROBE_SUFFIX
+            label = f"{right.name}*"
+        else:
+            name = label = right.name
         if right.resource == "GROUP" and right.operation not in _fetch_group_operations(client, name):
             yield f"{right.operation} on group `{label}`"
         if right.resource == "TRANSACTIONAL_ID" and not _can_transact(connection, name):

@@ -1,7 +1,12 @@
-"""A plan as a shell script of Kafka's own tools, and as Terraform. Pure.
+"""Render a plan as a shell script that calls Kafka's own tools, or as a Terraform module. Pure.
 
-Neither text holds a password, so both can be reviewed and committed. They read the passwords from a logins file when
-they are applied.
+    >>> from sluicegate.infra.plan.desired import Topic
+    >>> plan = Plan({"job.intents": Topic(3, 2, {})}, logins={}, rights=[], mechanism="SCRAM-SHA-256")
+    >>> print(render_script(plan).splitlines()[-1])
+    kafka kafka-topics.sh --create --if-not-exists --topic job.intents --partitions 3 --replication-factor 2
+
+Neither output contains a password, so both can be reviewed and committed. They read the passwords from a logins file
+when they are applied.
 """
 
 from __future__ import annotations
@@ -94,7 +99,9 @@ def render_script(plan: Plan) -> str:
     """Render a plan as a POSIX shell script. A login gets its quotas first, so that it is never without them."""
     lines = [_SCRIPT + _PREAMBLE, _LOGIN if plan.scram else _NON_SCRAM_NOTE]
     for name, topic in plan.topics.items():
-        size = f"--partitions {topic.partitions}" + f" --replication-factor {topic.replicas}" * (topic.replicas > 0)
+        size = f"--partitions {topic.partitions}"
+        if topic.replicas > 0:
+            size += f" --replication-factor {topic.replicas}"
         config = [f"--config {quote(f'{key}={value}')}" for key, value in topic.config.items()]
         create = f"kafka kafka-topics.sh --create --if-not-exists --topic {quote(name)} {size}"
         lines += ["", _CONTINUATION.join([create, *config])]
@@ -111,7 +118,10 @@ def render_script(plan: Plan) -> str:
 
 
 def render_removal_script(plan: Plan) -> str:
-    """Render a script that removes a plan's logins. Rights go first, because only that affects open connections."""
+    """Render a script that removes a plan's logins.
+
+    The rights are removed first, because deleting a login does not affect connections that are already open.
+    """
     lines = ["#!/bin/sh", _PREAMBLE]
     for login in plan.logins:
         lines += _render_acl_commands(login, plan.filter_logins([login]).rights, "--remove --force")

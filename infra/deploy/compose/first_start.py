@@ -1,4 +1,10 @@
-"""Fills the volumes of compose.yaml: `secrets` before the servers start, `enrol` after. Keeps existing files."""
+"""Fill the volumes of compose.yaml, so that the deployment starts without manual setup.
+
+    python first_start.py secrets    # before Kafka and ClickHouse start: passwords, certificates, configuration
+    python first_start.py enrol      # afterwards: prepare the tenant, and write an enrolment file for each role
+
+Both steps can run again. They keep the secrets and enrolment files of an earlier start.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +42,7 @@ SETTINGS: Final = {
 
 
 def roles() -> list[Path]:
-    """The volume of each role, named after it."""
+    """Return the volumes of all roles. Each volume is a folder that is named after its role."""
     return sorted(set(HOSTS.iterdir()) - {KAFKA, PLAN})
 
 
@@ -72,7 +78,7 @@ def make_secrets() -> None:
 
 
 def make_certificate(role: str) -> None:
-    """A self-signed certificate for this machine and for the name of the service."""
+    """Write a key and a self-signed certificate for localhost and for the service's name into the role's volume."""
     key, now = ec.generate_private_key(ec.SECP256R1()), datetime.datetime.now(datetime.UTC)
     name, until = x509.Name.from_rfc4514_string(f"CN=sluicegate {role}"), now + datetime.timedelta(CERTIFICATE_DAYS)
     hosts = [x509.DNSName("localhost"), x509.DNSName(role), x509.IPAddress(ipaddress.ip_address("127.0.0.1"))]

@@ -1,4 +1,4 @@
-"""A worker to try things with: it answers every job of the pool `default` with its payload."""
+"""An example worker. It answers every job of the pool `default` with the job's own payload."""
 
 from sluicegate import Settings, Worker
 
