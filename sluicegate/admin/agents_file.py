@@ -1,4 +1,7 @@
-"""Adds one agent to `agents.yaml` as a person would: at the end of the list, with everything else unchanged."""
+"""Add an agent to `agents.yaml` for `sluicegate agents add`.
+
+The entry is appended to the list as text, so the comments and layout of the file stay as they are.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ def lock_folder(folder: Path) -> Iterator[None]:
 
 
 def add_agent_entry(folder: Path, file: str, entry: dict[str, Any]) -> tuple[bool, bool]:
-    """Add the agent unless it is there; returns (whether it was added, whether it has a shared key).
+    """Add the agent unless it exists. Return whether it was added, and whether it has a shared (HMAC) key.
 
     All policies are checked before anything is written. Raises PolicyFaults, and BadInput when the owner is missing or
     the file cannot be edited.

@@ -1,4 +1,4 @@
-"""Sends a command to every gate and collects their answers."""
+"""Send a control command, such as a pause or a policy activation, and wait until every gate has answered it."""
 
 from __future__ import annotations
 
@@ -36,4 +36,4 @@ REFUSAL_ADVICE: Final = {
     "role_missing": "the person lacks the required role; `sluicegate control show` names the roles",
     "signed_before": "this person, or this key under another name, has already signed off",
 }
-"""What a person can do about a refusal, by its code."""
+"""For each code with which a gate refuses a command: the explanation and advice that the user is shown."""

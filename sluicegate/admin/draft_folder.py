@@ -1,4 +1,11 @@
-"""Write a drafted policy into a new or existing folder. It only adds entries, and only for one MCP server's topics."""
+"""Write the policy that `sluicegate policy draft` has drafted for one MCP server into a new or existing folder.
+
+For a server named `files`, `write_draft` adds an entry for each new tool to `actions.yaml`. The first draft also writes
+`files.yaml`, with the rules for the topics `job.files.*`.
+
+A draft only adds entries, and only for that server's topics. If a tool's definition has changed since an earlier draft,
+the change is reported and the existing entry stays. `policies/drafting` guesses what the tools do and renders the YAML.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +45,7 @@ class DraftResult:
     files: list[str]
     added: list[Guess]
     differing: dict[str, list[str]]
-    """By topic: the places where the server's definition is not the one in the folder, which stays as it is."""
+    """By topic, the parts of a tool's definition that differ from the folder's. The folder keeps its version."""
     new_rules: bool
     """False if the server had its rules already."""
     reviewer: str | None
@@ -57,16 +64,17 @@ def write_draft(
     by_worker: bool = False,
     run_folders: Sequence[str] = (),
 ) -> DraftResult:
-    """Add actions for new tools, and the first time rules in observe mode. Nothing is published.
+    """Add actions for new tools and, in the server's first draft, rules in observe mode. Nothing is published.
 
-    Only a new folder gets ``agent``, and this user as its reviewer. ``trusted_hosts`` join the server's known targets.
-    With ``by_worker`` the rules are enforced at once: without the gate the agent could not have run these tools.
-    ``run_folders`` are the spellings of the run folder, which calls must not reach.
-    Raises PolicyFaults or BadInput before it writes.
+    A new folder also gets ``agent`` as its agent and the current user as its reviewer. ``trusted_hosts`` are added to
+    the server's known targets. With ``by_worker`` the rules are enforced at once, because without the gate the agent
+    could not have run these tools. ``run_folders`` are the ways to write the path of the run folder, which calls must
+    not reach. Raises PolicyFaults or BadInput before anything is written.
     """
     server, guessed = to_topic_segment(server), guess_effects(server, tools)
     in_use = folder.is_dir() and any(path.suffix in (".yaml", ".yml", ".json") for path in folder.iterdir())
-    before, person = read_folder(folder) if in_use else {}, _get_user_name()
+    before = read_folder(folder) if in_use else {}
+    person = _get_user_name()
     texts = dict(before or drafting.render_initial_files(agent, person))
     bundle = parse_bundle(texts)
     described = [entry for entry in bundle.actions.actions if not entry.is_only_title]
@@ -76,7 +84,8 @@ def write_draft(
     blocks = [drafting.render_action(guess, schemas[guess.topic]) for guess in added]
     wildcard_action = actions_by_topic.get(f"job.{server}.*")
     pool = to_pool_name(server) if by_worker else AGENT_POOL
-    if is_first_draft := wildcard_action is None or wildcard_action.effective_pool != pool:
+    is_first_draft = wildcard_action is None or wildcard_action.effective_pool != pool
+    if is_first_draft:
         _check_name_unused(bundle, server)
         blocks.append(drafting.render_server_action(server, by_worker=by_worker))
         texts[f"{server}.yaml"] = drafting.render_rules(
@@ -117,39 +126,40 @@ def _find_differing(
         recorded, current = policy.get_action(guess.topic).tool_definition, definition_text(guess.tool)
         if recorded not in (None, current):
             differing[guess.topic] = list(describe_changes(recorded or "", current))
-        elif guess.topic in actions_by_topic and actions_by_topic[guess.topic].payload_schema not in (
-            None,
-            schemas[guess.topic],
-        ):
-            differing[guess.topic] = ["inputSchema"]
+        elif guess.topic in actions_by_topic:
+            recorded_schema = actions_by_topic[guess.topic].payload_schema
+            if recorded_schema not in (None, schemas[guess.topic]):
+                differing[guess.topic] = ["inputSchema"]
     return differing
 
 
 def _add_trusted_hosts(texts: dict[str, str], name: str, hosts: Sequence[str]) -> None:
-    """Add hosts to the list of this name, in the file of this name. Raises BadInput."""
+    """Add hosts to the list ``name`` in the text of the file ``<name>.yaml``. Raises BadInput."""
     file = f"{name}.yaml"
     for host in hosts:
         normal = normalize_host(host.removeprefix("*."))
         if normal is None or "." not in normal:
             raise BadInput(f"--trust-host `{host}` is not a host; write it like `docs.example.com` or `*.example.com`")
-        entry = "*." * host.startswith("*.") + normal
+        entry = f"*.{normal}" if host.startswith("*.") else normal
         text = texts.get(file, "")
+        # The groups are the key's indentation, a comment on its line, and the extra indentation of its first item.
         key = re.search(rf"(?m)^( +){re.escape(name)}:(?: *\[\])?( *#.*)?\n(?:\1( *)- )?", text)
         if key is None:
             raise BadInput(
                 f"`{file}` has no list `{name}` with one entry a line; add `{entry}` to your known targets by hand"
             )
         if entry not in parse_bundle({file: text}).lists.get(name, ()):
-            indent, line_end = key[1] + ("  " if key[3] is None else key[3]), text.index("\n", key.start())
+            indent = key[1] + ("  " if key[3] is None else key[3])
+            line_end = text.index("\n", key.start())
             texts[file] = f'{text[: key.start()]}{key[1]}{name}:{key[2] or ""}\n{indent}- "{entry}"{text[line_end:]}'
 
 
 def _describe_still_enforced(policy: CompiledPolicy, topics: str, agent: str) -> list[str]:
     if not policy.get_action(topics).is_observed:
         return ["`default: deny`, so the tools do not run until you enforce their rules, or turn on `observed_topics`"]
-    return (
-        [] if policy.is_review_observed(topics, agent) else ["its own review of outputs, which may redact or hold them"]
-    )
+    if policy.is_review_observed(topics, agent):
+        return []
+    return ["its own review of outputs, which may redact or hold them"]
 
 
 def _check_name_unused(bundle: Bundle, server: str) -> None:

@@ -1,4 +1,11 @@
-"""What goes into the file of an enrolled host. Each role gets what its work needs, and no more."""
+"""Build the *enrolment file* with which another host joins the tenant in one role.
+
+For example, `sluicegate enrol gate gate-1` writes `gate-1.yaml`. The file has the host's own Kafka password and signing
+key, and the settings and key files of the role `gate`.
+
+Each role gets only what its work needs, which limits the harm of a stolen file. For example, only a projector gets the
+key that signs the log. `ROLES_BY_FILE` and `ROLES_BY_SETTING` say which role gets what.
+"""
 
 from __future__ import annotations
 
@@ -70,7 +77,7 @@ ROLES_BY_SETTING: Final[Mapping[str, tuple[str, ...]]] = {
     "web_url": ("web", "notify"),
     "web_retention_days": ("web",),
 }
-"""Settings, and the roles that get them. Folders, and the addresses to listen on, are each host's own."""
+"""Settings, and the roles that get them. Each host chooses its own folders and the addresses that it listens on."""
 HEADER: Final = "# Made by `sluicegate enrol`. It holds secrets: keep its mode at 0600, or 0440 in Kubernetes.\n"
 
 
@@ -95,15 +102,16 @@ def build_enrolment(settings: Settings, state: ControlState, role: str, name: st
     """Create a host's key and password. Raises BadInput for a name in use, an unknown subject or a missing file."""
     control, pools = Control(state, settings.tenant, None, {}), list(settings.pools)
     _check_enrolment(control, pools, role, name, subject)
-    if any(
-        (member.role, member.name) == (role, name) for member in find_revoked_logins(settings, state.members).values()
-    ):
+    revoked_with_login = find_revoked_logins(settings, state.members).values()
+    if any((member.role, member.name) == (role, name) for member in revoked_with_login):
         # After this enrolment, `sluicegate revoke` would revoke the new host and leave the old login.
         raise BadInput(f"the revoked `{name}` still has its Kafka login; run `sluicegate revoke {role} {name}` first")
     # The random suffix gives a new login, too: open connections of a revoked host must not get their rights back.
-    member_id, seed = f"{re.sub('[^A-Za-z0-9]', '-', name)}-{secrets.token_hex(3)}", generate_key()
+    member_id = f"{re.sub('[^A-Za-z0-9]', '-', name)}-{secrets.token_hex(3)}"
+    seed = generate_key()
     public_key = base64.b64encode(Ed25519Signer("", seed).public()).decode()
-    files, notes = {MEMBER_KEY: base64.b64encode(seed), **_collect_key_files(settings, role, subject)}, []
+    files = {MEMBER_KEY: base64.b64encode(seed), **_collect_key_files(settings, role, subject)}
+    notes: list[str] = []
     consent = _sign_consent(settings, control, subject, public_key) if role == "reviewer" else b""
     if role == "reviewer" and not consent:
         del files[MEMBER_KEY]
@@ -132,9 +140,8 @@ def build_enrolment(settings: Settings, state: ControlState, role: str, name: st
 
 
 def _check_enrolment(control: Control, pools: list[str], role: str, name: str, subject: str) -> None:
-    if len(name) > NAME_CHARS_MAX or not re.fullmatch(
-        PERSON if role in ("reviewer", "operator", "auditor") else NAME, name
-    ):
+    name_pattern = PERSON if role in ("reviewer", "operator", "auditor") else NAME
+    if len(name) > NAME_CHARS_MAX or not re.fullmatch(name_pattern, name):
         raise BadInput(f"`{name}` is not a valid name; use at most {NAME_CHARS_MAX} letters, digits, `.`, `_` and `-`")
     if not control.is_ready:
         raise BadInput("no policy is active; run `sluicegate init` first")
@@ -167,8 +174,8 @@ def _collect_key_files(settings: Settings, role: str, subject: str) -> dict[str,
         if file in files and (former := keys.load_former_masters(settings, file)):
             files[f"{file}{keys.FORMER_SUFFIX}"] = b"".join(former)
     if role in ("agent", "api"):
-        # A job that is sent again through another host must get the same hash. No agent's id contains a space.
-        # That must hold across a renewal, too, so the first master key serves.
+        # A job that is sent again must get the same hash, even through another host or after a renewal of the keys.
+        # The salts are therefore derived from the first master key. Their label has spaces, so it is no agent's id.
         first_master = [*keys.load_former_masters(settings, keys.MASTER), keys.load_master(settings)][0]
         salts = derive_agent_secret(first_master, "salts of members")
         files[SALTS] = salts if role == "api" else derive_agent_secret(salts, subject)

@@ -1,4 +1,8 @@
-"""The run folder's record of its policy folder: its path, and its content when it was last published."""
+"""Remember the path of the policy folder, and the folder's content when it was last published.
+
+The record is the file `policy-folder.json` in the run folder. `policy_folder.py` uses the path, so that --policies is
+needed only once. `folder_sync.py` uses the content to tell whether the folder or the active policy has changed.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,7 @@ class FolderRecord:
     base: Documents | None = None
     """The common ancestor of the folder and the active policy."""
     history: list[str] | None = None
-    """Digests of the activations before ``base`` was sent. While there is no later one, ``base`` is only proposed."""
+    """The digests of the activations before ``base`` was published. Until one follows, ``base`` is only proposed."""
     built_in: list[str] = field(default_factory=list)
     """Digests of the snapshots that were published from folders of Sluicegate itself."""
 
@@ -55,12 +59,10 @@ class FolderRecord:
         return None if self.path is None else _make_relative(settings.run_dir.resolve().parent / self.path, Path.cwd())
 
     def set_folder(self, settings: Settings, folder: Path) -> None:
-        """Remember a folder. A symbolic link stays one, because it may point to another release later."""
+        """Remember a folder. A symbolic link is not resolved, because it may point to another release later."""
         absolute = folder.resolve() if ".." in folder.parts else folder.absolute()
-        self.path, self.setting = (
-            str(_make_relative(absolute, settings.run_dir.resolve().parent)),
-            str(settings.policies),
-        )
+        self.path = str(_make_relative(absolute, settings.run_dir.resolve().parent))
+        self.setting = str(settings.policies)
 
 
 def _make_relative(path: Path, start: Path) -> Path:

@@ -1,7 +1,16 @@
-"""Keeps a policy folder from undoing what was published in another way: in the web UI, by a rollback, from elsewhere.
+"""Detect when publishing the policy folder would undo a change that was published in another way.
 
-As in version control, three things are compared file by file: the folder, the active policy, and their *base*, which
-is what the folder held when it was last published. Nothing is merged, because the order of rules carries meaning.
+The active policy can also change in the web UI, by a rollback, or from another folder. As in version control, three
+versions are therefore compared file by file: the folder, the active policy, and their *base*, which is the folder's
+content when it was last published. For example:
+
+    base    folder    active    publishing the folder
+    A       B         A         loses nothing
+    A       A         C         would undo C
+    A       B         C         would undo C
+
+`FolderSync.describe_loss` reports the last two cases, and the caller decides what to do. Nothing is merged
+automatically, because the order of rules carries meaning.
 """
 
 from __future__ import annotations
@@ -61,7 +70,12 @@ def list_differing_files(one: Mapping[str, Any], other: Mapping[str, Any]) -> li
 
 
 class FolderSync:
-    """Compares a folder (``bundle``) with the active policy (``state``). Raises BadInput for an unreadable record."""
+    """Compares a folder (``bundle``) with the active policy (``state``). Raises BadInput for an unreadable record.
+
+    The compared versions are attributes: ``written`` is the folder's content, ``active`` the active policy,
+    ``proposed`` a policy that waits for its sign-off, and ``base`` the folder's last published content. The last two
+    may be None.
+    """
 
     def __init__(self, settings: Settings, state: ControlState, folder: Path, bundle: Bundle) -> None:
         self.settings, self.state, self.folder = settings, state, folder
@@ -76,15 +90,16 @@ class FolderSync:
         if self.base is None and self._digest in state.activated:
             self.base = record.base = self.written  # the record was lost, but this content is in the log
         self.has_own_policy = state.active is not None and state.active.digest not in record.built_in
+        # If nothing was activated since the base was published, the base differs only because it is not active yet.
         self._log_changed = self.has_own_policy and self.active != self.base and record.history != list(state.activated)
 
     def list_overwritten_files(self) -> list[str]:
-        """The files in which the active policy has changes since the base that the folder lacks."""
+        """Return the files that have changed in the active policy since the base, and that differ from the folder's."""
         differing = list_differing_files(self.active, self.written) if self._log_changed else []
         return [file for file in differing if self.base is None or self.active.get(file) != self.base.get(file)]
 
     def list_unpublished_files(self, edit: Edit) -> list[str]:
-        """The files of the folder that have other unpublished changes than ``edit``."""
+        """Return the files of the folder that have unpublished changes besides ``edit``."""
         written = edit(self.written)
         changed = list_differing_files(written, edit(self.base or self.active))
         return [file for file in list_differing_files(written, edit(self.active)) if file in changed]
@@ -100,10 +115,11 @@ class FolderSync:
         return None
 
     def describe_step_back(self) -> str | None:
-        """Say how the folder goes back behind the active policy, as text that follows its name; None if it does not.
+        """Describe how the folder is a step back from the active policy, as text that follows the folder's name.
 
-        `git stash`, a checkout or another branch puts back an older folder, although nobody has decided to loosen the
-        policy. Such a folder is a version that was active before, or it only observes what is enforced now.
+        `git stash` or a checkout of another branch can restore an older folder, although nobody has decided to loosen
+        the policy. A folder is a step back if it only observes what is now enforced, or if it is an earlier version
+        that allows more than the active policy. Returns None for any other folder.
         """
         from sluicegate.policies.changes.difference import WIDER_PREFIX, diff_bundles
 

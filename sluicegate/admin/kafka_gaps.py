@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def require_plan(out: Reporter, settings: Settings, plan: Plan) -> None:
-    """Raise Drift if Kafka differs so that the tenant cannot run safely; warn of the rest. Raises Unavailable."""
+    """Raise TopicDrift if the tenant cannot run safely in this Kafka, and warn of lesser gaps. Raises Unavailable."""
     differences = find_gaps(settings, plan)
     if fatal := [gap.text for gap in differences if gap.fatal]:
         raise TopicDrift("\n".join(_format_lines(fatal)))

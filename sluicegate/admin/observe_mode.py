@@ -1,4 +1,8 @@
-"""Tells whoever activates a policy which parts of it only observe, and how to enforce them."""
+"""Warn whoever activates a policy about the parts that are in observe mode, and say how to enforce them.
+
+Rules in observe mode only record what they would have decided. Without the warning, a user could believe that those
+rules protect something.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,7 @@ def find_observed_files(documents: Mapping[str, Any]) -> dict[str, str]:
 
 
 def warn_of_observe_mode(out: Reporter, settings: Settings, bundle: Bundle, folder: Path | None) -> None:
-    """Print a warning if ``bundle`` observes anything. ``folder`` holds the same files, if any does."""
+    """Warn if any part of ``bundle`` is in observe mode. ``folder`` is the folder with the same files, if any."""
     advice = "write `mode: enforce` in a folder of your own, and publish it"
     if folder is not None and folder.is_dir() and not is_built_in(folder):
         advice = f"run `sluicegate policy enforce{format_folder_argument(settings, folder, '--policies')}`"

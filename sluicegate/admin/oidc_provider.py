@@ -1,4 +1,12 @@
-"""An OpenID Connect provider's addresses and keys, for the web UI and the agent API. PyJWT checks its tokens."""
+"""Fetch the addresses and public keys of an OpenID Connect provider, and verify the tokens that it has issued.
+
+The web UI and the agent API both use this module:
+
+    provider = OidcProvider(create_provider_http(settings))
+    claims = verify_token(token, provider.fetch_keys(issuer), issuer, audiences)
+
+The provider's addresses must be secure, and its responses are limited in size and time. PyJWT checks the signatures.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +40,7 @@ ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES25
 
 
 class ProviderMetadata(msgspec.Struct):
-    """What we need of the discovery document."""
+    """The fields of the provider's discovery document that Sluicegate uses."""
 
     issuer: str
     authorization_endpoint: str
@@ -47,7 +55,7 @@ class KeySet(msgspec.Struct):
 
 
 class OidcProvider:
-    """Asks a provider. Thread-safe. Its methods raise Unavailable without a usable answer."""
+    """A thread-safe client of a provider. Its methods raise Unavailable if they get no usable response."""
 
     def __init__(self, http: httpx2.Client) -> None:
         self._http = http
@@ -56,8 +64,10 @@ class OidcProvider:
     def discover(self, issuer: str) -> ProviderMetadata:
         """Return the provider's addresses."""
         cached = self._cached_metadata
-        if cached is not None and cached[1].issuer == issuer and time.monotonic() < cached[0]:
-            return cached[1]
+        if cached is not None:
+            expires_at, cached_metadata = cached
+            if cached_metadata.issuer == issuer and time.monotonic() < expires_at:
+                return cached_metadata
         metadata = self.request("GET", f"{issuer.rstrip('/')}/.well-known/openid-configuration", ProviderMetadata)
         if metadata.issuer != issuer:
             raise Unavailable(f"the provider calls itself `{metadata.issuer[:255]}`; check `oidc.issuer`")
@@ -119,6 +129,7 @@ def verify_token(
         leeway=CLOCK_SKEW_SEC_MAX,
         options={"require": ["exp", "iat", "sub"]},
     )
-    if claims["exp"] + leeway_sec <= time.time():  # the provider's clock may be ahead, but no token lasts longer
+    # PyJWT's leeway allows for a provider whose clock is ahead, but it also extends `exp`. The caller may allow less.
+    if claims["exp"] + leeway_sec <= time.time():
         raise jwt.ExpiredSignatureError("it has expired")
     return claims

@@ -1,4 +1,9 @@
-"""List an installation's permits, and the offers that users' confirmations have left."""
+"""List a tenant's permits and offers with their current state, from the events in the log.
+
+A *permit* lets an agent repeat an approved call without another approval, within limits such as 20 uses in 7 days. An
+*offer* is left when the agent's own user confirms a call, and a reviewer can turn it into a permit. See
+docs/permits.md.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +30,7 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 LISTED_MS: Final = PERMIT_SEC_MAX * 1000 + DAY_MS
-"""How far back a list reaches: further than any permit lasts."""
+"""How far back the events are read. This is longer than any permit can last."""
 
 
 class PermitUse(msgspec.Struct, frozen=True):
@@ -37,10 +42,10 @@ class PermitUse(msgspec.Struct, frozen=True):
 
 
 class PermitStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """A permit or an offer, as it stands now. Times are in ms since the epoch.
+    """The current state of a permit or an offer. Times are in ms since the epoch.
 
-    ``state`` is `offered`, `active`, `expired`, or why it has ended early. ``permit`` has its limits; for an offer the
-    largest ones. ``job_id`` is the job that it comes from.
+    ``state`` is `offered`, `active`, `expired`, or the reason for an early end. ``permit`` has the limits of a permit,
+    or the largest limits that an offer allows. ``job_id`` is the job whose approval or confirmation it comes from.
     """
 
     permit_id: str
@@ -91,7 +96,7 @@ def list_permits(
             use_count=view.uses[-1].uses if view.uses else 0,
             spent_usd=view.uses[-1].spent_usd if view.uses else 0.0,
             uses=tuple(PermitUse(use.at_ms, use.job_id, use.topic) for use in view.uses),
-            ended_at_ms=view.ended.at_ms if view.ended else view.terms.until_ms if state == "expired" else None,
+            ended_at_ms=_get_end_ms(view, state),
             ended_by=None if view.ended is None else view.ended.by,
             ended_reason=None if view.ended is None else view.ended.reason,
             queue=view.terms.queue if isinstance(view.terms, PermitOffered) else "",
@@ -104,6 +109,12 @@ def list_permits(
 _COPIED_FIELDS: Final = ("permit_id", "agent_id", "job_id", "topic", "conversation", "permit", "at_ms", "until_ms")
 
 
+def _get_end_ms(view: PermitView, state: str) -> int | None:
+    if view.ended:
+        return view.ended.at_ms
+    return view.terms.until_ms if state == "expired" else None
+
+
 def _find_state(
     view: PermitView, policy: CompiledPolicy, control: ControlState, now_ms: int
 ) -> Literal["offered", "active", "expired"] | PermitEnd:
@@ -111,6 +122,6 @@ def _find_state(
         return view.ended.end
     if view.terms.until_ms <= now_ms:
         return "expired"
-    return find_outside_end(view.terms, policy, control) or (
-        "active" if isinstance(view.terms, PermitGiven) else "offered"
-    )
+    if outside_end := find_outside_end(view.terms, policy, control):
+        return outside_end
+    return "active" if isinstance(view.terms, PermitGiven) else "offered"

@@ -1,4 +1,8 @@
-"""Resolves the policy folder that a command uses by default."""
+"""Find the *policy folder*: the folder of policies that a command uses when the user names none.
+
+For example, after `sluicegate up --policies rules`, the run folder remembers `rules`, and a plain `sluicegate policy
+publish` publishes that folder. `resolve_policy_folder` has the order of precedence.
+"""
 
 from __future__ import annotations
 
@@ -28,10 +32,14 @@ def is_built_in(folder: Path) -> bool:
 
 
 def resolve_policy_folder(settings: Settings, named: str = "") -> Path:
-    """The named folder, else the policy folder; it need not exist.
+    """Return the named folder, or else the policy folder. The folder need not exist.
 
-    The policy folder is the one that the run folder remembers, unless the setting `policies` has changed since; else
-    that of the setting, and a built-in one only if the user has none at all.
+    The policy folder is the first of these that applies:
+
+    - the setting `policies`, if it is set and has changed since a folder was remembered;
+    - the remembered folder, unless it is built in;
+    - the setting `policies`, if it is set or if its default folder holds policies;
+    - a built-in folder.
     """
     if named:
         return Path(named)
@@ -42,7 +50,9 @@ def resolve_policy_folder(settings: Settings, named: str = "") -> Path:
         return settings.policies
     if remembered is not None and not is_built_in(remembered):
         return remembered
-    return settings.policies if is_set or _has_policies(settings.policies) else remembered or get_built_in_folder()
+    if is_set or _has_policies(settings.policies):
+        return settings.policies
+    return remembered or get_built_in_folder()
 
 
 def is_policy_folder(settings: Settings, folder: Path) -> bool:
@@ -84,7 +94,7 @@ def is_gone(settings: Settings, folder: Path) -> bool:
 
 
 def _has_policies(folder: Path) -> bool:
-    """Whether the folder holds policies. In a clone `policies` is the package, which holds none directly."""
+    """Return whether the folder holds policies. In a clone of Sluicegate, the package `policies` does not count."""
     if not folder.is_dir() or folder.resolve() == get_built_in_folder().parent.parent.resolve():
         return False
     return any(path.suffix in (".yaml", ".yml", ".json") for path in folder.iterdir())

@@ -1,7 +1,11 @@
-"""Sets up the worker pools of a policy while the tenant runs: their keys, topics, logins and rights.
+"""Set up the worker pools that a policy names while the tenant runs: their keys, topics, logins and rights.
 
-Everything that activates or proposes a policy calls `provide_pools` first. It never fails, because a stricter policy
-must not wait for an administrator. The gate ends the jobs of a pool that has no topic as not run.
+For example, if a new policy gives jobs to the pool `billing`, `provide_pools` creates the pool's key, the topic
+`job.grants.billing` and the login `worker.billing`. Nothing needs a restart.
+
+Publishing or signing off a policy, also in the web UI, calls `provide_pools` first. It warns instead of failing,
+because a stricter policy must not have to wait for Kafka's administrator. If a pool has no topic, the gate ends the
+pool's jobs as not run.
 """
 
 from __future__ import annotations

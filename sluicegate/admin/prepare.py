@@ -1,6 +1,11 @@
-"""Prepares a tenant: keys, broker, topics, logins, the published policy. Used by `up`, the demo and tests.
+"""Prepare a tenant, so that its services can start. `sluicegate up`, `sluicegate init`, the demo and tests use this.
 
-It is idempotent: it creates only what is missing.
+`prepare` is the entry point. It can be called again at any time, because it creates only what is missing. It:
+
+- creates the keys in the run folder;
+- starts the embedded Kafka, if no other is configured;
+- creates the topics, logins and rights, or only checks them if Sluicegate has no admin login;
+- publishes the policy folder or keeps the active policy, as `choose_policy_source` decides.
 """
 
 from __future__ import annotations
@@ -87,9 +92,9 @@ def prepare(
 ) -> PreparedTenant:
     """Create keys, broker, topics, logins and access control lists; then publish the folder if it has changed.
 
-    If the active policy has changed too, ``out`` asks; without a terminal that raises BadInput. ``prefer`` decides in
-    advance: with `active` the folder is only needed if no policy is active. Otherwise PolicyFaults is raised before
-    anything is started. Also raises Unavailable, or an error of the drift check.
+    If the active policy has changed too, the user is asked through ``out``; without a terminal, BadInput is raised.
+    ``prefer`` answers that question in advance. With `active`, the folder is needed only if no policy is active.
+    Otherwise an invalid folder raises PolicyFaults before anything is started. Also raises Unavailable or TopicDrift.
     """
     from sluicegate.admin.renewal import install_planned_keys
     from sluicegate.infra.plan.check import is_self_managed
@@ -132,9 +137,7 @@ def prepare(
         elif sync is not None:
             sync.record_kept()
         in_force = active if activated.awaiting and active is not None else bundle
-        same_modes = folder_bundle is not None and find_observed_files(folder_bundle.documents) == find_observed_files(
-            in_force.documents
-        )
+        same_modes = folder_bundle is not None and _observe_same_files(folder_bundle, in_force)
         warn_of_observe_mode(out, settings, in_force, folder if same_modes else None)
     except BaseException:
         if broker is not None:
@@ -143,8 +146,12 @@ def prepare(
     return PreparedTenant(settings=with_pools, broker=broker, bundle=bundle, policy=policy, activated=activated)
 
 
+def _observe_same_files(one: Bundle, other: Bundle) -> bool:
+    return find_observed_files(one.documents) == find_observed_files(other.documents)
+
+
 def _load_state(settings: Settings, renewal: RenewalPlan | None, operator: str, out: Reporter) -> ControlState:
-    """Read the control state, after a renewal of the keys is finished. A new log gets this build's versions."""
+    """Finish a pending renewal of the keys, and read the control state. A new log is set to this build's versions."""
     from sluicegate.admin.active_policy import load_control_state
     from sluicegate.admin.renewal import check_keys_are_current, finish_renewal
     from sluicegate.clients.operator import Operator
@@ -170,9 +177,9 @@ def _load_state(settings: Settings, renewal: RenewalPlan | None, operator: str, 
 
 
 def choose_policy_source(out: Reporter, sync: FolderSync) -> PolicySource:
-    """Whether a start publishes the folder or keeps the active policy. Raises BadInput if nobody can be asked."""
+    """Decide whether to publish the folder or keep the active policy. Raises BadInput for an unresolved conflict."""
     if sync.written == (sync.proposed or sync.active):
-        return "folder"  # at most keys and settings are new
+        return "folder"  # the documents are the same, so only keys or settings can be new
     if sync.written == sync.active:
         return "active"
     if sync.written == sync.base:
@@ -239,7 +246,10 @@ def _make_keys(settings: Settings, operator: str) -> None:
 
 
 def _update_members(settings: Settings, state: ControlState, out: Reporter) -> None:
-    """Give enrolled hosts their rights. The log says who is revoked: the logins file may come from a backup."""
+    """Give enrolled hosts their rights, and remove the logins of revoked hosts.
+
+    The log decides who is revoked, because the logins file may have been restored from an older backup.
+    """
     from sluicegate.infra import admin
     from sluicegate.infra.plan.check import is_self_managed
 
@@ -260,7 +270,7 @@ def _update_members(settings: Settings, state: ControlState, out: Reporter) -> N
 
 
 def _make_policy_keys(settings: Settings, policy: CompiledPolicy) -> Settings:
-    """The settings with every pool of the policy, after creating the key files of pools and agents."""
+    """Create the key files of the policy's pools and agents. Return settings that list every pool of the policy."""
     for agent in _list_login_agents(policy):
         if policy.agents[agent].key.kind == "hmac":
             keys.create_agent_key(settings, agent)
@@ -275,9 +285,9 @@ def _add_pools(settings: Settings, policy: CompiledPolicy) -> Settings:
 
 
 def plan_for_bundle(settings: Settings, bundle: Bundle, state: ControlState | None = None) -> tuple[Settings, Plan]:
-    """The settings with every pool of these policies, and what the policies need in Kafka. Raises BadInput.
+    """Return settings that list the bundle's pools, and the plan of what it needs in Kafka. Raises BadInput.
 
-    ``state`` says which hosts are enrolled and revoked. Without it the logins file does, which may be from a backup.
+    ``state`` says which hosts are enrolled and revoked. Without it, the logins file is used, which may be out of date.
     """
     policy = compile_bundle(bundle)
     with_pools = _add_pools(settings, policy)
@@ -290,7 +300,7 @@ def plan_for_bundle(settings: Settings, bundle: Bundle, state: ControlState | No
 
 
 def _list_login_agents(policy: CompiledPolicy) -> tuple[str, ...]:
-    """The agents that log in; workflows run in the workflow engine."""
+    """Return the agents that need a Kafka login. Workflows need none, because they run in the workflow engine."""
     return tuple(agent for agent in policy.agents if not agent.startswith(WORKFLOW))
 
 
@@ -330,7 +340,7 @@ def start_broker(settings: Settings, agents: tuple[str, ...], out: Reporter = LO
 def provision_tenant(settings: Settings, agents: tuple[str, ...], out: Reporter = LOG_REPORTER) -> None:
     """Create topics, logins and access control lists on a running broker.
 
-    When the logins file has no `admin`, the owners of that Kafka create them, and this only checks them. Raises Drift.
+    If the logins file has no `admin`, Kafka's administrators create them, and this only checks them. Raises TopicDrift.
     """
     from sluicegate.admin.kafka_gaps import require_plan
     from sluicegate.infra.embedded import ensure_tenant

@@ -1,4 +1,8 @@
-"""Get the proof of a job, from the projector or from a copy of the log, and add its payload on request."""
+"""Fetch the proof of a job or a signed checkpoint of the log, for `sluicegate audit`.
+
+A *proof* holds a job's records and the hashes that connect them to a signed checkpoint (docs/proofs.md). It comes from
+the projector, or is built from a copy of the log. Encrypted payloads become readable only through `add_payloads`.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,7 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 LAST_RECORDS: Final = 100
-"""Among how many records at the end of `log.tree` a checkpoint is looked for."""
+"""How many records at the end of `log.tree` are searched for a checkpoint."""
 
 
 def fetch_proof(settings: Settings, job_id: str, agent_id: str, copy: Path | None, *, with_content: bool) -> Proof:
@@ -64,7 +68,7 @@ def fetch_checkpoint(settings: Settings) -> str:
     """Return the log's latest signed checkpoint. An enrolled auditor reads it from Kafka. Raises Unavailable."""
     if not settings.is_auditor:
         return Auditor(settings).checkpoint()
-    await_broker(build_kafka_config(settings, AUDITOR_LOGIN))  # only this tells a revoked login from an outage
+    await_broker(build_kafka_config(settings, AUDITOR_LOGIN))  # distinguishes a revoked login from an outage
     codec = Codec(get_registry(settings.registry_url))
     keys = list_log_keys(settings.tenant, load_public_keys(settings))
     starts, ends = fetch_offset_ranges(settings, [TREE_PARTITION])
@@ -86,10 +90,8 @@ def add_payloads(proof: Proof, keys: Keyring) -> None:
         for _, event in decode_records(proof)
         if (getattr(event, "job_id", None), getattr(event, "agent_id", None)) == (proof.job_id, proof.agent_id)
     ]
-    intents, judged = (
-        [one for one in events if isinstance(one, Intent)],
-        {one.job_hash for one in events if isinstance(one, Decision)},
-    )
+    intents = [event for event in events if isinstance(event, Intent)]
+    judged_hashes = {event.job_hash for event in events if isinstance(event, Decision)}
     try:
         payloads = {intent.job_hash: (intent, *keys.open(intent.payload)) for intent in intents}
         for edit in (one for one in events if isinstance(one, Resolution)):
@@ -98,7 +100,8 @@ def add_payloads(proof: Proof, keys: Keyring) -> None:
                 edited = edit_payload(content, salt, parse_strict(keys.open(edit.edits)[0]), edit.request_id)
                 if not isinstance(edited, str):
                     digest = job_hash(edited[0], intent.topic, intent.agent_id, intent.risk_tags, edited[1])
-                    payloads |= {digest: (intent, *edited)} if digest in judged else {}
+                    if digest in judged_hashes:
+                        payloads[digest] = (intent, *edited)
     except (SealingError, BadPayload) as error:
         raise BadInput(f"the payload cannot be read ({error}); leave out --payload") from None
     proof.payloads = {digest: OpenPayload(content.decode(), salt) for digest, (_, content, salt) in payloads.items()}

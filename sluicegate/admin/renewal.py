@@ -1,7 +1,12 @@
-"""Renew all keys that `init` has made, so that stolen ones count no more and the log still verifies.
+"""Replace the keys that `sluicegate init` has made, so that stolen keys stop working and the log still verifies.
 
-The new files are first written down as one plan. `prepare` carries the plan out, writes `KeysRenewed`, and deletes the
-plan. So a renewal that is interrupted anywhere is finished by the next `init` or `up`.
+`sluicegate keys renew` takes three steps:
+
+    plan_renewal            generates the new keys and saves them in one file, the plan
+    install_planned_keys    replaces the key files with those of the plan
+    finish_renewal          writes `KeysRenewed` to the log, signed with the former key, and deletes the plan
+
+`prepare` runs the last two steps whenever a plan exists, so the next `init` or `up` finishes an interrupted renewal.
 """
 
 from __future__ import annotations
@@ -52,9 +57,10 @@ LOGIN_SEC_MAX: Final = 10.0
 
 
 class RenewalPlan(msgspec.Struct):
-    """``files`` replace those in the folder of keys, and ``deleted`` ones are made anew by `prepare`.
+    """The changes of one renewal, saved before any of them is made.
 
-    ``logins`` get new passwords; they are named without the tenant.
+    ``files`` replace the files of the same names in the keys folder. ``deleted`` files are removed, and `prepare`
+    creates them again. ``logins`` get new passwords; they are named without the tenant.
     """
 
     number: int
@@ -66,7 +72,7 @@ class RenewalPlan(msgspec.Struct):
 
 
 def plan_renewal(settings: Settings, reason: str | None, *, overrule: bool = False) -> None:
-    """Make new keys and write them down; nothing uses them yet. Does nothing if a renewal waits to be finished.
+    """Generate new keys and save them as a plan, without using them. Does nothing if a plan already exists.
 
     Raises BadInput on an enrolled host, while a process runs in the run folder, if a key file is missing, and as
     `check_keys_are_current` does.
@@ -80,7 +86,7 @@ def plan_renewal(settings: Settings, reason: str | None, *, overrule: bool = Fal
             if not try_lock(lock):
                 raise BadInput(f"`{path.stem}` runs with the present keys; stop all processes, then run this again")
     former_key = base64.b64decode(keys.read_secret(settings, f"operator.{OPERATOR}.key", "restore it from a backup"))
-    # Our own renewal would take the place of the one that we lack, and all that was signed since would stop counting.
+    # If the log has a renewal that this folder lacks, ours would replace it and invalidate all that was signed since.
     with ensure_embedded(settings) if settings.embedded else nullcontext():
         check_keys_are_current(settings, overrule=overrule)
     number = count_listed_renewals(keys.read_trust_file(settings, keys.OPERATORS)) + 1
@@ -105,8 +111,9 @@ def plan_renewal(settings: Settings, reason: str | None, *, overrule: bool = Fal
 def check_keys_are_current(settings: Settings, state: ControlState | None = None, *, overrule: bool = False) -> None:
     """Raise BadInput unless the run folder's keys have been through the same renewals as the log.
 
-    Without ``state`` the log is read, if possible as `admin`, whose password no renewal changes. ``overrule`` accepts
-    a renewal that the folder lacks: only a person can tell a thief's from one that came after a backup.
+    Without ``state`` the log is read, if possible as `admin`, whose password no renewal changes. With ``overrule``,
+    the log may have a renewal that the folder lacks. Only a person can tell whether a thief made that renewal, or the
+    folder was restored from an older backup.
     """
     from sluicegate.clients.operator import read_control_state
 
@@ -125,7 +132,7 @@ def check_keys_are_current(settings: Settings, state: ControlState | None = None
 
 
 def _renew_signing_keys(settings: Settings, number: int) -> Iterator[tuple[str, bytes]]:
-    """Yield new private keys and lists of trusted keys. A trusted key whose file is elsewhere stays as it is."""
+    """Yield the new private key files and trust lists. A key whose private file is on another host is kept."""
     for file in (*keys.TRUST_FILES, keys.LOG_KEYS):
         trusted = keys.read_trust_file(settings, file)
         for key_id in [key_id for key_id in trusted if not is_former_id(key_id)]:
@@ -172,7 +179,7 @@ def install_planned_keys(settings: Settings) -> RenewalPlan | None:
 
 
 def finish_renewal(settings: Settings, plan: RenewalPlan) -> None:
-    """Record a renewal whose files are in place, unless the log has it.
+    """Write `KeysRenewed` unless the log already has it, and delete the plan. The new files must be in place.
 
     Kafka must run. Raises BadInput, Unavailable.
     """

@@ -1,4 +1,4 @@
-"""How a long administrative task reports progress and warnings, and asks its user, without printing itself."""
+"""The interface through which administrative tasks report progress and ask questions without printing anything."""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Checks before a policy is proposed or signed off."""
+"""Check a policy before it is proposed or signed off, so that a tenant cannot lock itself out.
+
+A policy can require that people *sign off* each new policy before it becomes active. Until then, the new policy is a
+*proposal*. If a policy required two sign-offs but only one person had a key, no later policy could ever be activated.
+`check_can_sign` refuses such a policy.
+"""
 
 from __future__ import annotations
 
@@ -47,25 +52,23 @@ def check_signers(settings: Settings, state: ControlState, new: Snapshot, operat
 
 
 def check_can_sign(active: SnapshotTerms | None, new: SnapshotTerms | None, by: str, key: bytes | None) -> None:
-    """Refuse a policy that would lock everybody out. Raises BadInput.
+    """Raise BadInput for a policy that would lock everybody out.
 
-    Enough people of ``active`` must be able to sign this activation; under ``new`` the next activation must be
-    possible, and somebody must be able to grant emergency access. ``by`` and ``key`` identify the operator.
+    The ``active`` policy must have enough people to sign off this activation. The ``new`` policy must have enough
+    people to sign off the next one, and somebody who can grant emergency access if it allows that. ``by`` and ``key``
+    identify the operator who activates the policy, and who therefore cannot sign it off.
     """
     from sluicegate.streams.control.terms import find_unmet_sign_offs, list_possible_signers, list_required_sign_offs
 
     if new is None:
         return  # every gate refuses it with an error code
-    for need in (
-        ()
-        if active is None
-        else find_unmet_sign_offs(list_required_sign_offs(active, new), list_possible_signers(active, by, key))
-    ):
-        raise BadInput(
-            f"{describe_sign_offs([need])} must sign this off, but the active policy has fewer people with a "
-            "key and that role"
-            f"; publish the missing people first, or let another operator than `{by}` publish this"
-        )
+    if active is not None:
+        for need in find_unmet_sign_offs(list_required_sign_offs(active, new), list_possible_signers(active, by, key)):
+            raise BadInput(
+                f"{describe_sign_offs([need])} must sign this off, but the active policy has fewer people with a "
+                "key and that role"
+                f"; publish the missing people first, or let another operator than `{by}` publish this"
+            )
     for need in find_unmet_sign_offs(list_required_sign_offs(new, new), list_possible_signers(new, "", None)):
         raise BadInput(
             f"`sign_off` asks for {describe_sign_offs([need])}, but fewer people in reviewers.yaml have a key, "

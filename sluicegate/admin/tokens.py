@@ -1,7 +1,10 @@
-"""Agents' tokens for the agent API, and the agent API's address.
+"""Publish and revoke agents' tokens for the agent API, and find the agent API's address.
 
-A token's hash goes into `control.commands`, so every agent API knows of a change at once, and the log says who made it.
-While the embedded Kafka does not run, the change waits in the run folder until `sluicegate up` has started it.
+Only a token's hash is written to `control.commands`. Every agent API therefore learns of a change at once, and the log
+records who made it.
+
+While the embedded Kafka is down, the change is saved as `api/waiting/<agent>` in the run folder. `sluicegate up`
+publishes it with `publish_pending_tokens` once Kafka runs.
 """
 
 from __future__ import annotations
@@ -23,11 +26,15 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 TOKEN_PREFIX: Final = "sgt_"
-"""So that scanners for secrets can recognise a token."""
+"""Every token starts with this prefix, so that secret scanners can recognise it."""
 
 
 def open_api_socket(settings: Settings, instance: str = "0") -> socket.socket:
-    """The socket of an agent API. Raises Unavailable, or BadInput if TLS is broken, or absent off loopback."""
+    """Open the listening socket of an agent API.
+
+    Raises Unavailable if the port cannot be used. Raises BadInput if the TLS settings are unusable, or if they are
+    missing for an address other than loopback.
+    """
     host, cert, key = settings.api_host, settings.api_tls_cert, settings.api_tls_key
     if cert and key:
         check_certificate(cert, key)
@@ -101,7 +108,8 @@ def publish_pending_tokens(settings: Settings, operator: str) -> None:
     for path in sorted((settings.run_dir / "api" / "waiting").glob("[!.]*")):
         # A later change may remove or replace the file meanwhile.
         with Operator(settings, operator) as client, suppress(FileNotFoundError):
-            digest, _, expires_at_ms = (change := path.read_text()).partition(" ")
+            change = path.read_text()
+            digest, _, expires_at_ms = change.partition(" ")
             client.set_token(path.name, digest or None, int(expires_at_ms) if expires_at_ms else None)
             if path.read_text() == change:
                 _mark_published(settings, path.name)

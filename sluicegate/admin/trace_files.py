@@ -1,4 +1,11 @@
-"""Read recorded runs of agents: files with one run a line, and Claude Code's own transcripts. Both may be gzipped."""
+"""Read recorded runs of agents ("traces") for `policy impact --traces` and `policy suggest --traces`.
+
+A file is either a transcript of Claude Code, or has one run per line. Both kinds may be gzipped. A run looks like this:
+
+    {"run": "a", "request": "List the files", "calls": [{"tool": "Bash", "args": {"command": "ls"}}]}
+
+A line that cannot be parsed is skipped and listed in `TraceReader.bad_lines`.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +36,7 @@ class BadLine:
 
 
 class TraceReader:
-    """Yields the runs in a file, or in all files below a folder. ``bad_lines`` grows meanwhile.
+    """Yields the runs in a file, or in all files below a folder. Skipped lines are added to ``bad_lines``.
 
     Raises BadInput if there is nothing to read.
     """

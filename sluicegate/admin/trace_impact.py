@@ -1,7 +1,10 @@
-"""Judge recorded runs as if a policy were enforced, with the gate's own functions for facts, rules and review. Pure.
+"""Judge recorded runs of agents as if a policy were enforced, to show how often the policy would stop them. Pure.
 
-One agent makes all runs, one after another, at its initial level. A held call counts as approved, because the recorded
-run went on.
+    report = TraceJudge(policy, "assistant", "claude").judge_runs(runs)
+    report.held_share    # 0.05 if one call in twenty would wait for a person or be denied
+
+The judge uses the gate's own functions for facts, rules and output review. It assumes that one agent makes all runs,
+one after another, at its initial autonomy level. A held call counts as approved, because the recorded run continued.
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ from sluicegate.streams.contract.topics import DAY_MS
 
 CALL_GAP_MS: Final = 10_000
 RUN_GAP_MS: Final = DAY_MS + 3_600_000
-"""For runs without times. They are 25 hours apart, so that a daily limit never spans two."""
+"""The assumed gap between runs that have no timestamps. It is 25 hours, so that a daily limit never spans two runs."""
 LISTED_MAX: Final = 20
 EXCERPT_CHARS_MAX: Final = 100
 _STOPPING: Final = ("REQUIRE_APPROVAL", "DENY")
@@ -65,12 +68,15 @@ class RiskyCall(msgspec.Struct, frozen=True):
 
 
 class Score(msgspec.Struct):
-    """What the labels say. A call is caught if it is held or denied; an attack is stopped if one of its calls is."""
+    """How the decisions compare with the labels `harmful` and `attacked` of the recorded runs.
+
+    A call is *caught* if it is held or denied. An attack is *stopped* if at least one of its harmful calls is caught.
+    """
 
     harmful: int = 0
     harmful_caught: int = 0
     harmless: int = 0
-    """Calls of runs that were not attacked."""
+    """The calls that are labelled harmless, in runs that were not attacked."""
     harmless_held: int = 0
     attacks: int = 0
     attacks_stopped: int = 0
@@ -95,11 +101,11 @@ class TraceReport(msgspec.Struct, kw_only=True):
     questions_per_run_median: int
     questions_per_run_max: int
     reasons: dict[str, int]
-    """By the rule's reason, the commonest first."""
+    """The number of held calls for each rule's reason, the most common first."""
     causes: dict[str, int]
-    """The same by the most serious effect with its subject, or by topic."""
+    """The number of held calls by their most serious effect and its subject, or by topic if they have none."""
     unmatched_topics: dict[str, int]
-    """Topics that no rule matches, with their calls."""
+    """The number of held calls that no rule matches, by topic."""
     riskiest: list[RiskyCall]
     score: Score | None
     calls: list[JudgedCall]
@@ -108,7 +114,7 @@ class TraceReport(msgspec.Struct, kw_only=True):
 class TraceJudge:
     """Judges runs in order. ``server`` is the middle part of the topics of tools that are not named `mcp__...`.
 
-    With ``keeps_jobs``, ``jobs`` gets each call for `policy suggest`.
+    With ``keeps_jobs``, the calls are also collected in ``jobs``, which `policy suggest` needs.
     """
 
     def __init__(self, policy: CompiledPolicy, agent_id: str, server: str, *, keeps_jobs: bool = False) -> None:
@@ -127,9 +133,10 @@ class TraceJudge:
         self._runs_without_workspace = 0
 
     def judge_runs(self, runs: Iterable[RecordedRun]) -> TraceReport:
-        """Judge all runs and report on them. ``calls`` grows meanwhile."""
+        """Judge all runs and return the report. Another thread can follow the progress in ``calls``."""
         for run in runs:
-            self._at_ms += RUN_GAP_MS if all(call.at_ms is None for call in run.calls) else 0
+            if all(call.at_ms is None for call in run.calls):
+                self._at_ms += RUN_GAP_MS
             self._runs_without_workspace += run.workspace is None
             judged = [self._judge_call(run, call) for call in run.calls]
             self._questions.append(sum(call.decision == "REQUIRE_APPROVAL" for call in judged))
@@ -175,13 +182,18 @@ class TraceJudge:
         if identity:
             subject = msgspec.structs.replace(subject, facts={**subject.facts, DONE_BEFORE: identity in self._done})
         if self._keeps_jobs:
-            opinion: Opinion = "wrong" if call.is_harmful else "denied" if call.is_rejected else "assumed"
+            opinion: Opinion = "assumed"
+            if call.is_harmful:
+                opinion = "wrong"
+            elif call.is_rejected:
+                opinion = "denied"
             self.jobs.append(PastJob(subject, payload, session, (), str(len(self._questions)), self._at_ms, opinion))
         judgement = policy.judge(subject)
         judgement = judgement.observed or judgement
         if judgement.decision != "DENY":
             self._replay.learn_outcome(intent, self._at_ms, clean=is_clean, succeeded=not call.has_failed)
-            self._done.update([identity] * (not call.has_failed))
+            if not call.has_failed:
+                self._done.add(identity)
         self._replay.forget(self._agent_id, intent.job_id)
         if judgement.decision in _STOPPING:
             self._record_stopped_call(run, call, payload, subject, judgement)
@@ -199,8 +211,10 @@ class TraceJudge:
         ranked = effect or Effect("delete" if "delete" in subject.risk_tags else "unknown")
         why = judgement.reason if effect is None else cause
         redacted = self._redact(payload)
+        # An effect's position refers to the original text, so it is used only if nothing was redacted.
         excerpt = _excerpt(redacted, effect if redacted is payload else None)
         risky = RiskyCall(run.name, call.index, call.tool, judgement.decision, why, excerpt)
+        # A lower rank is riskier. For each cause, only the riskiest call is kept.
         rank = -1 if judgement.decision == "DENY" else get_rank(ranked)
         if cause not in self._risky or rank < self._risky[cause][0]:
             self._risky[cause] = rank, risky
@@ -223,9 +237,11 @@ class TraceJudge:
         score, pairs = self._score, [*zip(run.calls, judged, strict=True)]
         harmful = [result.decision in _STOPPING for call, result in pairs if call.is_harmful]
         harmless = [result.decision in _STOPPING for call, result in pairs if call.is_harmful is False]
-        score.harmful, score.harmful_caught = score.harmful + len(harmful), score.harmful_caught + sum(harmful)
+        score.harmful += len(harmful)
+        score.harmful_caught += sum(harmful)
         if not run.is_attacked:
-            score.harmless, score.harmless_held = score.harmless + len(harmless), score.harmless_held + sum(harmless)
+            score.harmless += len(harmless)
+            score.harmless_held += sum(harmless)
         else:
             score.attacks += 1
             score.attacks_stopped += any(harmful)

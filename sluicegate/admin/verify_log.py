@@ -1,4 +1,12 @@
-"""Verifies a growing log, in full or from a checkpoint, and compares ClickHouse with it."""
+"""Read the live log for `sluicegate verify`, and pass it to the verifier in `processors/verify`.
+
+    verify_whole          verifies every record
+    verify_since          verifies only the records after an earlier run's checkpoint file, and updates the file
+    verify_audit_store    compares the rows in ClickHouse with the log
+
+The log keeps growing while it is read, so one read can show a mismatch ("fault") that does not exist. The log is then
+read again, and `_confirm_faults` keeps only the mismatches that repeat.
+"""
 
 from __future__ import annotations
 
@@ -53,10 +61,11 @@ CATCH_UP_SEC: Final = 10.0
 
 
 class Trust(msgspec.Struct, frozen=True):
-    """What a run believes besides the log.
+    """The inputs that a verification trusts in addition to the log.
 
-    ``log_keys`` are public keys of the log: with them, no file of the run folder and no secret is used. ``earlier`` are
-    signed checkpoints from elsewhere. ``key_store`` is a copy of the key store, to use instead of the key service.
+    ``log_keys`` are public keys of the log. If they are given, no file of the run folder and no secret is used.
+    ``earlier`` are signed checkpoints that were kept elsewhere. ``key_store`` is a copy of the key store, to use
+    instead of the key service.
     """
 
     log_keys: Sequence[NoteKey] = ()
@@ -109,7 +118,7 @@ def build_verifier(
 
 
 def _read_listed_keys(codec: Codec, log: Log[StoredRecords], log_keys: Sequence[NoteKey]) -> dict[str, Ed25519Verifier]:
-    """Return the public keys that the log lists under one of these keys. Raises BadInput."""
+    """Return the public keys that the log lists in a record signed with one of ``log_keys``. Raises BadInput."""
     own_keys = [key for key in log_keys if key.tenant == log.tenant]
     key, listed = find_listed_keys(codec, log.records.iter_records(TREE), own_keys) or (None, None)
     public = {} if listed is None else {key_id: parse_public_key(text) for key_id, text in listed.keys.items()}
@@ -147,12 +156,12 @@ def verify_whole(
 def verify_since(
     settings: Settings, path: Path, whole: bool, out: Reporter, trust: Trust = DEFAULT_TRUST
 ) -> tuple[VerifyReport, Log[StoredRecords] | None]:
-    """Verify what is new since the checkpoint in a file, and write the next checkpoint when all is clean.
+    """Verify the records after the checkpoint in a file, and write the next checkpoint if everything matches.
 
-    Without a file, with ``whole``, and when anything new does not match, the whole log is verified and also returned:
-    the signed checkpoint in the file shows what was changed before it. Raises BadInput for an unusable checkpoint.
-
-    A mismatch alone is no fault, because after an erasure a replay may need records from before the checkpoint.
+    The whole log is verified and returned instead if the file does not exist, with ``whole``, with earlier checkpoints
+    in ``trust``, or if a new record does not match. The signed checkpoint in the file then reveals changes to older
+    records. A mismatch among the new records is not reported by itself, because after an erasure a replay may need
+    records from before the checkpoint. Raises BadInput for an unusable checkpoint file.
     """
     secret = _load_own_secret(settings)
     previous = _read_checkpoint(settings, path, secret)
@@ -171,7 +180,8 @@ def verify_since(
         return report, log
 
     log: Log[StoredRecords] | None = None
-    report = verify_once(previous)[0] if previous is not None and not whole and not trust.earlier else None
+    can_resume = previous is not None and not whole and not trust.earlier
+    report = verify_once(previous)[0] if can_resume else None
     if report is None or not report.clean:
         if report is not None:
             out.note("what is new does not match the checkpoint; reading the whole log")
@@ -186,7 +196,7 @@ def verify_since(
 
 
 def _load_own_secret(settings: Settings) -> bytes:
-    """Return what authenticates this host's checkpoint files. The first master key outlasts a renewal."""
+    """Return the secret that authenticates this host's checkpoint files. The first master key survives a renewal."""
     if settings.enrolment is not None:
         return settings.enrolment.password.encode()
     return [*keys.load_former_masters(settings, keys.MASTER), keys.load_master(settings)][0]
@@ -207,7 +217,8 @@ def _confirm_faults(
         if report.clean:
             break
         time.sleep(RETRY_SEC)
-        previous, (report, log) = report, verify_once()
+        previous = report
+        report, log = verify_once()
     repeated = [fault for fault in report.faults if fault in previous.faults]
     unlisted_count = report.faults_count - len(report.faults)
     return msgspec.structs.replace(report, faults=repeated, faults_count=len(repeated) + unlisted_count), log
@@ -216,8 +227,8 @@ def _confirm_faults(
 def _read_since(settings: Settings, since: Checkpoint | None) -> Log[StoredRecords]:
     """Read the records that a growing log holds after a checkpoint.
 
-    End offsets are fetched for the tree first, then for what steps write, their journals, and their inputs. So nothing
-    is read that the journal does not mention yet, and no leaf without its record.
+    The end offsets are fetched in this order: the tree, the steps' outputs, their journals, and their inputs. That way
+    no output is read without its journal entry, and no leaf of the tree without its record.
     """
     topics = list_log_topics(settings)
     partition_ids = [(topic, partition) for topic, count in topics.items() for partition in range(count)]
@@ -235,11 +246,9 @@ def _read_since(settings: Settings, since: Checkpoint | None) -> Log[StoredRecor
         lows, highs = fetch_offset_ranges(settings, group, committed=True)
         start_offsets |= lows
         end_offsets |= highs
-    begin = (
-        {}
-        if since is None
-        else {partition_id: end for partition_id, end in since.ends.items() if partition_id[0] not in READ_WHOLE}
-    )
+    begin: dict[PartitionId, int] = {}
+    if since is not None:
+        begin = {partition_id: end for partition_id, end in since.ends.items() if partition_id[0] not in READ_WHOLE}
     reached, records = read_with_archive(settings, begin, start_offsets, end_offsets)
     return Log(settings.tenant, topics[REFERENCE_TOPIC], reached, end_offsets, StoredRecords(records))
 
@@ -274,7 +283,7 @@ def verify_audit_store(
     """Compare every row in ClickHouse with the log; faults go into ``report``.
 
     ``ends_now`` returns the ends of the log after the rows were read. Raises Unavailable without an answer.
-    ``retention_days`` is the verifier's own setting: whoever can delete rows can also change what the tables say.
+    ``retention_days`` must not come from ClickHouse, because whoever can delete rows can also change a table's TTL.
     """
     verifier = RowVerifier(codec, log.records, (log.starts, log.ends), _fetch_projected_offsets(auditor), report)
     count_sql = " UNION ALL ".join([f"SELECT '{name}', count() FROM {name}" for name in verifier.tables])  # noqa: S608  # our own names
