@@ -1,4 +1,4 @@
-"""The commands that also work without extras, and so without a Kafka client."""
+"""The commands `mcp` and `hooks`, which also work in an installation without extras, and so without a Kafka client."""
 
 from __future__ import annotations
 

@@ -24,7 +24,11 @@ def load_settings(*, offline: bool = False) -> Settings:
 
 
 def resolve_actor(settings: Settings, kind: str, name_option: str) -> str:
-    """The named agent or person, or the only one with a key in the run folder. Raises BadInput if there are several."""
+    """Return the agent or person who runs a command. ``kind`` is `agent` or `person`.
+
+    This is the name given with --as, else the subject of this host's enrolment, else the only one with a key in the run
+    folder. Raises BadInput if the run folder has no such key, or several.
+    """
     if name_option:
         return name_option
     if settings.enrolment is not None and settings.enrolment.subject:

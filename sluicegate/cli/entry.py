@@ -1,4 +1,8 @@
-"""The console script. It starts the adapters' commands itself: they must start quickly, and work without extras."""
+"""The entry point of the console script `sluicegate`.
+
+`sluicegate mcp` and `sluicegate hooks` are dispatched here, before `main.py` is imported. They must start quickly, and
+must work in an installation without extras. All other commands go to `main.py`.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,7 @@ def main() -> None:
     if name == "up" and {"--detach", "--help", "-h"}.isdisjoint(args):
         from sluicegate.infra.forks import start_fork_server
 
-        start_fork_server()  # first, so that it imports while this process does
+        start_fork_server()  # start it first, so that both processes import their modules in parallel
     gc.disable()  # imported objects are never freed, so collecting among them only takes time
     from sluicegate.cli.main import run
 

@@ -1,4 +1,8 @@
-"""The command line. A command imports what it needs only when it runs, so that others start quickly."""
+"""Register all commands of `sluicegate`, run one command line, and turn errors into exit codes.
+
+This module imports every command's module at start. Those modules therefore import slow dependencies inside their
+functions, so that a command pays only for what it uses.
+"""
 
 from __future__ import annotations
 
@@ -81,7 +85,7 @@ app.command(rich_help_panel=RUN)(down)
 app.command("run", rich_help_panel=RUN)(run_processor)
 app.command(rich_help_panel=RUN)(worker)
 app.command(rich_help_panel=RUN)(tail)
-for name, (_, summary) in ADAPTER_COMMANDS.items():  # only for the list of commands: they read their own arguments
+for name, (_, summary) in ADAPTER_COMMANDS.items():  # only for --help; these commands parse their own arguments
     app.command(name, help=summary, rich_help_panel=RUN)(lambda: None)
 app.add_typer(kafka.app, name="kafka", rich_help_panel=HOSTS)
 for host_command in (enrol.init, enrol.enrol, enrol.revoke, enrol.members):
@@ -137,7 +141,7 @@ def _unwrap_help(command: Any) -> None:
 
 
 def _warn_of_full_disk(error: Unavailable) -> None:
-    """Name the likely reason why a service does not answer, unless the error does."""
+    """If the disk is full, print that as the likely cause of the error, unless the error already says so."""
     from sluicegate.streams.settings import find_run_dir
 
     with suppress(SluicegateError):
@@ -153,7 +157,9 @@ def run(arguments: Sequence[str] | None = None) -> int:
             return run_adapter_command(args[0], args[1:])
         build_command_tree()(args=args, prog_name="sluicegate")
     except SystemExit as exit_request:
-        return exit_request.code if isinstance(exit_request.code, int) else int(exit_request.code is not None)
+        if isinstance(exit_request.code, int):
+            return exit_request.code
+        return 0 if exit_request.code is None else 1
     except SluicegateError as error:
         output.print_error(error)
         if isinstance(error, Unavailable):
@@ -170,7 +176,7 @@ def run(arguments: Sequence[str] | None = None) -> int:
 
 
 def main() -> None:
-    """For `python -m`."""
+    """Run the command line of this process, and exit. The supervisor's child processes start here."""
     gc.freeze()  # imported objects are never freed, so the garbage collector can skip them, also at exit
     sys.exit(run())
 

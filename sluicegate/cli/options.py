@@ -1,4 +1,4 @@
-"""Options that several commands share: one spelling, one help text."""
+"""The options that several commands share, so that each has the same name and help text everywhere."""
 
 from __future__ import annotations
 

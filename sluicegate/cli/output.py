@@ -1,7 +1,15 @@
-"""How every command prints: text and tables, or exactly one JSON document; errors in one line.
+"""Print a command's result: as text and tables for people, or as JSON with --json.
 
-Exit codes: 0 done; 1 a negative result, such as denied; 2 unusable input; 3 a service is unavailable or denies
-access; 4 not decided yet.
+A command calls both `say` and `print_json`, and `Output` prints only the one that applies:
+
+    >>> for out in (Output(as_json=False), Output(as_json=True)):
+    ...     out.say("paused everything")
+    ...     out.print_json({"kind": "pause"})
+    paused everything
+    {"kind": "pause"}
+
+Warnings and errors go to stderr. The exit codes are: 0 done; 1 a negative result, such as denied; 2 unusable input; 3 a
+service is unavailable or denies access; 4 not decided yet.
 """
 
 from __future__ import annotations
@@ -29,21 +37,21 @@ UNUSABLE: Final = 2
 UNAVAILABLE: Final = 3
 UNDECIDED: Final = 4
 Columns = Mapping[str, str | Callable[[Any], Any]]
-"""Titles of columns, each with the name of a field, or a function."""
+"""Maps each column's title to the name of an entry's field, or to a function that computes the cell from the entry."""
 JOB_COLUMNS: Final = {"time": "at_ms", "job": "job_id", "agent": "agent_id", "topic": "topic"}
 """The first columns of a table of jobs."""
 PROGRESS_SEC: Final = 10.0
 
 
 def to_exit_code(error: SluicegateError) -> int:
-    """2 for unusable input, 3 for everything else that stops a command."""
+    """Return the exit code for an error: 2 for unusable input, and 3 for any other error."""
     # Match the class by name, so that commands without policies do not import the policy package.
     unusable = isinstance(error, BadInput | BadPayload) or type(error).__name__ in ("PolicyUnreadable", "PolicyFaults")
     return UNUSABLE if unusable else UNAVAILABLE
 
 
 def print_error(error: BaseException) -> None:
-    """One line to stderr, or one for each fault of a policy."""
+    """Print each line of the error's message to stderr. An invalid policy has one line for each of its errors."""
     for line in str(error).splitlines() or [type(error).__name__]:
         _print_note(f"error: {escape_line(line, 2000)}")
 
@@ -75,7 +83,7 @@ class Output(Reporter):
             typer.echo(to_json(value))
 
     def print_table(self, columns: Sequence[str], rows: Sequence[Sequence[Any]], empty: str = "nothing") -> None:
-        """A table on a terminal, tab-separated lines elsewhere, in which formulas are escaped for spreadsheets."""
+        """Print a table on a terminal. Elsewhere, print tab-separated lines with spreadsheet formulas escaped."""
         if self.as_json:
             return
         if not rows:
@@ -92,7 +100,7 @@ class Output(Reporter):
         self.print_table(tuple(columns), rows, empty)
 
     def print_list(self, title: str, count: int, entries: Sequence[Any], columns: Columns) -> None:
-        """A title with a count, and a table of the first entries."""
+        """Print a title with the total ``count``, and a table of the first `LINES_MAX` entries."""
         self.say(f"{title}: {count:,}")
         if entries:
             self.print_entries(entries[:LINES_MAX], columns)
@@ -157,7 +165,7 @@ class Output(Reporter):
 
 
 def to_json(value: Any) -> str:
-    """JSON in one line, in ASCII, so that no text in it can control a terminal."""
+    """Return the value as one line of ASCII JSON, so that no text in it can control a terminal."""
     return json.dumps(msgspec.to_builtins(value), ensure_ascii=True)
 
 
@@ -166,7 +174,11 @@ def format_time_left(until_ms: int, over: str = "expiring") -> str:
     seconds = until_ms // 1000 - int(time.time())
     if seconds <= 0:
         return over
-    return f"{seconds} s" if seconds < 120 else f"{seconds // 60} min" if seconds < 7200 else f"{seconds // 3600} h"
+    if seconds < 120:
+        return f"{seconds} s"
+    if seconds < 7200:
+        return f"{seconds // 60} min"
+    return f"{seconds // 3600} h"
 
 
 def _get_column_value(entry: Any, column: str | Callable[[Any], Any]) -> Any:
@@ -179,9 +191,11 @@ def _get_column_value(entry: Any, column: str | Callable[[Any], Any]) -> Any:
 def _format_cell(value: Any) -> str:
     if value is None:
         return "-"
-    return escape_line(
-        value if isinstance(value, str) else to_json(value) if isinstance(value, list | dict) else str(value)
-    )
+    if isinstance(value, str):
+        return escape_line(value)
+    if isinstance(value, list | dict):
+        return escape_line(to_json(value))
+    return escape_line(str(value))
 
 
 def _print_table(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> None:

@@ -1,1 +1,1 @@
-"""Commands for people who decide: requests, verdicts, reviewers and autonomy levels."""
+"""The commands for approval requests, permits, reviewers and autonomy levels. Start with `approvals.py`."""

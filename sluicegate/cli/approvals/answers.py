@@ -1,4 +1,4 @@
-"""How the commands of reviewers open a client and print what the desk answered."""
+"""Shared code of the reviewers' commands: open a `Reviewer` client, and print the desk's answers to its verdicts."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _EXIT_CODES: Final = {"refused": output.NEGATIVE, "unanswered": output.UNDECIDED
 
 
 def open_reviewer(person: str) -> Reviewer:
-    """The client of the named person, or of the only one with a key here."""
+    """Return the client of the named person, or of the only person who has a key on this host."""
     settings = load_settings()
     name = resolve_actor(settings, "person", person)
     from sluicegate.clients.reviewer import Reviewer

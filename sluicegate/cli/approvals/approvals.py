@@ -1,4 +1,12 @@
-"""`sluicegate approvals`: list the open requests, show one, decide."""
+"""The commands `sluicegate approvals ...`, with which a reviewer decides requests in the terminal.
+
+    sluicegate approvals list
+    sluicegate approvals show REQUEST
+    sluicegate approvals approve REQUEST --constraint max_runtime_sec=60
+    sluicegate approvals deny REQUEST --reason 'wrong customer'
+
+A command only sends a signed verdict. The desk decides whether the verdict counts, and the command prints its answer.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +39,7 @@ app = typer.Typer(no_args_is_help=True, help="List, approve and deny approval re
 TRIES_MAX: Final = 5
 """How many requests `--next` tries when other people claim them first."""
 REVIEWER_REFUSALS: Final = ("resting", "at_limit")
-"""Refusals that concern the person: another request would be refused, too."""
+"""Refusals that are about the reviewer and not the request, so `--next` need not try another request."""
 FINDINGS: Final = ("correct", "wrong", "harmful")
 REQUEST_COLUMNS: Final[Columns] = {
     "request": "request_id",
@@ -131,7 +139,7 @@ def show(
 
 
 def _try_preview(out: Output, request: Request, level: int) -> ImpactReport | None:
-    """What the requested level would have allowed, if the log can be read from here."""
+    """Return what the requested level would have allowed. Print a note and return None if that cannot be computed."""
     try:
         return preview_level(out, request.agent_id, level, domain=request.domain or "")
     except SluicegateError as error:
@@ -171,10 +179,12 @@ def approve(
     """
     constraints = dict([_parse_assignment("constraint", text) for text in constraint or ()])
     edits = dict([_parse_assignment("edit", text) for text in edit or ()])
-    out, remembers = Output(as_json), bool(remember or limits or conversation_only)
+    out = Output(as_json)
+    remembers = bool(remember or limits or conversation_only)
     if len(requests) > 1 and (constraints or edits or remembers or choice):
         raise BadInput("constraints, edits, permits and choices apply to one request; approve the others separately")
-    if choice in FINDINGS[1:] and not (reason.strip() and error_class.strip() and severity is not None):
+    reports_error = choice in FINDINGS[1:]
+    if reports_error and not (reason.strip() and error_class.strip() and severity is not None):
         raise BadInput(f"`{choice}` needs --class, --severity and --reason: the kind of error, how bad it is, and why")
     with open_reviewer(person) as reviewer:
         if len(requests) > 1:
@@ -229,5 +239,8 @@ def deny(
             answers = reviewer.deny_many(requests, reason)
         else:
             is_held_output = "destroy" in reviewer.show(requests[0], texts=False).choices
-            answers = [(reviewer.destroy if is_held_output else reviewer.deny)(requests[0], reason)]
+            if is_held_output:
+                answers = [reviewer.destroy(requests[0], reason)]
+            else:
+                answers = [reviewer.deny(requests[0], reason)]
     report_answers(Output(as_json), answers, "denied")

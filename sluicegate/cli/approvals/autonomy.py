@@ -1,4 +1,9 @@
-"""`sluicegate agents level`: the autonomy level of an agent: its history, a preview of another level, a change."""
+"""The command `sluicegate agents level`, which shows, previews or sets an agent's autonomy level.
+
+sluicegate agents level support                     # the history of its level, from ClickHouse
+sluicegate agents level support 2 --preview         # judge its recent intents again as if it had level 2
+sluicegate agents level support 2 --reason '...'    # set the level
+"""
 
 from __future__ import annotations
 
@@ -113,9 +118,9 @@ def _print_history(out: Output, agent: str, wait_sec: float) -> None:
 def preview_level(
     out: Output, agent_id: str, level: int, since: str = "", log: Path | None = None, domain: str = ""
 ) -> ImpactReport:
-    """What this level would have allowed since a time, by default within the policy's review period.
+    """Judge the agent's past intents again as if it had this level, under the active policy.
 
-    It is judged by the active policy. Raises BadInput when that has no such level or domain.
+    Without ``since``, the policy's review period is used. Raises BadInput if the policy has no such level or domain.
     """
     from sluicegate.admin.active_policy import load_control_state
     from sluicegate.admin.verify_log import open_keyring
@@ -123,7 +128,7 @@ def preview_level(
     from sluicegate.processors.base.control import Control
     from sluicegate.processors.reports.replay import REQUIRED_TOPICS, LevelOverride, compute_log_impact
 
-    parse_since_ms(since, 0)
+    parse_since_ms(since, 0)  # refuse a bad time before reading the log
     settings = load_settings()
     control = Control(load_control_state(settings), settings.tenant, None, {})
     terms = control.policy.autonomy if control.is_ready else None
@@ -144,7 +149,7 @@ def preview_level(
 
 
 def print_preview(out: Output, report: ImpactReport, level: int) -> None:
-    """The preview in a few lines."""
+    """Print which intents would wait for approval at this level, which would not, and what would be allowed more."""
     for reason, count in report.skipped.items():
         out.say(f"  skipped {count}: {escape_line(reason)}")
     if not report.intents:

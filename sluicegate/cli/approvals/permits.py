@@ -1,4 +1,12 @@
-"""`sluicegate permits`: list what is no longer asked about, revoke it, or remember what a user has confirmed."""
+"""The commands `sluicegate permits ...`, which list, show, give and revoke permits.
+
+A *permit* lets an agent repeat an approved call without another approval. When an agent's own user confirms a call, the
+confirmation can leave an *offer*, which a reviewer can turn into a permit:
+
+    sluicegate permits list                                      # shows the numbered choices of each offer
+    sluicegate permits give PERMIT --remember 1 --permit 20,7d   # choice 1, for 20 uses within 7 days
+    sluicegate permits revoke PERMIT
+"""
 
 from __future__ import annotations
 
@@ -58,7 +66,7 @@ def choose_permit(
 ) -> Permit:
     """Build the chosen permit from an offer of (agent, topic, scopes, maximum), and print what it does.
 
-    On a terminal the person confirms that. Raises BadInput.
+    On a terminal, the person must confirm the permit. Raises BadInput.
     """
     from sluicegate.clients.desk.permits import complete_permit, describe_permit
     from sluicegate.schemas.events import Permit
@@ -101,9 +109,9 @@ def _find_permit(reviewer: Reviewer, permit_id: str) -> PermitStatus:
 def _print_permit(out: Output, status: PermitStatus) -> None:
     from sluicegate.clients.desk.permits import describe_permit, describe_scope
 
-    state = status.state.replace("_", " ") + (
-        f" by {status.ended_by.removeprefix('person/')}" if status.ended_by else ""
-    )
+    state = status.state.replace("_", " ")
+    if status.ended_by:
+        state += f" by {status.ended_by.removeprefix('person/')}"
     out.say(f"{status.permit_id}  {escape_line(state)}")
     if status.state == "offered":
         out.say(f"    the user of {status.agent_id} confirmed this on {format_time(status.at_ms)}; you can remember:")

@@ -1,4 +1,8 @@
-"""One approval request as text."""
+"""Print one approval request for `sluicegate approvals show`.
+
+Much of a request is written by the agent. That text is escaped, so that it cannot control the terminal, and the agent's
+own statements are labelled "not verified".
+"""
 
 from __future__ import annotations
 
@@ -101,7 +105,8 @@ def _format_values(values: Iterable[NamedValue]) -> Iterator[str]:
 
 def _list_fields(request: Request) -> Iterator[tuple[str, str]]:
     chosen = f" ({request.choice})" if request.choice else ""
-    ended = f"{request.outcome}{chosen}{f' by {request.by}' if request.by else ''}"
+    by = f" by {request.by}" if request.by else ""
+    ended = f"{request.outcome}{chosen}{by}"
     if request.title is not None:
         yield "title", request.title.line
     yield "request", f"{request.request_id} ({request.kind}), queue {request.queue}"
@@ -172,7 +177,11 @@ def _format_facts(request: Request) -> str:
 
 
 def _format_history_entry(entry: HistoryEntry) -> str:
-    to = f" to {entry.to}" if entry.to else f" to queue {entry.queue}" if entry.what == "escalate" else ""
+    to = ""
+    if entry.to:
+        to = f" to {entry.to}"
+    elif entry.what == "escalate":
+        to = f" to queue {entry.queue}"
     note = f": {entry.note}" if entry.note else ""
     by = f"{entry.by} " if entry.by else ""
     return f"{format_time(entry.at_ms)} {by}{_HISTORY_TEXTS.get(entry.what, entry.what)}{to}{note}"

@@ -1,4 +1,7 @@
-"""`sluicegate reviewers`: who decides, whether they can keep up, and how they log in."""
+"""The commands `sluicegate reviewers list`, which shows each reviewer's duty and record, and `reviewers login`.
+
+The option `list --check` is implemented in `staffing.py`.
+"""
 
 from __future__ import annotations
 

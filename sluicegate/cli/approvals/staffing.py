@@ -1,4 +1,10 @@
-"""`sluicegate reviewers list --check`: whether reviewers can meet their targets, and what would help."""
+"""The option `sluicegate reviewers list --check`: report whether the reviewers can meet the targets for waiting times.
+
+    sluicegate reviewers list --check                                              # measured from the log
+    sluicegate reviewers list --check --arrivals-per-hour 30 --handling-sec 120    # with assumed numbers
+
+This module reads the inputs and prints the report. The calculation is in `processors/reports/staffing.py`.
+"""
 
 from __future__ import annotations
 
@@ -166,7 +172,7 @@ RULE_COLUMNS: Final[Columns] = {
 
 
 def print_staffing(out: Output, staff: StaffReport) -> None:
-    """The targets, the limit for one person, each queue, and what is missing."""
+    """Print the targets, the limit of requests per reviewer, a row for each queue, and the gaps in coverage."""
     target_secs = {"half of the requests": staff.targets.median_sec, "95 %": staff.targets.p95_sec}
     targets = ", ".join(
         [f"{name} within {format_duration(sec)}" for name, sec in target_secs.items() if sec is not None]
@@ -220,7 +226,7 @@ def _print_coverage_gaps(out: Output, queue: QueueStaff) -> None:
 
 
 def print_workload(out: Output, workload: Workload) -> None:
-    """How many jobs were held, by which rules, and what people always approve."""
+    """Print how many jobs were held, by which rules, and which rules' requests people always approve."""
     if not workload.jobs:
         out.say("no job was judged in this time")
         return

@@ -1,1 +1,1 @@
-"""Commands for auditors: proofs, samples, reports and `verify`."""
+"""The commands for auditors: `audit` (start with `audit.py`), `verify` and `clickhouse`."""

@@ -1,4 +1,12 @@
-"""`sluicegate audit`: the record of one job, SQL over the log, and reports."""
+"""The commands `sluicegate audit ...`, which show what has happened.
+
+    sluicegate audit job refund-17          # the events of one job, from ClickHouse
+    sluicegate audit query 'SHOW TABLES'    # read-only SQL
+    sluicegate audit report --since 30d     # error rates; see report.py
+    sluicegate audit checkpoint             # a signed checkpoint of the log, to keep elsewhere
+
+The option `audit job --proof` is implemented in `proof.py`.
+"""
 
 from __future__ import annotations
 

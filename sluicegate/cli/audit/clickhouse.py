@@ -1,4 +1,4 @@
-"""`sluicegate clickhouse`: what the administrator of a ClickHouse server has to do."""
+"""The command `sluicegate clickhouse plan`, which prints the SQL that prepares your own ClickHouse server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""`sluicegate audit report`: how often finished jobs were wrong, from the samples that people have judged."""
+"""Load and print the two reports of `sluicegate audit report`.
+
+The *error report* estimates how often finished jobs were wrong, from the sampled jobs that people have judged. It also
+lists what ran without a person's approval. The *confidence report* (--confidence) compares the confidence that agents
+stated with the outcomes of their jobs.
+
+`processors/reports/audit.py` and `processors/reports/confidence.py` compute the numbers.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +39,7 @@ if TYPE_CHECKING:
 
 
 def report_errors(out: Output, since: str, agent: str, log: Path | None, html: Path | None) -> None:
-    """Print the report, and write its page. Exits 1 when no job finished in that time."""
+    """Print the error report, and write it to ``html`` if given. Exits 1 if no job finished in the period."""
     with errors_as_json(out):
         report = _load_error_report(out, since, agent, log)
         html_path = _write_html(html, report, log) if html is not None and report.whole.jobs else None
@@ -60,7 +67,7 @@ def _load_error_report(out: Output, since: str, agent: str, log: Path | None) ->
 
 
 def _load_operators() -> dict[str, Ed25519Verifier]:
-    """The trusted operators. Raises BadInput without any: the report would then miss all emergency access."""
+    """Return the trusted operators. Raises BadInput if there are none: the report would miss all emergency access."""
     from sluicegate.streams.keys.folder import get_keys_dir, load_trusted_operators
 
     settings = load_settings()

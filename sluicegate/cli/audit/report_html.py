@@ -1,4 +1,7 @@
-"""The audit report as one HTML page to print and sign, without scripts or links."""
+"""Render the audit report as one HTML page to print and sign. The page has no scripts or links.
+
+The template is `sluicegate/cli/templates/audit_report.html`.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ TEXT_CHARS_MAX: Final = 2_000
 """The maximum length of one text on the page."""
 SCALE_LEFT: Final = 170
 SCALE: Final = 320
-"""Where the scale of a plot begins, and its length."""
+"""The x coordinate at which the axis of a plot begins, and the length of that axis."""
 
 
 def render_report(audit_report: AuditReport, *, source: str, tenant: str) -> str:
@@ -84,11 +87,9 @@ def _escape_value(value: Any) -> Any:
 def build_sampling_advice(allocation: Allocation, agent_id: str | None) -> list[str]:
     """Return advice on applying the suggested sampling weights. ``agent_id`` is set for a report on one agent."""
     if allocation.sampling_rate is None:
-        return (
-            []
-            if allocation.stratified
-            else ["the active policy does not sample by stratum, so there are no weights to write"]
-        )
+        if allocation.stratified:
+            return []
+        return ["the active policy does not sample by stratum, so there are no weights to write"]
     lines = [f"write audit.sampling.rate: {allocation.sampling_rate:g} with these weights; other tags keep their rates"]
     if allocation.normalised:
         lines.append("the policy scales the rates to the mix of jobs, so only the ratios of the weights count")

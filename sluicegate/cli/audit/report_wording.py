@@ -18,7 +18,11 @@ _UNITS: Final = ((86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"))
 
 
 def format_span(span_ms: int) -> str:
-    """A span in its largest whole unit: `3 days`."""
+    """Format a time span in its largest whole unit.
+
+    >>> format_span(80 * 3_600_000)
+    '3 days'
+    """
     for unit_ms, noun in _UNITS:
         if span_ms >= unit_ms:
             return format_count(span_ms // unit_ms, noun)
@@ -39,7 +43,7 @@ def describe_rate(rate: ErrorRate) -> str:
 
 
 def describe_open_samples(rate: ErrorRate) -> str:
-    """How open samples affect the numbers; empty if there are none."""
+    """Explain how samples that nobody has judged yet affect the error rate. The text is empty if they do not."""
     if not rate.waiting or rate.rate is None:
         return ""
     return (
@@ -57,4 +61,4 @@ REVIEW_TEXTS: Final = {
     "open": "review OPEN",
     "nobody_asked": "no review",
 }
-"""The review of a job that ran during emergency access."""
+"""The text for each outcome of the review of a job that ran during emergency access."""

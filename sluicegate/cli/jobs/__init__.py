@@ -1,1 +1,1 @@
-"""Commands for jobs and workflows: submit, watch, cancel, simulate."""
+"""The commands `job` and `workflow`, which submit, follow and cancel jobs and workflow runs. Start with `job.py`."""

@@ -1,4 +1,11 @@
-"""`sluicegate job`: submit a job as an agent, follow it, answer questions about it, cancel it."""
+"""The commands `sluicegate job ...`, which act as an agent from the terminal.
+
+    sluicegate job submit job.report.read '{"id": 7}' --id report-7 --as researcher
+    sluicegate job status report-7 --as researcher
+    sluicegate job cancel report-7 --as researcher
+
+`status` and `cancel` also accept a workflow run, written as `run:ID`. `runs.py` handles those.
+"""
 
 from __future__ import annotations
 
@@ -132,11 +139,11 @@ def _print_outcome(out: Output, outcome: Outcome) -> None:
 
 
 def _report_state(out: Output, agent: str, pending: Pending, title: Title | None = None) -> None:
+    """Print the job's state, and exit: with 0 if the job succeeded, 1 if it ended otherwise, 4 if it has not ended."""
     state, handle, question = pending.state, pending.handle, pending.question()
-    decision_or_handle, outcome_or_handle = (
-        pending.decision(0.0),
-        pending.result(0.0),
-    )  # after the state, so that they are at least as new
+    # These are read after the state, so that they are at least as new as the state.
+    decision_or_handle = pending.decision(0.0)
+    outcome_or_handle = pending.result(0.0)
     decision: Judged | None = decision_or_handle if decision_or_handle.done else None
     outcome: Outcome | None = outcome_or_handle if outcome_or_handle.done else None
     fields = {"job_id": pending.job_id, "state": state, "decision": decision, "outcome": outcome, "question": question}
@@ -198,7 +205,7 @@ def status(
 
 
 def _resolve_handle(settings: Settings, text: str, agent: str) -> Handle:
-    """The handle itself, or one made of a job's id and the agent."""
+    """Parse the text as a handle. If it is not one, treat it as the id of one of the agent's jobs."""
     from sluicegate.clients.jobs.event_reader import locate_job
     from sluicegate.clients.jobs.outcomes import Handle
 
@@ -209,7 +216,7 @@ def _resolve_handle(settings: Settings, text: str, agent: str) -> Handle:
 
 
 def _report_unknown_job(out: Output, handle: Handle) -> NoReturn:
-    """Print that the job is unknown, and exit 4. An agent cannot read intents, so it may just not be judged yet."""
+    """Print that the job is unknown, and exit 4. Agents cannot read intents, so the job may exist but be unjudged."""
     out.print_json(
         {"job_id": handle.job_id, "state": "unknown", "decision": None, "outcome": None, "handle": handle.text}
     )
@@ -222,7 +229,7 @@ def _report_unknown_job(out: Output, handle: Handle) -> NoReturn:
 
 
 def _wait_until_known(settings: Settings, handle: Handle, wait_sec: float) -> bool:
-    """Whether the log holds any record about the job, now or within ``wait_sec``."""
+    """Return whether `job.decisions` has an event about the job, waiting up to ``wait_sec`` for one."""
     from sluicegate.clients.jobs.outcomes import JobFold
     from sluicegate.schemas.codec import Codec
     from sluicegate.streams.contract.registry import get_registry

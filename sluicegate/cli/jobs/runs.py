@@ -1,4 +1,10 @@
-"""Workflow runs, as `job status`, `job cancel`, `control pause` and `control resume` handle them."""
+"""Show and control workflow runs for `job status`, `job cancel`, `control pause`, `control resume` and retries.
+
+These commands also take a job or a scope, so a run is recognised by its prefix:
+
+    >>> parse_run_id("run:refund-17"), parse_run_id("run-4f1c"), parse_run_id("refund-17")
+    ('refund-17', 'run-4f1c', None)
+"""
 
 from __future__ import annotations
 
@@ -23,7 +29,7 @@ def parse_run_id(text: str) -> str | None:
 
 
 def format_run_id(run_id: str) -> str:
-    """Return the text that `parse_run_id` reads as this run. An id of the user's own could also be a job's."""
+    """Return the text that names this run on the command line. A custom id gets `run:`, or it would name a job."""
     return run_id if parse_run_id(run_id) == run_id else f"run:{run_id}"
 
 
@@ -62,7 +68,8 @@ def control_run(
     folder = get_keys_dir(settings)
     is_agent = (folder / f"agent.{actor}.key").exists() and not (folder / f"operator.{actor}.key").exists()
     if settings.enrolment is not None:
-        is_agent, actor = settings.enrolment.role == "agent", actor or settings.enrolment.subject
+        is_agent = settings.enrolment.role == "agent"
+        actor = actor or settings.enrolment.subject
     identity = {"agent": actor} if is_agent else {"operator": actor or OPERATOR}
     answer = send_run_command(settings, run_id, action, **identity, step=step, reason=reason)
     out.print_json({"run_id": run_id, "word": action, "answer": answer})

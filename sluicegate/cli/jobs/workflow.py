@@ -1,4 +1,8 @@
-"""`sluicegate workflow`: start a workflow, or try one without Kafka."""
+"""The commands `sluicegate workflow ...`, which start a workflow run, or simulate one without Kafka.
+
+sluicegate workflow start refund.requested '{"order": 17}'
+sluicegate workflow simulate refund.yaml --script answers.yaml
+"""
 
 from __future__ import annotations
 
@@ -43,6 +47,7 @@ def start(
     With --retry it does not wait. Exit code 0: the run continues. 1: that was refused.
     """
     out, settings = Output(as_json), load_settings()
+    # Exactly one of a trigger and --retry is required, and --step is given if and only if --retry is.
     if bool(trigger) == bool(retry) or bool(retry) != bool(step):
         raise BadInput("give a trigger to start a workflow, or --retry RUN with --step STEP to continue a failed run")
     if retry:
@@ -115,7 +120,7 @@ def simulate(
 
 
 def parse_payload(text: str) -> dict[str, Any]:
-    """A payload as it was typed. Raises BadInput."""
+    """Parse a trigger's payload from the command line. Raises BadInput unless it is a JSON object."""
     try:
         payload = json.loads(text)
     except ValueError as error:

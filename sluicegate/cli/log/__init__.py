@@ -1,1 +1,1 @@
-"""Commands that read the event log: `tail`, `archive`, dead letters."""
+"""The commands `tail`, `archive` and `dead-letters`, and in `since.py` the code with which reports read the log."""

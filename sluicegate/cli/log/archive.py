@@ -1,4 +1,4 @@
-"""`sluicegate archive`: keeps the log beyond Kafka's retention."""
+"""The command `sluicegate archive`, which copies the log into files, so that records outlast Kafka's retention."""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""`sluicegate dead-letters`: list, show and replay records that could not be processed."""
+"""The command `sluicegate dead-letters`. A *dead letter* holds a record that a processor could not process.
+
+sluicegate dead-letters                  # list them, each with its PARTITION/OFFSET
+sluicegate dead-letters 0/12             # show one
+sluicegate dead-letters 0/12 --replay    # write the record to its original topic again
+"""
 
 from __future__ import annotations
 

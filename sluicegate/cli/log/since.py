@@ -1,4 +1,13 @@
-"""Reads some topics of the log, from Kafka or from a copy in a file, and parses `--since`."""
+"""Parse the option --since, and read the topics that a report needs from Kafka or from a copy of the log.
+
+A span such as `2h` counts back from the newest record and not from now, so a copy gives the same report every day:
+
+    >>> hour_ms = 3_600_000
+    >>> parse_since_ms("2h", newest_ms=10 * hour_ms) // hour_ms
+    8
+    >>> parse_period("1970-01-02..1970-01-03", newest_ms=0)
+    Period(from_ms=86400000, to_ms=172800000)
+"""
 
 from __future__ import annotations
 
@@ -28,10 +37,7 @@ class Period(NamedTuple):
 
 
 def parse_since_ms(text: str, newest_ms: int) -> int | None:
-    """The time that `7d` or a date names; None for no text. Raises BadInput.
-
-    `7d` reaches back from the newest record, not from now: a copy of the log gives the same answer every day.
-    """
+    """Return the time that a span such as `7d` or a date names, or None for an empty text. Raises BadInput."""
     if not text:
         return None
     span = _SPAN.fullmatch(text)
@@ -41,9 +47,9 @@ def parse_since_ms(text: str, newest_ms: int) -> int | None:
 
 
 def parse_period(text: str, newest_ms: int) -> Period:
-    """The part of the log that `30d`, a date or `from..to` names; all of it for no text. Raises BadInput.
+    """Return the period that `30d`, a date or `from..to` names. An empty text names the whole log. Raises BadInput.
 
-    Everything but `from..to` includes the newest record.
+    Unless the text gives an end, the period includes the newest record.
     """
     begins, separator, ends = text.partition("..")
     if not separator:

@@ -1,4 +1,4 @@
-"""`sluicegate tail`: print events live, one sentence each."""
+"""The command `sluicegate tail`, which prints each event of the log as one sentence while it happens."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ REQUESTS_MAX = 100_000
 
 
 class EventFilter:
-    """Which events to show. Only a request itself names its queue, so later events are matched by its id."""
+    """Selects the events to show. With a queue, it remembers that queue's requests to match later events by id."""
 
     def __init__(self, agent: str = "", queue: str = "", everything: bool = False) -> None:
         self._agent = agent
@@ -44,8 +44,10 @@ class EventFilter:
 
     def accepts(self, event: Event) -> bool:
         """Whether to show an event. Call it for every event, in order."""
-        if not self._everything and (type(event).__name__ in HIDDEN_EVENTS or getattr(event, "action", None) == "look"):
-            return False
+        if not self._everything:
+            is_view = getattr(event, "action", None) == "look"  # a reviewer only viewed a request
+            if is_view or type(event).__name__ in HIDDEN_EVENTS:
+                return False
         if self._agent and getattr(event, "agent_id", None) != self._agent:
             return False
         if not self._queue:

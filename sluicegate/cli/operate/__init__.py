@@ -1,1 +1,6 @@
-"""Commands that run Sluicegate: `up`, `run`, agents, pause and resume, erasure."""
+"""The commands that run and administer Sluicegate. Start with `up.py`.
+
+- Running processes: `up`, `background`, `upkeep`, `preloaded`, `run` and `worker`.
+- Agents and their jobs: `agents`, `tokens`, `draft`, `control` and `erase`.
+- Hosts, Kafka and keys: `enrol`, `kafka` and `keys`.
+"""

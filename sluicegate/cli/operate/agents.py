@@ -1,4 +1,10 @@
-"""`sluicegate agents`: add an agent (document, login, key), list the agents, report an incident."""
+"""The commands `sluicegate agents ...`, which add and list agents, issue their tokens, and report incidents.
+
+For example, `sluicegate agents add support --owner maria` appends the agent to `agents.yaml`, creates its key file and
+Kafka login, publishes the new entry, and prints a token for the agent API.
+
+`agents level` is in `sluicegate/cli/approvals/autonomy.py`.
+"""
 
 from __future__ import annotations
 
@@ -77,9 +83,8 @@ def add(
         self_managed = is_self_managed(settings)
         login = _make_login(settings, agent) if self_managed else None
         remaining_step = None if active_entry else _publish_entry(out, settings, state, folder, agent, operator)
-    access = (
-        renew_token(out, settings, agent, operator) if has_shared_key and not tokens.has_token(settings, agent) else {}
-    )
+    needs_token = has_shared_key and not tokens.has_token(settings, agent)
+    access = renew_token(out, settings, agent, operator) if needs_token else {}
     out.print_json(
         {
             "agent": agent,
@@ -97,10 +102,10 @@ def add(
     if not self_managed:
         plan = f"sluicegate kafka plan{format_folder_argument(settings, folder, '--policies')} --only agent.{agent}"
         out.say(f"to use Kafka directly it needs a login; `{plan}` prints the commands for Kafka's admin")
+    elif login is not None:
+        out.say(f"login agent.{agent}")
     else:
-        out.say(
-            f"login agent.{agent}" if login is not None else "its login will be created by the next `sluicegate up`"
-        )
+        out.say("its login will be created by the next `sluicegate up`")
     print_access(out, access)
     if remaining_step is not None:
         out.note(f"the gate does not accept {escape_line(agent)} yet: {remaining_step}")
@@ -116,7 +121,7 @@ def _find_entry(documents: Documents, agent: str) -> dict[str, Any] | None:
 def _publish_entry(
     out: Output, settings: Settings, state: ControlState | None, folder: Path, agent: str, operator: str
 ) -> str | None:
-    """Add the folder's entry of an agent to the active policy. Return the remaining step, or None if it is active."""
+    """Publish the folder's entry of an agent. Return what the user must still do, or None if the entry is active."""
     from sluicegate.admin.folder_sync import FolderSync, find_file
     from sluicegate.admin.prepare import read_bundle
     from sluicegate.cli.policy.activation import publish_edit
@@ -139,7 +144,7 @@ def _publish_entry(
     if not print_refusals(out, result):
         raise typer.Exit(NEGATIVE)
     out.say(f"published {bundle.snapshot_name}: the active policy with this agent")
-    # Every policy that asks for a sign-off needs one. The gates' answer says so only while a gate runs.
+    # Ask the policy whether a sign-off is needed: `result` says so only if a gate is running.
     return f"people must run `sluicegate policy sign-off {bundle.snapshot_name}`" if bundle.settings.sign_off else None
 
 
@@ -166,7 +171,7 @@ def token(
         out.print_json({"agent": agent, "token": None})
         out.say(f"{escape_line(agent)} has no token now")
         return
-    load_agent_signer(settings, agent)  # the agent API signs with it
+    load_agent_signer(settings, agent)  # fails early if the agent has no key, which the agent API signs with
     expires_at_ms = wall_clock.now_ms() + parse_duration_sec(expires) * 1000 if expires else None
     access = renew_token(out, settings, agent, operator, expires_at_ms)
     out.print_json({"agent": agent, **access, **({"expires_at_ms": expires_at_ms} if expires_at_ms else {})})

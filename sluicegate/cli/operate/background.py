@@ -1,7 +1,14 @@
-"""`sluicegate up --detach` and `sluicegate down`: running without a terminal.
+"""Run Sluicegate in the background: `sluicegate up --detach` starts it, and `sluicegate down` stops it.
 
-Every `up` holds the lock of `run/up.lock`, which has its process id, and writes `run/up.json` when all is ready. The
-lock ends with the process, so an id that was left behind by a crash is never mistaken for a running `up`.
+The commands find each other through files in the run folder:
+
+    run/up.lock        locked by the running `up`; contains its process id
+    run/up.json        written by `up` when all services are ready
+    run/detach.lock    locked while `up --detach` waits for a start
+    logs/up.log        the output of a detached `up`
+
+A lock is released when its process exits, so a process id that a crash left behind is never mistaken for a running
+`up`.
 """
 
 from __future__ import annotations
@@ -34,7 +41,7 @@ READY_FILE: Final = "run/up.json"
 LOG_FILE: Final = "logs/up.log"
 LOCK_SEC_MAX: Final = 1.0
 START_SEC_MAX: Final = 3_600.0
-"""Only a last limit: `up` gives up by itself when a part of it makes no progress."""
+"""A last resort. Normally `up` fails much earlier by itself if a part of the start makes no progress."""
 STOP_SEC_MAX: Final = 60.0
 HELPERS_SEC_MAX: Final = 2.0
 """How long `down` waits for the processes that end only after `up`, such as its fork server."""
@@ -81,7 +88,7 @@ def get_installed_version() -> str:
 
 
 def _describe_other_version(document: dict[str, Any]) -> str:
-    """Say that the `up` which wrote a ready document is not the installed version; empty if it is."""
+    """Return a warning if the running `up` has another version than the installed one, or else an empty text."""
     running, installed = str(document.get("version", "0.3.0 or older")), get_installed_version()  # 0.3.0 wrote none
     if running == installed:
         return ""
@@ -92,7 +99,7 @@ def _describe_other_version(document: dict[str, Any]) -> str:
 
 
 def write_ready_document(run_dir: Path, document: dict[str, Any]) -> None:
-    """Tell other commands that all is ready."""
+    """Write `run/up.json`, which tells other commands that all services are ready."""
     write_atomically(run_dir / READY_FILE, json.dumps(document).encode())
 
 
@@ -106,7 +113,7 @@ def _read_ready_document(run_dir: Path, pid: int) -> dict[str, Any] | None:
 def find_running_pid(run_dir: Path) -> int | None:
     """Return the process id of the `up` that runs in a run folder; None if none does."""
     with suppress(FileNotFoundError), (run_dir / LOCK_FILE).open("rb") as lock:
-        # The short wait covers another command that looks, and an `up` that has not yet written its id.
+        # Wait briefly: another command may hold the lock for this same check, or `up` may not have written its id yet.
         if not try_lock(lock, 4 * POLL_SEC) and (text := lock.read()).isdigit():
             return int(text)
     return None
@@ -115,14 +122,14 @@ def find_running_pid(run_dir: Path) -> int | None:
 def start_detached(out: Output, run_dir: Path, options: Sequence[str]) -> None:
     """Run `up` with these options in a session of its own, and return when all is ready.
 
-    What it prints until then goes to stderr. Without options, an `up` that runs already is enough.
+    Its output until then is copied to stderr. If no options are given and an `up` already runs, no second one starts.
 
     Raises:
         typer.Exit: With the exit code of `up`, if that ends first.
         Unavailable: An `up` that was starting has ended, or is not ready in time.
     """
     with os.fdopen(_open_private(run_dir, START_LOCK_FILE, os.O_RDWR), "rb") as lock:
-        try_lock(lock, START_SEC_MAX)  # of two at once, the second finds the first
+        try_lock(lock, START_SEC_MAX)  # if two start at once, the second waits and then finds the first
         _start_or_find(out, run_dir, options)
 
 
@@ -138,14 +145,14 @@ def _start_or_find(out: Output, run_dir: Path, options: Sequence[str]) -> None:
             out.note(f"warning: {other_version}")
         check_disk(run_dir)
         return
-    check_disk(run_dir)  # the new process could not say so in its log
+    check_disk(run_dir)  # on a full disk, the new process could not write this error to its log
     command = [sys.executable, "-P", "-m", "sluicegate", "up", *options]
     with os.fdopen(_open_private(run_dir, LOG_FILE, os.O_WRONLY | os.O_APPEND), "ab") as log:
         start_offset = os.fstat(log.fileno()).st_size
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
     try:
         out.print_json(_relay_until_ready(process, run_dir, start_offset))
-    except BaseException:  # also Ctrl-C: a start that was given up must not go on unseen
+    except BaseException:  # including Ctrl-C: an abandoned start must not continue in the background
         process.terminate()
         with suppress(subprocess.TimeoutExpired):
             process.wait(STOP_SEC_MAX)
@@ -154,6 +161,7 @@ def _start_or_find(out: Output, run_dir: Path, options: Sequence[str]) -> None:
 
 
 def _relay_until_ready(process: subprocess.Popen[bytes], run_dir: Path, start_offset: int) -> dict[str, Any]:
+    """Copy the log of the starting `up` to stderr until it is ready, and return the content of `run/up.json`."""
     deadline = time.monotonic() + START_SEC_MAX
     with (run_dir / LOG_FILE).open(encoding="utf-8", errors="replace") as log:
         log.seek(start_offset)
@@ -161,7 +169,7 @@ def _relay_until_ready(process: subprocess.Popen[bytes], run_dir: Path, start_of
             exit_code, document = process.poll(), _read_ready_document(run_dir, process.pid)
             typer.echo(log.read(), nl=False, err=True)
             if exit_code is not None and 0 < exit_code < INTERRUPTED:
-                raise typer.Exit(exit_code)  # it has said why
+                raise typer.Exit(exit_code)  # `up` has already printed the reason
             if exit_code is not None:
                 raise Unavailable("it was stopped before it was ready; run this again")
             if document is not None:

@@ -1,4 +1,13 @@
-"""`sluicegate control`: pause, stop and revoke jobs; grant emergency access."""
+"""The commands `sluicegate control ...`, with which an operator intervenes while the system runs.
+
+    sluicegate control pause agent:support                   # hold its jobs
+    sluicegate control pause agent:support --stop-running    # also stop its running jobs
+    sluicegate control resume agent:support
+    sluicegate control revoke 'topic:job.deploy.*'           # withdraw the grants and approvals so far
+
+Most commands apply to a *scope*, which selects jobs; `SCOPES` lists the forms. They write to `control.commands`, and
+wait until every gate has answered.
+"""
 
 from __future__ import annotations
 
@@ -138,17 +147,23 @@ def upgrade(reason: ReasonOption = "", operator: AsOperator = OPERATOR, as_json:
     if not state.can_upgrade:
         out.print_json({"kind": "upgrade", **fields, "command_id": None})
         out.say(f"{text} already")
-    elif others := [*list_other_builds(settings), *(["projector"] if _is_projector_older(settings) else [])]:
+        return
+    others = list(list_other_builds(settings))
+    if _is_projector_older(settings):
+        others.append("projector")
+    if others:
         raise BadInput(
             f"these processes run another version: {escape_line(', '.join(others))}; replace them, "
             "and try again in 20 s"
         )
-    else:
-        send_scope_command("upgrade", "everything", reason, operator, as_json, text, "verify", **fields)
+    send_scope_command("upgrade", "everything", reason, operator, as_json, text, "verify", **fields)
 
 
 def _is_projector_older(settings: Settings) -> bool:
-    """Such a projector would copy the new events as unreadable, and leave them out of proofs."""
+    """Return whether the projector runs an older logic version.
+
+    Such a projector would copy the new events as unreadable, and leave them out of proofs.
+    """
     from sluicegate.clients.auditor import Auditor
     from sluicegate.schemas.versions import LOGIC_VERSION
 
@@ -159,6 +174,7 @@ def _is_projector_older(settings: Settings) -> bool:
 
 
 def _stop(scope: str, reason: str, wait_sec: float, operator: str, as_json: bool) -> None:
+    """Pause a scope, ask the workers to stop its running jobs, and print their answers. Exits 1 if any may remain."""
     from sluicegate.admin.active_policy import load_control_state
     from sluicegate.clients.operator import Operator, listen_for_acks
     from sluicegate.clients.stops import StopListener
@@ -180,6 +196,7 @@ def _stop(scope: str, reason: str, wait_sec: float, operator: str, as_json: bool
         with out.show_status("waiting for the workers"):
             answers = workers.wait(command_id, scope, wait_sec, lambda answer: _print_stop_answer(out, answer))
     fields = {"answers": answers.answers, "silent": answers.silent, "unclear": answers.unclear}
+    # Once a token for the agent API has been issued, agents may be running jobs themselves.
     note = f"{NOT_UNDONE_NOTE}; {AGENT_RUN_NOTE}" if state.first_token_at_ms else NOT_UNDONE_NOTE
     out.print_json({"kind": "stop", "scope": scope, **acknowledgements.result_to_dict(result), **fields, "note": note})
     _print_unanswered(out, answers)
@@ -250,7 +267,7 @@ def break_glass(
 
 
 def _check_break_glass(state: ControlState, name: str, lasts_sec: int) -> None:
-    """Raise BadInput for what every gate would refuse."""
+    """Raise BadInput if the active policy does not allow this emergency access, since every gate would refuse it."""
     from sluicegate.processors.base.control import load_snapshot_terms
 
     terms = None if state.active is None else load_snapshot_terms(state.active)
@@ -264,7 +281,11 @@ def _check_break_glass(state: ControlState, name: str, lasts_sec: int) -> None:
 
 
 def parse_duration_sec(text: str) -> int:
-    """Seconds of `90s`, `30m`, `1h` or `7d`. Raises BadInput."""
+    """Return the seconds of a duration such as `90s`, `30m`, `1h` or `7d`. Raises BadInput.
+
+    >>> parse_duration_sec("30m")
+    1800
+    """
     match = re.fullmatch(r"([1-9][0-9]{0,6})([smhd])", text)
     if match is None:
         raise BadInput(f"`{text}` is not a duration; give a number with s, m, h or d, such as `30m`")
@@ -274,14 +295,9 @@ def parse_duration_sec(text: str) -> int:
 def state_to_dict(state: ControlState, now_ms: int, comparison: Mapping[str, Any]) -> dict[str, Any]:
     """Return the control state for --json. ``comparison`` compares the active snapshot with the proposed one."""
     proposed = state.proposed
-    return {
-        "break_glass": [access for access in state.break_glass_accesses if access.until_ms > now_ms],
-        "paused": state.pauses,
-        "stops": state.stops,
-        "revocations": state.revocations,
-        "proposed": None
-        if proposed is None
-        else {
+    proposal: dict[str, Any] | None = None
+    if proposed is not None:
+        proposal = {
             "snapshot": proposed.snapshot.name,
             "digest": proposed.snapshot.digest,
             "command_id": proposed.command_id,
@@ -291,7 +307,13 @@ def state_to_dict(state: ControlState, now_ms: int, comparison: Mapping[str, Any
             "signed": proposed.signed,
             "settings": proposed.settings,
             **comparison,
-        },
+        }
+    return {
+        "break_glass": [access for access in state.break_glass_accesses if access.until_ms > now_ms],
+        "paused": state.pauses,
+        "stops": state.stops,
+        "revocations": state.revocations,
+        "proposed": proposal,
         "policy_snapshot": None if state.active is None else state.active.name,
         "control_offset": state.offset,
         "logic_version": state.logic_version,

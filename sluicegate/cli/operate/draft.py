@@ -1,6 +1,10 @@
-"""`sluicegate policy draft`: from the tools of an MCP server to a policy in observe mode, and a first agent.
+"""The command `sluicegate policy draft`, which writes a first policy for the tools of an MCP server or Claude Code.
 
-This is a command and not a part of the MCP proxy, because an agent's token must never change policy.
+    sluicegate policy draft --name files -- SERVER_COMMAND
+    sluicegate policy draft --claude-code
+
+This module gets the tools and prints the result; `sluicegate/admin/draft_folder.py` writes the files. Drafting is a
+separate command and not a part of the MCP proxy, because an agent's token must never be able to change policy.
 """
 
 from __future__ import annotations
@@ -97,10 +101,19 @@ def draft(
     if claude_code:
         out.say("once this policy is active, export URL and token and run `sluicegate hooks install` in your project")
     if drafted.files:
-        up, publish = format_folder_argument(settings, folder, "--policies"), format_folder_argument(settings, folder)
-        then = f"then: sluicegate worker --name {name} -- SERVER" if by_worker else ""
-        first = f"up{up}" if drafted.reviewer else f"policy publish{publish}"
-        out.suggest(f"sluicegate {first}; {then or f'after a day: sluicegate policy impact{up}'}")
+        _suggest_next_steps(out, settings, folder, name, drafted, by_worker=by_worker)
+
+
+def _suggest_next_steps(
+    out: Output, settings: Settings, folder: Path, name: str, drafted: DraftResult, *, by_worker: bool
+) -> None:
+    folder_option = format_folder_argument(settings, folder, "--policies")
+    folder_argument = format_folder_argument(settings, folder)
+    first = f"up{folder_option}" if drafted.reviewer else f"policy publish{folder_argument}"
+    if by_worker:
+        out.suggest(f"sluicegate {first}; then: sluicegate worker --name {name} -- SERVER")
+    else:
+        out.suggest(f"sluicegate {first}; after a day: sluicegate policy impact{folder_option}")
 
 
 def _print_access(out: Output, client: dict[str, Any] | None, access: dict[str, str]) -> None:
@@ -121,18 +134,20 @@ def _load_tools(
     from sluicegate.adapters.mcp.listing import fetch_tools
     from sluicegate.adapters.mcp.messages import extract_tools, parse_json
 
-    tools = (
-        extract_tools({"result": parse_json(read_text_file(file))})
-        if file
-        else asyncio.run(fetch_tools(build_server(server_args, headers)))
-    )
+    if file:
+        tools = extract_tools({"result": parse_json(read_text_file(file))})
+    else:
+        tools = asyncio.run(fetch_tools(build_server(server_args, headers)))
     if not tools:
         raise BadInput(f'`{file or server_args[0]}` gives no tools; a list looks like {{"tools": [{{"name": ...}}]}}')
     return [*tools, RESULT_DEFINITION] if server_args and not by_worker else tools
 
 
 def _issue_first_token(out: Output, settings: Settings, agent: str) -> dict[str, str]:
-    """Issue and return URL and token. Empty if the agent has a token, or Kafka is external and may not be set up."""
+    """Create the agent's key, issue its first token, and return `url` and `token`.
+
+    The result is empty if the agent already has a token, or if Kafka is external and so may not be set up yet.
+    """
     from sluicegate.admin import tokens
     from sluicegate.cli.operate.tokens import renew_token
     from sluicegate.streams.keys import folder as keys
@@ -162,13 +177,11 @@ def _build_url_config(access: dict[str, str]) -> dict[str, Any]:
 
 
 def _describe_outcome(guess: Guess) -> str:
-    return (
-        "waits"
-        if not guess.can_run
-        else "depends"
-        if guess.allowed_tags is not None or guess.allowed_values
-        else "runs"
-    )
+    if not guess.can_run:
+        return "waits"
+    if guess.allowed_tags is not None or guess.allowed_values:
+        return "depends"
+    return "runs"
 
 
 def _print_draft(out: Output, folder: Path, name: str, drafted: DraftResult, *, is_enforced: bool) -> None:

@@ -1,4 +1,12 @@
-"""`sluicegate init`, `enrol`, `revoke` and `members`: set up roles on separate hosts."""
+"""The commands `init`, `enrol`, `revoke` and `members`, for running Sluicegate on several hosts.
+
+    sluicegate init                                      # on the first host: prepare the tenant
+    sluicegate enrol gate gate-1                         # write gate-1.yaml, with the secrets of the new host
+    SLUICEGATE_CONFIG=gate-1.yaml sluicegate run gate    # on the new host
+    sluicegate revoke gate gate-1
+
+`sluicegate/admin/enrolment.py` decides what goes into the file. See docs/hosts.md.
+"""
 
 from __future__ import annotations
 
@@ -141,10 +149,11 @@ def revoke(
     member_ids = [key for key, member in state.members.items() if (member.role, member.name) == (role, name)]
     if not member_ids:
         raise BadInput(f"no {role} `{escape_line(name)}` was enrolled; `sluicegate members` shows the names")
-    member_id, on_enrolled_host = member_ids[-1], settings.enrolment is not None
+    member_id = member_ids[-1]
+    on_enrolled_host = settings.enrolment is not None
     if state.members[member_id].is_valid_at(None):
         _revoke(settings, operator, member_id, reason)
-    # Also if it is revoked already: an earlier call may have failed after writing to the log.
+    # Remove the login even if the host was already revoked: an earlier call may have failed after writing to the log.
     script = "" if on_enrolled_host else enrolment.remove_login(settings, member_id, state.members[member_id])
     if read_control_state(settings).members[member_id].is_valid_at(None):
         raise BadInput(f"the revocation was refused, because the key of `{operator}` does not count; use another")

@@ -1,4 +1,10 @@
-"""`sluicegate erase`: delete the keys of a job or an agent, so that nobody can read its data any more."""
+"""The command `sluicegate erase`, which makes the data of a job or an agent unreadable forever.
+
+    sluicegate erase --agent support --job refund-17 --reason 'the customer asked for it'
+
+No record is removed from the log. Instead, the key service deletes the keys that the data is encrypted with, so the log
+still verifies. `REMAINING_TEXTS` lists what an erasure does not reach.
+"""
 
 from __future__ import annotations
 
@@ -83,16 +89,18 @@ def erase(
         steps = list_steps_with_own_keys(settings, erasure)
         for step in steps:
             erase_and_record(step, f"{reason} (a workflow step with a copy of {target})")
-    target += ", and the steps of workflow runs from before `control upgrade`" if steps else ""
+    if steps:
+        target += ", and the steps of workflow runs from before `control upgrade`"
     _print_result(out, target, {"scope": erasure.scope, "by": by, "reason": reason, "command_id": command_id}, units)
 
 
 def _describe_target(agent: str, job: str, months: list[str]) -> str:
-    subject = (
-        f"job {escape_line(job)}" + (f" of {escape_line(agent)}" if agent else "")
-        if job
-        else f"all of {escape_line(agent)}"
-    )
+    if not job:
+        subject = f"all of {escape_line(agent)}"
+    elif agent:
+        subject = f"job {escape_line(job)} of {escape_line(agent)}"
+    else:
+        subject = f"job {escape_line(job)}"
     return f"{subject} in {', '.join([escape_line(month) for month in months])}" if months else subject
 
 

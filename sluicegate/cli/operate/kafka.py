@@ -1,4 +1,11 @@
-"""`sluicegate kafka`: what a tenant needs in a Kafka that others administer, and whether it is there."""
+"""The commands `sluicegate kafka ...`, for a Kafka in which Sluicegate has no admin login.
+
+    sluicegate kafka plan > setup.sh    # the topics, logins, rights and quotas, for Kafka's administrator to apply
+    sluicegate kafka check              # what still differs from that plan
+    sluicegate kafka asyncapi           # a description of the topics and events
+
+The plan is computed, rendered and checked in `infra/plan`.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +28,7 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 LOG_WAIT_SEC_MAX: Final = 10.0
-"""How long `plan` and `check` wait for Kafka before they do without the log."""
+"""How long `plan` and `check` wait for Kafka before they continue without reading the log."""
 
 app = typer.Typer(no_args_is_help=True, help="Set up and check your own Kafka.")
 

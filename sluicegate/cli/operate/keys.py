@@ -1,4 +1,15 @@
-"""`sluicegate backup`, `restore` and `keys`: everything that is not in the log."""
+"""The commands `backup`, `restore` and `keys ...`, which manage the secrets that cannot be rebuilt from the log.
+
+A backup is a ZIP file with these entries:
+
+    tenant         the tenant's name
+    keystore.db    the key store, without which encrypted payloads cannot be read
+    keys/*         the key files of the run folder
+    logins.json    Kafka's passwords
+    notify.yaml    the settings for notifications, if there are any
+
+See docs/keys.md. The renewal of keys is implemented in `sluicegate/admin/renewal.py`.
+"""
 
 from __future__ import annotations
 
@@ -94,7 +105,8 @@ def restore(
     """
     out, settings = Output(as_json), load_settings()
     files = _read_backup(file)
-    if (tenant := files.pop(TENANT_FILE).decode(errors="replace")) != settings.tenant:
+    tenant = files.pop(TENANT_FILE).decode(errors="replace")
+    if tenant != settings.tenant:
         raise BadInput(f"`{file}` is a backup of tenant `{escape_line(tenant)}`; set `tenant`, or give another file")
     contents = {
         _get_restore_path(settings, name): content
@@ -135,10 +147,9 @@ def _read_backup(file: Path) -> dict[str, bytes]:
             files = {name: archive.read(name) for name in archive.namelist()}
     except (zipfile.BadZipFile, EOFError, RuntimeError, ValueError) as error:
         raise BadInput(f"`{file}` is damaged ({error}); use another backup") from None
-    if {name for name in files if not _KEY_FILE.fullmatch(name)} - {LOGINS_FILE, NOTIFY_FILE} != {
-        TENANT_FILE,
-        STORE_FILE,
-    }:
+    # The names become paths in the run folder, so any name that `backup` does not write is refused.
+    other_names = {name for name in files if not _KEY_FILE.fullmatch(name)}
+    if other_names - {LOGINS_FILE, NOTIFY_FILE} != {TENANT_FILE, STORE_FILE}:
         raise BadInput(f"`{file}` was not made by `sluicegate backup`; give another file")
     return files
 
@@ -243,7 +254,10 @@ def certificate(
 
     out, settings = Output(as_json), load_settings()
     settings.refuse_if_enrolled("renew a certificate")
-    (tls.switch_certificate if switch else tls.add_certificate)(settings, service)
+    if switch:
+        tls.switch_certificate(settings, service)
+    else:
+        tls.add_certificate(settings, service)
     out.print_json({"service": service, "switched": switch})
     out.say(f"hosts that are enrolled from now on accept {'only' if switch else 'also'} the new certificate")
     out.suggest("enrol the service again, and restart it" if switch else "enrol its clients again; then add --switch")

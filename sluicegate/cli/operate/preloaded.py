@@ -1,4 +1,4 @@
-"""What the fork server imports before it forks processors: see `sluicegate.infra.forks`.
+"""Import the services' modules in the fork server, so that forked processes start quickly. See `infra/forks.py`.
 
 These imports must not start a thread or open a connection, because neither is usable after a fork.
 """
@@ -24,7 +24,7 @@ PRELOADED_MODULES: Final = (
     "streams.process.health",
     "streams.process.logs",
 )
-"""Not the web UI and the timers: only one process needs them, and the first job does not wait for that one."""
+"""The web UI and the timers are left out: only one process needs them, and the first job does not wait for it."""
 
 gc.disable()
 for name in PRELOADED_MODULES:

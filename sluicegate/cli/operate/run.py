@@ -1,4 +1,4 @@
-"""`sluicegate run`: one processor in this process, as containers and `sluicegate up` start it."""
+"""The command `sluicegate run`, which runs services in this process. Containers and `sluicegate up` use it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Gives agents their tokens for the agent API, and prints them."""
+"""Issue, revoke and print agents' tokens for the agent API, for `sluicegate agents` and `policy draft`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""`sluicegate up`: everything on this machine, until Ctrl-C."""
+"""The command `sluicegate up`, which runs the whole system on one machine until Ctrl-C.
+
+- `prepare` (`sluicegate/admin/prepare.py`) creates the keys, starts Kafka and publishes the policy.
+- A `Supervisor` (`infra/supervisor.py`) starts the services. `up` prints `ready` as soon as jobs can run.
+- Once a second, `Upkeep` (`upkeep.py`) checks Kafka and the disk, and `up` reports the state of the processes.
+- On Ctrl-C or SIGTERM, the services stop first, and Kafka stops last.
+
+The option --detach is implemented in `background.py`.
+"""
 
 from __future__ import annotations
 
@@ -92,7 +100,7 @@ def _run_services(out: Output, prepared: PreparedTenant, counts: dict[str, int],
     publish_pending_tokens(settings, operator)
     listeners = _open_listeners(out, settings, counts.get("keys", 1))
     names = (*PROCESSORS, WEB, API_LOGIN, *([NOTIFY] if is_notify_configured(settings) else []))
-    # A projector that copies all the time would delay the key service.
+    # The projector shares a process only if ClickHouse starts on demand. Constant copying would delay the key service.
     shared = {
         host: [name for name in others if name != "projector" or settings.starts_clickhouse_on_demand]
         for host, others in SHARED_PROCESSES.items()
@@ -119,7 +127,7 @@ def _run_services(out: Output, prepared: PreparedTenant, counts: dict[str, int],
 
 
 def _open_listeners(out: Output, settings: Settings, key_services: int) -> dict[str, dict[str, socket.socket]]:
-    """Open the sockets of all servers for the supervisor, and say if a setting has moved one.
+    """Open the listening sockets of all servers, and warn if the address of the agent API or web UI has changed.
 
     Afterwards the addresses are known. Raises Unavailable if a port is taken.
     """
@@ -135,7 +143,8 @@ def _open_listeners(out: Output, settings: Settings, key_services: int) -> dict[
     ):
         before = read_last_address(file)
         listeners[f"{service}.0"] = {service: open_socket(settings)}
-        if before not in (None, now := read_last_address(file)):
+        now = read_last_address(file)
+        if before not in (None, now):
             out.note(f"warning: the {name} has moved from {before} to {now}; update {advice}")
     listeners["projector.0"] = open_service_listeners(run_dir, "audit", settings.audit_host, settings.audit_port)
     for number in range(key_services):
@@ -161,7 +170,7 @@ def _parse_instances(text: str) -> tuple[str, int]:
 
 @contextmanager
 def _interrupt_on_signals() -> Iterator[None]:
-    """SIGTERM and a closed terminal act like Ctrl-C."""
+    """While the block runs, treat SIGTERM and a closed terminal (SIGHUP) like Ctrl-C."""
 
     def interrupt(number: int, frame: Any) -> None:
         raise KeyboardInterrupt
@@ -255,10 +264,8 @@ def _monitor(out: Output, prepared: PreparedTenant, supervisor: Supervisor, upke
         time.sleep(POLL_SEC)
         upkeep.run_once()
         for process in supervisor.status():
-            label, status_text = (
-                f"{process.name}.{process.instance}",
-                f"{process.state}, restarted {process.restarts} times",
-            )
+            label = f"{process.name}.{process.instance}"
+            status_text = f"{process.state}, restarted {process.restarts} times"
             if last_status.setdefault(label, status_text) != status_text:
                 last_status[label] = status_text
                 out.note(f"{label}: {status_text}, last exit {process.exit_code}; its log is {process.log}")

@@ -1,4 +1,8 @@
-"""What `sluicegate up` does once a second: it restarts the embedded Kafka, and waits out a full disk."""
+"""The checks that `sluicegate up` runs once a second to recover from a stopped Kafka or a full disk.
+
+If the embedded Kafka has stopped, it is started again. If the disk is full, no process is restarted until there is free
+space again. Then the embedded Kafka is restarted too, and so is every service that has exited meanwhile.
+"""
 
 from __future__ import annotations
 
@@ -25,12 +29,12 @@ RESERVE_BYTES: Final = 64 * 1024
 
 
 class Upkeep:
-    """Keeps a tenant running. For the main thread of `up`."""
+    """Keeps a tenant running. Only the main thread of `up` uses it."""
 
     def __init__(self, out: Output, prepared: PreparedTenant, supervisor: Supervisor, operator: str) -> None:
         self._out, self._supervisor, self._operator = out, supervisor, operator
         self._settings, self._broker, self._run_dir = prepared.settings, prepared.broker, prepared.settings.run_dir
-        self._waits_for_room = False
+        self._waits_for_disk_space = False
         self._clean_at = time.monotonic() + CLEAN_EVERY_SEC
         self._make_reserve()
 
@@ -38,7 +42,7 @@ class Upkeep:
         """Do what is due. An error is printed, and the next call tries again."""
         try:
             self._watch_disk()
-            if self._waits_for_room:
+            if self._waits_for_disk_space:
                 return
             if self._broker is not None and not self._broker.running:
                 self._out.note("Kafka stopped; starting it again with its data")
@@ -53,18 +57,18 @@ class Upkeep:
             delete_old_copies(self._run_dir)
 
     def _watch_disk(self) -> None:
-        if not self._waits_for_room and is_disk_full(self._run_dir):
-            self._waits_for_room = True
+        if not self._waits_for_disk_space and is_disk_full(self._run_dir):
+            self._waits_for_disk_space = True
             self._supervisor.hold()
             (self._run_dir / RESERVE_FILE).unlink(missing_ok=True)
             self._out.note(f"error: {describe_full_disk(self._run_dir)}; until then jobs may wait, and none is lost")
             delete_old_copies(self._run_dir, 0)
-        elif self._waits_for_room and measure_free_bytes(self._run_dir) >= ROOM_BYTES:
-            self._waits_for_room = False
+        elif self._waits_for_disk_space and measure_free_bytes(self._run_dir) >= ROOM_BYTES:
+            self._waits_for_disk_space = False
             self._out.note("the disk has room again; resuming")
             self._make_reserve()
             if self._broker is not None:
-                # Kafka can outlive a failed write with a broken index, and checks its files only after a crash.
+                # A failed write can leave Kafka running with a broken index. It checks its files only after a crash.
                 self._broker.kill()
 
     def _make_reserve(self) -> None:

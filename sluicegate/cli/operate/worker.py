@@ -1,4 +1,10 @@
-"""`sluicegate worker`: an MCP server as a worker, so that its credentials stay away from the agent."""
+"""The command `sluicegate worker`, which runs an MCP server as a worker.
+
+    sluicegate worker --name github --env GITHUB_TOKEN -- SERVER_COMMAND
+
+The worker holds the server's credentials and runs only the calls that the gate has granted. The agent never gets the
+credentials, so it cannot use them to bypass the gate.
+"""
 
 from __future__ import annotations
 
@@ -53,6 +59,7 @@ def worker(
 
     out, settings = Output(as_json), load_settings()
     name, headers = to_topic_segment(name or guess_server_name(server)), header or []
+    # The server needs the variables named with --env, and those that a header refers to as `$NAME` or `${NAME}`.
     variables = _read_variables([*(env or ()), *re.findall(r"(?<!\$)\$\{?(\w+)", " ".join(headers))])
     if malformed := [text for text in limit or () if "=" not in text]:
         raise BadInput(f"--limit `{malformed[0]}` is not CONSTRAINT=PATH; write it like `max_amount_usd=amount`")

@@ -1,4 +1,4 @@
-"""Prints how the gates have answered a command."""
+"""Print which gates have accepted a control command, which have refused it, and which have not answered."""
 
 from __future__ import annotations
 

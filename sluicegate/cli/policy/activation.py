@@ -1,4 +1,11 @@
-"""`sluicegate policy publish` and `sign-off`: which policy is active, and who agreed to it."""
+"""The commands `sluicegate policy publish` and `policy sign-off`, which change the active policy.
+
+    sluicegate policy publish               # publish the policy folder as a snapshot, and activate it
+    sluicegate policy publish --rollback    # activate the previous snapshot again
+    sluicegate policy sign-off SNAPSHOT     # agree to a proposed snapshot
+
+If the active policy requires sign-offs, a new snapshot is only *proposed* until enough people have signed it off.
+"""
 
 from __future__ import annotations
 
@@ -79,12 +86,16 @@ def publish(
 
 
 def _read_publishable(out: Output, settings: Settings, named: str) -> tuple[Bundle, FolderSync]:
-    """The policies to publish. Raises BadInput if something would be lost although the user named no folder."""
+    """Read the policies to publish, and compare them with the active policy.
+
+    If publishing would undo or discard something, this raises BadInput unless the user has named the folder explicitly.
+    """
     from sluicegate.admin.active_policy import load_control_state
     from sluicegate.admin.folder_sync import FolderSync
     from sluicegate.admin.prepare import read_bundle
 
-    folder, advice = resolve_policy_folder(settings, named), "name one: `sluicegate policy publish FOLDER`"
+    folder = resolve_policy_folder(settings, named)
+    advice = "name one: `sluicegate policy publish FOLDER`"
     if not named and is_built_in(folder) and folder != settings.policies:
         raise BadInput(f"`{settings.run_dir}` knows no policy folder of yours; {advice}")
     if not named and is_gone(settings, folder):
@@ -139,7 +150,10 @@ def _activate(
     operator: str,
     git: tuple[str | None, bool] | None,
 ) -> tuple[CommandResult, dict[str, Any]]:
-    """The gates' answer and the fields for --json. ``git`` is None for a snapshot that is in the log already."""
+    """Publish and activate a bundle. Return the gates' answers, and the fields for --json.
+
+    ``git`` is the folder's commit and whether it has local changes. It is None if the snapshot is already in the log.
+    """
     from sluicegate.admin.active_policy import compare_with_active, to_snapshot
     from sluicegate.admin.pools import provide_pools
 
@@ -153,12 +167,8 @@ def _activate(
             client.publish_snapshot(new_snapshot, *git)
         return client.activate(new_snapshot, reason or None, step_settings, **comparison)
 
-    return send_and_wait(out, settings, write, operator=operator), {
-        "snapshot": new_snapshot.name,
-        "digest": new_snapshot.digest,
-        **comparison,
-        **gaps,
-    }
+    result = send_and_wait(out, settings, write, operator=operator)
+    return result, {"snapshot": new_snapshot.name, "digest": new_snapshot.digest, **comparison, **gaps}
 
 
 def _print_warnings(out: Output, bundle: Bundle, source_folder: Path) -> None:
@@ -180,11 +190,10 @@ def find_rollback_target(state: ControlState, name_or_digest: str) -> SnapshotEn
     former = [state.snapshots[digest] for digest in dict.fromkeys(reversed(state.activated[:-1]))]
     former = [snapshot for snapshot in former if snapshot.digest != state.active.digest]
     names = ", ".join([f"`{escape_line(snapshot.name)}`" for snapshot in former]) or "none"
-    matches = (
-        [snapshot for snapshot in former if name_or_digest in (snapshot.name, snapshot.digest)]
-        if name_or_digest
-        else former[:1]
-    )
+    if name_or_digest:
+        matches = [snapshot for snapshot in former if name_or_digest in (snapshot.name, snapshot.digest)]
+    else:
+        matches = former[:1]
     if len(matches) > 1:
         raise BadInput(
             f"`{name_or_digest}` matches several snapshots; give a digest: "

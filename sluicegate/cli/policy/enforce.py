@@ -1,4 +1,13 @@
-"""`sluicegate policy enforce`: end observe mode in the files, and publish them."""
+"""The command `sluicegate policy enforce`, which ends observe mode in policy files and publishes those files.
+
+Only the word `observe` is replaced, so comments and layout stay as they are:
+
+    >>> switch_to_enforce({"bundle.yaml": "mode: observe  # for the first week"}, names=[])
+    {'bundle.yaml': 'mode: enforce  # for the first week'}
+
+Unrelated edits in the folder are not published. If publishing fails, the files are changed back, so that they never
+claim to enforce what the gate only observes.
+"""
 
 from __future__ import annotations
 
@@ -70,27 +79,32 @@ def enforce(
     finally:
         if not published:  # the files must not say that they are enforced
             write_texts(folder, {name: old_texts[name] for name in changed})
-    if edited := [name for name, text in changed.items() if text != old_texts[name]]:  # none after a rollback
+    if edited := [name for name, text in changed.items() if text != old_texts[name]]:  # empty after a rollback
         out.note(escape_line("; ".join(f"changed {name}" for name in edited)))
 
 
 def _plan_edit(sync: FolderSync, files: Sequence[str]) -> Edit:
-    """The change that enforces these files, with the user's edits of them, of their targets and of `job.NAME.*`.
+    """Return the edit that enforces these files in the active policy.
 
-    Raises BadInput if one of these has changed in the active policy too.
+    For a file `NAME.yaml`, the edit includes the user's unpublished changes to that file, to its list of known targets,
+    and to the actions for `job.NAME.*`. Raises BadInput if one of those has changed in the active policy too.
     """
     from sluicegate.admin.folder_sync import find_file
     from sluicegate.policies.drafting.rendering import OWN_FILES, to_list_name
 
-    written, base, actions = sync.written, sync.base or sync.active, find_file(sync.written, "actions")
+    written = sync.written
+    base = sync.base or sync.active
+    actions = find_file(sync.written, "actions")
     prefixes = tuple(f"job.{Path(file).stem}." for file in files)
 
     def select_actions(documents: Documents, *, related: bool = True) -> list[Any]:
         entries = documents.get(actions, {}).get("actions", [])
         return [entry for entry in entries if all(topic.startswith(prefixes) for topic in entry["topics"]) == related]
 
-    # A draft writes these beside its rules.
-    drafted = [f"{to_list_name(Path(file).stem)}.yaml" for file in files] + [OWN_FILES] * (OWN_FILES not in sync.active)
+    # `policy draft` writes these files together with the rules.
+    drafted = [f"{to_list_name(Path(file).stem)}.yaml" for file in files]
+    if OWN_FILES not in sync.active:
+        drafted.append(OWN_FILES)
     own = [file for file in dict.fromkeys((*files, *drafted)) if file in written]
     edited = [file for file in own if written[file] != base.get(file) or file not in sync.active]
     added_actions = [] if select_actions(sync.active) else select_actions(written)
@@ -119,7 +133,7 @@ def switch_to_enforce(
 ) -> dict[str, str]:
     """Return the new text of each file to enforce. Raises PolicyFaults, or BadInput if it would have no effect.
 
-    A file counts also if only the ``active`` policy observes it, as after a rollback. Its text then stays as it is.
+    After a rollback, a file may be in observe mode only in the ``active`` policy. Its text is then returned unchanged.
     """
     from sluicegate.policies.snapshot.load import parse_bundle
 
@@ -141,7 +155,8 @@ def _replace_mode(file: str, text: str) -> str:
     root = read_source(file, text).root
     mode_entry = None if root is None else root.get_child("mode")
     assert mode_entry is not None
-    lines, row, column = text.split("\n"), mode_entry[1].line - 1, mode_entry[1].column - 1
+    lines = text.split("\n")
+    row, column = mode_entry[1].line - 1, mode_entry[1].column - 1
     if "observe" not in lines[row][column : column + len('"observe')]:
         raise BadInput(f"`mode` in `{file}` is written in an unusual way; change it by hand, and publish")
     lines[row] = lines[row][:column] + lines[row][column:].replace("observe", "enforce", 1)

@@ -1,4 +1,4 @@
-"""An explanation, rule by rule, and the outcome of a case, as text."""
+"""Print the result of `sluicegate policy explain` rule by rule, and the result of a test case of `policy check`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def print_explanation(out: Output, intent: IntentDocument, explanation: Explanation) -> None:
-    """The decision, what it is based on, and how each layer decided."""
+    """Print the decision, the facts that it is based on, and how each layer decided."""
     from sluicegate.policies.authoring.explain import format_fact
 
     out.say(f"{explanation.decision}: {escape_line(explanation.reason)}")
@@ -85,7 +85,7 @@ def _print_layer(out: Output, layer: LayerSteps) -> None:
 
 
 def print_case(out: Output, result: Mapping[str, Any]) -> None:
-    """PASS or FAIL, the case, its time, and why it failed."""
+    """Print PASS or FAIL with the case's name and duration, and the reason if it failed."""
     label = "PASS" if result["ok"] else "FAIL"
     out.say(f"{label} {escape_line(result['file'])}: {escape_line(result['name'])} ({result['duration_ms']:.2f} ms)")
     if result["reason"]:

@@ -1,4 +1,12 @@
-"""`sluicegate policy impact`: what policies would have changed in the past, and the baseline of anomaly scores."""
+"""The command `sluicegate policy impact`, which shows what a policy would have decided before you publish it.
+
+    sluicegate policy impact --since 7d      # judge the intents in the log again
+    sluicegate policy impact --intents FILE  # judge the intents in a file
+    sluicegate policy impact --traces PATH   # judge recorded runs of agents; see traces.py
+    sluicegate policy impact --baseline      # instead, learn the baseline for anomaly scores from the log
+
+`processors/reports/replay.py` judges the intents, and `impact_text.py` prints the report.
+"""
 
 from __future__ import annotations
 
@@ -96,10 +104,13 @@ def impact(
     out.print_json({"ok": True, **msgspec.to_builtins(report), "handling_sec": request_sec, "people_minutes": minutes})
     print_impact(out, report, recorded=intents is not None)
     if report.after.held:
-        basis = f"one person and {request_sec:g} s each{'' if handling_sec else ' (assumed; see --handling-sec)'}"
+        basis = f"one person and {request_sec:g} s each"
+        if not handling_sec:
+            basis += " (assumed; see --handling-sec)"
         out.say(f"minutes of people: {minutes:g}, for {format_count(report.after.held, 'request')} with {basis}")
     if report.only_observed:
-        out.suggest(f"sluicegate policy enforce{f' --policies {quote_path(policies[0])}' if policies else ''}")
+        folder_option = f" --policies {quote_path(policies[0])}" if policies else ""
+        out.suggest(f"sluicegate policy enforce{folder_option}")
 
 
 def _replay_log(out: Output, log: Path | None, policy: CompiledPolicy, since: str) -> ImpactReport:

@@ -1,4 +1,4 @@
-"""The report of `sluicegate policy impact` as text: emergency access first, then shares, then each looser decision."""
+"""Print the report of `sluicegate policy impact`: emergency access, the share of held jobs, and changed decisions."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ WIDENED_COLUMNS: Final[Columns] = {
 
 
 def print_impact(out: Output, report: ImpactReport, *, recorded: bool) -> None:
-    """The whole report. ``recorded`` says that the intents came from a file, which holds no results."""
+    """Print the whole report. ``recorded`` means that the intents came from a file, which holds no results."""
     if report.break_glass_count:
         out.print_list("EMERGENCY ACCESS", report.break_glass_count, report.break_glass, EMERGENCY_COLUMNS)
     span = "" if report.from_ms is None else f", {format_time(report.from_ms)} to {format_time(report.to_ms)}"
@@ -87,7 +87,7 @@ def _print_before_after(out: Output, report: ImpactReport) -> None:
 
 
 def print_widened(out: Output, count: int, widened: list[WidenedDecision]) -> None:
-    """The decisions that would allow more than before."""
+    """Print the decisions that would allow more than before."""
     out.print_list("allowed more", count, widened, WIDENED_COLUMNS)
 
 
@@ -96,12 +96,18 @@ def _format_share(share: float, rating: str) -> str:
 
 
 def _format_busiest_hour(side: PolicySummary) -> str | None:
-    if side.requests_busiest_hour is None or side.busiest_hour_ms is None:
-        return None if side.requests_busiest_hour is None else str(side.requests_busiest_hour)
+    if side.requests_busiest_hour is None:
+        return None
+    if side.busiest_hour_ms is None:
+        return str(side.requests_busiest_hour)
     return f"{side.requests_busiest_hour} at {format_time(side.busiest_hour_ms)}"
 
 
 def format_counts(counts: Mapping[str, int]) -> str:
-    """How many intents, and of which kinds."""
+    """Format the total in ``counts["intents"]``, followed by the other counts that are not zero.
+
+    >>> format_counts({"intents": 5, "approved": 4, "denied": 1, "expired": 0})
+    '5 (4 approved, 1 denied)'
+    """
     parts = [f"{count} {name.replace('_', ' ')}" for name, count in counts.items() if name != "intents" and count]
     return f"{counts['intents']}" + (f" ({', '.join(parts)})" if parts else "")

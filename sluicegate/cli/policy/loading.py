@@ -1,4 +1,8 @@
-"""Reads policies and workflows for the commands that work offline."""
+"""Load policies and workflows from files, and print their errors ("faults"). Nothing here needs Kafka.
+
+`load_policy` is for commands that need a valid policy: it prints the errors and exits. `try_load_bundle` returns the
+errors instead, for `sluicegate policy check`.
+"""
 
 from __future__ import annotations
 
@@ -116,7 +120,7 @@ def read_text_file(path: Path) -> str:
 
 
 def print_fault(out: Output, fault: Fault) -> None:
-    """A fault as compilers print it: place and message, the text there, the fix."""
+    """Print an error as a compiler would: its position and message, the text at that position, and the fix."""
     where = f"{fault.file}:{fault.line}:{fault.column}" if fault.line else fault.file
     out.say(f"{escape_line(where)}: {fault.severity}: {escape_line(fault.message)}")
     if fault.text:
@@ -150,7 +154,7 @@ def check_workflows(files: Sequence[Path], as_json: bool) -> None:
 
 
 def are_workflows(paths: Sequence[Path]) -> bool:
-    """Whether these are files of workflows and nothing else. Raises PolicyUnreadable."""
+    """Return whether every path is a workflow file. Raises PolicyUnreadable."""
     from sluicegate.files.reading import read_source
     from sluicegate.policies.documents.models import detect_source_kind
     from sluicegate.policies.documents.workflow import WorkflowDocument
@@ -176,7 +180,10 @@ def load_workflow(file: Path) -> Definition:
 
 
 def _read_workflows(files: Sequence[Path]) -> LoadedWorkflows:
-    """Raises PolicyUnreadable for a folder or a missing file, PolicyFaults for a file that is not UTF-8."""
+    """Read workflow files, together with the files beside them, which a workflow may include.
+
+    Raises PolicyUnreadable for a folder or a missing file, and PolicyFaults for a file that is not UTF-8.
+    """
     from sluicegate.policies.parsing.faults import PolicyFaults, PolicyUnreadable
     from sluicegate.policies.snapshot.load import read_folder
     from sluicegate.policies.snapshot.workflow_files import read_workflows

@@ -1,4 +1,8 @@
-"""`sluicegate policy new`: five questions, and a folder of policies to start from."""
+"""The command `sluicegate policy new`, which asks five questions about an agent and writes a first policy folder.
+
+Each "yes" adds one pattern of oversight. The questions are in `policies/authoring/advice.py`, and the templates are in
+`policies/advice`.
+"""
 
 from __future__ import annotations
 
@@ -84,7 +88,8 @@ def _complete_answers(options: Mapping[str, bool | None], folder: Path | None) -
     missing = [
         f"`{format_option(name, True)}` or `{format_option(name, False)}`" for name in options if options[name] is None
     ]
-    missing += ["`FOLDER`"] if folder is None else []
+    if folder is None:
+        missing.append("`FOLDER`")
     if missing and not sys.stdin.isatty():
         raise BadInput(f"missing: {', '.join(missing)}; give each, or run this on a terminal")
     if None in options.values():

@@ -1,4 +1,8 @@
-"""The commands that need only policies and files: `check`, `explain` and `schema`.
+"""The commands `sluicegate policy check`, `explain` and `schema`, which need only files and no Kafka.
+
+    sluicegate policy check my-policies               # find errors, and run the test cases
+    sluicegate policy explain --intent intent.json    # the decision on an intent, rule by rule
+    sluicegate policy explain --output output.json    # what output review would release
 
 With ``--json`` stdout holds exactly one object, whatever happens; everything else goes to stderr. Exit code 0: done,
 whatever the decision. 1: there are faults, or a case fails. 2: the input is unusable.
@@ -81,14 +85,17 @@ def check(
     is_valid = not any(fault.severity == "error" for fault in faults)
     snapshot = None if bundle is None else bundle.snapshot_name
     out.print_json({"ok": is_valid and not failed, "faults": faults, "snapshot": snapshot, "cases": cases, **changes})
-    for line in changes.get("differences") or ["nothing changes"] * bool(changes):
-        out.say(escape_line(line, 2_000))
+    if changes:
+        for line in changes["differences"] or ["nothing changes"]:
+            out.say(escape_line(line, 2_000))
     for case in failed:
         print_case(out, case)
     if bundle is None or not is_valid or failed:
-        problems = [format_count(len(faults), "fault")] * bool(faults) + [
-            format_count(len(failed), "failed case")
-        ] * bool(failed)
+        problems = []
+        if faults:
+            problems.append(format_count(len(faults), "fault"))
+        if failed:
+            problems.append(format_count(len(failed), "failed case"))
         out.say(f"{' and '.join(problems)} in {format_paths(policy_paths)}")
         raise typer.Exit(output.NEGATIVE)
     layers = ", ".join(bundle.layers) or "no rules"
@@ -101,7 +108,7 @@ def check(
 
 
 def _find_worker_faults(file: Path, paths: Sequence[Path], bundle: Bundle | None) -> tuple[Fault, ...]:
-    """What is wrong with the list of workers, or else the limits that none can enforce. Raises BadInput."""
+    """Return the errors in the file of workers, or else the constraints that no worker enforces. Raises BadInput."""
     from sluicegate.policies.authoring.workers import check_workers, read_workers
     from sluicegate.policies.parsing.faults import PolicyFaults
     from sluicegate.worker.proxy.allowlist import find_allowlist_problem

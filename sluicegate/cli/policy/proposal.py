@@ -1,4 +1,4 @@
-"""A proposed policy, printed for the people who must sign it off."""
+"""Print a proposed policy for the people who must sign it off."""
 
 from __future__ import annotations
 
@@ -20,9 +20,10 @@ def print_difference(out: Output, lines: Sequence[str]) -> None:
 
 
 def print_proposal(out: Output, state: ControlState, proposed: Proposal, difference: Sequence[str]) -> None:
-    """Who proposed it and why, what it changes, and who has signed off.
+    """Print who proposed a policy and why, what it changes, and who has signed it off.
 
-    ``difference`` is computed here from the snapshots, not taken from the command, which only claims it.
+    The caller must compute ``difference`` from the snapshots. The difference in the proposal's command is only the
+    proposer's unverified statement.
     """
     reason = f": {escape_line(proposed.reason)}" if proposed.reason else ", without a reason"
     before = "nothing" if state.active is None else state.active.name

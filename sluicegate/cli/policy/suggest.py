@@ -1,4 +1,11 @@
-"""`sluicegate policy suggest`: the changes that the verdicts so far, or recorded runs, speak for."""
+"""The command `sluicegate policy suggest`, which proposes policy changes based on past verdicts or recorded runs.
+
+    sluicegate policy suggest --since 30d             # print each suggestion with its diff
+    sluicegate policy suggest --only ID --write new   # write a copy of the policies with that change
+
+`policies/suggestions` finds the changes. This module also runs the user's test cases against each change, and reports
+the cases that it would break. Nothing is published.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +81,8 @@ def suggest(
                 report = suggest_changes(bundle, jobs)
         if unknown := {*(only or ())} - {one.id for one in report.suggestions}:
             raise BadInput(f"there is no suggestion `{escape_line(min(unknown))}`; leave out --only to see the ids")
-        chosen, texts = [one for one in report.suggestions if not only or one.id in only], _read_texts(paths)
+        chosen = [one for one in report.suggestions if not only or one.id in only]
+        texts = _read_texts(paths)
         passing = _list_passing_cases(paths, bundle, ())
         entries = [_build_entry(one, texts, handling_sec or ASSUMED_SEC) for one in chosen]
         for one, entry in zip(chosen, entries, strict=True):

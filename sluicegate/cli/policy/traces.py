@@ -1,4 +1,9 @@
-"""`sluicegate policy impact --traces`: what a policy would have asked about recorded runs of agents."""
+"""The option `sluicegate policy impact --traces`: report which calls of recorded runs a policy would have held.
+
+    sluicegate policy impact --traces ~/.claude/projects
+
+This module prints the report. `trace_files.py` and `trace_impact.py` in `sluicegate/admin` read and judge the runs.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +52,7 @@ def resolve_trace_policies(out: Output, policies: list[Path] | None) -> list[Pat
 def judge_traces(
     out: Output, policy: CompiledPolicy, traces: Path, server: str, agent: str, *, keeps_jobs: bool = False
 ) -> JudgedTraces:
-    """Judge the runs, and name the bad lines. Raises BadInput if no run can be read."""
+    """Judge the runs, and print the lines that were skipped. Raises BadInput if no run can be read."""
     from sluicegate.admin.trace_files import TraceReader
     from sluicegate.admin.trace_impact import TraceJudge
 
