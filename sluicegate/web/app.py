@@ -1,4 +1,12 @@
-"""The table of routes, and the application made from it."""
+"""The web UI's table of routes, and the ASGI application that is built from it.
+
+Each route names its handler and the right that the user needs. For example, only operators can open this page:
+
+    Route(method="GET", path="/control", handler=control_pages.show_control, required_right="operate")
+
+A route without `required_right` needs the right `read`. Only `required_right=None` makes a route work without a login.
+The routes of the JSON API are in `pages/json_api.py`.
+"""
 
 from __future__ import annotations
 
@@ -128,6 +136,7 @@ async def _serve_static(request: Request) -> Response:
     if content is None:
         return Response("no such file\n", HTTPStatus.NOT_FOUND, media_type="text/plain")
     media_type = STATIC_TYPES.get(f".{name.rpartition('.')[2]}", "application/octet-stream")
+    # Templates put a hash of the content into the query (`rendering.static`), so such a URL can be cached for good.
     headers = {"cache-control": "public, max-age=31536000, immutable"} if request.url.query else {}
     return Response(content, media_type=media_type, headers=headers)
 
@@ -175,4 +184,5 @@ def make_app(app_state: AppState, changes: ChangeFeed) -> App:
         routes.append(StarletteRoute("/slack/actions", _make_slack_endpoint(app_state.slack_clicks), methods=["POST"]))
     catch_all = Route(method="GET", path="/{path:path}", handler=_raise_not_found, required_right=None)
     application = Starlette(routes=[*routes, StarletteRoute(catch_all.path, make_endpoint(app_state, catch_all))])
-    return SecurityMiddleware(application, filter(None, [parse_host_name(urlsplit(app_state.web_url).netloc)]))
+    public_host = parse_host_name(urlsplit(app_state.web_url).netloc)
+    return SecurityMiddleware(application, [public_host] if public_host else [])

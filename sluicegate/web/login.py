@@ -1,4 +1,14 @@
-"""Logging in and out."""
+"""The pages for logging in and out.
+
+A person logs in with a one-time link, with a personal token, or through an OpenID Connect (OIDC) provider:
+
+    GET  /login?code=...    shows whom the link is for
+    POST /login             checks the link's code or the personal token, and starts a session
+    GET  /login/oidc        redirects to the provider
+    GET  /login/callback    checks the provider's answer, and starts a session
+
+The checks themselves are in `access/`. `access/sessions.py` explains what a session consists of.
+"""
 
 from __future__ import annotations
 
@@ -32,6 +42,8 @@ ATTEMPT_SEC_MAX: Final = 600
 
 
 class _LoginAttempt(msgspec.Struct, frozen=True):
+    """An OIDC login in progress. The browser keeps it in an encrypted cookie while it visits the provider."""
+
     state: str
     issuer: str
     next_url: str
@@ -68,8 +80,9 @@ def _render_login(
 
 
 def log_in(ctx: RequestContext) -> Response:
-    """Log somebody in, or say why that failed."""
-    next_url, address = ctx.form_field("next"), "" if ctx.request.client is None else ctx.request.client.host
+    """Log a person in with a personal token or a one-time link, or show the form again with the error."""
+    next_url = ctx.form_field("next")
+    address = "" if ctx.request.client is None else ctx.request.client.host
     wait_sec = ctx.app_state.logins.get_lockout_sec(address, ctx.now_ms)
     if wait_sec:
         fault = _("Too many failed attempts. Try again in {seconds} seconds.", seconds=wait_sec)
@@ -80,9 +93,12 @@ def log_in(ctx: RequestContext) -> Response:
     person_id = ctx.app_state.logins.authenticate(credentials, ctx.policy.tokens, address, ctx.now_ms)
     person = None if person_id is None else ctx.policy.find_link_user(person_id)
     if person is None:
-        fault = (
-            METHOD_NOT_ALLOWED if person_id else LINK_EXPIRED if credentials.code else N_("This token is not valid.")
-        )
+        if person_id:
+            fault = METHOD_NOT_ALLOWED
+        elif credentials.code:
+            fault = LINK_EXPIRED
+        else:
+            fault = N_("This token is not valid.")
         return _render_login(ctx, next_url, fault=fault, status=HTTPStatus.FORBIDDEN)
     session, cookie = ctx.app_state.sessions.begin(person.id, ctx.policy.tokens.get(person.id, ""), ctx.now_ms)
     return _hand_over_session(ctx, session, cookie, to_local_path(next_url))
@@ -106,7 +122,7 @@ def start_oidc_login(ctx: RequestContext) -> Response:
 
 
 def handle_oidc_callback(ctx: RequestContext) -> Response:
-    """Log in somebody whom the provider sends back, or say why that failed."""
+    """Log in the person whom the OIDC provider has sent back, or show the form with the error."""
     try:
         response = _complete_oidc_login(ctx, *_require_oidc(ctx))
     except BadInput as error:
@@ -144,12 +160,13 @@ def _require_oidc(ctx: RequestContext) -> tuple[OidcSessions, OidcEntry]:
 
 
 def _derive_nonce_and_verifier(ctx: RequestContext, attempt: _LoginAttempt) -> tuple[str, str]:
+    """Derive the OIDC nonce and the PKCE verifier from the attempt's state, so that neither has to be stored."""
     compute_mac = ctx.app_state.sessions.compute_mac
     return compute_mac("nonce", attempt.state.encode()), compute_mac("verifier", attempt.state.encode())
 
 
 def log_out(ctx: RequestContext) -> Response:
-    """Log out."""
+    """End the session, and its push notifications."""
     if ctx.session is not None:
         ctx.app_state.sessions.end(ctx.session, ctx.now_ms)
         ctx.app_state.devices.remove_for_session(ctx.session)

@@ -1,4 +1,4 @@
-"""Links that log somebody in to the web UI."""
+"""Create the one-time link that `sluicegate reviewers login` prints. `access/logins.py` stores and checks its code."""
 
 from __future__ import annotations
 

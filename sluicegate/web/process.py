@@ -1,4 +1,12 @@
-"""The web UI as a process: connects `sluicegate.web` to Kafka, keys and policies."""
+"""Start the web UI's process, and connect its pages to Kafka, the keys and the active policy.
+
+`start_web` is the entry point. It waits until the policy and the open requests are known, builds the `AppState` that
+all handlers use, and passes it to `server.serve`.
+
+A web UI runs in one of two ways. In the run folder of `sluicegate up`, it signs with each person's own key. An
+*enrolled* web UI has its own key, and signs only for the people that its entry under `pages` in `reviewers.yaml` allows
+(`docs/login.md`).
+"""
 
 from __future__ import annotations
 
@@ -86,6 +94,7 @@ def _serve(
     commands: CommandHistory,
     stop: threading.Event,
 ) -> None:
+    """Build the `AppState`, add Slack and OIDC logins if they are configured, and serve until ``stop`` is set."""
     settings = service.settings
     policy = _PolicyCache(settings, control)
 
@@ -138,7 +147,7 @@ def _serve(
 
 
 def load_session_key(settings: Settings) -> bytes:
-    """Load the key that signs sessions, creating it at the first start. Deleting it logs everybody out."""
+    """Load the key that protects sessions, creating it at the first start. Deleting the key logs everybody out."""
     path = settings.run_dir / NAME / "sessions.key"
     write_private(path, generate_key(), replace=False)
     return read_private(path, "start the web UI once")
@@ -153,19 +162,22 @@ class _PolicyCache:
         self._cached: tuple[ControlState, ActivePolicy] | None = None
 
     def __call__(self) -> ActivePolicy:
-        state, cached, enrolment = self._control.latest, self._cached, self._settings.enrolment
+        state = self._control.latest
+        cached = self._cached
         if cached is not None and cached[0] is state:
             return cached[1]
         if state.active is None:
             raise Unavailable("no policy is active yet; run `sluicegate up` or `sluicegate policy publish`")
-        control, web_entry = Control(state, self._settings.tenant, None, {}, names_key=self._names_key), None
-        if enrolment is not None:
-            is_enrolled = state.find_member_id(enrolment.role, enrolment.name) == enrolment.member_id
-            web_entry = (
-                control.policy.get_web_entry(enrolment.member_id, enrolment.name) if is_enrolled else WebHostEntry()
-            )
-            if is_enrolled and not (web_entry.people or web_entry.oidc):
+        control = Control(state, self._settings.tenant, None, {}, names_key=self._names_key)
+        enrolment = self._settings.enrolment
+        if enrolment is None:
+            web_entry = None
+        elif state.find_member_id(enrolment.role, enrolment.name) == enrolment.member_id:
+            web_entry = control.policy.get_web_entry(enrolment.member_id, enrolment.name)
+            if not (web_entry.people or web_entry.oidc):
                 log.warning("nobody can log in: list `%s` under `pages` in reviewers.yaml", enrolment.member_id)
+        else:
+            web_entry = WebHostEntry()  # the log does not list this enrolment, so nobody can log in here
         policy = _parse_policy(state.active.documents).with_logins(control.desk, web_entry)
         self._cached = state, policy
         return policy

@@ -1,4 +1,4 @@
-"""The web UI as a process: it always listens on the same port, until it is asked to stop."""
+"""Run the HTTP server together with its background threads: the change feed, the outbox and push notifications."""
 
 from __future__ import annotations
 

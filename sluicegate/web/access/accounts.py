@@ -1,6 +1,10 @@
-"""OIDC sessions. The web UI re-checks them with the provider periodically, and writes changes to the log.
+"""Keep the sessions of people who logged in with OpenID Connect (OIDC) in step with their provider.
 
-Refresh tokens stay in memory. After a restart of the web UI, people go through the provider once more.
+Suppose that Mei is removed from the reviewers' group at the provider while she is logged in. Her session is checked
+with the provider again at her first request after `recheck_sec`. The web UI then writes her new groups to the log as
+`LoginChecked`, and she loses the rights that the group gave her.
+
+Refresh tokens are kept only in memory. After a restart of the web UI, people must log in at the provider again.
 """
 
 from __future__ import annotations
@@ -25,7 +29,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 OIDC_BINDING: Final = "oidc"
-"""`Session.bound` of these sessions."""
+"""The value of `Session.bound` for a session that began with an OIDC login."""
 SESSIONS_MAX: Final = 10
 """The maximum number of sessions per person; a new one evicts the oldest."""
 LOCK_TIMEOUT_SEC: Final = 10.0
@@ -42,7 +46,10 @@ class _OidcSession:
 
 
 class OidcSessions:
-    """Tracks OIDC sessions, thread-safely. ``terms`` returns the desk's terms; ``write`` waits for the desk."""
+    """Tracks the OIDC sessions. Thread-safe.
+
+    ``terms`` returns the desk's current terms. ``write`` publishes a login and waits until the desk has accepted it.
+    """
 
     def __init__(
         self,
@@ -59,17 +66,15 @@ class OidcSessions:
     def record_login(self, oidc: OidcEntry, identity: Identity, now_ms: int) -> str | None:
         """Record the login if needed; return the person's id, or None if the policy gives them no access.
 
-        The log keeps these records forever. So one is written only if the groups have changed, or if half of
-        `valid_sec` is over. Raises Unavailable.
+        The log keeps these records forever. For a known person, a new record is therefore written only if the groups
+        have changed, or if half of `valid_sec` is over. Raises Unavailable.
         """
         terms = self._get_terms()
         account = terms.accounts.get(terms.find_person_by_subject(identity.subject) or "")
         if account is None:
-            is_due = bool(
-                terms.with_logins(
-                    [Account(subject=identity.subject, groups=identity.groups, web_public_key="")]
-                ).accounts
-            )
+            # Record a new person only if the policy would give them an account.
+            candidate = Account(subject=identity.subject, groups=identity.groups, web_public_key="")
+            is_due = bool(terms.with_logins([candidate]).accounts)
         else:
             is_due = account.groups != identity.groups or now_ms - account.at_ms >= oidc.valid_sec * 1000 // 2
         if is_due:
@@ -90,9 +95,8 @@ class OidcSessions:
         with self._lock:
             sessions = {nonce: entry for nonce, entry in self._sessions.items() if entry.until_ms > now_ms}
             sessions[session.nonce] = _OidcSession(oidc.issuer, identity, now_ms, session.until_ms)
-            for nonce in [nonce for nonce, entry in sessions.items() if entry.identity.subject == identity.subject][
-                :-SESSIONS_MAX
-            ]:
+            own_nonces = [nonce for nonce, entry in sessions.items() if entry.identity.subject == identity.subject]
+            for nonce in own_nonces[:-SESSIONS_MAX]:
                 del sessions[nonce]
             self._sessions = sessions
 

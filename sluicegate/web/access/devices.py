@@ -1,4 +1,7 @@
-"""The browsers that asked for push notifications, one file each, and the key with which the web UI signs a push."""
+"""Store the browsers that have subscribed to push notifications, one file each.
+
+`Devices` also holds the key with which the web UI signs a push. `phone/push.py` sends the notifications.
+"""
 
 from __future__ import annotations
 
@@ -38,14 +41,15 @@ class Devices:
     """Stores push subscriptions, thread-safely. The key is derived from the session key, so both rotate together."""
 
     def __init__(self, folder: Path, sessions: Sessions) -> None:
-        self._folder, self._lock = folder, threading.Lock()
+        self._folder = folder
+        self._lock = threading.Lock()
         secret = int(sessions.compute_mac("push", b""), 16) >> 1  # 255 bits are always below the order of the curve
         self.key = ec.derive_private_key(secret, ec.SECP256R1())
         point = self.key.public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
         self.public_key = base64.urlsafe_b64encode(point).decode().rstrip("=")
 
     def add(self, device: Device) -> None:
-        """Remember a device, and forget this person's oldest ones beyond the limit."""
+        """Store a device. If its owner now has more than `PER_PERSON_MAX`, forget those with the oldest sessions."""
         with self._lock:
             save_json(self._get_path(device), device)
             others = [

@@ -1,4 +1,8 @@
-"""Authentication by personal token or by one-time link.
+"""Check logins by personal token or by one-time link, and slow down guessing.
+
+A one-time link such as `/login?code=...` is a file in the run folder, named after the hash of its code. Logging in
+deletes the file, so the link works once. A personal token is compared with the hashes in `reviewers.yaml`. After
+`FAILURES_MAX` failures within a minute, a network address has to wait.
 
 Logins with OpenID Connect are in `accounts.py`.
 """
@@ -22,9 +26,10 @@ from sluicegate.streams.keys.randomness import generate_token
 LINK_SEC_MAX: Final = 15 * 60
 """How long a one-time link is valid."""
 ADDRESSES_MAX: Final = 10_000
+"""For how many network addresses failed logins are remembered."""
 FAILURES_MAX: Final = 10
 FAILURE_WINDOW_SEC: Final = 60
-"""After this many failed logins in this many seconds, nobody can log in until some of them leave the window."""
+"""An address with `FAILURES_MAX` failed logins in this many seconds is locked until the oldest failure is older."""
 
 
 class Credentials(msgspec.Struct, frozen=True):
@@ -45,7 +50,7 @@ def get_links_dir(run_dir: Path) -> Path:
 
 
 def create_link_code(run_dir: Path, person: str, now_ms: int) -> str:
-    """Make a one-time link; returns its code. Only those who can write to the run folder can do this."""
+    """Create a one-time link and return its code. The caller needs write access to the run folder."""
     code = generate_token()
     folder = get_links_dir(run_dir)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -68,21 +73,23 @@ class Logins:
     def get_lockout_sec(self, address: str, now_ms: int) -> int:
         """Return how long logins from a network address stay locked after too many failures; 0 if they are not."""
         with self._lock:
-            if len(failures := self._failures.get(address, deque())) < FAILURES_MAX:
+            failures = self._failures.get(address, deque())
+            if len(failures) < FAILURES_MAX:
                 return 0
-            return max(0, (failures[0] + FAILURE_WINDOW_SEC * 1000 - now_ms + 999) // 1000)
+            remaining_ms = failures[0] + FAILURE_WINDOW_SEC * 1000 - now_ms
+            return max(0, (remaining_ms + 999) // 1000)
 
     def authenticate(
         self, credentials: Credentials, tokens: Mapping[str, str], address: str, now_ms: int
     ) -> str | None:
         """Return the person with these credentials, or None. ``tokens`` maps people to their token's SHA-256."""
-        person_id = (
-            self._redeem_link(credentials.code, now_ms)
-            if credentials.code
-            else self.find_by_token(credentials.token, tokens)
-        )
+        if credentials.code:
+            person_id = self._redeem_link(credentials.code, now_ms)
+        else:
+            person_id = self.find_by_token(credentials.token, tokens)
         if person_id is None:
             with self._lock:
+                # Move the address to the end, so that the first one is always the one that failed longest ago.
                 self._failures[address] = self._failures.pop(address, deque(maxlen=FAILURES_MAX))
                 self._failures[address].append(now_ms)
                 if len(self._failures) > ADDRESSES_MAX:
@@ -91,7 +98,8 @@ class Logins:
 
     def find_by_token(self, token: str, tokens: Mapping[str, str]) -> str | None:
         """Return the owner of a token, or None. The comparison takes constant time."""
-        digest, owner = token_sha256(token), None
+        digest = token_sha256(token)
+        owner = None
         for person, expected in tokens.items():
             if hmac.compare_digest(digest, expected):
                 owner = person

@@ -1,7 +1,14 @@
-"""Checks every HTTP request and adds security headers to every response.
+"""Check every HTTP request, and add security headers to every response.
 
-The Host check stops DNS rebinding. The Origin check and the session's form token stop CSRF. The
-Content-Security-Policy stops injected scripts.
+A reviewer's browser also visits other sites, and the web UI shows text that agents wrote. Neither may be able to act in
+the reviewer's name:
+
+- A request for an unknown `Host` gets status 421. This stops DNS rebinding.
+- A POST with another site's `Origin` gets status 403. Together with the session's token, this stops CSRF.
+- The Content-Security-Policy stops injected scripts.
+
+The middleware also refuses a request that announces too large a body, and takes the session's token out of the query
+(`url_token.py`).
 """
 
 from __future__ import annotations
@@ -67,6 +74,7 @@ class SecurityMiddleware:
         await self._app(scope, receive, send_with_headers)
 
     def _validate(self, method: str, headers: dict[bytes, str]) -> tuple[int, str] | None:
+        """Return the status and the message with which to refuse a request, or None if it may pass."""
         host = headers.get(b"host", "")
         if parse_host_name(host) not in self._hosts:
             return 421, "the web UI does not answer to this host name; open its own address, or set `web_url`"

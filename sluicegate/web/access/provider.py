@@ -1,4 +1,11 @@
-"""Talks to the OpenID Connect provider: authorisation code with PKCE, and refresh. PyJWT checks the ID tokens."""
+"""Ask the OpenID Connect provider who a person is and which groups they belong to.
+
+`OidcClient` implements the authorisation code flow with PKCE. PyJWT checks the ID tokens.
+
+    build_login_url(...)    the provider's page, to which the browser is sent
+    redeem(...)             exchanges the code that the browser brings back for an `Identity`
+    refresh(...)            fetches the same person's current `Identity` later, without the browser
+"""
 
 from __future__ import annotations
 
@@ -16,6 +23,7 @@ from sluicegate.policies.documents.login import OidcEntry
 from sluicegate.schemas.errors import BadInput
 
 CHARS_MAX: Final = 255
+"""The maximum length of a person's id. Longer aliases are cut to this length."""
 
 
 class Identity(msgspec.Struct, frozen=True):
@@ -41,7 +49,9 @@ class OidcClient:
     """
 
     def __init__(self, http: httpx2.Client, redirect_uri: str, secret: str = "") -> None:
-        self._provider, self._redirect_uri, self._secret = OidcProvider(http), redirect_uri, secret
+        self._provider = OidcProvider(http)
+        self._redirect_uri = redirect_uri
+        self._secret = secret
 
     def build_login_url(self, oidc: OidcEntry, state: str, nonce: str, verifier: str) -> str:
         """Return the URL of the authorisation request."""
@@ -79,7 +89,8 @@ class OidcClient:
 
     def _request_tokens(self, oidc: OidcEntry, form: dict[str, str]) -> tuple[dict[str, Any], str]:
         metadata = self._provider.discover(oidc.issuer)
-        # Fetch the keys each time, to notice revoked ones, and first, because a refresh token may work only once.
+        # Fetch the keys every time, so that a revoked key is noticed. Fetch them before the tokens: a refresh token may
+        # work only once, and would be wasted if fetching the keys failed afterwards.
         keys = self._provider.fetch_keys(oidc.issuer)
         auth = (quote(oidc.client_id, safe=""), quote(self._secret, safe="")) if self._secret else None
         data = form if auth else {**form, "client_id": oidc.client_id}
@@ -102,10 +113,12 @@ def _verify_id_token(oidc: OidcEntry, token: str, keys: KeySet) -> dict[str, Any
 
 
 def _parse_identity(oidc: OidcEntry, claims: dict[str, Any], refresh_token: str) -> Identity:
+    """Build an identity from verified claims, keeping only the groups that the policy names. Raises BadInput."""
     subject, groups = claims.get(oidc.subject_claim), claims.get(oidc.groups_claim, [])
     if not isinstance(subject, str) or not 0 < len(subject) <= CHARS_MAX or not subject.isprintable():
         raise BadInput(f"the provider's token has no id in `{oidc.subject_claim}`; check `oidc.subject_claim`")
     groups = [groups] if isinstance(groups, str) else groups
+    # A claim that is listed in `_claim_names` is not in the token: the provider only refers to it.
     if not isinstance(groups, list) or oidc.groups_claim in (claims.get("_claim_names") or ()):
         raise BadInput(f"the provider's token does not list the groups in `{oidc.groups_claim}`; tell your operator")
     name, *aliases = (_sanitize_claim(claims.get(claim)) for claim in ("name", "preferred_username", "email"))

@@ -35,7 +35,11 @@ NONCE_BYTES: Final = 12
 
 
 class Session(msgspec.Struct, frozen=True):
-    """One login of one person. ``bound`` is the hash of their token: a new token ends the session."""
+    """One login of one person.
+
+    ``bound`` is the hash of the person's personal token at the login, so issuing a new personal token ends the session.
+    For an OIDC login it is `OIDC_BINDING`.
+    """
 
     person: str
     nonce: str
@@ -44,11 +48,11 @@ class Session(msgspec.Struct, frozen=True):
 
 
 class Sessions:
-    """Makes and reads the cookies.
+    """Creates and reads session cookies, and encrypts other values that the browser keeps for the web UI.
 
     Args:
-        key: 32 secret bytes; whoever has them can log in as anybody.
-        logouts_dir: Gets an empty file for each session that was ended, until it would have expired.
+        key: 32 secret bytes. Whoever has them can log in as anybody.
+        logouts_dir: Holds an empty file for each session that was ended, until the session would have expired.
     """
 
     def __init__(self, key: bytes, logouts_dir: Path) -> None:

@@ -1,4 +1,13 @@
-"""The session's token in a URL, for requests that cannot have a header: page loads, images and the event stream."""
+"""Put the session's token into a URL, and take it out again.
+
+Every request needs the token (`sessions.py`). Page loads, images and the event stream cannot send it in a header, so
+they carry it in the query:
+
+    >>> add_token("/jobs?agent=supporter", "sgs_abc")
+    '/jobs?agent=supporter&token=sgs_abc'
+    >>> split_token("agent=supporter&token=sgs_abc")
+    ('agent=supporter', 'sgs_abc')
+"""
 
 from __future__ import annotations
 
@@ -6,14 +15,19 @@ from typing import Final
 
 PARAMETER: Final = "token="
 SCOPE_KEY: Final = "sluicegate.url_token"
-"""Where the middleware puts the token. It removes it from the query, so that no handler copies it into a link."""
+"""The key of the token in the ASGI scope.
+
+The middleware moves the token there from the query, so that no handler copies it into a link.
+"""
 
 
 def split_token(query: str) -> tuple[str, str]:
     """Return a query string without its token, and the token. The token is empty if the query has none."""
     parts = query.split("&")
     tokens = [part.removeprefix(PARAMETER) for part in parts if part.startswith(PARAMETER)]
-    return "&".join(part for part in parts if not part.startswith(PARAMETER)), tokens[-1] if tokens else ""
+    other_parts = [part for part in parts if not part.startswith(PARAMETER)]
+    token = tokens[-1] if tokens else ""
+    return "&".join(other_parts), token
 
 
 def add_token(url: str, token: str) -> str:

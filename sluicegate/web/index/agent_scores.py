@@ -1,7 +1,10 @@
-"""An agent's levels, its score as the gate has written it, and its error rate as the audit report estimates it.
+"""Read an agent's autonomy levels, its score and its estimated error rate from the index.
 
-Every function raises Unavailable if the index cannot be read. `tests/web/test_web_agent_scores.py` compares the numbers
-with the real gate and the real report.
+The agent's page must show the same numbers as the gate and the audit report. So the score is the one that the gate
+wrote to the log, and the error rate is computed with the report's own function. `tests/web/test_web_agent_scores.py`
+compares the numbers with the real gate and the real report.
+
+`agents.py` fills the tables. Every function raises Unavailable if the index cannot be read.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ from sluicegate.web.index.store import HOUR_MS, Index
 CONFIDENCE: Final = Fraction(95, 100)
 TOPICS_MAX: Final = 2_000
 SAMPLES_MAX: Final = 500
-"""How many random samples an estimate takes: the time for exact bounds grows with the square of their number."""
+"""The most random samples in one estimate. The time to compute exact bounds grows with the square of their number."""
 
 _LATEST_LEVEL_CHANGES_SQL: Final = """SELECT *, max(number) FROM agent_levels
 WHERE agent IN (SELECT value FROM json_each(?)) AND change != 'requested' GROUP BY agent, domain"""
@@ -54,7 +57,11 @@ def list_latest_topics(index: Index, agent_id: str) -> list[sqlite3.Row]:
 
 
 def load_levels(index: Index, policy: CompiledPolicy, agent_ids: Sequence[str]) -> dict[str, dict[str, Level]]:
-    """By agent and domain: the last change, else the level of the last decision, else that of `agents.yaml`."""
+    """Return the autonomy levels of these agents, by agent and domain.
+
+    The level comes from the last recorded change. Without a change it is the level in the agent's last decision, and
+    without a decision it is the initial level from `agents.yaml`.
+    """
     domains = () if policy.autonomy is None else policy.autonomy.domains
     levels = {
         agent_id: {domain: Level(policy.get_initial_level(agent_id, domain) or 0) for domain in domains}
@@ -93,32 +100,35 @@ def load_agent_score(
         level_errors=row["level_errors"],
         drift=row["drift"],
     )
-    terms.forget(score, now_ms * 1_000, terms.slice_micros)  # the gate does that only at the agent's next input
+    # Drop the results that are older than the review period. The gate drops them only at the agent's next input.
+    terms.forget(score, now_ms * 1_000, terms.slice_micros)
     return AgentScore(score, row["request_id"])
 
 
 def estimate_agent_error_rate(index: Index, agent_id: str, from_ms: int) -> tuple[Estimate | None, int]:
-    """The estimate for the jobs that ended since a full hour, and that hour in ms.
+    """Return the estimated error rate of an agent's recent jobs, and the time in ms from which jobs were counted.
 
-    It is the hour of ``from_ms``, or a later one if there are more than `SAMPLES_MAX`. The estimate is None if the
-    agent's last hour alone has more.
+    Counting starts with the full hour that contains ``from_ms``. It starts later if there would be more than
+    `SAMPLES_MAX` random samples. The estimate is None if the agent's last hour alone has more.
     """
-    first, samples = from_ms // HOUR_MS, 0
-    sets: dict[Decimal, StratumCounts] = {}
+    first_hour = from_ms // HOUR_MS
+    samples = 0
+    strata: dict[Decimal, StratumCounts] = {}  # by the probability with which a job was sampled
     sql = "SELECT * FROM audit_hours WHERE agent = ? AND hour >= ? ORDER BY hour DESC"
-    for hour, grouped in groupby(index.rows(sql, (agent_id, first)), key=lambda row: row["hour"]):
+    for hour, grouped in groupby(index.rows(sql, (agent_id, first_hour)), key=lambda row: row["hour"]):
         rows = list(grouped)
         samples += sum(row["drawn"] for row in rows if row["probability"] != "1")
         if samples > SAMPLES_MAX:
-            return _estimate(*sorted(sets.items())) if sets else None, (hour + 1) * HOUR_MS
+            estimate = _estimate(*sorted(strata.items())) if strata else None
+            return estimate, (hour + 1) * HOUR_MS
         for _, _, probability, jobs, drawn, judged, wrong in rows:
-            old = sets.get(Decimal(probability), StratumCounts(0, 0, 0))
-            sets[Decimal(probability)] = StratumCounts(
+            old = strata.get(Decimal(probability), StratumCounts(0, 0, 0))
+            strata[Decimal(probability)] = StratumCounts(
                 old.population + jobs, old.judged + judged, old.wrong + wrong, old.waiting + drawn - judged
             )
-    return _estimate(*sorted(sets.items())), first * HOUR_MS
+    return _estimate(*sorted(strata.items())), first_hour * HOUR_MS
 
 
 @lru_cache(maxsize=256)
-def _estimate(*sets: tuple[Decimal, StratumCounts]) -> Estimate:
-    return estimate_error_rate(sets, CONFIDENCE)
+def _estimate(*strata: tuple[Decimal, StratumCounts]) -> Estimate:
+    return estimate_error_rate(strata, CONFIDENCE)

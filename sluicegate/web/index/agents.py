@@ -1,4 +1,15 @@
-"""The agents projection: autonomy levels, job scores, audit samples, and incidents, refusals and holds."""
+"""Fill the tables of the index from which the pages about agents are built.
+
+    agent_topics     the agent's last decision for each topic, with its tags and autonomy level
+    agent_levels     each change of an autonomy level, and each request for one
+    agent_scores     the current score in each domain
+    agent_slices     the successes and errors of that score, by slice of time
+    agent_troubles   incidents, breaches, refusals and holds, counted by hour
+    audit_hours      how many jobs finished, were sampled, were judged and were wrong, by hour
+    audit_samples    the sampled jobs that still wait for a finding
+
+`agent_scores.py`, `pages/agent_pages.py` and `pages/agent_history.py` read these tables.
+"""
 
 from __future__ import annotations
 
@@ -70,9 +81,9 @@ def _on_decision(db: sqlite3.Connection, event: Decision) -> None:
 
 
 def _on_incident_or_breach(db: sqlite3.Connection, event: _Recorded) -> None:
-    _count_problem(
-        db, event, "breach" if isinstance(event, BreachRecorded) else "incident", str(event.seq), event.detail
-    )
+    kind = "breach" if isinstance(event, BreachRecorded) else "incident"
+    # The code is the event's own number, so that each incident gets a row instead of being counted with others.
+    _count_problem(db, event, kind, str(event.seq), event.detail)
 
 
 def _on_refused(db: sqlite3.Connection, event: Refused) -> None:
@@ -98,7 +109,8 @@ def _on_level_changed(db: sqlite3.Connection, event: LevelChanged) -> None:
 
 
 def _on_audit_drawn(db: sqlite3.Connection, event: AuditDrawn) -> None:
-    key = (event.agent_id, event.at_ms // HOUR_MS, str(Decimal(event.probability if event.epoch else 1).normalize()))
+    probability = Decimal(event.probability if event.epoch else 1)  # without an epoch, every job is sampled
+    key = (event.agent_id, event.at_ms // HOUR_MS, str(probability.normalize()))
     db.execute(
         "INSERT INTO audit_hours VALUES (?,?,?,1,?,0,0) "
         "ON CONFLICT DO UPDATE SET jobs = jobs + 1, drawn = drawn + excluded.drawn",

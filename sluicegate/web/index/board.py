@@ -1,7 +1,13 @@
-"""The board's metrics over time. Every function raises Unavailable if the index cannot be read.
+"""Query the numbers behind the board's charts. Every function raises Unavailable if the index cannot be read.
 
-A chart point and its list of requests use the same condition. They count ranges of covering indexes instead of
-sums by hour, so they are exact in every time zone, even one with a half-hour offset.
+For example, with one span of time for each of three days:
+
+    queries = BoardQueries(index, [monday, tuesday, wednesday], hidden=())
+    queries.count_requests("ended", "denied")    # one count for each day, such as [4, 0, 7]
+
+A point of a chart links to the list of its requests. Both use the same SQL condition, so they agree. The queries count
+rows in covering indexes instead of adding up hourly sums. They are therefore exact in every time zone, even one with a
+half-hour offset.
 """
 
 from __future__ import annotations
@@ -43,6 +49,7 @@ _METRIC_CONDITIONS: Final = {
     "quarantined": f"kind = 'output' AND {_OPENED}",
     "reviewed": f"request_id IN (SELECT request_id FROM {_VERDICTS})",
 }
+"""The SQL condition for each metric. `since` and `until` are the ends of a span, and `:of` is the metric's subject."""
 _FROM: Final = f"FROM requests WHERE {_NOT_HIDDEN.format('opened_ms')} AND"
 
 
@@ -64,11 +71,13 @@ class BoardQueries:
     def __init__(self, index: Index, spans: Sequence[tuple[int, int]], hidden: Collection[tuple[str, str]]) -> None:
         self._index = index
         self._params = {"spans": json.dumps(spans), "from": spans[0][0], "to": spans[-1][1]}
-        sql, jobs = f"SELECT {{}} FROM {_HIDDEN_JOBS} CROSS JOIN {{}} USING (agent, job_id)", json.dumps(list(hidden))
+        sql = f"SELECT {{}} FROM {_HIDDEN_JOBS} CROSS JOIN {{}} USING (agent, job_id)"
+        jobs = json.dumps(list(hidden))
         requests = self._query(sql.format("request_id, opened_ms", "requests"), jobs=jobs)
         self._params["hidden"] = json.dumps([row[0] for row in requests])
         self._params["hidden_from"] = min((row[1] for row in requests), default=sys.maxsize)
-        self._spans, self._hidden_jobs = spans, self._query(sql.format("decision, at_ms", "jobs"), jobs=jobs)
+        self._spans = spans
+        self._hidden_jobs = self._query(sql.format("decision, at_ms", "jobs"), jobs=jobs)
 
     def _query(self, sql: str, **params: object) -> list[sqlite3.Row]:
         return self._index.rows(sql, {**self._params, **params})
@@ -98,7 +107,11 @@ class BoardQueries:
         return self._query_per_span(f"count(*) {_FROM} {_METRIC_CONDITIONS[metric]}", subject)
 
     def _count_open(self) -> list[int]:
-        """Count open requests backwards from now, in one statement, so that concurrent writes lose none."""
+        """Count the requests that were open at the end of each span.
+
+        The count starts with the requests that are open now, and works backwards. It uses one statement, so that a
+        concurrent write cannot make it miss a request.
+        """
         count_sql = f"SELECT count(*) {_FROM}"
         open_at_end = (
             f"({count_sql} outcome = '') + ({count_sql} {_HAS_OUTCOME} AND ended_ms >= :to) - ({count_sql} "
@@ -107,6 +120,7 @@ class BoardQueries:
         rows = self._query(
             f"SELECT {open_at_end}, ({count_sql} {_OPENED}) - ({count_sql} {_HAS_OUTCOME} AND {_ENDED}) FROM {_SPANS}"
         )
+        # Each row has the number of open requests at the end of the last span, and the net growth in its own span.
         return [row[0] - sum(later[1] for later in rows[index + 1 :]) for index, row in enumerate(rows)]
 
     def list_waits_ms(self) -> list[list[int]]:

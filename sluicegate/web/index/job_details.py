@@ -1,4 +1,4 @@
-"""All that the index holds about one job."""
+"""Load what the index knows about one job, for the job's page: its decisions, approval requests and verdicts."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ Rows = list[dict[str, Any]]
 class JobDetails(msgspec.Struct):
     """A job with its rows of the tables `judgements`, `requests` and `verdicts`, oldest first.
 
-    The agent's last job with the same id ended at ``earlier_ms``, and its next one came at ``later_ms``.
+    An agent can use a job id again. ``earlier_ms`` is when its previous job with this id ended, and ``later_ms`` is
+    when its next one was submitted. Each is None if there is no such job.
     """
 
     job: JobRow

@@ -1,10 +1,20 @@
-"""Jobs, their approval requests and their verdicts, as tables of the index.
+"""Fill the index's tables of jobs, approval requests and verdicts.
 
-Requests and verdicts are copied from their events, and nothing is derived from them; what is open, claimed or
-escalated is in `streams/views/requests.py`.
+Each submission of a job has one row in `jobs`. For a job that a reviewer approves, the events have these effects:
 
-Each submission has a row. Its state is that of `streams/views/jobs.py`; the web UI may not read `job.results`.
-The journals of gate and desk are read independently, so an event from either one joins in the other's data (`_JOIN`).
+    Decision (gate)         adds the job, and a row in `judgements`
+    RequestOpened (desk)    adds a row in `requests`
+    VerdictAccepted (desk)  adds a row in `verdicts`, and the person to the job's `reviewers`
+    Resolved (desk)         stores the request's outcome
+    Granted (gate)          sets the job's `basis`, which says why it may run: here `person`
+    Closed (gate)           stores how the job ended
+
+The journals of the gate and the desk are read independently, so their events can arrive in either order. After an event
+from either journal, `_JOIN` therefore computes the columns that depend on both.
+
+A job's state is computed by `streams/views/jobs.py`, without `job.results`, which the web UI may not read. Requests and
+verdicts are only copied from their events. Whether a request is open, claimed or escalated is computed in
+`streams/views/requests.py`.
 """
 
 from __future__ import annotations
@@ -37,7 +47,10 @@ from sluicegate.web.index.store import Projection
 
 MESSAGE_CHARS_MAX: Final = 500
 UNREADABLE: Final = sys.float_info.max
-"""The `amount_rank` of a job whose amount is unreadable and so may be any size. Jobs without one get its negative."""
+"""The `amount_rank` of a job whose amount is unreadable, and so may be of any size.
+
+A job without an amount has the rank `-UNREADABLE`.
+"""
 _TABLES: Final = f"""
 CREATE TABLE jobs(
     id INTEGER PRIMARY KEY, agent TEXT, job_id TEXT, submission_seq INTEGER, view BLOB,
@@ -68,7 +81,7 @@ CREATE TABLE judgements(job INTEGER, at_ms INTEGER, decision TEXT, reason TEXT, 
 CREATE INDEX judgements_by_job ON judgements(job);
 """
 REQUEST_OF_JOB_SQL: Final = "r.job_id = jobs.job_id AND r.agent = jobs.agent AND r.submission_seq = jobs.submission_seq"
-"""Whether the request `r` is about a row of `jobs`."""
+"""The SQL condition that the request `r` belongs to the current row of `jobs`."""
 _JOIN: Final = f"""
 UPDATE jobs SET
     quarantined = EXISTS (SELECT 1 FROM requests r WHERE {REQUEST_OF_JOB_SQL} AND +r.kind = 'output'),
@@ -111,18 +124,24 @@ def _apply(db: Connection, event: SubmissionEvent) -> int:
 
 
 def _join(db: Connection, agent: str, job_id: str) -> None:
+    """Update the columns of a job that depend on its requests, if it has any."""
     if db.execute("SELECT 1 FROM requests WHERE agent = ? AND job_id = ?", (agent, job_id)).fetchone():
         db.execute(_JOIN, (agent, job_id))
 
 
 def _classify_basis(event: Decision) -> str:
+    """Return what would let a job run under this decision. The values are those of `JobRow.basis`."""
     if event.break_glass:
         return "emergency"
     if event.permit_ids:
         return "permit"
-    if event.asks_user or event.is_confirmed:
-        return "confirmed" if event.is_confirmed else "prompted"
-    return "observe" if event.observed and event.observed.decision in ("REQUIRE_APPROVAL", "DENY") else "policy"
+    if event.is_confirmed:
+        return "confirmed"
+    if event.asks_user:
+        return "prompted"
+    if event.observed and event.observed.decision in ("REQUIRE_APPROVAL", "DENY"):
+        return "observe"
+    return "policy"
 
 
 def _on_decision(db: Connection, event: Decision) -> None:
@@ -139,10 +158,11 @@ def _on_decision(db: Connection, event: Decision) -> None:
         "amount_rank": UNREADABLE if rank is None else rank,
     }
     db.execute(_DECIDED, values)
-    would = event.observed
-    rules = dict.fromkeys(f"{rule.layer}/{rule.id}" for rule in (*event.rules, *(would.rules if would else ())))
+    observed_rules = event.observed.rules if event.observed else ()
+    rules = dict.fromkeys(f"{rule.layer}/{rule.id}" for rule in (*event.rules, *observed_rules))
     db.executemany("INSERT OR IGNORE INTO job_rules VALUES (?, ?)", [(rule, job) for rule in rules])
-    columns = (event.decision, event.reason, "\n".join(rules), event.policy_snapshot, would.decision if would else None)
+    observed_decision = event.observed.decision if event.observed else None
+    columns = (event.decision, event.reason, "\n".join(rules), event.policy_snapshot, observed_decision)
     db.execute("INSERT INTO judgements VALUES (?, ?, ?, ?, ?, ?, ?)", (job, event.at_ms, *columns))
     if get_outcome(event) is not None:
         db.execute(_ENDED, (event.at_ms, "policy", event.reason, job))
@@ -164,7 +184,7 @@ def _on_granted(db: Connection, event: Granted) -> None:
 
 
 def _on_confirmation(db: Connection, event: ConfirmationRecorded) -> None:
-    """Record the user's yes, which comes before the grant, or after it if the agent's host has asked."""
+    """Record that the user confirmed a job. If the agent's host asked the user, this event comes after the grant."""
     if event.answer == "confirmed":
         sql = "UPDATE jobs SET way = 'confirmed', basis = iif(basis = 'prompted', 'confirmed', basis) WHERE id = ?"
         db.execute(sql, (_apply(db, event),))
@@ -180,7 +200,10 @@ def _on_reopened(db: Connection, event: Reopened) -> None:
 
 
 def _on_refused(db: Connection, event: Refused) -> None:
-    """Anybody can cause a refusal under an agent's name, so only signed ones count. A known job is never changed."""
+    """List a refused intent as a job, unless the agent already has a job with this id.
+
+    Anybody can cause a refusal under an agent's name, so only intents that the agent signed count.
+    """
     if event.authenticated and event.subject == "intent" and 0 < len(event.job_id) <= NAME_CHARS_MAX:
         reason = event.message[:MESSAGE_CHARS_MAX]
         db.execute(

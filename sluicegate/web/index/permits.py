@@ -1,4 +1,9 @@
-"""The events of permits, and each day's counts of calls and questions, as tables of the index."""
+"""Store the events of permits in the index, and count how many calls needed a person each day.
+
+A *permit* is a remembered approval: later calls of the same kind no longer wait for a reviewer. The permits page reads
+the table `permit_events`. The board reads `question_days`, to show week by week whether permits and policy changes have
+reduced the share of calls that asked a person.
+"""
 
 from __future__ import annotations
 
@@ -38,10 +43,11 @@ _MONDAY: Final = 4
 
 
 class QuestionWeek(NamedTuple):
-    """One week in UTC: its calls by what happened at first, and what changed in it.
+    """The counts of one week in UTC, which begins on Monday at ``from_ms``.
 
-    ``counts`` has `reviewer`, `user`, `permit` and `other` for calls, and `given` and `ended` for permits.
-    ``snapshots`` are the policies that judged their first call in it.
+    ``counts`` counts calls by their first decision: sent to a `reviewer`, left to the `user`, covered by a `permit`, or
+    `other`. It also counts the permits that were `given` and that `ended`. ``snapshots`` names the policies that judged
+    their first call in this week.
     """
 
     from_ms: int
@@ -55,7 +61,7 @@ class QuestionWeek(NamedTuple):
 
     @property
     def asked_share(self) -> float:
-        """The share of them that waited for a reviewer or their user."""
+        """The share of the calls that waited for a reviewer or for their user."""
         return (self.counts.get("reviewer", 0) + self.counts.get("user", 0)) / max(1, self.calls)
 
 
@@ -67,16 +73,25 @@ def _on_permit_event(db: Connection, event: PermitEvent) -> None:
 
 
 def _on_decision(db: Connection, event: Decision) -> None:
+    """Count a call by its first decision. Later decisions about the same job are ignored."""
     key = (event.job_id, event.agent_id, event.submission_seq)
     if event.seq == event.submission_seq or db.execute(_JUDGED_COUNT, key).fetchone()[0] == 1:
-        what = (
-            "reviewer" if event.request_id else "user" if event.asks_user else "permit" if event.permit_ids else "other"
-        )
+        if event.request_id:
+            what = "reviewer"
+        elif event.asks_user:
+            what = "user"
+        elif event.permit_ids:
+            what = "permit"
+        else:
+            what = "other"
         db.execute(_COUNT, (event.at_ms // DAY_MS, what, event.policy_snapshot))
 
 
 def load_permit_events(index: Index, since_ms: int, permit_id: str = "") -> list[Event]:
-    """Return the events of the permits since a time, with the last use of each; or all of one permit."""
+    """Return the events that offered, gave or ended a permit since ``since_ms``, and the last use of each such permit.
+
+    With ``permit_id``, return all events of that permit instead.
+    """
     sql = """WITH changes AS (SELECT rowid AS id, * FROM permit_events
         WHERE type IN ('PermitOffered', 'PermitGiven', 'PermitEnded') AND at_ms >= :since)
     SELECT type, body FROM permit_events WHERE rowid IN (SELECT id FROM changes UNION ALL SELECT (
@@ -90,7 +105,7 @@ def load_permit_events(index: Index, since_ms: int, permit_id: str = "") -> list
 
 
 def list_question_weeks(index: Index, now_ms: int, count: int) -> list[QuestionWeek]:
-    """Return those of the last weeks in which something happened, the latest first."""
+    """Return the last ``count`` weeks, the latest first. Weeks in which nothing happened are left out."""
     first_day = ((now_ms // DAY_MS - _MONDAY) // 7 - count + 1) * 7 + _MONDAY
     weeks: dict[int, QuestionWeek] = {}
 

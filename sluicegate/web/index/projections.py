@@ -15,4 +15,4 @@ PROJECTIONS: Final = (
     rules.PROJECTION,
     permits.PROJECTION,
 )
-"""Each event is folded in this order."""
+"""Each event is folded in this order. `titles` and `permits` need the rows that `jobs` has just written."""

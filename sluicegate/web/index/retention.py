@@ -1,4 +1,8 @@
-"""Deletes old jobs, requests and audits from the index. What is open stays, and so do sums of rules and levels."""
+"""Delete old jobs, requests and audit counts, so that the index does not fill the disk.
+
+With `web_retention_days` at 90, a job is deleted 90 days after it ended. A job or request that is still open is never
+deleted. The daily sums of rules and the history of autonomy levels are kept as well.
+"""
 
 from __future__ import annotations
 
@@ -24,6 +28,7 @@ _OLD_PERMIT_EVENTS: Final = """DELETE FROM permit_events
 WHERE type IN ('PermitOffered', 'PermitGiven', 'PermitUsed', 'PermitEnded') AND at_ms < ?"""
 _IDS: Final = "(SELECT value FROM json_each(?))"
 _LAST_USE: Final = "NOT EXISTS (SELECT 1 FROM jobs j WHERE j.job_id = old.job_id AND j.agent = old.agent)"
+"""The SQL condition that the agent has no other job with the same id left in the index."""
 
 
 def delete_expired(index: Index, before_ms: int) -> bool:

@@ -1,4 +1,11 @@
-"""The rules projection: what each rule decided, by day in UTC, and how people then judged those jobs."""
+"""Count what each rule has decided, by day in UTC, and how often people agreed. The policy page shows these numbers.
+
+For example, a rule holds ten jobs. Reviewers approve seven and deny one, and two requests expire. The result is:
+
+    RuleStats(held=10, judged=8, agreed=7)
+
+For a job that a rule allowed, the person's answer is the finding of an audit.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +21,8 @@ from sluicegate.web.index.store import HOUR_MS, Index, Projection
 
 DAY_MS: Final = 24 * HOUR_MS
 WINDOW_DAYS: Final = 30
-# A person's answer and its decision are in different topics, so either can come first: the second one counts it.
+# The gate's decision and a person's answer are in different Kafka topics, so either can arrive first. There is a
+# trigger for each order, and the row that arrives second causes the count.
 # `request_id` is empty for a job that was allowed, and for the finding of its audit.
 _TABLES: Final = """
 CREATE TABLE rule_days(rule TEXT, day INTEGER, held INTEGER, allowed INTEGER, denied INTEGER, observed INTEGER,
@@ -51,7 +59,11 @@ _SUMS_SQL: Final = """SELECT rule, sum(held), sum(allowed), sum(denied), sum(obs
 
 
 class RuleStats(msgspec.Struct, frozen=True):
-    """A rule's decisions. People ``judged`` some of their jobs, and ``agreed``: approved one, or found it correct."""
+    """How many jobs a rule held, allowed, denied or only observed.
+
+    ``judged`` counts the jobs about which a person gave an answer. ``agreed`` counts those that the person approved, or
+    found correct in an audit.
+    """
 
     held: int = 0
     allowed: int = 0
@@ -74,9 +86,9 @@ def query_last_fired(index: Index, rules: Iterable[str]) -> dict[str, int]:
 def query_rule_stats(
     index: Index, rules: Collection[str], now_ms: int, hidden: Iterable[tuple[str, str]]
 ) -> dict[str, RuleStats]:
-    """Sum up each rule since `compute_window_start_ms`, without answers on ``hidden`` (agent, job id).
+    """Return the statistics of each rule for the last `WINDOW_DAYS` days. Raises Unavailable.
 
-    Raises Unavailable.
+    People's answers about the ``hidden`` jobs, each (agent, job id), are not counted.
     """
     day = compute_window_start_ms(now_ms) // DAY_MS
     rows = index.rows(_SUMS_SQL, (json.dumps(list(rules)), day, json.dumps(list(hidden)), day))
@@ -85,12 +97,15 @@ def query_rule_stats(
 
 
 def _on_decision(db: sqlite3.Connection, event: Decision) -> None:
-    held, denied = event.request_id is not None, event.decision == "DENY"
-    if event.again_after and not (held or denied):
+    held = event.request_id is not None
+    denied = event.decision == "DENY"
+    allowed = not (held or denied)
+    if event.again_after and allowed:
         return  # the job was judged again under a new policy, which only confirmed its approval
-    day, enforced_rules = event.at_ms // DAY_MS, {f"{rule.layer}/{rule.id}" for rule in event.rules}
+    day = event.at_ms // DAY_MS
+    enforced_rules = {f"{rule.layer}/{rule.id}" for rule in event.rules}
     for name in enforced_rules:
-        db.execute(_COUNT_SQL, (name, day, held, not (held or denied), denied, 0, event.at_ms))
+        db.execute(_COUNT_SQL, (name, day, held, allowed, denied, 0, event.at_ms))
         if not denied:
             job = (event.agent_id, event.job_id, event.request_id or "")
             db.execute("INSERT OR IGNORE INTO rule_jobs VALUES (?, ?, ?, ?, ?)", (*job, name, day))

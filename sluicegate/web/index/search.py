@@ -1,4 +1,14 @@
-"""Job search in the index. Pagination uses a cursor, so new jobs do not shift the results."""
+"""Search the jobs in the index.
+
+For example, this finds the first 50 jobs above 5,000 USD that were allowed to run without a person's approval:
+
+    search_jobs(index, JobQuery(approved="nobody", amount_above=5000), 50, now_ms=now_ms)
+
+The result has a cursor for the next page, so jobs that arrive meanwhile do not shift the pages.
+
+The SQLite file has titles only in encrypted form. `titles.py` searches them in memory, and passes the matching rows to
+the query as a `RowMask`.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +27,7 @@ COUNTED_MAX: Final = 1_000
 Cursor = tuple[float, int, int, int]
 """A pagination cursor: a job's sort key, time and row, and the time of the first page."""
 RowMask = tuple[int, bytes]
-"""A set of rows: the first one, and from there a byte for each row that is 1 if it is in the set."""
+"""A set of rows of `jobs`: the id of a first row, and from there one byte per row, 1 if the row is in the set."""
 
 
 class JobQuery(msgspec.Struct, frozen=True, kw_only=True):
@@ -87,7 +97,8 @@ class SearchResult(msgspec.Struct):
 
 _CONDITIONS: Final = {
     "agent": "agent = :agent",
-    # The id of a subagent's conversation is that of the whole one, `/` and more; `0` follows `/`.
+    # The conversation `abc` includes those of its subagents, such as `abc/1`. All of them sort before `abc0`, because
+    # `0` is the character after `/`.
     "conversation": "conversation >= :conversation AND conversation < :conversation || '0' "
     "AND substr(conversation, length(:conversation) + 1, 1) IN ('', '/')",
     "outcome": "outcome = :outcome",
@@ -116,13 +127,15 @@ def search_jobs(
     hidden: Collection[tuple[str, str]] = (),
     match_titles: Callable[[str], RowMask] = lambda _: (0, b""),
 ) -> SearchResult:
-    """Return the first ``count`` jobs, without titles or the ``hidden`` (agent, job id). Raises Unavailable.
+    """Return the first ``count`` matching jobs, without their titles. Raises Unavailable.
 
-    ``match_titles`` returns the jobs whose title contains a search term.
+    The ``hidden`` jobs, each (agent, job id), are left out. ``match_titles`` returns the jobs whose title contains a
+    search term.
     """
     params = msgspec.structs.asdict(query)
     where = [condition for name, condition in _CONDITIONS.items() if params[name] not in ("", None)]
     where += [_APPROVED[query.approved], "quarantined" if query.quarantined else "1"]
+    # Only `*` is a wildcard in a topic, so escape the other special characters of GLOB.
     params.update(topic=re.sub(r"[?\[]", r"[\g<0>]", query.topic), now_ms=now_ms)
     rarest_first = sorted(
         ((term, *match_titles(term)) for term in query.words.split()), key=lambda entry: entry[2].count(1)
@@ -137,11 +150,19 @@ def search_jobs(
         where.append("""id NOT IN (SELECT j.id FROM json_each(:hidden) CROSS JOIN jobs j
             ON j.agent = json_extract(value, '$[0]') AND j.job_id = json_extract(value, '$[1]'))""")
     key = _SORT_KEYS.get(query.sort)
-    order, cursor_sql = (f"{key}, at_ms, id", ":key, :at_ms, :id") if key else ("at_ms, id", ":at_ms, :id")
+    if key:
+        order, cursor_sql = f"{key}, at_ms, id", ":key, :at_ms, :id"
+    else:
+        order, cursor_sql = "at_ms, id", ":at_ms, :id"
     if query.after is not None:
         params.update(zip(("key", "at_ms", "id", "now_ms"), query.after, strict=True))
         where.append(f"({order}) {'<' if query.sort == 'newest' else '>'} ({cursor_sql})")
-    sql_index = "jobs_by_conversation" if query.conversation else "jobs_by_agent" if query.agent else "jobs_by_time"
+    if query.conversation:
+        sql_index = "jobs_by_conversation"
+    elif query.agent:
+        sql_index = "jobs_by_agent"
+    else:
+        sql_index = "jobs_by_time"
     rows = index.rows(
         f"""SELECT {key or 0}, at_ms, id FROM jobs INDEXED BY {sql_index}
         WHERE {" AND ".join(where)} ORDER BY {"at_ms DESC, id DESC" if query.sort == "newest" else order}

@@ -1,4 +1,13 @@
-"""The index's SQLite file. One thread writes it, any thread reads it. It can be rebuilt from the log."""
+"""The index's SQLite file, and the way in which events become rows.
+
+A *projection* is a set of tables with one function, a *fold*, for each class of event that changes them:
+
+    Projection("CREATE TABLE denials(agent TEXT)", {Decision: store_if_denied})
+
+`Index.apply` calls the folds and stores the Kafka offsets in the same transaction, so each event counts exactly once.
+One thread writes the file, and any thread can read it. The file needs no backup, because it can be rebuilt from the
+log.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +26,14 @@ HOUR_MS: Final = 3_600_000
 SILENT_MS_MAX: Final = 15_000
 """After this long without an answer from Kafka, pages say that it is down."""
 BEHIND_MS_MAX: Final = 30_000
+"""If the index is further behind the log than this, pages say that it is catching up."""
 
 
 class Projection(NamedTuple):
-    """Tables, and for each class of events the function that fills them. Raise ``version`` when a fold changes.
+    """The SQL that creates some tables, and for each class of events the function that fills them.
 
-    A fold gets each event once. Events are in order only within one topic and key.
+    A fold gets each event once. Events are in order only within one Kafka topic and key. Increase ``version`` when a
+    fold changes, so that existing indexes are rebuilt.
     """
 
     tables: str
@@ -43,7 +54,7 @@ class Progress(msgspec.Struct, frozen=True):
 
 
 class Index(SqliteStore):
-    """The index in a folder. Raises as `SqliteStore`."""
+    """The index of these projections, stored in ``folder``. Raises the same errors as `SqliteStore`."""
 
     def __init__(self, folder: Path, projections: Sequence[Projection], clock: Callable[[], int]) -> None:
         super().__init__(
@@ -59,7 +70,7 @@ class Index(SqliteStore):
         self._as_of_ms, self._last_alive_ms = 0, clock()
 
     def clear(self, source: str) -> None:
-        """As `SqliteStore.clear`."""
+        """Start again with an empty file, which has not caught up with the log."""
         self._as_of_ms = 0
         super().clear(source)
 
@@ -72,11 +83,13 @@ class Index(SqliteStore):
 
     def mark_alive(self, complete_to_ms: int = 0) -> None:
         """Record that the log is being read and, if known, up to which time all of it is folded."""
-        self._last_alive_ms, self._as_of_ms = self._clock(), complete_to_ms or self._as_of_ms
+        self._last_alive_ms = self._clock()
+        self._as_of_ms = complete_to_ms or self._as_of_ms
 
     @property
     def progress(self) -> Progress:
         """How far the index has caught up with the log."""
         now_ms = self._clock()
-        behind, silent = now_ms - self._as_of_ms > BEHIND_MS_MAX, now_ms - self._last_alive_ms > SILENT_MS_MAX
+        behind = now_ms - self._as_of_ms > BEHIND_MS_MAX
+        silent = now_ms - self._last_alive_ms > SILENT_MS_MAX
         return Progress(self._as_of_ms, catching_up=behind, failing=silent, gaps=self.has_gaps)

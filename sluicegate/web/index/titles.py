@@ -1,4 +1,11 @@
-"""Job titles. They count as payload: the file stores them sealed, as the log does; only memory has plain text."""
+"""Show and search the titles of jobs without writing their text to disk.
+
+A title such as `Deploy “checkout” to “production”` quotes the payload, so `sluicegate erase` must be able to erase it.
+The SQLite file therefore stores titles encrypted, as the log does.
+
+`attach_titles` decrypts the titles of the jobs on a page. For searching, a background thread calls `catch_up`, which
+keeps the text of the latest titles in memory. After any erasure, that text is dropped and decrypted again.
+"""
 
 from __future__ import annotations
 
@@ -80,7 +87,11 @@ class TitleIndex:
             return self._first_row, bytes([term in text for text in texts])
 
     def catch_up(self) -> bool:
-        """Forget all titles if something was erased, and decrypt the next ones. Returns whether more are waiting."""
+        """Decrypt the next batch of titles for searching, and return whether more are waiting.
+
+        All decrypted titles are forgotten if something was erased, or if the key service has been unavailable for too
+        long to tell.
+        """
         try:
             has_more = self._load_next_batch()
         except Unavailable:
@@ -88,12 +99,15 @@ class TitleIndex:
             if self._clock() - self._confirmed_ms > UNCONFIRMED_SEC_MAX * 1000:
                 self._clear()
             return False
-        self.keys_unavailable, self.complete = False, not (has_more or self._first_row)
+        self.keys_unavailable = False
+        self.complete = not (has_more or self._first_row)
         return has_more
 
     def _clear(self) -> None:
         with self._lock:
-            self._search_texts, self._first_row, self._last_number, self.complete = [], 0, 0, False
+            self._search_texts = []
+            self._first_row = self._last_number = 0
+            self.complete = False
 
     def _load_next_batch(self) -> bool:
         file_generation = self._index.generation
@@ -102,8 +116,11 @@ class TitleIndex:
         generation = (file_generation, self.reader.generation() if last_row else "")
         if generation != self._generation:
             self._clear()
-        self._generation, self._confirmed_ms = generation, self._clock()
-        first_row = max(self._first_row, last_row - SEARCHED_MAX + 1 if last_row > SEARCHED_MAX else 0)  # titles expire
+        self._generation = generation
+        self._confirmed_ms = self._clock()
+        oldest_searched_row = last_row - SEARCHED_MAX + 1 if last_row > SEARCHED_MAX else 0
+        # `last_row` can fall when titles expire, but the first row must never move back.
+        first_row = max(self._first_row, oldest_searched_row)
         sql = "SELECT * FROM titles WHERE number > ? AND +job >= ? ORDER BY number LIMIT ?"
         rows = self._index.rows(sql, (self._last_number, first_row, BATCH_ROWS))
         titles = self._decrypt(rows)
@@ -111,7 +128,8 @@ class TitleIndex:
             del self._search_texts[: first_row - self._first_row]
             self._first_row = first_row
             for number, job, *_ in rows:
-                title, self._last_number = titles.get(job), number
+                title = titles.get(job)
+                self._last_number = number
                 self._search_texts += [""] * (job - first_row + 1 - len(self._search_texts))
                 self._search_texts[job - first_row] = " ".join((title.text, *title.stakes)).casefold() if title else ""
         return len(rows) == BATCH_ROWS

@@ -1,7 +1,13 @@
-"""One job: its timeline, its agent's neighbouring jobs, and its proof.
+"""The page of one job, with its timeline, the agent's jobs before and after it, and the download of its proof.
 
-The page comes from the index at once. ClickHouse may be slow or down, so it is queried only with `events=yes`, as the
-script does afterwards, and for a job that the index does not know.
+    /jobs/j-17?agent=supporter               the page, from the index alone
+    /jobs/j-17?agent=supporter&events=yes    the page with the job's records from ClickHouse
+    /jobs/j-17?agent=supporter&as=json       the proof
+
+ClickHouse may be slow or down, so the page first comes from the index, and its script then asks for `events=yes`.
+ClickHouse is also queried for a job that the index does not know.
+
+The history of a job is hidden from a user who could still give it a second review (`site/jobs.py`).
 """
 
 from __future__ import annotations
@@ -40,21 +46,25 @@ def fetch_events(ctx: RequestContext, job_id: str) -> list[dict[str, Any]]:
 
 def show_job(ctx: RequestContext) -> Response:
     """Show a job, or with `as=json` give its proof. If several agents used the id, list their jobs."""
-    job_id, agent = ctx.query_param("job") or ctx.path_param("job_id"), ctx.query_param("agent")
-    export_format, index = ctx.query_param("as"), ctx.app_state.index
+    job_id = ctx.query_param("job") or ctx.path_param("job_id")
+    agent = ctx.query_param("agent")
+    export_format = ctx.query_param("as")
+    index = ctx.app_state.index
     if not job_id:
         return ctx.redirect("/jobs")
-    if export_format not in ("", "json", "print"):  # `print` was a page of its own, and now is the job's
+    if export_format not in ("", "json", "print"):  # `print` was once a separate page, and now shows this one
         raise BadInput(_("`{text}` is unknown; use one of these: {known}", text=export_format, known="json"))
     if export_format == "json":
         return _download_proof(ctx, job_id, agent)
     jobs = find_jobs_by_id(index, job_id, agent, ctx.query_param("at"))
     ctx.app_state.titles.attach_titles(jobs)
-    details = load_job_details(index, jobs[0]) if len({job.agent for job in jobs}) == 1 else None
+    is_one_agent = len({job.agent for job in jobs}) == 1
+    details = load_job_details(index, jobs[0]) if is_one_agent else None
     records = None
     if not jobs or (details and (export_format or ctx.query_param("events"))):
         records = fetch_audit_records(ctx, job_id, details.job.agent if details else agent, details)
-    hidden = find_hidden_jobs(ctx)  # after all is read: a first verdict may have come meanwhile
+    # Check this only after everything has been read, because a first verdict may have arrived meanwhile.
+    hidden = find_hidden_jobs(ctx)
     is_hidden = any(hidden_id == job_id and agent in ("", hidden_agent) for hidden_agent, hidden_id in hidden)
     jobs = [job for job in jobs if (job.agent, job.job_id) not in hidden]
     if details and not is_hidden:
@@ -111,7 +121,7 @@ def _download_proof(ctx: RequestContext, job_id: str, agent: str) -> Response:
         raise HttpError(
             HTTPStatus.NOT_FOUND, _("this address names no single job; open the job from the list")
         ) from None
-    # After the proof is made, and with all that it can have: a first verdict may have come meanwhile.
+    # Check this only after the proof has been made, because a first verdict may have arrived meanwhile.
     if any(hidden_id == job_id and agent in ("", hidden_agent) for hidden_agent, hidden_id in find_hidden_jobs(ctx)):
         raise HttpError(HTTPStatus.FORBIDDEN, _(BLIND_REVIEW_NOTICE))
     name = re.sub(r"[^A-Za-z0-9-]", "_", f"{agent}-{job_id}" if agent else job_id)[:120]

@@ -1,4 +1,4 @@
-"""The list of jobs, as a page and as JSON."""
+"""The list of jobs, as the page `/jobs` and as JSON at `/api/jobs`. Both take the filters that `query.py` parses."""
 
 from __future__ import annotations
 
@@ -47,7 +47,9 @@ def _read_params(ctx: RequestContext) -> dict[str, str]:
 
 def list_jobs_json(ctx: RequestContext) -> Response:
     """Return the jobs that match the query string, as JSON."""
-    progress, complete, hidden = ctx.app_state.index.progress, ctx.app_state.titles.complete, find_hidden_jobs(ctx)
+    progress = ctx.app_state.index.progress
+    complete = ctx.app_state.titles.complete
+    hidden = find_hidden_jobs(ctx)
     result = list_jobs(ctx, parse_query(_read_params(ctx)), PAGE_SIZE, hidden)
     return ctx.json(JobList(result.jobs, format_cursor(result.after), progress, len(hidden), complete))
 
@@ -56,15 +58,21 @@ def show_jobs(ctx: RequestContext) -> Response:
     """Show the latest jobs, or those that match the filters. After an error the filters stay as typed."""
     if ctx.query_param("job"):
         return job_page.show_job(ctx)
-    params, progress, hidden = _read_params(ctx), ctx.app_state.index.progress, find_hidden_jobs(ctx)
-    query, result, fault, status = JobQuery(), None, "", 200
+    params = _read_params(ctx)
+    progress = ctx.app_state.index.progress
+    hidden = find_hidden_jobs(ctx)
+    query = JobQuery()
+    result = None
+    fault, status = "", 200
     try:
         query = parse_query(params)
         result = list_jobs(ctx, query, PAGE_SIZE, hidden)
     except (BadInput, Unavailable) as error:
-        fault, status = str(error), 400 if isinstance(error, BadInput) else 503
+        fault = str(error)
+        status = 400 if isinstance(error, BadInput) else 503
 
     def build_url(**changes: str | None) -> str:
+        """Return the URL of this search with some parameters changed. By default it leads to the first page."""
         return "/jobs?" + urlencode({name: text for name, text in {**params, "after": "", **changes}.items() if text})
 
     return ctx.render(

@@ -1,4 +1,11 @@
-"""The query string of the list of jobs. Pure."""
+"""Parse the query string of the list of jobs into a `JobQuery`. Pure.
+
+    >>> query = parse_query({"approved": "nobody", "amount_above": "5,000"})
+    >>> query.approved, query.amount_above
+    ('nobody', 5000.0)
+
+An unknown parameter or choice is an error, because a list that ignored a mistyped filter would look like an answer.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +36,10 @@ CHOICES: Final[Mapping[str, Mapping[str, str]]] = {
 TEXT_PARAMS: Final = ("words", "agent", "topic", "conversation", "rule", "reviewer")
 PARAM_NAMES: Final = (*TEXT_PARAMS, *CHOICES, "amount_above", "day", "from", "to", "after")
 _AMOUNT: Final = re.compile(r"(-?(?:\d{1,15}|[1-9]\d{0,2}(?:[., ]\d{3}){1,4}))(?:[.,](\d{1,2}))?", re.ASCII)
-"""Three digits after a separator are thousands, fewer are cents. So a link means the same in every language."""
+"""Matches an amount, such as `5,000.50` or `5.000,50`.
+
+Three digits after a separator are thousands, and fewer are cents. So a link means the same in every language.
+"""
 _CURSOR: Final = re.compile(r"(-?\d+(?:\.\d+)?(?:e[+-]\d+)?)_(\d{1,15})_(\d{1,15})_(\d{1,15})", re.ASCII)
 
 
@@ -44,7 +54,8 @@ def parse_query(params: Mapping[str, str]) -> JobQuery:
         if len(text) > CHARS_MAX or len(text.split()) > WORDS_MAX or "\0" in text:
             message = _("use at most {words} words and {most} plain characters", words=WORDS_MAX, most=CHARS_MAX)
             raise BadInput(f"`{name}`: {message}")
-    lower_bounds, upper_bounds = ([_parse_time_ms(params[name])] if name in params else [] for name in ("from", "to"))
+    lower_bounds = [_parse_time_ms(params["from"])] if "from" in params else []
+    upper_bounds = [_parse_time_ms(params["to"])] if "to" in params else []
     if "day" in params:
         lower_bounds.append(_parse_midnight_ms(params["day"], 0))
         upper_bounds.append(_parse_midnight_ms(params["day"], 1))

@@ -1,4 +1,10 @@
-"""The records of a job from the audit service: its rows in ClickHouse, and its proof."""
+"""Fetch a job's records from ClickHouse, and its proof, through the audit service.
+
+The audit service returns the records of all jobs with one id. Two agents may both have used `refund-1`, or one agent
+may have used it twice, so `_filter_to_job` keeps only the records of the job that the page shows.
+
+If ClickHouse is unavailable, the records are marked `unavailable` and the page is shown without them.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +24,7 @@ from sluicegate.web.site.request_context import RequestContext
 
 log = logging.getLogger(__name__)
 _QUERY_SLOTS: Final = threading.Semaphore(8)
-"""A ClickHouse that hangs must not use up the threads that handle verdicts."""
+"""Limits concurrent queries, so that a hanging ClickHouse cannot use up the threads that also handle verdicts."""
 
 
 class AuditRecords(msgspec.Struct):
@@ -59,10 +65,11 @@ def fetch_audit_records(ctx: RequestContext, job_id: str, agent: str, details: J
 
 
 def _filter_to_job(rows: Rows, agent: str, details: JobDetails | None) -> Rows:
-    """Drop the rows of other jobs with the same id. Verdicts name no agent, so they follow their request.
+    """Drop the rows of other jobs with the same id.
 
-    A record that names no submission goes with the event that it caused, its grant or its request. What is left is a
-    note or a refusal, and belongs to the submission that was the latest at its time.
+    Some records, such as verdicts, do not name their submission. Such a record is assigned through the event that it
+    caused, its grant or its request. A record without any of these links is a note or a refusal, and belongs to the
+    submission that was the latest at its time.
     """
     from_ms = details.job.at_ms if details and details.earlier_ms else 0
     to_ms = details.later_ms if details and details.later_ms else float("inf")

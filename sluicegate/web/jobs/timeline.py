@@ -1,4 +1,14 @@
-"""The timeline of a job, in the user's language. Pure."""
+"""Turn a job's history into the timeline on its page, in the user's language. Pure.
+
+For example, a job that waits for approval has entries with these headings:
+
+    Asked by supporter
+    Policy asks for approval
+    Sent to reviewers
+    Waits for a person
+
+Most entries come from the index, so there is a timeline even without ClickHouse.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +44,11 @@ _PENDING_HEADINGS: Final = {
 
 
 class TimelineEntry(msgspec.Struct):
-    """One entry; ``at_ms`` is 0 if still pending. ``text`` is ours or the policy's, ``quote`` somebody else's."""
+    """One entry of a timeline. ``at_ms`` is 0 for the step that is still pending.
+
+    ``text`` comes from Sluicegate or the policy. ``quote`` is what somebody else wrote, such as a reviewer's reason.
+    ``tone`` names the entry's colour.
+    """
 
     at_ms: int
     heading: str
@@ -56,7 +70,8 @@ def build_timeline(details: JobDetails, records: AuditRecords, name_of: Callable
         *_describe_hold_and_grant(job),
         *_describe_execution(records),
     ]
-    if job.ended_ms and not (job.outcome == "denied" and job.ended_by == "policy"):
+    is_denied_by_policy = job.outcome == "denied" and job.ended_by == "policy"  # its decision is already an entry
+    if job.ended_ms and not is_denied_by_policy:
         quote = None if job.ended_reason in [entry.quote for entry in entries] else job.ended_reason
         entries.append(TimelineEntry(job.ended_ms, _(OUTCOMES[job.outcome]), TONES.get(job.outcome, ""), quote=quote))
     entries.sort(key=lambda entry: entry.at_ms)
@@ -72,17 +87,17 @@ def _describe_decision(row: dict[str, Any]) -> TimelineEntry:
 
 def _describe_reviews(details: JobDetails, name_of: Callable[[str], str]) -> Iterator[TimelineEntry]:
     for request in details.requests:
-        heading, text = _(_REQUEST_HEADINGS.get(request["kind"], N_("Sent to reviewers"))), _("Nobody has decided yet.")
+        heading = _(_REQUEST_HEADINGS.get(request["kind"], N_("Sent to reviewers")))
+        text = _("Nobody has decided yet.")
         if request["ended_ms"]:
-            text = _(
-                "Waiting time: {time}",
-                time=ui_text.format_duration((request["ended_ms"] - request["opened_ms"]) / 1000),
-            )
+            waited_sec = (request["ended_ms"] - request["opened_ms"]) / 1000
+            text = _("Waiting time: {time}", time=ui_text.format_duration(waited_sec))
         yield TimelineEntry(request["opened_ms"], heading, "wait", text, request_id=request["request_id"])
         if request["outcome"] == "expired":
             yield TimelineEntry(request["ended_ms"], _("Nobody answered in time"))
     for verdict in details.verdicts:
-        name, approved = name_of(verdict["person"]), verdict["verdict"] == "approve"
+        name = name_of(verdict["person"])
+        approved = verdict["verdict"] == "approve"
         heading = _("Approved by {name}", name=name) if approved else _("Denied by {name}", name=name)
         if verdict["choice"]:
             heading = f"{name}: {ui_text.get_outcome_label(verdict['choice'])}"
@@ -93,10 +108,10 @@ def _describe_reviews(details: JobDetails, name_of: Callable[[str], str]) -> Ite
 
 def _describe_hold_and_grant(job: JobRow) -> Iterator[TimelineEntry]:
     if job.held_ms:
-        at_request_limit = job.held_by == "open_requests_max"
-        reason = (
-            _("The agent had too many open requests.") if at_request_limit else _("Paused: {scope}", scope=job.held_by)
-        )
+        if job.held_by == "open_requests_max":
+            reason = _("The agent had too many open requests.")
+        else:
+            reason = _("Paused: {scope}", scope=job.held_by)
         yield TimelineEntry(job.held_ms, _("On hold"), "wait", reason)
     if job.granted_ms and job.basis in ("observe", "permit", "emergency", "timeout", "confirmed", "prompted"):
         yield TimelineEntry(

@@ -1,4 +1,14 @@
-"""An agent's history: commands, changes of level, incidents and limits that have affected it."""
+"""Build the history on an agent's page, which shows why the agent was stopped or its autonomy level changed.
+
+The history merges operators' commands, changes of level, incidents and refusals at a limit, newest first:
+
+    Resumed
+    Paused
+    Demoted from level 2 to 1
+    Incident
+
+A command with a wider scope, such as `everything` or `topic:job.deploy.*`, is included if it covers the agent's work.
+"""
 
 from __future__ import annotations
 
@@ -85,7 +95,7 @@ def build_history(
     groups = [
         [describe_command(ctx, agent_id, command) for command in commands[: count + 1]],
         _list_level_changes(ctx, agent_id, count + 1),
-        *(_list_incidents(ctx, agent_id, incident_kind, count + 1) for incident_kind in (*_INCIDENT_HEADINGS, "limit")),
+        *(_list_troubles(ctx, agent_id, kind, count + 1) for kind in (*_INCIDENT_HEADINGS, "limit")),
     ]
     entries = [entry for group in groups for entry in group[:count] if not (entry.job_id and entry.job_id in hidden)]
     return sorted(entries, key=lambda entry: -entry.at_ms), any(len(group) > count for group in groups)
@@ -96,14 +106,16 @@ def _list_level_changes(ctx: RequestContext, agent_id: str, count: int) -> list[
     sql = "SELECT * FROM agent_levels WHERE agent = ? ORDER BY number DESC LIMIT ?"
     for row in ctx.app_state.index.rows(sql, (agent_id, count)):
         text, tone = _CHANGES[row["change"]]
-        heading, by = _(text, level=row["level"], before=row["level_before"]), _format_signer(ctx, row["person"])
+        heading = _(text, level=row["level"], before=row["level_before"])
+        by = _format_signer(ctx, row["person"])
         entries.append(
             HistoryEntry(row["at_ms"], heading, tone, row["reason"], by, domain=row["domain"], job_id=row["job_id"])
         )
     return entries
 
 
-def _list_incidents(ctx: RequestContext, agent_id: str, kind: str, count: int) -> list[HistoryEntry]:
+def _list_troubles(ctx: RequestContext, agent_id: str, kind: str, count: int) -> list[HistoryEntry]:
+    """Return the latest entries of one kind from `agent_troubles`: `incident`, `breach` or `limit`."""
     sql = "SELECT * FROM agent_troubles WHERE agent = ? AND kind = ? ORDER BY hour DESC, at_ms DESC LIMIT ?"
     rows = ctx.app_state.index.rows(sql, (agent_id, kind, count))
     if kind in _INCIDENT_HEADINGS:

@@ -1,4 +1,8 @@
-"""The list of agents, and one agent: its autonomy levels, its jobs, its history, and commands for it."""
+"""The list of agents, and the page of one agent.
+
+An agent's page shows its autonomy levels, its estimated error rate, its recent jobs and its history
+(`agent_history.py`). Operators can also pause or resume the agent there, or revoke its jobs that have not started.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +50,10 @@ WHERE agent = ? AND kind IN ('limit', 'refused', 'unverified') AND hour >= ? GRO
 
 
 class DomainTrust(NamedTuple):
-    """An agent's standing in one domain. ``pending``: the gate applies this level only at the agent's next job."""
+    """An agent's score in one domain, and its distance from the next level.
+
+    ``pending`` means that the gate has not recorded this level yet, and will apply it at the agent's next job.
+    """
 
     domain: str
     agent_score: AgentScore
@@ -70,11 +77,10 @@ def _get_level_names(ctx: RequestContext) -> dict[int, str]:
 
 def show_agents(ctx: RequestContext) -> Response:
     """List agents: the user's own first, then paused ones. They can be searched by id, owner or class."""
-    paused, terms = (
-        set(ctx.app_state.control.get_state().paused),
-        set(ctx.query_param("words").casefold().split()[:LONG_LIST_MAX]),
-    )
-    agents, index = _collect_agents(ctx), ctx.app_state.index
+    paused = set(ctx.app_state.control.get_state().paused)
+    terms = set(ctx.query_param("words").casefold().split()[:LONG_LIST_MAX])
+    agents = _collect_agents(ctx)
+    index = ctx.app_state.index
 
     def is_match(agent: AgentEntry) -> bool:
         text = f"{agent.id} {agent.owner} {ctx.policy.get_display_name(agent.owner)} {agent.agent_class}".casefold()
@@ -84,7 +90,8 @@ def show_agents(ctx: RequestContext) -> Response:
         filter(is_match, agents.values()),
         key=lambda agent: (agent.owner != ctx.me.id, f"agent:{agent.id}" not in paused, agent.id),
     )
-    page = min(parse_page_number(ctx), max(1, -(-len(matching) // PAGE_ROWS)))
+    page_count = max(1, -(-len(matching) // PAGE_ROWS))
+    page = min(parse_page_number(ctx), page_count)
     page_agents = matching[(page - 1) * PAGE_ROWS : page * PAGE_ROWS]
     ids = [agent.id for agent in page_agents]
     sql = "SELECT value, (SELECT count(*) FROM jobs WHERE agent = value AND at_ms >= ?) FROM json_each(?)"
@@ -106,6 +113,11 @@ def show_agents(ctx: RequestContext) -> Response:
 
 
 def _compute_trust(ctx: RequestContext, agent: AgentEntry, commands: Sequence[AcceptedCommand]) -> list[DomainTrust]:
+    """Return the agent's standing in each domain. ``commands`` are those that cover the agent, newest first.
+
+    The index has the level that the gate recorded last. A new version of the agent, or a later `set_level` command,
+    replaces that level.
+    """
     policy, index = ctx.policy.compiled, ctx.app_state.index
     terms = policy.autonomy
     if terms is None:
@@ -114,22 +126,17 @@ def _compute_trust(ctx: RequestContext, agent: AgentEntry, commands: Sequence[Ac
     for domain, recorded in load_levels(index, policy, [agent.id])[agent.id].items():
         is_new_version = recorded.version not in (None, agent.version)
         level = (policy.get_initial_level(agent.id, domain) or 0) if is_new_version else recorded.level
-        level_command = next(
-            (
-                candidate
-                for candidate in commands
-                if candidate.kind == "set_level" and candidate.domain in (None, domain)
-            ),
-            None,
+        level_commands = (
+            command for command in commands if command.kind == "set_level" and command.domain in (None, domain)
         )
+        level_command = next(level_commands, None)
         if level_command is not None and level_command.offset > recorded.control_offset:
             level = level_command.level or 0
         pending = is_new_version or level != recorded.level
-        current = (
-            AgentScore(TrustScore(level), None)
-            if pending
-            else load_agent_score(index, terms, agent.id, domain, level, ctx.now_ms)
-        )
+        if pending:
+            current = AgentScore(TrustScore(level), None)
+        else:
+            current = load_agent_score(index, terms, agent.id, domain, level, ctx.now_ms)
         domains.append(DomainTrust(domain, current, compute_distance(terms, current.score), pending))
     return domains
 
@@ -138,15 +145,10 @@ def _find_pause_entry(
     ctx: RequestContext, agent_id: str, scope: str, commands: Sequence[AcceptedCommand]
 ) -> HistoryEntry | None:
     """Return the command that paused a scope; None if no such command is retained."""
-    last = next(
-        (
-            candidate
-            for candidate in commands
-            if candidate.scope == scope and candidate.kind in ("pause", "stop", "resume")
-        ),
-        None,
-    )
-    return None if last is None or last.kind == "resume" else describe_command(ctx, agent_id, last)
+    for command in commands:
+        if command.scope == scope and command.kind in ("pause", "stop", "resume"):
+            return None if command.kind == "resume" else describe_command(ctx, agent_id, command)
+    return None
 
 
 def _list_operator_names(ctx: RequestContext) -> list[str]:
@@ -156,15 +158,16 @@ def _list_operator_names(ctx: RequestContext) -> list[str]:
 
 def show_agent(ctx: RequestContext, **context: Any) -> Response:
     """Show one agent, even one that has left the policy. Raises HttpError if nothing is known of it."""
-    agent_id, index, hidden_pairs = ctx.path_param("agent_id"), ctx.app_state.index, find_hidden_jobs(ctx)
-    agent, latest = (
-        _collect_agents(ctx).get(agent_id),
-        list_jobs(ctx, JobQuery(agent=agent_id), SHORT_LIST_MAX, hidden_pairs).jobs,
-    )
+    agent_id = ctx.path_param("agent_id")
+    index = ctx.app_state.index
+    hidden_pairs = find_hidden_jobs(ctx)
+    agent = _collect_agents(ctx).get(agent_id)
+    latest = list_jobs(ctx, JobQuery(agent=agent_id), SHORT_LIST_MAX, hidden_pairs).jobs
     if agent is None and not (agent_id and latest):
         message = _("there is no agent `{agent}`; look for it on the page Agents", agent=agent_id[:LONG_LIST_MAX])
         raise HttpError(HTTPStatus.NOT_FOUND, message)
-    matches_scope, from_ms = make_scope_matcher(ctx, agent_id), build_day_buckets(ctx.now_ms, 7)[0].from_ms
+    matches_scope = make_scope_matcher(ctx, agent_id)
+    from_ms = build_day_buckets(ctx.now_ms, 7)[0].from_ms
     commands = [accepted for accepted in ctx.app_state.commands.list_latest() if matches_scope(accepted.scope)]
     paused = list(filter(matches_scope, ctx.app_state.control.get_state().paused))
     hidden_ids = {job_id for job_agent, job_id in hidden_pairs if job_agent == agent_id}

@@ -1,4 +1,11 @@
-"""The board: current metrics, charts over time, and the requests behind each point."""
+"""The board, on which leads and auditors see whether reviewers keep up.
+
+`/board` shows the current waiting times, queues and reviewers (`metrics.py`), and charts over time (`index/board.py`).
+Each point of a chart links to what it counts. For example, a point of the line "Denied" in the chart "How requests
+ended" leads to:
+
+    /board/jobs?which=ended&of=denied&from=...&to=...
+"""
 
 from __future__ import annotations
 
@@ -27,6 +34,7 @@ PERIODS: Final[dict[str, tuple[str, Callable[[int, int], list[TimeBucket]], int]
     "week": (N_("7 days"), build_day_buckets, 7),
     "month": (N_("30 days"), build_day_buckets, 30),
 }
+"""For each value of the parameter `period`: its label, the function that builds its time buckets, and their number."""
 DECISIONS: Final = {
     "ALLOW": (N_("Allowed"), "good"),
     "ALLOW_WITH_CONSTRAINTS": (N_("Allowed with limits"), "accent"),
@@ -73,7 +81,8 @@ def _build_charts(ctx: RequestContext, buckets: Sequence[TimeBucket], waits: Seq
         )
         for index, wait in enumerate(waits)
     ]
-    names, reviewer = ctx.policy.names, ctx.query_param("reviewer")
+    names = ctx.policy.names
+    reviewer = ctx.query_param("reviewer")
     people = [reviewer] if reviewer in names else queries.find_busiest(names, LINES_MAX)
     load_lines = [
         build_count_line(names[person], _TONES[index], "reviewed", person) for index, person in enumerate(people)
@@ -113,7 +122,10 @@ def _format_wait_label(wait: WaitMetric) -> str:
 
 
 def show_board(ctx: RequestContext) -> Response:
-    """Show the board. Live updates leave the charts out, and it works without the index. Raises BadInput."""
+    """Show the board. Raises BadInput for an unknown period.
+
+    A live update leaves the charts out. If the index is unavailable, the current metrics are still shown.
+    """
     period = ctx.query_param("period") or "week"
     if period not in PERIODS:
         raise BadInput(_("`{name}` in the address must be one of {words}", name="period", words=", ".join(PERIODS)))
@@ -132,7 +144,9 @@ def show_board(ctx: RequestContext) -> Response:
 
 def show_point_requests(ctx: RequestContext) -> Response:
     """Show the requests that one point of a chart counts, each with its job. Raises BadInput."""
-    metric, subject, index = ctx.query_param("which"), ctx.query_param("of"), ctx.app_state.index
+    metric = ctx.query_param("which")
+    subject = ctx.query_param("of")
+    index = ctx.app_state.index
     if metric not in LIST_HEADINGS:
         raise BadInput(
             _("`{name}` in the address must be one of {words}", name="which", words=", ".join(LIST_HEADINGS))
@@ -144,9 +158,10 @@ def show_point_requests(ctx: RequestContext) -> Response:
     (count,) = queries.count_requests(metric, subject)
     jobs = load_jobs(index, [row["job"] for row in rows if row["job"]])
     ctx.app_state.titles.attach_titles(jobs)
-    name = (
-        _(OUTCOMES[subject][0]) if metric == "ended" and subject in OUTCOMES else ctx.policy.get_display_name(subject)
-    )
+    if metric == "ended" and subject in OUTCOMES:
+        name = _(OUTCOMES[subject][0])
+    else:
+        name = ctx.policy.get_display_name(subject)
     return ctx.render(
         "board_jobs.html",
         heading=_(LIST_HEADINGS[metric], name=name),

@@ -1,4 +1,9 @@
-"""Pause, stop and revoke. The page shows what a command affects before it is sent."""
+"""The control page, on which an operator pauses, resumes, stops or revokes jobs.
+
+The form takes two steps, so that the operator sees how far a command reaches before sending it. For example, `pause`
+with the scope `topic:job.deploy.*` first shows the waiting requests and the running jobs of those topics. Only the
+confirmed form sends the command. The JSON API sends it at once.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +44,7 @@ _ACTIVE_GRANTS_SQL: Final = (
     "LEFT ANY JOIN (SELECT grant_id FROM ended UNION ALL SELECT grant_id FROM outputs) AS e ON e.grant_id = g.grant_id "
     "WHERE g.log_timestamp > now() - INTERVAL 1 DAY AND e.grant_id = '' GROUP BY job_id LIMIT 5000"
 )
-"""Jobs with a grant and neither an end nor an output: they run, or may start."""
+"""Finds the jobs that were granted in the last day and have no end or output yet. They are running, or may start."""
 
 
 class CommandBody(msgspec.Struct, forbid_unknown_fields=True):
@@ -110,7 +115,8 @@ def _wake_clickhouse(auditor: Auditor) -> None:
 
 def show_control(ctx: RequestContext, **context: Any) -> Response:
     """Show what is paused, and the command form."""
-    # ClickHouse may have to start. In an emergency it should do so while the form is filled in, not afterwards.
+    # The preview needs ClickHouse, which may have to start first. Start it now, while the operator fills in the form,
+    # to save time in an emergency.
     threading.Thread(target=_wake_clickhouse, args=(ctx.app_state.auditor,), name="wake", daemon=True).start()
     form_values = {name: ctx.form_field(name) or ctx.query_param(name) for name in ("word", "scope", "reason")}
     return ctx.render(

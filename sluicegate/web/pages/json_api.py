@@ -1,7 +1,14 @@
-"""The JSON API, with the same rights as the pages, and its OpenAPI document, made from the table of routes.
+"""The web UI's JSON API below `/api`, and its OpenAPI document.
 
-Send `Authorization: Bearer TOKEN` with your login token. The web UI itself sends its session cookie, and with every
-request the session's token in `X-Form-Token`.
+A program sends a person's personal token, and has the same rights as that person has on the pages:
+
+    curl -H "Authorization: Bearer $TOKEN" "$WEB_URL/api/requests"
+
+A browser sends its session cookie instead, together with the session's token in `X-Form-Token`. A decision that is made
+through this API goes to the desk at once, without the undo delay.
+
+The OpenAPI document is built from `API_ROUTES`. It includes the docstrings of the request and response types, so
+changing one of those docstrings changes the document. The API for agents is a different one: `sluicegate.api`.
 """
 
 from __future__ import annotations
@@ -83,11 +90,9 @@ def _list_requests(ctx: RequestContext) -> Response:
 def _get_request(ctx: RequestContext) -> Response:
     request = request_page.get_request(ctx, ctx.path_param("request_id"))
     request_page.record_look(ctx, request, whole=request.whole)
-    return ctx.json(
-        RequestDetails(
-            request, request_page.explain_hidden(request), request_page.find_similar_requests(ctx, request).similar
-        )
-    )
+    hidden_reason = request_page.explain_hidden(request)
+    similar = request_page.find_similar_requests(ctx, request).similar
+    return ctx.json(RequestDetails(request, hidden_reason, similar))
 
 
 def _make_action_handler(action_name: str) -> Callable[[RequestContext], Response]:

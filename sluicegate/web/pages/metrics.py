@@ -1,4 +1,10 @@
-"""The metrics on the board and on a person's own page, from the journal of the desk. Pure."""
+"""Compute the current waiting times, and the load of reviewers and queues, from the desk's requests. Pure.
+
+The board and a reviewer's own page show these metrics. Waiting times are given as a median and a 95th percentile:
+
+    >>> compute_median_and_p95([12, 30, 45, 600])
+    (30, 600)
+"""
 
 from __future__ import annotations
 
@@ -74,7 +80,10 @@ def measure_waits(closed: Sequence[Request], policy: ActivePolicy, now_ms: int) 
 def compute_median_and_p95(values: Iterable[float]) -> tuple[float | None, float | None]:
     """Return the median and the 95th percentile; both None without values."""
     ordered = sorted(values)
-    return (statistics.median_low(ordered), ordered[-(-len(ordered) * 95 // 100) - 1]) if ordered else (None, None)
+    if not ordered:
+        return None, None
+    p95_rank = -(-len(ordered) * 95 // 100)  # rounded up
+    return statistics.median_low(ordered), ordered[p95_rank - 1]
 
 
 def _to_seconds(ms: int | None) -> float | None:

@@ -1,4 +1,4 @@
-"""Pages about reviewers: one's own work, and the board with everybody's."""
+"""A reviewer's own page (`/me`), the forms for breaks and delegation, and the current metrics for the board."""
 
 from __future__ import annotations
 
@@ -50,15 +50,17 @@ _DUTY_ACTIONS: Final[dict[str, tuple[str, Callable[[Reviewer, DutyChange, int], 
     ),
     "undelegate": (N_("Delegation ended"), lambda reviewer, body, _: reviewer.undelegate(body.to, DESK_TIMEOUT_SEC)),
 }
+"""For each action: the message after it has succeeded, and the function that sends it to the desk."""
 
 
 def change_duty(ctx: RequestContext, action_name: str, body: DutyChange) -> VerdictAnswer:
     """Send a break or delegation change to the desk. Raises HttpError for an unknown action."""
     if action_name not in _DUTY_ACTIONS:
         raise HttpError(HTTPStatus.NOT_FOUND, f"unknown action `{action_name}`; use one of {', '.join(_DUTY_ACTIONS)}")
-    return _DUTY_ACTIONS[action_name][1](
-        ctx.app_state.reviewer_for(ctx.me.id), body, ctx.now_ms + body.minutes * 60_000
-    )
+    _success_text, send = _DUTY_ACTIONS[action_name]
+    reviewer = ctx.app_state.reviewer_for(ctx.me.id)
+    until_ms = ctx.now_ms + body.minutes * 60_000
+    return send(reviewer, body, until_ms)
 
 
 def handle_duty_form(ctx: RequestContext) -> Response:

@@ -1,4 +1,11 @@
-"""The page of permits: what is no longer asked about, each use of that, and what users' confirmations offer."""
+"""The pages on which people see, give and revoke permits.
+
+A *permit* is a remembered approval: later calls of the same kind run without waiting for a reviewer. `/permits` lists
+the permits, and the page of one permit shows each of its uses.
+
+When an agent's user confirms a call, the result can be an *offer*. An offer has no effect until a reviewer turns it
+into a permit here.
+"""
 
 from __future__ import annotations
 
@@ -42,8 +49,13 @@ STATES: Final = {
 
 
 def _load_permits(ctx: RequestContext, permit_id: str = "") -> list[PermitStatus]:
-    """Return the permits that this user may see. One from a job that awaits their second review shows a verdict."""
-    state, hidden = ctx.app_state, find_hidden_jobs(ctx)
+    """Return the permits that this user may see.
+
+    A permit is left out if its job waits for the user's second review, because the permit would reveal the first
+    verdict.
+    """
+    state = ctx.app_state
+    hidden = find_hidden_jobs(ctx)
     events = load_permit_events(state.index, ctx.now_ms - LISTED_MS, permit_id)
     statuses = list_permits(events, ctx.policy.compiled, state.control.get_latest(), state.titles.reader, ctx.now_ms)
     return [status for status in statuses if (status.agent_id, status.job_id) not in hidden]
@@ -99,7 +111,8 @@ def _revoke(ctx: RequestContext, status: PermitStatus, reason: str) -> VerdictAn
 def handle_revoke_form(ctx: RequestContext) -> Response:
     """Revoke a permit."""
     status = _get_permit(ctx)
-    return _report(ctx, status, _revoke(ctx, status, ctx.form_field("reason")), _("Revoked. Such calls ask again."))
+    answer = _revoke(ctx, status, ctx.form_field("reason"))
+    return _redirect_with_result(ctx, status, answer, _("Revoked. Such calls ask again."))
 
 
 def handle_give_form(ctx: RequestContext) -> Response:
@@ -116,14 +129,20 @@ def handle_give_form(ctx: RequestContext) -> Response:
     answer = ctx.app_state.reviewer_for(ctx.me.id).give_permit(
         status.agent_id, status.permit_id, permit, DESK_TIMEOUT_SEC, queue=status.queue, excluded=status.excluded
     )
-    return _report(ctx, status, answer, _("Remembered."))
+    return _redirect_with_result(ctx, status, answer, _("Remembered."))
 
 
-def _report(ctx: RequestContext, before: PermitStatus, answer: VerdictAnswer, success_text: str) -> Response:
+def _redirect_with_result(
+    ctx: RequestContext, before: PermitStatus, answer: VerdictAnswer, success_text: str
+) -> Response:
+    """Wait briefly until the index shows the permit's new state, and then redirect to the list with the result."""
     if answer.status == "refused":
         return ctx.redirect("/permits", Notice(ui_text.to_sentence(answer.message), "bad"))
     deadline = time.monotonic() + GATE_SEC_MAX
-    while not (has_changed := _get_permit(ctx).state != before.state) and time.monotonic() < deadline:
+    while True:
+        has_changed = _get_permit(ctx).state != before.state
+        if has_changed or time.monotonic() >= deadline:
+            break
         time.sleep(POLL_SEC)
     waiting_text = _("Sluicegate has not answered yet. What you sent is saved and will be processed.")
     return ctx.redirect("/permits", Notice(success_text) if has_changed else Notice(waiting_text, "bad"))

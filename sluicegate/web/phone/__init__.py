@@ -1,1 +1,1 @@
-"""The web UI as an app on a device: settings, installation and push notifications."""
+"""The web UI as an app on a device. `settings.py` has the settings and installation; `push.py` sends notifications."""

@@ -1,4 +1,7 @@
-"""Tells people's devices that a request waits for them: Web Push (RFC 8030), signed with VAPID (RFC 8292).
+"""Notify reviewers' devices that a request waits for them, with Web Push (RFC 8030) and VAPID (RFC 8292).
+
+Every few seconds, `Pusher` lists the requests that each subscriber could claim. If the list has a request that was not
+in it at the device's last push, the device gets a push, at most once a minute.
 
 A push has no content, so that neither the push service nor a locked screen learns anything about a job.
 """
@@ -32,6 +35,8 @@ TTL_SEC: Final = 3_600
 
 
 class _LastPush(NamedTuple):
+    """When a push was last tried for a device, and the requests that were waiting then. They are empty if it failed."""
+
     at_ms: int = 0
     request_ids: frozenset[str] = frozenset()
 
@@ -54,7 +59,9 @@ class Pusher:
     def notify_devices(self) -> None:
         """Notify each device whose owner has new requests to decide, unless they are on a break."""
         app_state = self._app_state
-        devices, policy, now_ms = app_state.devices.list_all(), app_state.policy(), app_state.clock()
+        devices = app_state.devices.list_all()
+        policy = app_state.policy()
+        now_ms = app_state.clock()
         requests = cache(app_state.desk.requests)
 
         @cache  # a person may have several devices
@@ -69,17 +76,16 @@ class Pusher:
             subscriber.endpoint: self._last_pushes.get(subscriber.endpoint, _LastPush()) for subscriber in devices
         }
         for device in devices:
-            session, last_push = device.session, self._last_pushes[device.endpoint]
+            session = device.session
+            last_push = self._last_pushes[device.endpoint]
             token_changed = session.bound not in (OIDC_BINDING, policy.tokens.get(session.person, ""))
             if token_changed or now_ms > session.until_ms + SUBSCRIPTION_TTL_MS:
                 app_state.devices.remove(device)
-            elif (
-                now_ms >= last_push.at_ms + PUSH_GAP_MS
-                and (waiting := find_waiting(session.person)) - last_push.request_ids
-            ):
-                self._last_pushes[device.endpoint] = _LastPush(
-                    now_ms, waiting if self._send(device, now_ms) else frozenset()
-                )
+            elif now_ms >= last_push.at_ms + PUSH_GAP_MS:
+                waiting = find_waiting(session.person)
+                if waiting - last_push.request_ids:
+                    was_accepted = self._send(device, now_ms)
+                    self._last_pushes[device.endpoint] = _LastPush(now_ms, waiting if was_accepted else frozenset())
 
     def _send(self, device: Device, now_ms: int) -> bool:
         """Send a push; return whether it was accepted. Only the host is logged, since the URL is a secret."""

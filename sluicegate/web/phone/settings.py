@@ -1,4 +1,7 @@
-"""The settings of one browser, and the two files that let it install the web UI as an app."""
+"""The settings of one browser: language, theme, time zone and push notifications.
+
+This module also serves the manifest and the service worker, with which a browser installs the web UI as an app.
+"""
 
 from __future__ import annotations
 

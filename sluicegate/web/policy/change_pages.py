@@ -1,4 +1,13 @@
-"""Preview the changes and impact of a draft or a proposal, publish it, and sign it off."""
+"""Preview, publish and sign off a change of the policy.
+
+    /policy/draft       shows an operator what their draft changes, and what it would have decided about past jobs
+    /policy/publish     publishes the draft; if it needs a sign-off, it becomes a *proposal*
+    /policy/proposal    shows the same preview for the proposal
+    /policy/sign-off    signs the proposal off
+
+Nobody may sign a change that they have not seen. Each form therefore carries the fingerprint of its preview in the
+field `shown`, and is refused if the draft, the proposal or the active policy has changed since.
+"""
 
 from __future__ import annotations
 
@@ -49,14 +58,19 @@ NOTICE_CHARS_MAX: Final = 700
 
 def draft(ctx: RequestContext, **context: Any) -> Response:
     """Show an operator's files, their faults, and what publishing them would do."""
-    publisher, user_draft, active = ctx.app_state.publishing, load_user_draft(ctx), ctx.policy.bundle
-    key_error, change = publisher.explain_missing_key("operator", ctx.me.id), None
+    publisher = ctx.app_state.publishing
+    user_draft = load_user_draft(ctx)
+    active = ctx.policy.bundle
+    key_error = publisher.explain_missing_key("operator", ctx.me.id)
+    change = None
     bundle, faults = parse_files(collect_draft_files(ctx, user_draft)) if user_draft.edits else (None, ())
     if bundle is not None:
         change, faults = _preview_change(ctx, bundle, faults)
     if change is not None and change.difference:
-        # Rules can ask about payloads, so their report is only for somebody who could run the command here.
-        context = _build_comparison_context(ctx, change, None if key_error else _get_impact(ctx, change)) | context
+        # A report on rules about payloads can reveal their values. So it is only for an operator who has a key here,
+        # and could therefore run `sluicegate policy impact` anyway.
+        impact = None if key_error else _get_impact(ctx, change)
+        context = _build_comparison_context(ctx, change, impact) | context
     return ctx.render(
         "policy_draft.html",
         draft=user_draft,
@@ -89,7 +103,8 @@ def show_proposal(ctx: RequestContext, **context: Any) -> Response:
     if proposed is not None and change is not None:
         context = _build_comparison_context(ctx, change, _get_impact(ctx, change)) | context
         context |= {"folder": make_folder_name(change.after), "may_download": _can_download(ctx, proposed)}
-    key_error, reason = ctx.app_state.publishing.explain_missing_key("person", ctx.me.id), ctx.form_field("reason")
+    key_error = ctx.app_state.publishing.explain_missing_key("person", ctx.me.id)
+    reason = ctx.form_field("reason")
     return ctx.render(
         "policy_proposal.html", proposed=proposed, change=change, key_error=key_error, reason=reason, **context
     )
@@ -121,7 +136,10 @@ def _build_comparison_context(
 
 
 def _list_loosened_jobs(ctx: RequestContext, report: ImpactReport) -> list[tuple[LoosenedJob, JobRow | None]]:
-    """Return the newest jobs that would pass more easily, those denied by a person first; with titles if known."""
+    """Return up to `JOBS_MAX` jobs that the new policy would judge less strictly, each with its index row if known.
+
+    Jobs that a person denied come first, and within each group the newest.
+    """
     try:
         hidden = find_hidden_jobs(ctx)
         visible = [job for job in report.widened[::-1] if (job.agent_id, job.job_id) not in hidden]
@@ -132,7 +150,7 @@ def _list_loosened_jobs(ctx: RequestContext, report: ImpactReport) -> list[tuple
         jobs = load_jobs(ctx.app_state.index, [row[0] for row in rows if row[0] is not None])
         ctx.app_state.titles.attach_titles(jobs)
     except Unavailable:
-        return []  # they are still counted
+        return []  # the report still shows how many there are
     jobs_by_id = {job.id: job for job in jobs}
     return [(job, jobs_by_id.get(row[0])) for job, row in zip(selected, rows, strict=True)]
 

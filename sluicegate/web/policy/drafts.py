@@ -1,4 +1,16 @@
-"""Each operator's draft: the files that they changed, on top of the policy that is active. Kept in the run folder."""
+"""Store each operator's draft of the policy in the run folder.
+
+A draft holds only the files that the operator has changed. All other files come from the active policy.
+
+    >>> draft = Draft()
+    >>> draft.put("refunds.yaml", "rules: []", base="")
+    >>> draft.reset()
+    >>> list(draft.edits), list(draft.earlier)
+    ([], ['refunds.yaml'])
+
+Each edit remembers the hash of the active file on which it is based. The draft's page can then warn if somebody else
+has published a new version of that file.
+"""
 
 from __future__ import annotations
 
@@ -31,24 +43,26 @@ class Edit(msgspec.Struct, frozen=True):
 
 
 class Draft(msgspec.Struct):
-    """Edits by file name. ``earlier`` are those that were last published or discarded."""
+    """The edits by file name. ``earlier`` keeps the edits that were last published or discarded, for restoring them."""
 
     edits: dict[str, Edit] = {}
     earlier: dict[str, Edit] = {}
 
     def put(self, name: str, text: str | None, base: str) -> None:
-        """Change a file. Raises BadInput for a name that no folder of policies has, or if the draft gets too large."""
+        """Change a file, or remove it if ``text`` is None. Raises BadInput for an invalid name or too large a draft."""
         is_plain_name = name.isprintable() and not {"/", "\\"} & set(name) and not name.startswith(".")
         if not is_plain_name or len(name) > NAME_CHARS_MAX or PurePosixPath(name).suffix not in SUFFIXES:
             raise BadInput(_("`{name}` is not a file of a policy; name it like `rules.yaml`", name=name[:200]))
-        edits = {**self.edits, name: Edit(text, self.edits[name].base if name in self.edits else base)}
+        first_base = self.edits[name].base if name in self.edits else base
+        edits = {**self.edits, name: Edit(text, first_base)}
         if len(edits) > FILES_MAX or sum(len(edit.text or "") for edit in edits.values()) > CHARS_MAX:
             raise BadInput(_("the draft is too large for the web UI; use `sluicegate policy publish`"))
         self.edits = edits
 
     def reset(self) -> None:
         """Clear the edits, keeping them as ``earlier``."""
-        self.edits, self.earlier = {}, self.edits or self.earlier
+        self.earlier = self.edits or self.earlier
+        self.edits = {}
 
     def get_revision(self, name: str) -> str:
         """Return a hash of a file's edit, so that a form can tell whether another tab saved it."""

@@ -1,4 +1,8 @@
-"""Editing, uploading and downloading the files of a draft."""
+"""The handlers with which an operator edits, uploads and downloads the files of their draft.
+
+Nothing here changes the active policy, so a file can be saved even if it has errors. `drafts.py` stores the draft, and
+`change_pages.py` publishes it.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +44,9 @@ def load_user_draft(ctx: RequestContext) -> Draft:
 
 def collect_draft_files(ctx: RequestContext, draft: Draft) -> dict[str, str]:
     """Return all files of a draft by name: the active ones with the edits applied."""
-    active, folder_files = ctx.policy.bundle, ctx.app_state.publishing.read_policy_folder()
+    active = ctx.policy.bundle
+    # The log has no comments. `export_document` keeps them if one of these sources has a file with the same content.
+    folder_files = ctx.app_state.publishing.read_policy_folder()
     earlier = {name: edit.text or "" for name, edit in draft.earlier.items()}
     unchanged = {
         name: export_document(active, name, earlier, folder_files)
@@ -84,9 +90,13 @@ def show_editor(ctx: RequestContext) -> Response:
 
 
 def save_file(ctx: RequestContext) -> Response:
-    """Save a file, also one with errors. If that is refused, the form comes back with its text."""
+    """Save a file in the draft, even if it has errors. If saving is refused, show the form again with its text.
+
+    The form's `revision` is empty for a new file. Otherwise it shows whether another tab has saved the file meanwhile.
+    """
     form = {name: ctx.form_field(name) for name in ("name", "base", "revision")}
-    name, text = form["name"], ctx.form.get("text", [""])[-1]
+    name = form["name"]
+    text = ctx.form.get("text", [""])[-1]  # not `form_field`, which would strip the text
     try:
         with edit_draft(ctx.app_state.publishing.drafts, ctx.me.id) as draft:
             if not form["revision"] and (name in draft.edits or name in ctx.policy.bundle.documents):
@@ -126,12 +136,14 @@ def _decode_upload(name: str, content: bytes) -> str:
 
 
 def manage_files(ctx: RequestContext) -> Response:
-    """Remove a file, undo its change, discard the draft, or bring the last one back."""
+    """Remove a file, undo the edit of a file, discard the whole draft, or restore the edits that were last dropped."""
     with edit_draft(ctx.app_state.publishing.drafts, ctx.me.id) as draft:
-        if (name := ctx.form_field("remove")) in ctx.policy.bundle.documents and name not in draft.edits:
-            draft.put(name, None, hash_active_file(ctx.policy.bundle, name))
-        elif (name := ctx.form_field("undo")) in draft.edits:
-            draft.earlier = {name: draft.edits.pop(name)}
+        to_remove = ctx.form_field("remove")
+        to_undo = ctx.form_field("undo")
+        if to_remove in ctx.policy.bundle.documents and to_remove not in draft.edits:
+            draft.put(to_remove, None, hash_active_file(ctx.policy.bundle, to_remove))
+        elif to_undo in draft.edits:
+            draft.earlier = {to_undo: draft.edits.pop(to_undo)}
         elif ctx.form_field("all") == "discard":
             draft.reset()
         elif ctx.form_field("all") == "restore":

@@ -1,4 +1,8 @@
-"""The playground, where people try a rule on an intent."""
+"""The playground, where people try out a rule on an intent. Nothing is published or submitted.
+
+The pasted rules are added to a copy of the active policy as one more layer. The page then explains the decision, as
+`sluicegate policy explain` does. `EXAMPLE_RULE` and `EXAMPLE_INTENT` show the two inputs.
+"""
 
 from __future__ import annotations
 
@@ -37,15 +41,17 @@ confidence: 0.9
 
 def explain_trial(bundle: Bundle, rules: str, intent: str, facts: str) -> tuple[Explanation, Iterable[str]]:
     """Explain what the active policy, plus the pasted rules, decides about an intent. Raises PolicyFaults."""
-    if rules.strip():  # as text, so that an error in the pasted rule has its line; JSON is YAML
+    if rules.strip():
+        # Parse the policy from text, so that an error in the pasted rules has a line number. The active documents can
+        # be passed as JSON, because JSON is valid YAML.
         texts = {name: json.dumps(document) for name, document in bundle.documents.items()}
         bundle = parse_bundle({**texts, PLAYGROUND_FILE: rules})
     policy = compile_bundle(bundle)
     parsed_intent = read_intent("intent.yaml", intent)
     parsed_facts = read_facts("facts.yaml", facts) if facts.strip() else {}
-    return explain(bundle, policy, parsed_intent, parsed_facts), collect_notes(
-        bundle, policy, parsed_intent, parsed_facts
-    )
+    explanation = explain(bundle, policy, parsed_intent, parsed_facts)
+    notes = collect_notes(bundle, policy, parsed_intent, parsed_facts)
+    return explanation, notes
 
 
 def show_playground(ctx: RequestContext) -> Response:

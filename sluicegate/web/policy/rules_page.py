@@ -1,4 +1,9 @@
-"""The active rules in plain language, with statistics for each."""
+"""The page `/policy`, which shows the active rules in plain language, with statistics for each.
+
+The filters help to find rules that may no longer be needed: `only=idle` lists those that decided nothing in the last 30
+days, and `only=never` those that can never decide. The sentences come from `wording.py`, and the statistics from
+`index/rules.py`.
+"""
 
 from __future__ import annotations
 
@@ -38,10 +43,8 @@ def build_rule_context(ctx: RequestContext, rules: Iterable[ListedRule]) -> dict
     """Build the context that `policy_parts.html` needs for these rules. Without the index it has no statistics."""
     index, names = ctx.app_state.index, {rule.name for rule in rules}
     try:
-        stats, last_fired_ms = (
-            query_rule_stats(index, names, ctx.now_ms, find_hidden_jobs(ctx)),
-            query_last_fired(index, names),
-        )
+        stats = query_rule_stats(index, names, ctx.now_ms, find_hidden_jobs(ctx))
+        last_fired_ms = query_last_fired(index, names)
     except Unavailable:
         stats, last_fired_ms = {}, {}
     since_ms = compute_window_start_ms(ctx.now_ms)
@@ -50,7 +53,8 @@ def build_rule_context(ctx: RequestContext, rules: Iterable[ListedRule]) -> dict
 
 def show_rules(ctx: RequestContext) -> Response:
     """Show the rules, paginated. `words` and `only` filter them; `rule` jumps to one rule."""
-    rules, since_ms = get_cached_rules(ctx.policy.bundle), compute_window_start_ms(ctx.now_ms)
+    rules = get_cached_rules(ctx.policy.bundle)
+    since_ms = compute_window_start_ms(ctx.now_ms)
     try:
         last_fired_ms = query_last_fired(ctx.app_state.index, (rule.name for rule in rules))
     except Unavailable:
@@ -63,7 +67,9 @@ def show_rules(ctx: RequestContext) -> Response:
         "idle": lambda rule: rule.dead_cause is None and last_fired_ms.get(rule.name, since_ms) < since_ms,
         "never": lambda rule: rule.dead_cause is not None,
     }
-    only, search_text, page = ctx.query_param("only"), ctx.query_param("words"), ctx.query_param("page") or "1"
+    only = ctx.query_param("only")
+    search_text = ctx.query_param("words")
+    page = ctx.query_param("page") or "1"
     if only not in predicates or not (page.isdecimal() and len(page) < 9):
         raise BadInput(_("there is no such list of rules; open `/policy` and choose one"))
     matching = [
@@ -71,9 +77,13 @@ def show_rules(ctx: RequestContext) -> Response:
         for rule in rules
         if predicates[only](rule) and (not search_text or search_text.casefold() in _build_search_text(rule))
     ]
-    target_rule, page_count = ctx.query_param("rule"), max(1, -(-len(matching) // RULES_MAX))
+    target_rule = ctx.query_param("rule")
+    page_count = max(1, -(-len(matching) // RULES_MAX))
     position = next((position for position, rule in enumerate(matching) if rule.name == target_rule), None)
-    page_number = min(max(1, int(page)), page_count) if position is None else position // RULES_MAX + 1
+    if position is None:
+        page_number = min(max(1, int(page)), page_count)
+    else:
+        page_number = position // RULES_MAX + 1
     page_rules = matching[(page_number - 1) * RULES_MAX : page_number * RULES_MAX]
     return ctx.render(
         "policy.html",

@@ -1,4 +1,8 @@
-"""The changes that the verdicts so far speak for. An operator can add one to their draft, and goes on from there."""
+"""The page of policy changes that past verdicts suggest, such as allowing a call that reviewers always approve.
+
+Each suggestion is shown as a diff. An operator can add it to their draft, and then previews and publishes the draft as
+usual. `sluicegate.policies.suggestions` computes the suggestions.
+"""
 
 from __future__ import annotations
 
@@ -30,14 +34,17 @@ class _ShownSuggestion(NamedTuple):
 
 
 def _get_status(ctx: RequestContext, *, refresh: bool = False) -> ReportStatus[SuggestionReport] | None:
-    """Return the report. It quotes payloads, so it is only for somebody who could run the command here."""
+    """Return the status of the report, starting it if needed; None if the user has no operator key on this host.
+
+    The report quotes payloads, so it is only for somebody who could run `sluicegate policy suggest` here anyway.
+    """
     publisher = ctx.app_state.publishing
     if publisher.explain_missing_key("operator", ctx.me.id):
         return None
     return publisher.get_suggestions(ctx.policy.bundle, refresh=refresh)
 
 
-def _show(suggestion: Suggestion, texts: dict[str, str]) -> _ShownSuggestion:
+def _describe(suggestion: Suggestion, texts: dict[str, str]) -> _ShownSuggestion:
     try:
         diff, error = format_diff(texts, apply_suggestions(texts, [suggestion])), ""
     except BadInput as fault:
@@ -50,15 +57,18 @@ def show_suggestions(ctx: RequestContext) -> Response:
     """Show each suggestion as a diff of the active files. A POST makes the report again."""
     status = _get_status(ctx, refresh=ctx.form_field("report") == "again")
     texts = collect_draft_files(ctx, Draft())
-    shown = [_show(one, texts) for one in (status.report.suggestions if status and status.report else ())]
+    suggestions = status.report.suggestions if status and status.report else ()
+    shown = [_describe(suggestion, texts) for suggestion in suggestions]
     return ctx.render("policy_suggestions.html", result=status, suggestions=shown, wording=wording)
 
 
 def add_to_draft(ctx: RequestContext) -> Response:
-    """Make the edits of one suggestion in the operator's draft. A draft has no cases."""
-    status, wanted = _get_status(ctx), ctx.form_field("id")
-    found = (one for one in (status.report.suggestions if status and status.report else ()) if one.id == wanted)
-    if (suggestion := next(found, None)) is None:
+    """Apply the edits of one suggestion to the operator's draft. No test cases are added, because a draft has none."""
+    status = _get_status(ctx)
+    wanted_id = ctx.form_field("id")
+    suggestions = status.report.suggestions if status and status.report else ()
+    suggestion = next((candidate for candidate in suggestions if candidate.id == wanted_id), None)
+    if suggestion is None:
         raise HttpError(HTTPStatus.CONFLICT, _("this suggestion is out of date; open `/policy/suggestions` again"))
     with edit_draft(ctx.app_state.publishing.drafts, ctx.me.id) as draft:
         texts = collect_draft_files(ctx, draft)

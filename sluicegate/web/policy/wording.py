@@ -1,4 +1,15 @@
-"""Describes rules in the user's language, as whole sentences. Names in backticks are shown as code."""
+"""Describe rules as whole sentences in the user's language, for people who do not read YAML.
+
+For example, `match: {topics: ["job.support.refund"], amount_usd_above: 50}` becomes:
+
+    The topic is `job.support.refund`.
+    The amount in USD is above 50.
+
+Templates show the names in backticks as code:
+
+    >>> format_code_spans("The topic is `job.support.refund`.")
+    Markup('The topic is <code>job.support.refund</code>.')
+"""
 
 from __future__ import annotations
 
@@ -85,7 +96,8 @@ def format_code_spans(text: str) -> Markup:
 
 def format_names(values: Sequence[str], style: Literal["standard", "or"] = "or") -> str:
     """Format names as a list of limited length."""
-    listed, rest_count = [quote_value(value) for value in values[:ITEMS_SHOWN_MAX]], len(values) - ITEMS_SHOWN_MAX
+    listed = [quote_value(value) for value in values[:ITEMS_SHOWN_MAX]]
+    rest_count = len(values) - ITEMS_SHOWN_MAX
     overflow = [ngettext("{count} other", "{count} others", rest_count)] if rest_count > 0 else []
     return format_list([*listed, *overflow], style, get_locale().language)
 
@@ -96,7 +108,7 @@ def explain_dead_rule(cause: DeadRuleCause) -> str:
 
 
 def explain_failure(message: str) -> str:
-    """Translate the error of a failed report, which was made outside any request."""
+    """Translate the error of a failed report. The report ran outside any request, so its error is still in English."""
     return ui_text.to_sentence(_(message))
 
 
@@ -156,7 +168,9 @@ def describe_settings(rule: ListedRule, default_constraints: Mapping[str, Any]) 
     """Yield sentences on a rule's limits and approval settings. Rare settings keep their YAML names."""
     remaining = {key: value for key, value in rule.source.items() if value is not None}
     limits = remaining.pop("constraints", {})
-    if limits := limits or (default_constraints if remaining["decision"] == "allow_with_constraints" else {}):
+    if not limits and remaining["decision"] == "allow_with_constraints":
+        limits = default_constraints
+    if limits:
         yield _("Limits: {limits}.", limits=_format_settings(limits))
     if remaining["decision"] != "require_approval":
         return
@@ -168,10 +182,9 @@ def describe_settings(rule: ListedRule, default_constraints: Mapping[str, Any]) 
         yield _("People have {time}.", time=_format_exact_duration(int(remaining.pop("timeout_sec"))))
     if "on_timeout" in remaining:
         yield _(_TIMEOUTS[remaining.pop("on_timeout")])
-    if remaining := {
-        key: value for key, value in remaining.items() if key not in ("id", "match", "decision", "reason")
-    }:
-        yield _("Further settings: {settings}.", settings=_format_settings(remaining))
+    further = {key: value for key, value in remaining.items() if key not in ("id", "match", "decision", "reason")}
+    if further:
+        yield _("Further settings: {settings}.", settings=_format_settings(further))
 
 
 def _format_settings(values: Mapping[str, Any]) -> str:

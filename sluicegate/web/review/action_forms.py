@@ -1,4 +1,10 @@
-"""Form handlers for one request: perform the action, then show its result after a redirect."""
+"""Handle the forms on the page of one request. The actions themselves are in `actions.py`.
+
+    POST /requests/ID/approve    a decision: it goes into the outbox, where it can be undone (`delivery.py`)
+    POST /requests/ID/claim      any other action: it is sent to the desk at once
+
+A valid form ends with a redirect. An invalid form is shown again with the error and with what the reviewer typed.
+"""
 
 from __future__ import annotations
 
@@ -56,12 +62,15 @@ def _render_form_error(ctx: RequestContext, request: Request, message: str) -> R
 
 
 def _submit_decision(ctx: RequestContext, request: Request, action_name: str, body: Any) -> Response:
+    """Validate a decision and put it into the outbox. If it gives a permit, first ask the reviewer to confirm that."""
     action, me = ACTIONS[action_name], ctx.me.id
     validate_action(ctx, request, action_name, body)
     if action.approves and ctx.app_state.desk.record(me).rests_until_ms and not request.held_by(me):
         return _render_form_error(ctx, request, _(ui_text.BREAK_NOTICE))
-    permit, offer = getattr(body, "permit", None), request_page.get_offer(request)
-    if permit is not None and (confirmation := permit_form.build_confirmation(ctx.form, offer, permit)) is not None:
+    permit = getattr(body, "permit", None)
+    offer = request_page.get_offer(request)
+    confirmation = None if permit is None else permit_form.build_confirmation(ctx.form, offer, permit)
+    if confirmation is not None:
         values = _collect_form_values(ctx)
         return request_page.render_request_page(ctx, request, form_values=values, confirmation=confirmation)
     reviewer = ctx.app_state.reviewer_for(me)
@@ -70,7 +79,8 @@ def _submit_decision(ctx: RequestContext, request: Request, action_name: str, bo
     )
     if entry.state == "refused":
         return ctx.redirect(f"/requests/{request.request_id}{build_filter_query(ctx)}")
-    # The undo delay is not reading time. The script reports that time itself, and leaves this field out.
+    # Record the reading time now, so that the undo delay does not count as reading. Only a browser without JavaScript
+    # sends this field: the script reports the time itself.
     opened_ms = ctx.form_field("opened_ms")
     if entry.state == "waiting" and request_page.NUMBER.fullmatch(opened_ms):
         request_page.record_view_time(ctx, [request.request_id], max(0, ctx.now_ms - int(opened_ms)))
@@ -96,7 +106,7 @@ def _collect_form_values(ctx: RequestContext) -> dict[str, Any]:
 
 
 def show_unmasked(ctx: RequestContext) -> Response:
-    """Show a held output unmasked, once the desk has recorded that."""
+    """Show a held output without its masks, after the desk has recorded that the user is viewing it."""
     request = request_page.get_request(ctx, ctx.path_param("request_id"))
     raw = ctx.app_state.reviewer_for(ctx.me.id).view(request.request_id, DESK_TIMEOUT_SEC)
     return request_page.render_request_page(ctx, request, raw=raw)

@@ -1,4 +1,14 @@
-"""What people can do with a request: one table for forms and JSON. The desk decides whether it counts."""
+"""The actions that a reviewer can take on a request, such as `approve`, `deny`, `claim` and `escalate`.
+
+The forms and the JSON API share the table `ACTIONS`, so both accept the same input. For example, `ACTIONS["deny"]`
+handles both of these:
+
+    POST /requests/ID/deny        reason=Wrong+customer
+    POST /api/requests/ID/deny    {"reason": "Wrong customer"}
+
+`validate_action` catches mistakes while the reviewer can still correct them. The desk decides whether an action counts.
+The descriptions in `ACTIONS` and the docstrings of the body types appear in the OpenAPI document.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +34,7 @@ if TYPE_CHECKING:
     from sluicegate.web.site.request_context import RequestContext
 
 DESK_TIMEOUT_SEC: Final = 20.0
-"""How long a page waits for the desk. What was sent still counts after that."""
+"""How long a handler waits for the desk's answer. After a timeout, the desk still processes what was sent."""
 EDIT_FIELD_PREFIX: Final = "edit."
 
 
@@ -93,6 +103,7 @@ class Action(msgspec.Struct, frozen=True):
     success_message: str = ""
     """Empty for a decision: see `ui_text.DECISIONS`."""
     approves: bool = False
+    """Whether the action counts as an approval, which requires that the reviewer can see the whole request."""
 
 
 def _approve(reviewer: Reviewer, request: Request, body: ApproveBody) -> VerdictAnswer:

@@ -1,4 +1,11 @@
-"""Several requests answered at once: each gets its own verdict, and the desk checks each."""
+"""Approve or deny several requests at once, at `/several`. Each request gets its own verdict, which the desk checks.
+
+A batch must not become a way to approve unread requests. The page therefore shows each request in full, and its form
+carries a `ViewReceipt` that lists them. The form can approve only requests that are on the receipt, are alike, and are
+not high-risk. A denial needs no receipt.
+
+The JSON API calls `decide_batch`, which has neither a receipt nor an undo delay.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +40,7 @@ class BatchBody(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class ViewReceipt(msgspec.Struct):
-    """Which requests a page showed in full, to whom and when. The form carries it, signed."""
+    """Which requests a page showed in full, to whom and when. The form carries it encrypted, so it cannot be forged."""
 
     person: str
     ids: list[str]
@@ -54,7 +61,7 @@ def _validate_batch(ctx: RequestContext, batch: BatchBody) -> list[Request]:
 
 
 def decide_batch(ctx: RequestContext, batch: BatchBody) -> list[VerdictAnswer]:
-    """Answer them all at once. Raises BadInput, before anything is sent, if they cannot be answered together."""
+    """Send the verdicts now. Raises BadInput, before anything is sent, if the requests cannot be answered together."""
     reviewer = ctx.app_state.reviewer_for(ctx.me.id)
     _validate_batch(ctx, batch)
     send_verdicts = reviewer.approve_many if batch.word == "approve" else reviewer.deny_many
@@ -62,10 +69,11 @@ def decide_batch(ctx: RequestContext, batch: BatchBody) -> list[VerdictAnswer]:
 
 
 def show_batch(ctx: RequestContext) -> Response:
-    """Show in full the requests named by `id`, or those that are `like` one."""
+    """Show the requests named by `id`. With `like=ID`, show those that can be approved together with request ID."""
     request_ids = ctx.request.query_params.getlist("id")
     if ctx.query_param("like"):
-        first, queue = request_page.get_request(ctx, ctx.query_param("like")), queue_page.group_undecided(ctx)
+        first = request_page.get_request(ctx, ctx.query_param("like"))
+        queue = queue_page.group_undecided(ctx)
         request_ids = [
             request.request_id
             for request in (first, *queue.mine, *queue.open)
@@ -118,6 +126,7 @@ def _render_batch(ctx: RequestContext, request_ids: list[str], reason: str, faul
 
 
 def _read_receipt(ctx: RequestContext) -> ViewReceipt:
+    """Return the form's receipt, or an empty one if the form has no valid receipt for this user."""
     content = ctx.app_state.sessions.unseal("seen", ctx.form_field("seen"))
     receipt = None if content is None else from_json(content, ViewReceipt)
     return receipt if receipt is not None and receipt.person == ctx.me.id else ViewReceipt(ctx.me.id, [], ctx.now_ms)
@@ -133,11 +142,9 @@ def _count_approvals_left(ctx: RequestContext) -> int | None:
 
 def handle_batch_form(ctx: RequestContext) -> Response:
     """Handle the batch form of the queue or the batch view. After an error, show it again with what was typed."""
-    request_ids, reason, receipt = (
-        list(dict.fromkeys(ctx.form.get("id", []))),
-        ctx.form_field("reason"),
-        _read_receipt(ctx),
-    )
+    request_ids = list(dict.fromkeys(ctx.form.get("id", [])))
+    reason = ctx.form_field("reason")
+    receipt = _read_receipt(ctx)
     action = ctx.form_field("word")
     if action not in ("approve", "deny"):
         if reason or not 0 < len(request_ids) <= BATCH_MAX:
@@ -153,11 +160,9 @@ def handle_batch_form(ctx: RequestContext) -> Response:
 
 
 def _enqueue_batch(ctx: RequestContext, batch: BatchBody, receipt: ViewReceipt) -> None:
-    requests, reviewer, approvals_left = (
-        _validate_batch(ctx, batch),
-        ctx.app_state.reviewer_for(ctx.me.id),
-        _count_approvals_left(ctx),
-    )
+    requests = _validate_batch(ctx, batch)
+    reviewer = ctx.app_state.reviewer_for(ctx.me.id)
+    approvals_left = _count_approvals_left(ctx)
     if batch.word == "approve":
         if not set(batch.ids) <= set(receipt.ids):
             raise BadInput(_("read each request below, and tick it, before you approve it"))

@@ -1,7 +1,15 @@
-"""Undo: a decision waits ten seconds in the outbox. Then it is signed and sent, with or without its browser.
+"""Hold a reviewer's decision for ten seconds, so that it can be undone, and then send it to the desk.
 
-Undo is a wait before signing, because a grant cannot be taken back safely. After a crash no approval is sent: the
-person may have tried to undo it meanwhile.
+A grant cannot be taken back safely, so undo works by waiting before the verdict is signed:
+
+    0 s     `enqueue_decision` stores the decision in the outbox (`site/outbox.py`)
+    0-10 s  the reviewer can undo it, or send it at once
+    10 s    `OutboxSender` signs and sends it, even if the browser has been closed
+
+An urgent decision is sent without the wait. While a denial waits, the request is claimed for the reviewer, so that
+nobody else approves it.
+
+After a crash, no waiting approval is sent, because the reviewer may have tried to undo it meanwhile.
 """
 
 from __future__ import annotations
@@ -28,10 +36,11 @@ from sluicegate.web.site.request_context import HttpError, RequestContext, log, 
 
 UNDO_MS: Final = 10_000
 REMAINING_MS_MIN: Final = 30_000
-"""With less time to the deadline a decision is sent at once, so that waiting cannot make it late."""
+"""If a request's deadline is closer than this, the decision is sent at once, so that the wait cannot make it late."""
 RETENTION_MS: Final = {"done": 20_000, "undone": 12 * 3_600_000}
 """How long a decision is kept, by state. An undone one is used to prefill its form."""
 FAILED_RETENTION_MS: Final = 7 * 86_400_000
+"""How long a decision in any other state is kept, such as a refused one."""
 POLL_SEC: Final = 0.1
 CLOSE_SEC_MAX: Final = 3.0
 CLAIMS_MAX: Final = 20
@@ -44,7 +53,10 @@ REASON_CHARS_MAX: Final = 10_000
 def enqueue_decision(
     ctx: RequestContext, requests: Sequence[Request], action_name: str, form_values: dict[str, Any], send: SendVerdicts
 ) -> OutboxEntry:
-    """Put a decision into the outbox; send it now if it is urgent. Raises BadInput or Unavailable before doing so."""
+    """Put a decision into the outbox, and send it now if it cannot wait.
+
+    Raises BadInput or Unavailable if the decision cannot be stored. Nothing has been sent in that case.
+    """
     app_state, me = ctx.app_state, ctx.me.id
     if len(form_values.get("reason", "")) > REASON_CHARS_MAX:
         raise BadInput(_("a reason has at most {most} characters; shorten it", most=REASON_CHARS_MAX))
@@ -65,7 +77,7 @@ def enqueue_decision(
     app_state.outbox.add(entry, send)
     if urgent or not open_requests:
         return deliver(app_state, entry)
-    # An approval claims nothing: that would bypass a due break.
+    # An approval does not claim its request, because a claim would let the reviewer bypass a mandatory break.
     if action_name in ("deny", "destroy") and not _claim_all(app_state, me, open_requests):
         return deliver(app_state, entry)
     return entry
@@ -92,14 +104,14 @@ def _claim_all(app_state: AppState, person: str, requests: Sequence[Request]) ->
 
 def deliver(app_state: AppState, entry: OutboxEntry) -> OutboxEntry:
     """Send a decision that still waits, and note the desk's answer."""
-    due_entry, send = app_state.outbox.end_wait(entry.id, "sending")
-    if not due_entry:
+    was_waiting, send = app_state.outbox.end_wait(entry.id, "sending")
+    if not was_waiting:
         return entry
     answers: list[VerdictAnswer] = []
     try:
         if send is not None:
             answers = send()
-        elif entry.survives:
+        elif entry.survives:  # the web UI has restarted, so the function that sends this denial is gone
             reason = entry.given["reason"]
             answers = app_state.reviewer_for(entry.person).deny_many(entry.request_ids, reason, DESK_TIMEOUT_SEC)
     except BadInput as error:
@@ -117,7 +129,13 @@ def _build_refusal(request_id: str, **details: Any) -> VerdictAnswer:
 
 def _record_answers(app_state: AppState, entry: OutboxEntry, answers: list[VerdictAnswer]) -> OutboxEntry:
     statuses = {answer.status for answer in answers} or {"unanswered"}
-    state: EntryState = "unconfirmed" if "unanswered" in statuses else "refused" if "refused" in statuses else "done"
+    state: EntryState
+    if "unanswered" in statuses:
+        state = "unconfirmed"
+    elif "refused" in statuses:
+        state = "refused"
+    else:
+        state = "done"
     updated = replace(entry, state=state, answers=tuple(answers), at_ms=app_state.clock())
     app_state.outbox.update(updated)
     return updated
@@ -185,7 +203,8 @@ def show_outbox(ctx: RequestContext) -> Response:
 
 def handle_outbox_action(ctx: RequestContext) -> Response:
     """Undo one's own decision, send it now, or dismiss the message about it."""
-    outbox, action = ctx.app_state.outbox, ctx.path_param("word")
+    outbox = ctx.app_state.outbox
+    action = ctx.path_param("word")
     entry = next(
         (candidate for candidate in outbox.list_entries(ctx.me.id) if candidate.id == ctx.path_param("decision_id")),
         None,

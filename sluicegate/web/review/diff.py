@@ -1,4 +1,11 @@
-"""The difference between two texts, by lines, in bounded time. Pure."""
+"""Compare two texts line by line, so that a reviewer sees what has changed since the last approved payload. Pure.
+
+    >>> lines = BoundedDiffer().diff_lines(["name: shop", "replicas: 30"], ["name: shop", "replicas: 3"])
+    >>> [(line.status, line.text) for line in lines]
+    [('same', 'name: shop'), ('gone', 'replicas: 3'), ('new', 'replicas: 30')]
+
+Agents write these texts, and `difflib` can take cubic time, so the work is limited to `STEPS_MAX` steps.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +17,7 @@ from typing import Final, Literal
 import msgspec
 
 STEPS_MAX: Final = 200_000
-"""Comparing can take cubic time. After this many steps, the rest counts as changed."""
+"""The budget for comparing one payload. Lines that cannot be compared within it are shown as changed."""
 CONTEXT_LINES: Final = 2
 LineStatus = Literal["same", "new", "gone"]
 
@@ -26,7 +33,7 @@ class DiffLine(msgspec.Struct, frozen=True, gc=False):
 
 
 class BoundedDiffer(SequenceMatcher[str]):
-    """Compares the texts of one payload; they share `STEPS_MAX`."""
+    """Compares the texts of one payload. All comparisons of one instance share the budget of `STEPS_MAX` steps."""
 
     def __init__(self) -> None:
         super().__init__(autojunk=False)
@@ -50,6 +57,7 @@ class BoundedDiffer(SequenceMatcher[str]):
         counts = {
             text: count for text, count in Counter(new).items() if not self.autojunk or count <= len(new) // 100 + 1
         }
+        # difflib visits each old line, and each occurrence of that line in the new text.
         self._cumulative_steps = [0, *accumulate(1 + counts.get(text, 0) for text in old)]
         self.set_seqs(old, new)
         result: list[DiffLine] = []
@@ -76,6 +84,10 @@ def _count_common_prefix(text: str, other: str) -> int:
 
 
 def _find_changed_range(text: str, other: str) -> tuple[int, int] | None:
+    """Return the range of ``text`` between the prefix and the suffix that it shares with ``other``.
+
+    Return None if that range is empty, or is half of the text or more.
+    """
     start = _count_common_prefix(text, other)
     end = len(text) - _count_common_prefix(text[start:][::-1], other[start:][::-1])
     return (start, end) if 0 < end - start < len(text) / 2 else None
@@ -89,8 +101,10 @@ def excerpts(lines: list[DiffLine]) -> list[list[DiffLine]]:
         if line.status != "same"
         for distance in range(-CONTEXT_LINES, CONTEXT_LINES + 1)
     }
+    if len(near_changes) * 3 >= len(lines):
+        return []
     hunks: list[list[DiffLine]] = []
-    for index, line in enumerate(lines if len(near_changes) * 3 < len(lines) else ()):
+    for index, line in enumerate(lines):
         if index in near_changes:
             if not hunks or index - 1 not in near_changes:
                 hunks.append([])

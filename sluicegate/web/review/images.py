@@ -1,4 +1,9 @@
-"""Images inside a payload: only base64 PNG and JPEG, so no animation, scripts or external content. Pure.
+"""Recognise the images in a payload that are safe to show to a reviewer. Pure.
+
+Only still PNG and JPEG images in base64 are accepted, so an image has no animation, scripts or external content:
+
+    >>> parse_image("data:image/svg+xml;base64,PHN2Zy8+") is None
+    True
 
 Only headers and chunk structure are read here. The server never decodes an agent's pixel data.
 """
@@ -16,8 +21,11 @@ import msgspec
 SIDE_MAX: Final = 4_096
 """The most pixels in width and in height."""
 _EMBEDDED: Final = re.compile(r"(?:data:(image/(?:png|jpeg));base64,)?((?:iVBORw0KGgo|/9j/)[A-Za-z0-9+/]+={0,2})")
+"""Matches base64 that begins with the signature of PNG or JPEG. Group 1 is the media type of a `data:` prefix."""
 _JPEG_FRAMES: Final = (0xFFC0, 0xFFC1, 0xFFC2)
+"""The markers of the accepted frame headers: baseline, extended and progressive. A frame header has the size."""
 _JPEG_BEFORE_FRAME: Final = (0xFFC4, 0xFFDB, 0xFFDD, 0xFFFE, *range(0xFFE0, 0xFFF0))
+"""The markers of segments that may come before the frame header: tables, restart interval, comments and metadata."""
 
 
 class Image(msgspec.Struct, frozen=True):
@@ -39,9 +47,10 @@ def parse_image(text: str) -> Image | None:
     match = _EMBEDDED.fullmatch(text)
     if match is None:
         return None
-    media_type, read_size = (
-        ("image/jpeg", _read_jpeg_size) if match[2].startswith("/") else ("image/png", _read_png_size)
-    )
+    if match[2].startswith("/"):
+        media_type, read_size = "image/jpeg", _read_jpeg_size
+    else:
+        media_type, read_size = "image/png", _read_png_size
     try:
         content = base64.b64decode(match[2], validate=True)
         size = read_size(content)
@@ -53,11 +62,12 @@ def parse_image(text: str) -> Image | None:
 
 
 def _read_png_size(content: bytes) -> tuple[int, int] | None:
+    """Return the width and the height; None if the PNG is incomplete, animated (`acTL`), or followed by other data."""
     offset, chunks = 8, [b""]
     while chunks[-1] != b"IEND":
         length, name = struct.unpack_from(">I4s", content, offset)
         chunks.append(name)
-        offset += length + 12
+        offset += length + 12  # the chunk's length, name and checksum have four bytes each
     width, height = struct.unpack_from(">II", content, 16)
     is_still_image = chunks[1] == b"IHDR" and b"IDAT" in chunks and b"acTL" not in chunks
     return (width, height) if is_still_image and offset == len(content) else None

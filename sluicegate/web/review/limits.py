@@ -1,4 +1,13 @@
-"""The limits of a grant as a form that can only tighten them. Pure; the policy decides what is tighter."""
+"""Build and parse the form fields with which a reviewer tightens a job's constraints. Pure.
+
+The web UI calls constraints *limits*. If the policy allows `max_runtime_sec: 60`, `parse_limits` gives:
+
+    limit.max_runtime_sec=30     {"max_runtime_sec": 30}
+    limit.max_runtime_sec=60     {}, because nothing has changed
+    limit.max_runtime_sec=600    BadInput, because a limit can only be tightened
+
+The policy decides which of two values is the tighter one.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +23,11 @@ from sluicegate.web.site.language import N_, _
 
 LIMIT_FIELD_PREFIX: Final = "limit."
 LISTED_FIELD: Final = "listed"
-"""The field that names the lists of a form: a browser sends nothing else for a list without a selection."""
+"""The field that names the limits that are lists.
+
+A browser sends nothing for a list in which no entry is ticked. Without this field, an emptied list would look
+unchanged.
+"""
 _UNITS: Final = {
     "sec": N_("seconds"),
     "usd": N_("US dollars"),

@@ -1,8 +1,14 @@
-"""A payload as people read it: values, code, tables and images, compared with an earlier one. Pure.
+"""Split a JSON payload into the values, code, tables and images that a reviewer reads. Pure.
 
-Nothing is left out. What cannot be laid out is shown as its exact text.
+    >>> fields = split_into_fields('{"order": {"id": "o-1", "total_usd": 80}}')
+    >>> [(field.path, field.kind, field.texts) for field in fields]
+    [('order.id', 'value', ['"o-1"']), ('order.total_usd', 'value', ['80'])]
 
-Code has no syntax colours, because a lexer can take very long on hostile text.
+Each field can be compared with the same field of an earlier payload (`diff.py`).
+
+A reviewer must see everything that they approve, so no value is left out. If a payload cannot be laid out, there are no
+fields, and the page shows its exact text instead. Code has no syntax colours, because a lexer can take very long on
+hostile text.
 """
 
 from __future__ import annotations
@@ -46,17 +52,28 @@ class PayloadField(msgspec.Struct):
 
 
 def split_into_fields(text: str, before: str | None = None) -> list[PayloadField]:
-    """Split a text of a `Request` into fields, then add those only in ``before``; empty if that is not possible."""
-    fields, differ = _parse_fields(text), BoundedDiffer()
-    earlier = (
-        {(field.path, field.kind, field.columns): field for field in _parse_fields(before or "")} if fields else {}
-    )
+    """Split the payload, context or output of a `Request` into fields. Return no fields if it cannot be laid out.
+
+    ``before`` is an earlier text to compare with. Fields that only the earlier text has are added at the end.
+    """
+    fields = _parse_fields(text)
+    differ = BoundedDiffer()
+    earlier_fields = _parse_fields(before or "") if fields else []
+    earlier = {(field.path, field.kind, field.columns): field for field in earlier_fields}
     has_earlier = bool(earlier)
     for field in fields:
         old = earlier.pop((field.path, field.kind, field.columns), None)
-        field.lines = differ.diff_lines(field.texts, old.texts if old else [] if has_earlier else None)
+        old_texts: list[str] | None
+        if old:
+            old_texts = old.texts
+        elif has_earlier:
+            old_texts = []  # the field is new
+        else:
+            old_texts = None  # there is nothing to compare with
+        field.lines = differ.diff_lines(field.texts, old_texts)
     for field in earlier.values():
-        field.lines, field.removed = differ.diff_lines([], field.texts), True
+        field.lines = differ.diff_lines([], field.texts)
+        field.removed = True
     return [*fields, *earlier.values()]
 
 
@@ -101,6 +118,7 @@ def _flatten(path: str, value: Any) -> Iterator[PayloadField]:
 
 
 def _is_table(rows: list[Any]) -> bool:
+    """Check whether a list has several objects with the same few keys, and only simple values."""
     return len(rows) > 1 and all(
         isinstance(row, dict)
         and 0 < len(row) <= COLUMNS_MAX
@@ -111,7 +129,10 @@ def _is_table(rows: list[Any]) -> bool:
 
 
 def _is_simple(value: Any) -> bool:
-    return not ("\n" in value or parse_image(value)) if isinstance(value, str) else not isinstance(value, dict | list)
+    """Check whether a value fits into one cell: it is no object, list, image or text of several lines."""
+    if isinstance(value, str):
+        return not ("\n" in value or parse_image(value))
+    return not isinstance(value, dict | list)
 
 
 def _format_key(name: str) -> str:

@@ -1,4 +1,8 @@
-"""The queue of open requests."""
+"""The web UI's start page, with the queue of open requests, and `/next`, which opens the most urgent one.
+
+The filters `queue`, `kind` and `words` are in the URL, as in `/?kind=output&words=refund`. Links and redirects pass
+them on (`build_filter_query`), so a search stays active from one request to the next.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,9 @@ FILTERS: Final = ("queue", "kind", "words")
 
 def find_matching_requests(ctx: RequestContext) -> list[Request]:
     """Return the open requests that match the filters in the URL. Raises BadInput for too many search terms."""
-    queue, kind, terms = ctx.query_param("queue"), ctx.query_param("kind"), ctx.query_param("words").lower().split()
+    queue = ctx.query_param("queue")
+    kind = ctx.query_param("kind")
+    terms = ctx.query_param("words").lower().split()
     requests = ctx.app_state.desk.requests(queue or None, reader=ctx.me.id)
     if kind:
         requests = [request for request in requests if request.kind == kind]
@@ -34,7 +40,8 @@ def find_matching_requests(ctx: RequestContext) -> list[Request]:
 def _has_all_terms(request: Request, terms: list[str]) -> bool:
     text = f"{request.agent_id} {request.topic} {request.reason} {request.job_id} {request.request_id}"
     title = "" if request.title is None else f"{request.title.text} {' '.join(request.title.stakes)}"
-    return all(map(f"{text} {title} {' '.join(request.risk_tags)}".lower().__contains__, terms))
+    searched_text = f"{text} {title} {' '.join(request.risk_tags)}".lower()
+    return all(term in searched_text for term in terms)
 
 
 def build_filter_query(ctx: RequestContext, **overrides: object) -> str:
@@ -49,11 +56,12 @@ def build_queue_view(ctx: RequestContext) -> QueueView:
 
 
 def group_undecided(ctx: RequestContext) -> QueueGroups:
-    """Group the user's queue, leaving out what they have just decided."""
-    requests, decided_ids = find_matching_requests(ctx), ctx.app_state.outbox.find_pending_request_ids(ctx.me.id)
-    return build_queue_view(ctx).group_requests(
-        [request for request in requests if request.request_id not in decided_ids] if decided_ids else requests
-    )
+    """Group the user's queue, leaving out the requests whose decision by this user is still in the outbox."""
+    requests = find_matching_requests(ctx)
+    decided_ids = ctx.app_state.outbox.find_pending_request_ids(ctx.me.id)
+    if decided_ids:
+        requests = [request for request in requests if request.request_id not in decided_ids]
+    return build_queue_view(ctx).group_requests(requests)
 
 
 def show_queue(ctx: RequestContext) -> Response:
@@ -81,21 +89,12 @@ def show_queue(ctx: RequestContext) -> Response:
 
 def open_next_request(ctx: RequestContext) -> Response:
     """Open the user's most urgent request, or the one following `after`. Skip what a colleague has just decided."""
-    queue, after, decided_ids = (
-        group_undecided(ctx),
-        ctx.query_param("after"),
-        ctx.app_state.outbox.find_pending_request_ids(),
-    )
+    queue = group_undecided(ctx)
+    after = ctx.query_param("after")
+    decided_ids = ctx.app_state.outbox.find_pending_request_ids()
     request_ids = [request.request_id for request in (*queue.mine, *queue.open)]
     start = request_ids.index(after) + 1 if after in request_ids else 0
-    next_id = next(
-        (
-            request_id
-            for request_id in request_ids[start:] + request_ids[:start]
-            if request_id != after and request_id not in decided_ids
-        ),
-        None,
-    )
-    if next_id is None:
-        return ctx.redirect(f"/{build_filter_query(ctx)}", Notice(_("No other request waits for you.")))
-    return ctx.redirect(f"/requests/{next_id}{build_filter_query(ctx)}")
+    for request_id in request_ids[start:] + request_ids[:start]:
+        if request_id != after and request_id not in decided_ids:
+            return ctx.redirect(f"/requests/{request_id}{build_filter_query(ctx)}")
+    return ctx.redirect(f"/{build_filter_query(ctx)}", Notice(_("No other request waits for you.")))

@@ -1,6 +1,10 @@
-"""One person's view of the queue: claimed requests, requests for them, and why the rest are not. Pure.
+"""Sort the open requests into three groups for one person, and explain why they cannot decide a request. Pure.
 
-This is only a hint: the desk checks every decision when it is made.
+    mine      the requests that the person has claimed
+    open      the requests that the person could claim now
+    others    the rest, with a reason such as "you own this agent, so somebody else must decide"
+
+This is only a hint for the reader: the desk checks every decision when it is made.
 """
 
 from __future__ import annotations
@@ -46,7 +50,7 @@ class QueueGroups(msgspec.Struct, frozen=True):
 
 
 class QueueView:
-    """The queue as one person sees it at one time. ``acts_for`` are those who have delegated to them."""
+    """The queue as one person sees it at one time. ``acts_for`` are the delegations that the person has received."""
 
     def __init__(self, person: Person, policy: ActivePolicy, acts_for: Sequence[Delegation], now_ms: int) -> None:
         self._person, self._policy, self._acts_for, self._now_ms = person, policy, acts_for, now_ms

@@ -1,4 +1,13 @@
-"""The page of one request: what it is, why it needs a decision, similar ones, and the possible answers."""
+"""The page of one approval request: what the agent wants, why a person must decide, and the possible answers.
+
+The page also shows how similar requests were decided, and compares the payload with the last approved one.
+
+Two rules apply to every response that shows a request, so other modules use these functions too:
+
+- Nobody can approve what they cannot see. `explain_hidden` says why a request cannot be shown in full, for example
+  because it is too long or cannot be decrypted. Such a request can still be denied.
+- The log records who has viewed a request's texts. `record_look` does that before the response is sent.
+"""
 
 from __future__ import annotations
 
@@ -112,7 +121,7 @@ _EMPTY_FORM: Final = {**dict.fromkeys(FIELDS, ""), "word": "", "limits": {}, "ed
 
 
 def get_offer(request: Request) -> PermitOffer:
-    """Return what an approval of a request can remember."""
+    """Return the permit that a reviewer can give together with an approval of this request."""
     return PermitOffer(request.agent_id, request.topic, request.offered_scopes, request.permit)
 
 
@@ -124,7 +133,8 @@ def show_request(ctx: RequestContext) -> Response:
 def serve_image(ctx: RequestContext) -> Response:
     """Serve an image from a request, to those who can read that request."""
     request = get_request(ctx, ctx.path_param("request_id"))
-    for text in () if is_too_long(request) else (request.payload, request.context, request.output):
+    texts = () if is_too_long(request) else (request.payload, request.context, request.output)
+    for text in texts:
         for field in split_into_fields(text or ""):
             if field.image is not None and field.image.digest == ctx.path_param("digest"):
                 record_look(ctx, request, whole=False, once=True)
@@ -181,11 +191,9 @@ def render_request_page(
     )
     if not form_values and last_decision is not None and last_decision.state not in ("done", *PENDING_STATES):
         form_values = last_decision.given
-    others = (
-        ctx.app_state.desk.requests(reader=ctx.me.id)
-        if can_approve_together(request, request) and not ctx.is_partial
-        else []
-    )
+    others: list[Request] = []
+    if can_approve_together(request, request) and not ctx.is_partial:  # whether it can be in a batch at all
+        others = ctx.app_state.desk.requests(reader=ctx.me.id)
     limits, extra = build_limit_fields(
         request.constraints, ctx.policy.compiled.constraint_types, form_values.get("limits")
     )

@@ -1,4 +1,7 @@
-"""Connects an enrolled web UI's OIDC logins to the network and to the desk."""
+"""Connect the OIDC logins of an enrolled web UI (`access/accounts.py`) to the provider and to Kafka.
+
+A login is written to the log as `LoginChecked`. The web UI then waits until the desk has accepted that event.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The threads that fill the web UI's index from Kafka, and decrypt its titles."""
+"""Keep the web UI's index up to date in the background.
+
+One thread, a `Follower`, reads events from Kafka into the index and deletes expired rows. A second thread decrypts the
+titles of new jobs for searching.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +60,7 @@ def _decrypt_titles(titles: TitleIndex, stop: threading.Event) -> None:
 
 
 class IndexSink:
-    """The `Sink` of an index that keeps finished jobs for ``retention_ms``."""
+    """The `Sink` that passes a `Follower`'s events to the index, and deletes finished jobs after ``retention_ms``."""
 
     topics: Final = TOPICS
     key: Final = None
@@ -66,24 +70,27 @@ class IndexSink:
         self._caught_up_at_ms = self._expire_at_ms = 0
 
     def resume(self, source: Source) -> Offsets:
-        """As `Sink.resume`."""
+        """Return the next offset to read in each partition."""
         return self._index.resume(source.name, source.spans)
 
     def apply(self, events: Sequence[tuple[Event, Record]], offsets: Offsets) -> None:
-        """As `Sink.apply`."""
+        """Store these events, and the offsets after them, in one transaction."""
         self._index.apply([event for event, _ in events], offsets)
         self._index.mark_alive()
 
     def maintain(self, now_ms: int, caught_up_at_ms: int) -> None:
-        """As `Sink.maintain`."""
+        """Record how far the index has caught up, and delete a batch of expired rows if that is due."""
         if caught_up_at_ms != self._caught_up_at_ms:
             self._caught_up_at_ms = caught_up_at_ms
             self._index.mark_alive(caught_up_at_ms)
         self._index.raise_if_damaged()
-        if now_ms >= self._expire_at_ms and not delete_expired(self._index, now_ms - self._retention_ms):
+        if now_ms < self._expire_at_ms:
+            return
+        may_have_more = delete_expired(self._index, now_ms - self._retention_ms)
+        if not may_have_more:
             # While the index is rebuilt from an old log, new rows may already be expired.
             self._expire_at_ms = now_ms + (10_000 if self._index.progress.catching_up else EXPIRE_EVERY_MS)
 
     def close(self) -> None:
-        """As `Sink.close`."""
+        """Close the index."""
         self._index.close()

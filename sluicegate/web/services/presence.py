@@ -1,4 +1,7 @@
-"""Whether gate and desk run, as Kafka sees it, so that the web UI can say when they do not."""
+"""Find out whether the gate and the desk are running, so that pages can warn when nothing is being processed.
+
+A service counts as running if its Kafka consumer group has a member. Pages never wait for this check.
+"""
 
 from __future__ import annotations
 

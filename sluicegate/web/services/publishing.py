@@ -1,7 +1,11 @@
-"""Policies in the web UI, with the checks, key files and Kafka logins of `policy publish` and `policy sign-off`.
+"""Publish policies and sign them off from the web UI, as `sluicegate policy publish` and `policy sign-off` do.
 
-The UI gets no right of its own: the login `web` cannot write a snapshot, and no key of a person is made here. So
-this works only in the run folder of `up`, and only for people for whom the command with `--as` works there.
+This module uses the same checks, key files and Kafka logins as those commands. The web UI has no right of its own: the
+Kafka login `web` cannot write a snapshot, and no person's key is created here. Publishing therefore works only in the
+run folder of `sluicegate up`, and only for people who could run the command there with `--as`.
+
+Before it signs, the publisher builds the preview again and compares its fingerprint with the one that the person saw.
+The public methods are documented in `site/publishing.py`.
 """
 
 from __future__ import annotations
@@ -92,7 +96,8 @@ class KafkaPolicyPublisher:
         return self._preview_change(self._control.latest, person, bundle)
 
     def _preview_change(self, state: ControlState, person: str, bundle: Bundle) -> PolicyChange:
-        snapshot, blocked_reason = to_snapshot(add_keys_to_bundle(self._settings, bundle)), ""
+        snapshot = to_snapshot(add_keys_to_bundle(self._settings, bundle))
+        blocked_reason = ""
         try:
             check_signers(self._settings, state, snapshot, person)
         except BadInput as error:
@@ -109,7 +114,8 @@ class KafkaPolicyPublisher:
             state = self._control.refresh()
             change = self._preview_change(state, person, bundle)
             _check_signable(change, fingerprint, self.explain_missing_key("operator", person))
-            snapshot, warnings = to_snapshot(change.after), self._provide_pools(state, change.after)
+            snapshot = to_snapshot(change.after)
+            warnings = self._provide_pools(state, change.after)
 
             def write(operator: Operator) -> str:
                 if state.find_snapshot(snapshot.digest, snapshot.name) is None:
@@ -133,10 +139,8 @@ class KafkaPolicyPublisher:
         return None if pending is None else self._describe_proposal(state, pending)
 
     def _describe_proposal(self, state: ControlState, pending: Proposal) -> PendingProposal:
-        terms, proposer = (
-            load_snapshot_terms(_get_active(state)),
-            load_trusted_operators(self._settings).get(pending.by),
-        )
+        terms = load_snapshot_terms(_get_active(state))
+        proposer = load_trusted_operators(self._settings).get(pending.by)
         assert terms is not None, "nothing can be proposed while the active policy is unusable"
         eligible = list_possible_signers(terms, pending.by, None if proposer is None else proposer.public)
         keys = {
@@ -182,7 +186,8 @@ class KafkaPolicyPublisher:
         _check_signable(
             self._preview_proposal(state, pending, person)[1], fingerprint, self.explain_missing_key("person", person)
         )
-        snapshot, warnings = pending.snapshot, self._provide_pools(state, _load_bundle(pending.snapshot))
+        snapshot = pending.snapshot
+        warnings = self._provide_pools(state, _load_bundle(pending.snapshot))
         target: CommandFields = {
             "policy_snapshot": snapshot.name,
             "policy_digest": snapshot.digest,
@@ -202,22 +207,19 @@ class KafkaPolicyPublisher:
     def _build_result(
         self, result: CommandResult, snapshot: Snapshot, was_applied: Callable[[Proposal], bool], warnings: list[str]
     ) -> PublishResult:
-        """Read a command's result from the log, which works even while no gate runs."""
+        """Read a command's result from the log, which works even while no gate runs. Raises BadInput if it failed.
+
+        ``was_applied`` says whether the pending proposal shows the effect of the command.
+        """
         state = self._control.refresh()
-        is_active, codes = _get_active(state).digest == snapshot.digest, set(result.refused.values())
-        if (
-            state.last_result is not None
-            and state.last_result.command_id == result.command_id
-            and not state.last_result.accepted
-        ):
-            codes.add(state.last_result.code or "")
+        is_active = _get_active(state).digest == snapshot.digest
+        codes = set(result.refused.values())
+        last_result = state.last_result
+        if last_result is not None and last_result.command_id == result.command_id and not last_result.accepted:
+            codes.add(last_result.code or "")
         if codes:
-            raise BadInput(
-                _(
-                    "the command was refused: {why}",
-                    why="; ".join(REFUSAL_ADVICE.get(code, code) for code in sorted(codes)),
-                )
-            )
+            advice = "; ".join(REFUSAL_ADVICE.get(code, code) for code in sorted(codes))
+            raise BadInput(_("the command was refused: {why}", why=advice))
         if not is_active and not (state.proposed is not None and was_applied(state.proposed)):
             raise BadInput(_("the command was sent, but this policy is neither active nor proposed; look again"))
         if result.missing or not result.members:
@@ -229,7 +231,7 @@ class KafkaPolicyPublisher:
             return acks.wait(write(client), ACK_TIMEOUT_SEC)
 
     def _provide_pools(self, state: ControlState, bundle: Bundle) -> list[str]:
-        """Set up the pools of a policy and return the warnings. As on the command line, they do not block."""
+        """Set up the worker pools of a policy, and return any warnings. A warning does not stop the publication."""
         return provide_pools(LOG_REPORTER, self._settings, state, bundle)["kafka"]
 
 
@@ -250,7 +252,9 @@ def _describe_difference(active: Snapshot, before: StepSettings, new: Snapshot, 
 
 
 def _build_change(state: ControlState, snapshot: Snapshot, settings: StepSettings, blocked_reason: str) -> PolicyChange:
-    active, terms, pending = _get_active(state), load_snapshot_terms(snapshot), _find_pending(state)
+    active = _get_active(state)
+    terms = load_snapshot_terms(snapshot)
+    pending = _find_pending(state)
     needs = () if terms is None else list_required_sign_offs(load_snapshot_terms(active), terms)
     return PolicyChange(
         before=_load_bundle(active),

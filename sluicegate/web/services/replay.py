@@ -1,4 +1,12 @@
-"""Runs a bounded `policy impact` or `policy suggest` as a process. It reads documents and prints a report, as JSON."""
+"""The child process in which the web UI computes a report of `policy impact` or `policy suggest`.
+
+`reports.py` starts it like this, with the policy's documents as JSON on standard input:
+
+    python -m sluicegate.web.services.replay PARENT_PID ImpactReport
+
+The process prints the report as JSON. Unlike the commands, it limits how much of the log it reads (`RECORDS_MAX`,
+`BYTES_MAX`). It exits when the web UI does.
+"""
 
 from __future__ import annotations
 
@@ -32,16 +40,16 @@ from sluicegate.streams.settings import Settings
 RECORDS_MAX: Final = 200_000
 BYTES_MAX: Final = 256 * 1024 * 1024
 SPAN_MS: Final = 30 * DAY_MS
-"""Always read from its beginning: an agent may have earned its level long ago."""
+"""The period that a report covers. The same length of time before it is read too, but is not counted."""
 
 
 def build_report(
     settings: Settings, policy: CompiledPolicy, keys: Keyring, records_max: int = RECORDS_MAX
 ) -> dict[str, Any]:
-    """Report on the last 30 days, with `cut` if less was read. Raises Unavailable, and as `read_log`.
+    """Report what a policy would have decided in the last 30 days. Raises Unavailable, and as `read_log`.
 
-    If the log has more than ``records_max`` records, only the newest part is read. Its first half is not counted: it
-    only warms up each agent's sums and first-seen times.
+    If the log has more than ``records_max`` records, only the newest part is read, and `cut` is true. The first half of
+    the time that is read is not counted: it only warms up each agent's sums and first-seen times.
     """
     records, since_ms, is_cut = _read_newest(settings, REQUIRED_TOPICS, records_max)
     impact = compute_log_impact(records, Codec(get_registry(settings.registry_url)), policy, since_ms, keys)
@@ -49,7 +57,10 @@ def build_report(
 
 
 def build_suggestions(settings: Settings, bundle: Bundle, keys: Keyring) -> SuggestionReport:
-    """Return what the last 30 days suggest; see `build_report`. Objections count in all that was read."""
+    """Return the changes that the last 30 days suggest, reading the log as `build_report` does.
+
+    Objections count even if they are in the warm-up period.
+    """
     records, since_ms, is_cut = _read_newest(settings, opinions.REQUIRED_TOPICS, RECORDS_MAX)
     report = opinions.suggest_from_log(records, Codec(get_registry(settings.registry_url)), bundle, since_ms, keys)
     return msgspec.structs.replace(report, is_cut=is_cut)
@@ -63,13 +74,15 @@ def _read_newest(settings: Settings, topics: Collection[str], records_max: int) 
         if topic in topics
         for number in range(count)
     ]
-    now_ms, span_ms = wall_clock.now_ms(), 2 * SPAN_MS
+    now_ms = wall_clock.now_ms()
+    span_ms = 2 * SPAN_MS
     start_offsets, end_offsets = fetch_offset_ranges(settings, partitions)
+    # The Kafka topic of autonomy levels is always read from its beginning: an agent may have earned its level long ago.
     from_offsets = {partition: 0 for partition in partitions if partition[0] != AUTONOMY}
-    while (
-        span_ms
-        and sum(max(0, end_offsets[partition] - offset) for partition, offset in from_offsets.items()) > records_max
-    ):
+    while span_ms:
+        record_count = sum(max(0, end_offsets[partition] - offset) for partition, offset in from_offsets.items())
+        if record_count <= records_max:
+            break
         span_ms //= 2
         from_offsets = fetch_offset_ranges(settings, from_offsets, since_ms=now_ms - span_ms)[0]
     records, size = [], 0
@@ -88,7 +101,10 @@ def _exit_with_parent(parent_pid: int) -> None:
 
 
 def main() -> int:
-    """Print the report, or with exit code 1 what went wrong. Arguments: the parent's process id, and the class."""
+    """Print the report as JSON, or print an error and return 1.
+
+    The arguments are the parent's process id and the name of the report's class.
+    """
     os.nice(5)
     threading.Thread(target=_exit_with_parent, args=(int(sys.argv[1]),), daemon=True).start()
     try:

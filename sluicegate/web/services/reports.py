@@ -1,4 +1,12 @@
-"""Reports on the log for the web UI: one at a time, each in a process of its own, so that pages stay fast and small."""
+"""Run reports on the log in the background, and cache their results.
+
+A report can take minutes and much memory, so it runs in a child process (`replay.py`), and no page waits for it. A page
+asks for the status again until the report is there:
+
+    runner.get_or_start(bundle).state    # "running"
+    runner.get_or_start(other).state     # "waiting", because a runner makes one report at a time
+    runner.get_or_start(bundle).state    # later: "done" or "failed"
+"""
 
 from __future__ import annotations
 
@@ -43,10 +51,11 @@ class ReportRunner(Generic[R]):
         digest = bundle.snapshot_digest
         with self._lock:
             cached = self._statuses.get(digest)
-            if cached is not None and (
-                cached.state == "running" or not (refresh or now_ms() - cached.as_of_ms > REPORT_TTL_MS)
-            ):
-                return cached
+            if cached is not None:
+                if cached.state == "running":
+                    return cached
+                if not refresh and now_ms() - cached.as_of_ms <= REPORT_TTL_MS:
+                    return cached
             self._statuses.pop(digest, None)
             if any(status.state == "running" for status in self._statuses.values()):
                 return ReportStatus("waiting")

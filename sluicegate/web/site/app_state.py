@@ -1,4 +1,8 @@
-"""The application state: the desk view, reviewer clients, the active policy and the index that handlers use."""
+"""`AppState`, which holds the services that handlers use: the desk, reviewers' clients, the policy and the index.
+
+Handlers reach it as `ctx.app_state`. `web/process.py` builds it with connections to Kafka. The protocols in this module
+let tests build it without Kafka.
+"""
 
 from __future__ import annotations
 

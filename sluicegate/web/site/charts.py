@@ -1,4 +1,12 @@
-"""Data for the `chart` macro: lines over hours or days in the user's zone, each point with a link. Pure."""
+"""The data for the template macro `chart`: lines over hours or days in the user's time zone. Pure.
+
+A point with data links to the jobs or requests that it counts:
+
+    >>> day = TimeBucket(0, 86_400_000, "Thu, 1 Jan", "1 Jan")
+    >>> chart = Chart("Jobs", "", [day], [Line("Denied", [3], "/jobs?decision=DENY")])
+    >>> [cells for _bucket, cells in chart.rows()]
+    [[(3, '3', '/jobs?decision=DENY&from=0&to=86400000')]]
+"""
 
 from __future__ import annotations
 
@@ -36,7 +44,7 @@ class Line(NamedTuple):
 
 
 class Chart(NamedTuple):
-    """At most `LINES_MAX` lines of counts, or of durations in ``seconds``."""
+    """A chart with at most `LINES_MAX` lines. Its values are durations if ``seconds`` is true, and otherwise counts."""
 
     name: str
     description: str
@@ -60,7 +68,12 @@ class Chart(NamedTuple):
     def _build_cell(self, line: Line, value: float | None, bucket: TimeBucket) -> tuple[float | None, str, str]:
         if value is None or not self._has_link(value):
             return value, "\N{EN DASH}" if value is None else "0", ""
-        text = format_duration(value) if self.seconds else str(value) if value < 1_000 else format_number(value)
+        if self.seconds:
+            text = format_duration(value)
+        elif value < 1_000:
+            text = str(value)
+        else:
+            text = format_number(value)
         if line.target is not None and value > line.target:
             text = _("{time}, too slow", time=text)
         return value, text, f"{line.href}&from={bucket.from_ms}&to={bucket.to_ms}"

@@ -1,4 +1,7 @@
-"""A history of accepted control commands, with author and reason. The control state keeps only their effect."""
+"""Remember recent control commands, so that an agent's page can say who paused the agent and why.
+
+The control state keeps only the effect of a command, such as the fact that a scope is paused.
+"""
 
 from __future__ import annotations
 

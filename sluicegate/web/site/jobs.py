@@ -1,4 +1,11 @@
-"""Job lists, filtered by what the user may see. Every page that lists jobs gets them here."""
+"""List jobs without revealing a first verdict to a second reviewer.
+
+Suppose that Mei approves a job, and the job is sampled for a second review. Another reviewer must decide it
+independently, but could learn Mei's verdict from a list of jobs or a chart. So the job is hidden from everybody who
+could still give that review.
+
+Every page that shows jobs must use `list_jobs`, or leave out the result of `find_hidden_jobs` itself.
+"""
 
 from __future__ import annotations
 
@@ -57,6 +64,6 @@ def list_earlier_calls(state: AppState, person: str, request: Request) -> list[J
 
 
 def describe_earlier_calls(state: AppState, person: str, request: Request) -> list[str]:
-    """As `list_earlier_calls`, as one line for each."""
+    """Return the jobs of `list_earlier_calls` as one line of text each, for a dialog in Slack."""
     jobs = list_earlier_calls(state, person, request)
     return [f"{job.outcome or 'open'}: {job.topic}{f' ({job.title.line})' if job.title else ''}" for job in jobs]

@@ -1,4 +1,13 @@
-"""The user's language and time zone. Texts are English in the code; translations are gettext `.po` files."""
+"""Translate texts, and format numbers and times, for the user of the current request.
+
+    >>> with use_locale(UserLocale("de")):
+    ...     format_number(5000.5)
+    '5.000,5'
+
+Texts are written in English in the code, as `_("A sentence about {name}", name=...)`. The translations are gettext
+`.po` files in `sluicegate/web/messages/`. They are looked up by the exact English text, so if you change a text, change
+its entry there too.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +55,10 @@ def use_locale(locale: UserLocale) -> Iterator[None]:
 
 
 def choose_locale(preferred: str, accept_language: str, zone: str) -> UserLocale:
-    """Use the preferred language, else `Accept-Language` in order, and an IANA zone. Ignore unknown values."""
+    """Choose the ``preferred`` language, or else the first supported one in the `Accept-Language` header.
+
+    ``zone`` is an IANA name such as `Europe/Berlin`. The defaults are English and UTC.
+    """
     candidates = [
         preferred,
         *(entry.strip().lower().partition(";")[0].partition("-")[0] for entry in accept_language.split(",")),
@@ -65,11 +77,11 @@ def load_translations(language: str) -> dict[str, str]:
     for file in sorted((resources.files("sluicegate.web") / "messages").iterdir(), key=lambda path: path.name):
         if file.name.startswith(f"{language}."):
             for message in read_po(file.read_text("utf-8").splitlines(), abort_invalid=True):
-                pairs = (
-                    zip(message.id, message.string or (), strict=True)
-                    if message.pluralizable
-                    else [(message.id, message.string)]
-                )
+                pairs: list[tuple[object, object]]
+                if message.pluralizable:
+                    pairs = list(zip(message.id, message.string or (), strict=True))
+                else:
+                    pairs = [(message.id, message.string)]
                 translations.update(
                     {str(text): str(translation) for text, translation in pairs if text and translation}
                 )

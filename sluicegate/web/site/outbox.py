@@ -1,4 +1,14 @@
-"""Decisions that the web UI holds back so that they can be undone, and their outcomes."""
+"""Store the decisions that wait for a possible undo, and afterwards what became of them.
+
+A decision moves through these states:
+
+    waiting -> sending -> done, refused or unconfirmed
+    waiting -> undone         the reviewer pressed undo
+    waiting -> interrupted    the web UI's process crashed
+
+Each decision is also written to a file, so that after a crash the reviewer is told that it was not sent.
+`review/delivery.py` does the sending.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +32,7 @@ log = logging.getLogger(__name__)
 PER_PERSON_MAX: Final = 100
 """How many decisions are kept for one person."""
 EntryState = Literal["waiting", "sending", "done", "refused", "unconfirmed", "interrupted", "undone"]
-"""`unconfirmed` may have reached the desk; `interrupted` did not, because the web UI's process ended."""
+"""An `unconfirmed` decision may have reached the desk. An `interrupted` one did not, because the web UI crashed."""
 PENDING_STATES: Final[tuple[EntryState, ...]] = ("waiting", "sending")
 SendVerdicts = Callable[[], list[VerdictAnswer]]
 
@@ -80,7 +90,11 @@ class Outbox:
         }
 
     def add(self, entry: OutboxEntry, send: SendVerdicts) -> None:
-        """Store a decision. Raises BadInput for a second one on a request or for too many; Unavailable."""
+        """Store a decision and the function that sends it.
+
+        Raises BadInput if the person already has a pending decision on one of the requests, or has too many decisions
+        here. Raises Unavailable if the file cannot be written.
+        """
         with self._lock:
             if self.find_pending_request_ids(entry.person) & set(entry.request_ids):
                 raise BadInput(_("you have just decided this, perhaps in another tab; undo that first"))
@@ -97,7 +111,11 @@ class Outbox:
             self.version += 1
 
     def end_wait(self, decision_id: str, state: Literal["sending", "undone"]) -> tuple[bool, SendVerdicts | None]:
-        """End a decision's wait. Only one caller gets True, and the send function (None after a restart)."""
+        """Move a waiting decision to ``state``. Return whether it was still waiting, and the function that sends it.
+
+        If an undo and the sender call this at the same time, only one of them gets True. The function is None after a
+        restart.
+        """
         with self._lock:
             entry = self._entries.get(decision_id)
             if entry is None or entry.state != "waiting":
@@ -138,4 +156,6 @@ def _recover_after_restart(entry: OutboxEntry) -> OutboxEntry:
     """Adjust the state after a restart. Undo was unavailable meanwhile, so a waiting decision is normally not sent."""
     if entry.state == "sending":
         return replace(entry, state="unconfirmed")
-    return replace(entry, state="interrupted") if entry.state == "waiting" and not entry.survives else entry
+    if entry.state == "waiting" and not entry.survives:
+        return replace(entry, state="interrupted")
+    return entry

@@ -1,4 +1,12 @@
-"""Who may do what in the web UI, by `reviewers.yaml` of the active policy. Pure."""
+"""Work out a person's rights in the web UI from `reviewers.yaml` of the active policy. Pure.
+
+    a key                            read, decide
+    a key and the role `lead`        read, decide, lead, oversee
+    a key and the role `operator`    read, decide, operate
+    the role `auditor`               read, oversee (and nothing else, even with a key or other roles)
+
+Each route in `app.py` names the right that it needs.
+"""
 
 from __future__ import annotations
 
@@ -69,11 +77,9 @@ class ActivePolicy:
 
     def find_link_user(self, person_id: str) -> Person | None:
         """Return the person if this web UI may log them in by a link or a token; else None."""
-        return (
-            self.find_person(person_id)
-            if self.web_entry is None or self.desk.can_log_in_by_link(self.web_entry, person_id)
-            else None
-        )
+        if self.web_entry is None or self.desk.can_log_in_by_link(self.web_entry, person_id):
+            return self.find_person(person_id)
+        return None
 
     def find_by_slack_id(self, slack_id: str) -> str | None:
         """Return the id of the person with this Slack id, or None."""

@@ -1,4 +1,10 @@
-"""The form in which a person chooses what no longer asks. They see their choice as a sentence before it counts."""
+"""The form in which a reviewer gives a permit, so that later calls of the same kind need no approval.
+
+The reviewer chooses which calls the permit covers (its *scopes*), how long it lasts, and optionally a number of uses
+and a budget. To prevent a permit that is wider than intended, the form takes two steps. It first comes back with the
+choice written as a sentence (`build_confirmation`). The permit is given only when the form is sent again with the
+digest of that sentence.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +24,10 @@ _FIELDS: Final = ("lasts", "uses", "budget")
 
 
 class PermitOffer(NamedTuple):
-    """What a request or a confirmed job offers."""
+    """The scopes from which a reviewer can choose, and the largest permit that they may give.
+
+    An offer comes from an approval request, or from a job that its user has confirmed.
+    """
 
     agent_id: str
     topic: str
@@ -38,7 +47,8 @@ class PermitOffer(NamedTuple):
         if self.maximum is None:
             return []
         longest = self.maximum.lasts_sec
-        spans = [(str(sec), permits.format_span(sec, _)) for sec in (*(s for s in _SPANS_SEC if s < longest), longest)]
+        shorter = [sec for sec in _SPANS_SEC if sec < longest]
+        spans = [(str(sec), permits.format_span(sec, _)) for sec in (*shorter, longest)]
         return [(CONVERSATION, _("this conversation")), *spans] if self.maximum.conversation_only else spans
 
 
@@ -73,7 +83,7 @@ def collect_values(form: Mapping[str, Sequence[str]]) -> dict[str, Any]:
 
 
 def build_confirmation(form: Mapping[str, Sequence[str]], offer: PermitOffer, permit: Permit) -> dict[str, str] | None:
-    """Return the sentence that the person has yet to see, with its `digest`; None if the form came with it."""
+    """Return the sentence that the reviewer must confirm, with its `digest`; None if it is confirmed already."""
     sentence = offer.describe(permit)
     digest = hashlib.sha256(f"{sentence} {permit.scopes}".encode()).hexdigest()[:32]
     return None if digest in form.get("shown", ()) else {"sentence": sentence, "digest": digest}

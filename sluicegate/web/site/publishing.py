@@ -1,4 +1,7 @@
-"""How the web UI checks, publishes and signs off policies. `sluicegate.web.services.publishing` does the work."""
+"""The interface through which the policy pages preview, publish and sign off policies, and the data that it returns.
+
+`sluicegate.web.services.publishing` implements `PolicyPublisher` on Kafka.
+"""
 
 from __future__ import annotations
 
@@ -20,11 +23,14 @@ class PolicyChange(msgspec.Struct, frozen=True, kw_only=True):
     before: Bundle
     after: Bundle
     difference: list[str]
-    """In English, as the log records it; computed from the two policies."""
+    """The changes in English, as the log records them. They are computed from the two policies."""
     required_sign_offs: list[tuple[int, tuple[str, ...]]]
     """How many people of which roles must sign off."""
     fingerprint: str
-    """A fingerprint of all that a signature depends on. A form sends it back, and is refused if it has changed."""
+    """Identifies the active policy, the new policy and any pending proposal.
+
+    A form sends the fingerprint back, and is refused if it has changed.
+    """
     blocked_reason: str = ""
     """Why this person cannot publish it or sign it off; empty if they can."""
 
@@ -81,9 +87,9 @@ class RuleHoldCounts(msgspec.Struct, frozen=True):
 
 
 class ImpactReport(msgspec.Struct, frozen=True):
-    """What the web UI shows of `sluicegate.processors.reports.impact.ImpactReport`.
+    """The part of `sluicegate.processors.reports.impact.ImpactReport` that the web UI shows.
 
-    ``cut``: older records were not read.
+    ``cut`` is true if the log was too long, so that its older records were not read.
     """
 
     intents: int

@@ -1,4 +1,9 @@
-"""Templates. All text is escaped, and characters that could hide or reorder others are shown as escapes."""
+"""Render the Jinja templates, and find the static files.
+
+Pages show text that agents wrote, so every value is HTML-escaped. Characters that could hide or reorder other text,
+such as a right-to-left override, are shown as visible escapes. Otherwise a reviewer could read one command and approve
+another.
+"""
 
 from __future__ import annotations
 
@@ -45,11 +50,9 @@ def _escape_invisible(value: Any) -> Any:
 def _gettext(text: str, /, **values: Any) -> Markup:
     """Translate for templates (their `_`): values are escaped, unless they are trusted markup."""
     translated = escape(escape_text(_(text)))
-    return (
-        translated.format(**{name: _escape_invisible(value) for name, value in values.items()})
-        if values
-        else translated
-    )
+    if not values:
+        return translated
+    return translated.format(**{name: _escape_invisible(value) for name, value in values.items()})
 
 
 def _ngettext(singular: str, plural: str, count: int, /, **values: Any) -> Markup:

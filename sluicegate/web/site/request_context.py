@@ -1,4 +1,17 @@
-"""Request handling: authentication, authorisation, forms and responses. Every handler gets a `RequestContext`."""
+"""Authenticate each HTTP request, check the user's right, and call the route's handler.
+
+A handler is a plain function that runs in a thread. It gets a `RequestContext`, which has the user, the form and
+helpers to build the response:
+
+    def show_greeting(ctx: RequestContext) -> Response:
+        return ctx.render("greeting.html", name=ctx.me.name)
+
+`make_endpoint` wraps every handler, and turns its errors into an error page or JSON. `BadInput` becomes status 400,
+`HttpError` has its own status, and any other `SluicegateError` becomes 503.
+
+A browser is logged in only if it sends both the session's cookie and the session's token (`access/sessions.py`). A
+program that calls the JSON API sends a personal token instead.
+"""
 
 from __future__ import annotations
 
@@ -76,12 +89,13 @@ class RequestContext:
     """One HTTP request with its logged-in user, and helpers to build the response."""
 
     def __init__(self, app_state: AppState, request: Request, body: bytes) -> None:
-        self.app_state, self.request, self.body = app_state, request, body
+        self.app_state = app_state
+        self.request = request
+        self.body = body
         self.now_ms = app_state.clock()
         self.policy = app_state.policy()
-        port = (
-            request.url.port
-        )  # browsers send cookies to every port of a host: the port in the name separates two web UIs
+        # Browsers send a host's cookies to every port. The port in a cookie's name keeps two web UIs on one host apart.
+        port = request.url.port
         self.cookie_names = {
             name: f"{name}_{port}" if port else name for name in (SESSION_COOKIE, NOTICE_COOKIE, LOGIN_COOKIE)
         }
@@ -101,18 +115,20 @@ class RequestContext:
         self.notice = None if self.is_partial or self.session is None else self._read_notice()
 
     def _authenticate(self) -> tuple[Session | None, Person | None]:
+        """Return the request's session and its user. A request with a personal token has a user but no session."""
         scheme, _, token = self.request.headers.get("authorization", "").partition(" ")
         if self.is_api and scheme.lower() == "bearer":
             self._cookie_session = None  # a program with its own token needs no form token, whatever its cookies
             person_id = self.app_state.logins.find_by_token(token.strip(), self.policy.tokens)
-            return None, None if person_id is None else self.policy.find_link_user(person_id)
+            person = None if person_id is None else self.policy.find_link_user(person_id)
+            return None, person
         session = self._cookie_session
         tokens = (self._header_token, self._url_token, self._referer_token)
         if session is None or not (any(map(self._is_session_token, tokens)) or self._has_form_token()):
             return None, None
         if session.bound == OIDC_BINDING:
             return session, self._authenticate_oidc(session)
-        if session.bound != self.policy.tokens.get(session.person, ""):
+        if session.bound != self.policy.tokens.get(session.person, ""):  # their personal token has changed
             return None, None
         return session, self.policy.find_link_user(session.person)
 
@@ -131,7 +147,11 @@ class RequestContext:
 
     @property
     def can_resume(self) -> bool:
-        """Whether a browser loads a page with the session's cookie, and has not yet tried its stored token."""
+        """Whether a browser is loading a page with the session's cookie, and has not yet tried its stored token.
+
+        This happens after following a bookmark, for example. The browser then gets `resume.html` instead of the login
+        form.
+        """
         is_first_try = self.request.method == "GET" and self._is_page_load and not self._url_token
         return is_first_try and self.session is None and self._cookie_session is not None
 
@@ -238,6 +258,7 @@ class RequestContext:
     def render(self, template: str, *, status: int = 200, **context: Any) -> HTMLResponse:
         """Render a template with the context that all templates share."""
         token = "" if self.session is None else self.app_state.sessions.make_form_token(self.session)
+        theme = self.request.cookies.get(THEME_COOKIE)
         html = render(
             template,
             me=self.person,
@@ -248,7 +269,7 @@ class RequestContext:
             current_path=self.request.url.path,
             policy=self.policy,
             tenant=self.app_state.tenant,
-            theme=theme if (theme := self.request.cookies.get(THEME_COOKIE)) in THEMES else "",
+            theme=theme if theme in THEMES else "",
             down_services=self.app_state.get_down_services() if self.person else (),
             outbox=[
                 (entry, self.app_state.desk.find(entry.request_ids[0], reader=entry.person))
@@ -353,10 +374,8 @@ def _read_locale(request: Request) -> UserLocale:
 def _render_unsent_form(ctx: RequestContext, status: HTTPStatus, error: SluicegateError) -> Response:
     """Render the error for a failed form, with the typed text and a link back."""
     try:
-        typed_text, request_ids = (
-            ctx.form_field("reason") or ctx.form_field("note") or ctx.form_field("text"),
-            ctx.form.get("id", []),
-        )
+        typed_text = ctx.form_field("reason") or ctx.form_field("note") or ctx.form_field("text")
+        request_ids = ctx.form.get("id", [])
     except HttpError:
         typed_text, request_ids = "", []
     back_url = ui_text.build_requests_url(
@@ -380,9 +399,8 @@ def _build_error_response(ctx: RequestContext, error: SluicegateError) -> Respon
         return ctx.render("resume.html", status=status, login_url=login_url)
     if ctx.is_api:
         return ctx.json({"error": str(error)}, status)
-    if ctx.request.method == "POST" and ctx.request.url.path.startswith(
-        ("/requests/", "/several", "/outbox/", "/policy/")
-    ):
+    paths_with_typed_text = ("/requests/", "/several", "/outbox/", "/policy/")
+    if ctx.request.method == "POST" and ctx.request.url.path.startswith(paths_with_typed_text):
         return _render_unsent_form(ctx, status, error)
     if status is HTTPStatus.UNAUTHORIZED:
         return RedirectResponse(login_url if ctx.request.method == "GET" else "/login", HTTPStatus.SEE_OTHER)

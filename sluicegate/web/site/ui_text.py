@@ -1,4 +1,16 @@
-"""The texts of the web UI: what a request is, what each answer does, and what happens if nobody answers. Pure."""
+"""The texts about an approval request: what it is, what each answer does, and what happens if nobody answers. Pure.
+
+The module also has small formatting helpers that all pages use:
+
+    >>> format_usd(1200.5)
+    '1,200.50 USD'
+    >>> format_duration(7200)
+    '2 h'
+    >>> to_sentence("a denial needs a reason")
+    'A denial needs a reason.'
+
+Templates reach this module as `ui_text`. Texts are translated by their exact wording (`language.py`).
+"""
 
 from __future__ import annotations
 
@@ -14,7 +26,10 @@ from sluicegate.web.site.language import N_, _, format_number, ngettext
 
 
 class AnswerButton(msgspec.Struct, frozen=True):
-    """One button of a request, and what it does. ``action`` is the action's name in the address; texts are English."""
+    """One button on a request's page. ``action`` is a key of `review.actions.ACTIONS`.
+
+    ``label`` and ``effect``, which says what the button does, are not translated yet.
+    """
 
     action: str
     label: str
@@ -81,6 +96,7 @@ KIND_FILTER_LABELS: Final = {
 LEVEL_LABELS: Final = {"low": N_("low"), "medium": N_("medium"), "high": N_("high"), "critical": N_("critical")}
 """Risk tiers, and the severities of errors."""
 FIGURES_MAX: Final = 2
+"""How many facts `format_key_facts` returns."""
 
 
 def get_kind_label(request: Request) -> str:
@@ -102,7 +118,7 @@ def format_usd(amount: float) -> str:
 
 
 def describe_effect(kind: str) -> str:
-    """Say what a kind of effect is. Its subject follows after a colon."""
+    """Return the sentence for a kind of effect, such as `It sends data`. An unknown kind is returned unchanged."""
     return _(_EFFECT_TEXTS[kind]) if kind in _EFFECT_TEXTS else kind
 
 
@@ -300,9 +316,11 @@ _REFUSALS: Final = {
 
 def explain_refusal(answer: VerdictAnswer, winner_name: str) -> str:
     """Explain why the desk refused a verdict. ``winner_name`` names who decided first, if the user may know it."""
-    if answer.code != "already_resolved" or not winner_name:
-        return _(_REFUSALS[answer.code]) if answer.code in _REFUSALS else to_sentence(answer.message)
-    return _("{name} decided first.", name=winner_name)
+    if answer.code == "already_resolved" and winner_name:
+        return _("{name} decided first.", name=winner_name)
+    if answer.code in _REFUSALS:
+        return _(_REFUSALS[answer.code])
+    return to_sentence(answer.message)
 
 
 _HISTORY_TEXTS: Final = {

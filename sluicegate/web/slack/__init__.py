@@ -1,1 +1,6 @@
-"""Deciding in Slack. `notify` posts the messages; this part of the web UI's process answers their buttons."""
+"""Let reviewers decide requests in Slack.
+
+The `notify` service posts a message with a button. This package, which runs in the web UI's process, handles the click.
+`transports.py` receives it, `interactions.py` checks the person and sends their verdict, and `dialogs.py` builds what
+they see. Start with `interactions.py`.
+"""

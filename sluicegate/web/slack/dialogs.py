@@ -1,6 +1,11 @@
-"""A request as a Slack dialog. Pure.
+"""Build the Slack dialog in which a reviewer reads and decides a request. Pure.
 
-What others wrote is plain or preformatted text, in which Slack sees no links, mentions or formats.
+Text that others wrote is sent as plain or preformatted text, so Slack turns nothing in it into links, mentions or
+formatting. If a request cannot be shown in full, its dialog offers only a denial:
+
+    >>> verdict_field = build_form("request-1", content=None)["blocks"][1]
+    >>> [option["value"] for option in verdict_field["element"]["options"]]
+    ['deny']
 """
 
 from __future__ import annotations
@@ -33,11 +38,15 @@ def _to_section(text: str) -> Block:
 
 
 def _iter_quotation(label: str, text: str | None) -> Iterator[Block]:
-    """Yield all of a safe text, under its label."""
-    if text:
-        yield {"type": "context", "elements": [_to_text(label)]}
-    for start in range(0, len(text or ""), TEXT_CHARS_MAX):
-        part = {"type": "text", "text": (text or "")[start : start + TEXT_CHARS_MAX]}
+    """Yield a label and then the whole text, split into blocks; nothing for an empty text.
+
+    Invisible characters in the text must already be escaped.
+    """
+    if not text:
+        return
+    yield {"type": "context", "elements": [_to_text(label)]}
+    for start in range(0, len(text), TEXT_CHARS_MAX):
+        part = {"type": "text", "text": text[start : start + TEXT_CHARS_MAX]}
         yield {"type": "rich_text", "elements": [{"type": "rich_text_preformatted", "elements": [part]}]}
 
 

@@ -1,6 +1,10 @@
-"""Answers what people do in Slack: a click opens a request in a dialog, and the dialog's form is their verdict.
+"""Handle what people do in Slack: a click opens a request in a dialog, and submitting the dialog sends their verdict.
 
-Slack wants an answer within 3 seconds, so each interaction is acknowledged at once and the dialog is updated later.
+Slack requires an answer within 3 seconds, so each interaction is acknowledged at once, and the dialog is updated later:
+
+    click on the button    "Opening the request…", and then the request with its form
+    submit the form        "Sending…", and then for example "Your approval was accepted."
+
 Being in a channel gives no rights: the person must be a reviewer, and the desk checks their verdict like any other.
 """
 
@@ -56,28 +60,32 @@ class SlackInteractions:
         self._pool.shutdown()
 
     def handle(self, payload: Mapping[str, Any], acknowledge: Callable[[Block | None], None]) -> None:
-        """Acknowledge an interaction, and process it in the background. What is not ours is only acknowledged."""
+        """Acknowledge an interaction, and process it in the background. An unknown interaction is only acknowledged."""
         try:
             response, work = self._parse(payload)
         except (KeyError, TypeError, IndexError, AttributeError):
             response, work = None, None
         if work is not None and not self._pending_slots.acquire(blocking=False):
-            response, work = response and _to_update("Too much is going on. Nothing was sent; use the web UI."), None
+            work = None
+            if response:
+                response = _to_update("Too much is going on. Nothing was sent; use the web UI.")
         acknowledge(response)
         if work is not None:
             self._pool.submit(self._run, work)
 
     def _parse(self, payload: Mapping[str, Any]) -> tuple[Block | None, Callable[[], None] | None]:
+        """Return the immediate response to an interaction, and the work to do afterwards. Either can be None."""
         user = str(payload["user"]["id"])
         if payload["type"] == "block_actions" and (action := payload["actions"][0])["action_id"] == REVIEW:
             trigger_id, request_id = str(payload["trigger_id"]), str(action["value"])
             return None, lambda: self._open_dialog(trigger_id, user, request_id)
         if payload["type"] != "view_submission" or (view := payload["view"])["callback_id"] != dialogs.CALLBACK:
             return None, None
-        fields, view_id, request_id = view["state"]["values"], str(view["id"]), str(view["private_metadata"])
-        approves = {"approve": True, "deny": False}[
-            fields[dialogs.VERDICT][dialogs.VERDICT]["selected_option"]["value"]
-        ]
+        fields = view["state"]["values"]
+        view_id = str(view["id"])
+        request_id = str(view["private_metadata"])
+        selected = fields[dialogs.VERDICT][dialogs.VERDICT]["selected_option"]["value"]
+        approves = {"approve": True, "deny": False}[selected]
         reason = str(fields[dialogs.REASON][dialogs.REASON].get("value") or "").strip()[: dialogs.REASON_CHARS_MAX]
         if not (approves or reason):
             return {"response_action": "errors", "errors": {dialogs.REASON: "A denial needs a reason."}}, None
@@ -90,7 +98,7 @@ class SlackInteractions:
     def _run(self, work: Callable[[], None]) -> None:
         try:
             work()
-        except (SlackClientError, OSError) as error:  # its text can repeat what was sent
+        except (SlackClientError, OSError) as error:  # log only the type: the message can quote the dialog
             log.warning("Slack did not take a dialog (%s)", type(error).__name__)
         finally:
             self._pending_slots.release()
@@ -106,7 +114,7 @@ class SlackInteractions:
         self._client.views_update(view_id=view_id, view=view)
 
     def _open_dialog(self, trigger_id: str, user: str, request_id: str) -> None:
-        """Open a dialog while the trigger is valid, and then fill it."""
+        """Open an empty dialog at once, because Slack's trigger id expires quickly, and then fill it."""
         opened = self._client.views_open(trigger_id=trigger_id, view=dialogs.build_notice("Opening the request…"))
         self._update(opened["view"]["id"], lambda: self._build_form(user, request_id))
 

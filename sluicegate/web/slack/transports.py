@@ -1,4 +1,8 @@
-"""The two ways in which interactions arrive: Socket Mode, which needs no public address, and `POST /slack/actions`."""
+"""Receive interactions from Slack, and pass them to `SlackInteractions`.
+
+There are two transports. With an `app_token`, `SocketListener` connects to Slack in Socket Mode, which needs no public
+address. With a `signing_secret`, Slack calls `POST /slack/actions`, and `SignedRequests` checks each call's signature.
+"""
 
 from __future__ import annotations
 
@@ -34,13 +38,16 @@ log = logging.getLogger(__name__)
 SLACK_SEC_MAX: Final = 5
 RETRY_SEC_MAX: Final = 60.0
 SIGNATURE_RETENTION_SEC: Final = 600
-"""Twice as long as the SDK accepts a request."""
+"""How long a signature is remembered to detect a replay. This is twice the age at which the SDK refuses a request."""
 _SDK_LOG: Final = logging.getLogger("sluicegate.slack_sdk")
 _SDK_LOG.setLevel(logging.WARNING)  # below that, the SDK logs whole payloads
 
 
 class SocketListener:
-    """Keeps a connection to Slack. The SDK reconnects once it has had one; until then a thread keeps trying."""
+    """Keeps a Socket Mode connection to Slack.
+
+    A thread retries until the first connection succeeds. After that, the SDK reconnects by itself.
+    """
 
     def __init__(self, app_token: str, client: WebClient, interactions: SlackInteractions) -> None:
         self._interactions, self._stopped = interactions, threading.Event()
@@ -75,7 +82,7 @@ class SocketListener:
 
 
 class SignedRequests:
-    """Takes each request that Slack has signed, once. Thread-safe."""
+    """Handles HTTP requests that Slack has signed, and refuses forged or replayed ones. Thread-safe."""
 
     def __init__(self, signing_secret: str, interactions: SlackInteractions) -> None:
         self._verifier, self._interactions = SignatureVerifier(signing_secret), interactions
