@@ -1,1 +1,13 @@
-"""The agent API: requests, answers, errors, limits and the OpenAPI document."""
+"""The agent API: the HTTP service through which agents without a Kafka client submit jobs and get their results.
+
+To follow one request, read these modules in order:
+
+    app.py                receives the request
+    callers.py            authenticates the agent and applies its rate limits
+    operations.py         does what the request asks, with the models of `models.py`
+    jobs/agent_jobs.py    writes the agent's events to Kafka, and waits for the answers
+    status.py             builds the response, including the message for the model
+
+`process.py` starts the service, and `mcp_tools.py` offers the jobs that workers run as MCP tools. `docs/agent-api.md`
+describes the API for its users.
+"""

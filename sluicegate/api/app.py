@@ -1,4 +1,15 @@
-"""The agent API as an ASGI application: checks token, limits and form of a request, then runs its operation."""
+"""The agent API as an ASGI application.
+
+Every operation, such as `POST /v1/jobs`, passes through `_handle_request`, which takes these steps:
+
+- Identify the agent by its token and check its rate limits, before any of the body is read.
+- Read and validate the body.
+- Run the operation (`operations.py`), which may wait for the gate, a reviewer or a worker.
+- Check the token again, because it may have been revoked during the wait.
+
+A job that is still in progress gets status 202, which tells the caller to ask again. Every error becomes a problem
+response (`problems.py`).
+"""
 
 from __future__ import annotations
 
@@ -47,18 +58,17 @@ RESOURCE_METADATA: Final = "/.well-known/oauth-protected-resource"
 
 def make_app(backend: Backend) -> Starlette:
     """Create the ASGI application. Only descriptions, schemas and `/ready`, for a load balancer, need no token."""
-    callers, get_document = Callers(backend), cache(partial(build_document, OPERATIONS))
+    callers = Callers(backend)
+    get_document = cache(partial(build_document, OPERATIONS))
 
     async def openapi(_: Request) -> Response:
         return JSONResponse(get_document())
 
     async def ready(_: Request) -> Response:
         await backend.get_control()
-        return (
-            JSONResponse(True)
-            if backend.ready
-            else build_problem("unavailable", "the agent API still reads the log; wait")
-        )
+        if backend.ready:
+            return JSONResponse(True)
+        return build_problem("unavailable", "the agent API still reads the log; wait")
 
     def list_pools() -> tuple[str, ...]:
         return get_catalogue(backend.latest_documents).policy.pools
@@ -99,7 +109,9 @@ async def _handle_error(_: Request, error: Exception) -> Response:
 
 
 async def _handle_request(callers: Callers, methods: Mapping[str, Operation], request: Request) -> Response:
-    operation, started_at, ctx = methods.get(request.method) or methods["GET"], time.monotonic(), None
+    operation = methods.get(request.method) or methods["GET"]  # Starlette also routes HEAD to a GET route
+    started_at = time.monotonic()
+    ctx = None
     try:
         async with asyncio.timeout(CALL_SEC_MAX), AsyncExitStack() as stack:
             caller, catalogue = await callers.identify(request.headers.get("authorization", ""))
@@ -120,25 +132,36 @@ async def _handle_request(callers: Callers, methods: Mapping[str, Operation], re
     except ClientDisconnect:
         return Response(status_code=400)  # the caller has disconnected
     except Exception as error:  # noqa: BLE001  # every error gets a response; `explain_error` logs ours
-        log_extra = None if ctx is None else log_fields(ctx.jobs.agent_id, ctx.job_id[:200], ctx.traceparent)
-        return build_problem(*explain_error(error, log_extra), None if ctx is None else ctx.job_id[:200] or None)
+        if ctx is None:
+            return build_problem(*explain_error(error), None)
+        job_id = ctx.job_id[:200]
+        log_extra = log_fields(ctx.jobs.agent_id, job_id, ctx.traceparent)
+        return build_problem(*explain_error(error, log_extra), job_id or None)
 
 
 def _build_context(
     callers: Callers, caller: Caller, catalogue: Catalogue, request: Request, started_at: float
 ) -> RequestContext:
-    async def confirm() -> None:
+    async def check_not_revoked() -> None:
         await callers.identify(request.headers.get("authorization", ""))
 
-    traceparent, job_id = request.headers.get("traceparent", ""), request.path_params.get("job_id", "")
+    job_id = request.path_params.get("job_id", "")
+    traceparent = request.headers.get("traceparent", "")
     traceparent = traceparent if TRACEPARENT.fullmatch(traceparent) else ""
     return RequestContext(
-        caller.jobs, caller.large_reviews, catalogue, confirm, job_id, traceparent, started_at, request.headers
+        caller.jobs,
+        caller.large_reviews,
+        catalogue,
+        check_not_revoked,
+        job_id,
+        traceparent,
+        started_at,
+        request.headers,
     )
 
 
 class McpEndpoint:
-    """`/mcp`: checks token and limits as for any operation, and leaves the rest to `mcp_tools`."""
+    """The endpoint `/mcp`. It checks the token and the limits, and then passes the request to `mcp_tools`."""
 
     def __init__(self, backend: Backend, callers: Callers) -> None:
         self._backend, self._callers = backend, callers
@@ -163,6 +186,7 @@ class McpEndpoint:
             except Exception as error:  # noqa: BLE001  # every error gets a response; `explain_error` logs ours
                 await self._build_refusal(request, error)(scope, receive, send)
                 return
+            # `_admit` has consumed the body, so it is replayed for the MCP server.
             unread: list[Message] = [{"type": "http.request", "body": body}]
 
             async def receive_again() -> Message:
@@ -173,6 +197,7 @@ class McpEndpoint:
                     await server(scope, receive_again, send)
 
     async def _admit(self, request: Request, stack: AsyncExitStack) -> tuple[bytes, ASGIApp]:
+        """Check a request, and return its body and the MCP server that will answer it."""
         started_at, origin = time.monotonic(), request.headers.get("origin")
         if origin is not None and not self._callers.resource.startswith(f"{origin}/"):
             raise Declined("wrong_origin", "pages of other sites may not call the agent API")
@@ -219,6 +244,7 @@ async def _read_body(request: Request, caller: Caller, stack: AsyncExitStack) ->
                 if size_before < COUNTED_BYTES_MAX:
                     caller.count_bytes(len(chunk))
                 if size_before // COUNTED_BYTES_MAX < len(body) // COUNTED_BYTES_MAX:
+                    # Each further `COUNTED_BYTES_MAX` bytes get a new timeout. Waiting for a slot does not count.
                     timeout.reschedule(None)
                     if size_before < COUNTED_BYTES_MAX:
                         await stack.enter_async_context(caller.large_bodies)
@@ -247,7 +273,8 @@ async def _run_while_connected(request: Request, work: Coroutine[Any, Any, BaseM
 def _to_response(result: BaseModel) -> Response:
     status, headers = 200, {"Cache-Control": "no-store"}
     if isinstance(result, JobStatus) and not result.done and result.state not in ("ready", "permitted"):
-        status, headers = 202, headers | {"Retry-After": "1", "Location": f"/v1/jobs/{quote(result.job_id)}"}
+        status = 202
+        headers |= {"Retry-After": "1", "Location": f"/v1/jobs/{quote(result.job_id)}"}
     # Avoid pydantic's JSON encoder: lone surrogates and NaN must be returned unchanged.
     text = json.dumps(result.model_dump(), ensure_ascii=False, separators=(",", ":"))
     return Response(text.encode(errors="backslashreplace"), status, headers, "application/json")

@@ -1,4 +1,16 @@
-"""Authenticate agents by their tokens, and limit the rate and size of their requests."""
+"""Authenticate agents by their tokens, and limit the rate and size of their requests.
+
+`Callers.identify` accepts a token from `sluicegate agents token`, or an access token of the OIDC provider that
+`agents.yaml` names. It returns the agent's `Caller`, which has that agent's own limits, so that one busy agent cannot
+use up the service. The limits are counted separately in each API process.
+
+Rates are limited with a token bucket. At one call per second, an idle agent can make `BURST_SEC` calls at once:
+
+    >>> bucket = TokenBucket()
+    >>> bucket.consume(BURST_SEC, per_sec=1, now=100.0)
+    >>> bucket.has_tokens(now=100.0), bucket.has_tokens(now=101.0)
+    (False, True)
+"""
 
 from __future__ import annotations
 
@@ -25,11 +37,11 @@ if TYPE_CHECKING:
 
 OPEN_CALLS_MAX: Final = 2_000
 BODY_BYTES_MAX: Final = 64 << 20
-"""An MCP result contains a file of 20 MB twice, in base64."""
+"""The largest request. It must fit an MCP result that contains a file of 20 MB twice, in base64."""
 COUNTED_BYTES_MAX: Final = 2_000_000
 """At most this much of a body counts against the agent's rate. The rest never goes to the log."""
 LARGE_BODIES_MAX: Final = 4
-"""How many larger requests of one agent are in memory at a time. Further ones wait."""
+"""How many of one agent's bodies above `COUNTED_BYTES_MAX` may be in memory at a time. Further requests wait."""
 BURST_SEC: Final = 15
 """The burst size: an idle agent may use this many seconds' worth of its rate limits at once."""
 
@@ -53,13 +65,20 @@ class Caller:
     """The jobs and the rate limits of one agent in this process."""
 
     def __init__(self, backend: Backend, agent_id: str, review_process: ReviewProcess) -> None:
-        self.jobs, self._settings = AgentJobs(backend, agent_id), backend.settings
-        self._calls, self._bytes, self._open_calls = TokenBucket(), TokenBucket(), 0
-        self.large_bodies, self.large_reviews = asyncio.Semaphore(LARGE_BODIES_MAX), LargeReviews(review_process)
+        self.jobs = AgentJobs(backend, agent_id)
+        self._settings = backend.settings
+        self._calls = TokenBucket()
+        self._bytes = TokenBucket()
+        self._open_calls = 0
+        self.large_bodies = asyncio.Semaphore(LARGE_BODIES_MAX)
+        self.large_reviews = LargeReviews(review_process)
 
     @contextmanager
     def admit_call(self, *, reports: bool) -> Iterator[None]:
-        """Count a call while it lasts. Raises Declined if the agent has made too many."""
+        """Count a call while it lasts. Raises Declined if the agent has made too many.
+
+        ``reports`` says that the call reports the output of a job.
+        """
         now, calls_per_min = time.monotonic(), self._settings.intents_per_min_max
         if self._open_calls >= OPEN_CALLS_MAX:
             raise Declined("too_many_calls", f"you have {OPEN_CALLS_MAX} calls open; wait for their answers")
@@ -93,7 +112,7 @@ class Caller:
 
 
 class Callers:
-    """All agents that have called."""
+    """Identifies agents by their tokens, and keeps one `Caller` for each agent that has called this process."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend, self._review_process = backend, ReviewProcess()
@@ -101,7 +120,7 @@ class Callers:
 
     @cached_property
     def _oidc_tokens(self) -> OidcTokens:
-        from sluicegate.api.oidc_tokens import OidcTokens  # a tenth of a second of each start, and rarely needed
+        from sluicegate.api.oidc_tokens import OidcTokens  # rarely needed, and takes 0.1 s to import
 
         return OidcTokens(self._backend.settings)
 
@@ -115,7 +134,8 @@ class Callers:
             if control.token_expiries.get(agent_id, math.inf) <= wall_clock.now_ms():
                 raise Declined("wrong_token", f"the token has expired; `sluicegate agents token {agent_id}` renews it")
             return agent_id
-        if (oidc := catalogue.policy.token_issuer) is None or token.count(".") != 2:
+        oidc = catalogue.policy.token_issuer
+        if oidc is None or token.count(".") != 2:  # a JWT has three parts
             advice = "send `Authorization: Bearer TOKEN`; `sluicegate agents token NAME` makes a new one"
             raise Declined("wrong_token", f"the token is missing, wrong or revoked; {advice}")
         subject = await self._oidc_tokens.read_subject(oidc, token, self.resource)

@@ -1,4 +1,11 @@
-"""The actions that the active policy offers. Pure. It only catches mistakes early: the gate judges every job."""
+"""What the agent API needs to know about the actions of the active policy. Pure.
+
+`Catalogue.list_tools` turns actions into tool definitions for a model. For example, the topic `job.support.refund`
+becomes the tool `support_refund`, with the action's payload schema.
+
+`Catalogue.check` refuses a misspelt topic or an invalid payload before it is submitted, with advice for the caller.
+This check only catches mistakes early. The gate still judges every job.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +30,7 @@ from sluicegate.schemas.session import Session
 
 NAME_CHARS_MAX: Final = 64
 SHOWN_CHARS_MAX: Final = 1_000
-"""How much of the user's words a call carries if only reviewers read them."""
+"""How many characters of the user's request a call carries if no rule reads them, but reviewers may."""
 
 
 class Catalogue:
@@ -56,27 +63,31 @@ class Catalogue:
         return not is_stopped and not any(self._globs[pattern].matches(topic) for pattern in self._action_topics)
 
     def select_needed(self, topic: str, session: Session, run_folders: tuple[str, ...]) -> Session:
-        """Return the parts of a session that can count for a topic, so that the log keeps no words of users in vain.
+        """Return only the parts of a session that matter for a topic, so that the log keeps no needless text of users.
 
         A call with paths also gets ``run_folders``, so the gate protects them whether or not the policy names them.
         """
         action = self.policy.get_action(topic)
         has_targets = action.targets or any(entry.kind in ("shell", "fetch_url") for _, entry in action.effects)
         has_paths = action.effects or action.text_facts
-        # Without targets no rule reads the user's words. Reviewers still get the last ones, if the call can do harm.
-        request = session.request if has_targets else "" if action.only_reads else session.request[-SHOWN_CHARS_MAX:]
+        if has_targets:
+            request = session.request
+        elif action.only_reads:
+            request = ""
+        else:
+            # Without targets, no rule reads the user's request. Reviewers still get its end, as the call can do harm.
+            request = session.request[-SHOWN_CHARS_MAX:]
+        may_touch_files = any(entry.kind not in ("sql", "fetch_url") for _, entry in action.effects)
         return Session(
             request=request if ADAPTER in action.request_from else "",
             signed_request=session.signed_request if has_targets and action.request_from else "",
             workspace=session.workspace if has_paths else None,
             cwd=session.cwd if has_paths else None,
-            run_folders=run_folders
-            if any(entry.kind not in ("sql", "fetch_url") for _, entry in action.effects)
-            else (),
+            run_folders=run_folders if may_touch_files else (),
         )
 
     def has_same_folders(self, topic: str, first: Session, second: Session) -> bool:
-        """Return whether the gate judges the paths of a topic's calls by the same workspace and folder in both."""
+        """Return whether the gate would judge a topic's paths by the same workspace and folder in both sessions."""
         sessions = (fit_session(self.select_needed(topic, session, ())) for session in (first, second))
         return len({find_place(self.policy.get_action(topic), session) for session in sessions}) == 1
 
@@ -117,9 +128,8 @@ class Catalogue:
                 run_by=self.get_run_by(topic),
                 observed=self.is_observed(agent_id, topic),
             )
-        tools, patterns = (
-            [tool for tool in by_name.values() if ("*" in tool.topic) == is_glob] for is_glob in (False, True)
-        )
+        tools = [tool for tool in by_name.values() if "*" not in tool.topic]
+        patterns = [tool for tool in by_name.values() if "*" in tool.topic]
         return Tools(agent_id=agent_id, tools=tools, patterns=patterns)
 
 

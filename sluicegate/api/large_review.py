@@ -1,7 +1,11 @@
-"""Review an output whose text is too large for a record of the log. The agent API does it, with the code of `outputs`.
+"""Review an output whose text is too large for a Kafka record.
 
-It can take many seconds and a gigabyte. So it runs in a process of its own, one at a time, and no other call waits.
-Starting that process takes longer than most reviews, so it is kept for `KEPT_SEC` after each.
+Normally the `outputs` processor reviews an output. It cannot see one that does not fit into the log, so the agent API
+runs the same review code itself. The log then gets the result of the review and a summary of the output.
+
+Such a review can take many seconds and a gigabyte of memory. It therefore runs in a child process, one review at a
+time, so that other calls do not wait. This module is also that child's program (`main`). Starting the child takes
+longer than most reviews, so it stays alive for `KEPT_SEC` after each review.
 """
 
 from __future__ import annotations
@@ -31,7 +35,7 @@ REVIEWS_MAX: Final = 8
 
 
 class ReviewProcess:
-    """The process that reviews. Use it in one event loop."""
+    """Starts the child process when it is needed, and sends it one request at a time. Use it in one event loop."""
 
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
@@ -39,7 +43,7 @@ class ReviewProcess:
         self._end_timer: asyncio.TimerHandle | None = None
 
     async def review(self, request: bytes) -> Review:
-        """Review an encoded request when those before it are done. Raises Unavailable, or TimeoutError."""
+        """Wait for earlier reviews, and then review an encoded request. Raises Unavailable or TimeoutError."""
         async with self._lock:
             if self._end_timer is not None:
                 self._end_timer.cancel()
@@ -55,7 +59,7 @@ class ReviewProcess:
     async def _exchange(self, request: bytes) -> bytes:
         if self._process is None or self._process.returncode is not None:
             pipe = asyncio.subprocess.PIPE
-            # -P: the agent API's working folder may be one that an agent writes to.
+            # -P keeps the working folder off the import path, because an agent may be able to write there.
             command = (sys.executable, "-P", "-m", __name__)
             self._process = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe)
         stdin, stdout = self._process.stdin, self._process.stdout
@@ -64,7 +68,8 @@ class ReviewProcess:
         try:
             stdin.write(_frame(request))
             await stdin.drain()
-            return await stdout.readexactly(int.from_bytes(await stdout.readexactly(LENGTH_BYTES)))
+            length = int.from_bytes(await stdout.readexactly(LENGTH_BYTES))
+            return await stdout.readexactly(length)
         except (ConnectionError, asyncio.IncompleteReadError):
             raise Unavailable(f"the review of a large output ended with code {await self._process.wait()}") from None
 
@@ -88,13 +93,16 @@ class LargeReviews:
 
     async def review(self, documents: str, topic: str, tenant: str, content: bytes) -> Review:
         """Review JSON by the policy of ``documents``. Raises Unavailable if too many wait, or the process fails."""
-        request, loop = msgspec.msgpack.encode((documents, topic, tenant, content)), asyncio.get_running_loop()
-        key, reviews = hashlib.sha256(request).digest(), self._reviews
+        request = msgspec.msgpack.encode((documents, topic, tenant, content))
+        loop = asyncio.get_running_loop()
+        key = hashlib.sha256(request).digest()
+        reviews = self._reviews
         if key not in reviews:
             if sum(not task.done() for task in reviews.values()) >= REVIEWS_MAX:
                 raise Unavailable(f"{REVIEWS_MAX} large outputs of one agent wait for their review")
             reviews[key] = loop.create_task(self._review_in_turn(request))
             reviews[key].add_done_callback(lambda _: loop.call_later(RESULT_TTL_SEC, reviews.pop, key))
+        # The review continues if this call is cancelled, so that a retry can pick up its result.
         return await asyncio.shield(reviews[key])
 
     async def _review_in_turn(self, request: bytes) -> Review:
@@ -108,7 +116,7 @@ def _compile_policy(documents: str) -> CompiledPolicy:
 
 
 def main() -> None:
-    """Read requests from standard input until it ends, and write their reviews. Each message follows its length."""
+    """Read requests from standard input until it ends, and write their reviews. Each message begins with its length."""
     while length := sys.stdin.buffer.read(LENGTH_BYTES):
         documents, topic, tenant, content = msgspec.msgpack.decode(sys.stdin.buffer.read(int.from_bytes(length)))
         review = _compile_policy(documents).review_output(content, topic, tenant)

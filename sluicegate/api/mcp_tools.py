@@ -1,7 +1,11 @@
-"""The jobs that workers run, as the tools of an MCP server. The official SDK speaks the protocol.
+"""Offer the actions that workers run as the tools of an MCP server, at `/mcp`. The official SDK speaks the protocol.
 
-The agent gets no permission here, only reviewed results, so it needs no credentials and cannot go around the gate.
-There are no sessions: any instance of the agent API answers any request.
+A tool call submits a job and waits up to `WAIT_SEC` for its result. If the job takes longer, for example because it
+needs approval, the model gets a *handle*, which is the job's id. The model passes the handle to the tool `RESULT_TOOL`
+to check on the job later.
+
+The agent gets only reviewed results here, and never runs a job itself. So it needs no credentials for the tools, and
+cannot bypass the gate. There are no MCP sessions: any instance of the agent API answers any request.
 """
 
 from __future__ import annotations
@@ -40,16 +44,21 @@ from sluicegate.files.names import RESULT_TOOL
 from sluicegate.streams.contract import wall_clock
 
 WAIT_SEC: Final = 30.0
-"""Then a call gets a handle. Many clients give up after 60 s."""
+"""How long a call waits for its result before it returns a handle. Many clients give up after 60 s."""
 PROGRESS_SEC: Final = 5.0
 _VERSION: Final = version("sluicegate")
 _HANDLE: Final = re.compile(r"mcp-(call-)?[0-9a-f]{16}-[0-9a-f]{20}")
-"""Handles of 0.3.0 have no `call-`. The MCP proxy submits such ids too, so they cannot be reserved."""
+"""Matches a handle.
+
+Handles of version 0.3.0 have no `call-`. The MCP proxy submits ids of that older form too, so that form cannot be
+reserved.
+"""
 _RESULT_DESCRIPTION: Final = (
     "Check on a call that gave a handle. It waits a while, and gives the result if there is one."
 )
 _EDITED: Final = "A reviewer changed the arguments of this call. Do not assume that it did what you asked for."
 _SUBMITTING: Final = WeakValueDictionary[tuple[str, str], asyncio.Lock]()
+"""A lock for each agent and call, so that equal calls in this process look for a job and submit one in turn."""
 
 logging.getLogger("mcp").setLevel(logging.WARNING)  # else each request leaves lines in the log
 
@@ -77,7 +86,7 @@ class ToolServer:
         return mcp_types.ListToolsResult(tools=[mcp_types.Tool.model_validate(one) for one in definitions])
 
     def _describe(self, tool: Tool) -> dict[str, Any]:
-        """A tool of an MCP server is shown as the policy has recorded it, whatever that server says now."""
+        """Return a tool's MCP definition. For a tool of another MCP server, use the one that the policy recorded."""
         recorded = json.loads(self._ctx.catalogue.policy.get_action(tool.topic).tool_definition or "{}")
         schema = recorded.get("inputSchema") if isinstance(recorded.get("inputSchema"), dict) else tool.input_schema
         description = str(recorded.get("description") or tool.description)
@@ -105,24 +114,29 @@ class ToolServer:
                     "The data of this call was erased. It may have run; do not repeat it without checking."
                 )
             return _to_error(f"This call has not run: {message}")
-        result, decision = _to_result(status), ctx.jobs.get_job(ctx.job_id).decision
+        result = _to_result(status)
+        decision = ctx.jobs.get_job(ctx.job_id).decision
         if status.done and decision is not None and decision.submitted_hash:
             result.content.append(mcp_types.TextContent(text=_EDITED))
         return result
 
     async def _submit(self, topic: str, arguments: dict[str, Any]) -> None:
-        """Submit a job, unless an equal one waits already: MCP has no id by which a repeated call could be known."""
+        """Submit a job for a call, or join the job of an equal call that is still waiting.
+
+        MCP has no id that marks a call as a retry. So the job's id begins with a hash of the topic and the arguments.
+        """
         ctx = self._ctx
         payload = await ctx.prepare_payload(topic, arguments)
         prefix = f"mcp-call-{ctx.jobs.hash_privately(json.dumps([topic, arguments], sort_keys=True))[:16]}-"
         async with _SUBMITTING.setdefault((ctx.jobs.agent_id, prefix), asyncio.Lock()):
-            equal = (job for job in ctx.jobs.list_open(prefix) if job.topic in (None, topic))
-            ctx.job_id = next((job.job_id for job in equal if _can_join(job)), "")
+            equal_jobs = (job for job in ctx.jobs.list_open(prefix) if job.topic in (None, topic))
+            ctx.job_id = next((job.job_id for job in equal_jobs if _can_join(job)), "")
             if not ctx.job_id:
                 ctx.job_id = prefix + secrets.token_hex(10)
                 await ctx.submit(ctx.job_id, topic, payload, None, claim=secrets.token_hex(16))
 
     async def _find_job(self, handle: str) -> bool:
+        """Make the job with this handle the job of the request. Return False if the agent has no such job."""
         with suppress(Declined):
             if _HANDLE.fullmatch(handle):
                 self._ctx.job_id = (await self._ctx.jobs.require_job(handle)).job_id
@@ -131,7 +145,8 @@ class ToolServer:
     async def _wait(self, request: ServerRequestContext[Any]) -> JobStatus:
         """Wait until the job has ended or the time is up, and report each change of its state meanwhile."""
         ctx = self._ctx
-        deadline, count = ctx.started_at + WAIT_SEC, 0
+        deadline = ctx.started_at + WAIT_SEC
+        count = 0
         job = await ctx.jobs.require_job(ctx.job_id)
         while not job.has_ended and time.monotonic() < deadline and not ctx.jobs.is_stopping:
             await ctx.check_not_revoked()
@@ -149,7 +164,10 @@ class ToolServer:
 
 
 def _can_join(job: TrackedJob) -> bool:
-    """Whether an equal call is taken for a retry. Equal calls that are answered at once may well be meant as two."""
+    """Return whether an equal call counts as a retry of this job, because the job is held or has been slow.
+
+    If a job is answered at once, an equal call may well be meant as a second job.
+    """
     is_slow = job.decision is not None and wall_clock.now_ms() - job.decision.at_ms >= (WAIT_SEC - PROGRESS_SEC) * 1000
     return is_slow or job.state in ("waiting", "paused")
 
@@ -172,6 +190,7 @@ def _to_result(job_status: JobStatus) -> mcp_types.CallToolResult:
         note = REDACTED if job_status.review == "redacted" else ""
         return _to_error(f"{get_object(output, 'error').get('message')}{note}")
     if job_status.state == "succeeded" and isinstance(output, dict) and isinstance(output.get("content"), list):
-        with suppress(ValidationError):  # `to_answer` keeps the form only of what an agent's own server has returned
+        # `to_answer` passes an MCP result on as such only if the agent ran the job, so present the job that way.
+        with suppress(ValidationError):
             return mcp_types.CallToolResult.model_validate(to_answer(Status(**values | {"run_by": "agent"}))["result"])
     return mcp_types.CallToolResult.model_validate(to_answer(Status(**values))["result"])

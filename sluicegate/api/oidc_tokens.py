@@ -1,4 +1,8 @@
-"""Access tokens of an OIDC provider, as MCP's authorization specifies: JWTs that were made for this agent API."""
+"""Verify the access tokens of an OIDC provider, with which an agent can call instead of a Sluicegate token.
+
+As MCP's authorization specifies, a token must be a JWT whose audience is this agent API. A token that the same provider
+issued for another service is refused. `callers.py` maps the token's subject to an agent.
+"""
 
 from __future__ import annotations
 
@@ -17,9 +21,9 @@ from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.settings import Settings
 
 KEYS_SEC_MAX: Final = 300.0
-"""How long the provider's keys are used. A key that it has withdrawn works that long."""
+"""How long the provider's public keys are cached. A key that the provider has withdrawn works for this long."""
 FETCH_SEC_MIN: Final = 5.0
-"""The shortest time between two requests for them, so that nobody can flood the provider through us."""
+"""The shortest time between two requests for the keys, so that nobody can flood the provider through the agent API."""
 _LOGGER: Final = logging.getLogger("sluicegate.api")
 
 
@@ -33,13 +37,12 @@ class OidcTokens:
         self._fetched_at = self._asked_at = -math.inf
 
     async def read_subject(self, oidc: TokenIssuerEntry, token: str, resource: str) -> str:
-        """Return whom a token is for. ``resource`` is our URL. Raises Declined."""
+        """Verify a token, and return its subject, which may be empty. ``resource`` is our URL. Raises Declined."""
         try:
             key_id = jwt.get_unverified_header(token).get("kid")
             audiences = [oidc.audience] if oidc.audience else [resource, resource.removesuffix("/mcp")]
-            claims = verify_token(
-                token, await self._get_keys(oidc.issuer, key_id), oidc.issuer, audiences, leeway_sec=0
-            )
+            keys = await self._get_keys(oidc.issuer, key_id)
+            claims = verify_token(token, keys, oidc.issuer, audiences, leeway_sec=0)
         except jwt.ExpiredSignatureError:
             raise Declined("wrong_token", "the token has expired; get a new one from the provider") from None
         except jwt.InvalidAudienceError:
@@ -54,6 +57,7 @@ class OidcTokens:
         return issuer == self._issuer and time.monotonic() < self._fetched_at + KEYS_SEC_MAX
 
     async def _get_keys(self, issuer: str, key_id: Any) -> KeySet:
+        """Return the provider's keys. Fetch them again if they are too old or lack ``key_id``, unless just fetched."""
         if self._are_keys_current(issuer) and any(key.get("kid") == key_id for key in self._keys.keys):
             return self._keys
         async with self._lock:

@@ -1,6 +1,10 @@
-"""The agent API's OpenAPI 3.1 document, made from its operations and models. Pure.
+"""Build the agent API's OpenAPI 3.1 document from its operations and models. Pure.
 
-FastAPI is not used: the token must be checked before a body is read, and a body parsed as strictly as by the gate.
+An operation's docstring becomes its text in the document: the first paragraph is the summary, and the rest is the
+description.
+
+FastAPI could generate such a document, but the agent API does not use it. The token must be checked before a body is
+read, and a body must be parsed as strictly as the gate parses it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""Convert exceptions to the code and detail of an RFC 9457 problem response. Each detail says what to do."""
+"""Convert exceptions to the code and the detail of an RFC 9457 problem response. Each detail says what to do.
+
+    >>> explain_error(BadInput("`job_id` is too long; shorten it"))
+    ('invalid_request', '`job_id` is too long; shorten it')
+
+If a service fails or the agent API has a bug, the caller is only told to retry. The exception goes to the process's
+log, because its text can name internal hosts.
+"""
 
 from __future__ import annotations
 

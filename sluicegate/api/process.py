@@ -1,4 +1,8 @@
-"""The agent API as a process: connects `sluicegate.api` to Kafka, keys and policies."""
+"""Start the agent API's process, and connect it to Kafka, the keys and the active policy.
+
+The HTTP server runs in a background thread. The main thread reads the log with `Backend.poll` until it is asked to
+stop.
+"""
 
 from __future__ import annotations
 
@@ -45,9 +49,9 @@ def start_api(service: RunningService) -> None:
         tls = {"ssl_certfile": settings.api_tls_cert, "ssl_keyfile": settings.api_tls_key}
         check_server = stack.enter_context(serve_in_thread(make_app(backend), listener, **UVICORN_OPTIONS, **tls))
         stack.callback(backend.release_waiters)
-        client = (
-            None if settings.sealing == NONE else create_key_client(settings, load_pool_signer(settings, AGENT_POOL))
-        )
+        client = None
+        if settings.sealing != NONE:
+            client = create_key_client(settings, load_pool_signer(settings, AGENT_POOL))
         key_probe = stack.enter_context(closing(Probe(client.status if client else None)))
 
         def health() -> Health:

@@ -1,6 +1,15 @@
-"""What users have written in sessions of Claude Code, for the calls that follow.
+"""Remember what users have written in their Claude Code sessions, so that later tool calls can carry it.
 
-It is only in memory. After a restart, or at another instance, a target that the user has named waits for a person.
+A policy can allow a call because the user named its target, such as a host. Claude Code reports the prompt and the tool
+call in separate hooks, so the agent API keeps the prompts in between:
+
+    >>> prompts = SessionPrompts()
+    >>> prompts.add("session-1", "Read docs.example.com")
+    >>> prompts.get("session-1")
+    'Read docs.example.com'
+
+Prompts are kept only in memory. After a restart, or at another instance, they are unknown, so a call to such a target
+waits for a person.
 """
 
 from __future__ import annotations
@@ -10,7 +19,7 @@ from typing import Final
 from sluicegate.clients.jobs.intents import REQUEST_BYTES_MAX
 
 SESSIONS_MAX: Final = 200
-"""For how many sessions of one agent the words are kept. The one that was silent longest goes first."""
+"""For how many sessions of one agent prompts are kept. The session with the oldest last prompt is dropped first."""
 
 
 class SessionPrompts:

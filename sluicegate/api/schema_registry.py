@@ -1,7 +1,12 @@
 """A read-only Confluent Schema Registry API, so that stock serializers and Kafka UIs can use our topics.
 
-It needs no token: the schemas are public. An event's subject is `sluicegate.<Event>`. A topic's is `TOPIC-value`, with
-one version for each kind of event; the latest is the topic's main one.
+    GET /registry/subjects                                        lists all subjects
+    GET /registry/subjects/sluicegate.Decision/versions/latest    returns the Avro schema of `Decision`
+
+Each event has the subject `sluicegate.<Event>`. Each Kafka topic has the subject `TOPIC-value`, whose versions are the
+schemas of all events on that topic. The latest version is the topic's main event.
+
+The registry needs no token, because the schemas are public.
 """
 
 from __future__ import annotations
@@ -107,13 +112,17 @@ class SchemaCatalogue:
     def _describe_version(self, subject: str, version: str) -> dict[str, Any]:
         schemas = self._list_schemas(subject)
         numbers = {str(number): number for number in range(1, len(schemas) + 1)}
-        if (number := len(schemas) if version in ("latest", "-1") else numbers.get(version)) is None:
+        number = len(schemas) if version in ("latest", "-1") else numbers.get(version)
+        if number is None:
             raise RegistryError(40402, f"`{subject}` has the versions 1 to {len(schemas)}")
         schema, schema_id = load_schema(schemas[number - 1]), self._registry.get_id(schemas[number - 1])
         return {"subject": subject, "version": number, "id": schema_id, "schema": json.dumps(schema)}
 
     def _find_version(self, subject: str, body: bytes) -> dict[str, Any]:
-        """Registering one of our own schemas is looking it up. Comments and defaults may differ."""
+        """Return the version of a subject that has the posted schema. Comments and defaults may differ.
+
+        This also answers an attempt to register a schema, which therefore succeeds only for a schema that exists.
+        """
         schemas = self._list_schemas(subject)
         try:
             wanted = compute_schema_id(json.loads(json.loads(body)["schema"]))
@@ -133,7 +142,8 @@ def build_registry_routes(create_catalogue: Callable[[], SchemaCatalogue]) -> li
         try:
             body = b""
             async for chunk in request.stream():
-                if len(body := body + chunk) > BODY_BYTES_MAX:
+                body += chunk
+                if len(body) > BODY_BYTES_MAX:
                     raise RegistryError(41301, f"no schema of Sluicegate has more than {BODY_BYTES_MAX} bytes")  # noqa: TRY301
             answer = get_catalogue().answer(request.method, request.path_params.get("path", "").strip("/"), body)
         except RegistryError as error:

@@ -1,6 +1,12 @@
-"""Build the status of a job for responses, including the message that the model reads. Pure.
+"""Build the `JobStatus` that the agent API returns, including the message that the model reads. Pure.
 
-The model's text never quotes policy: a rule's reason often names the very limit that a model could stay below.
+The message says what happened and what the model should do next:
+
+    >>> MESSAGES["denied"]
+    'This call was denied and has not run. Do not try another way. Tell the user.'
+
+The message never quotes the policy. A rule's reason often names a limit, and a model that knew the limit could stay
+just below it. The reason is in a separate field, for the agent's logs.
 """
 
 from __future__ import annotations
@@ -61,7 +67,8 @@ def build_job_status(
     state: State = job.state if permission is None else "permitted"
     status = JobStatus(job_id=job.job_id, state=state, done=outcome is not None, message=MESSAGES[state])
     if job.decision is not None:
-        status.reason, status.run_by = job.decision.reason, "agent" if job.by_agent else "worker"
+        status.reason = job.decision.reason
+        status.run_by = "agent" if job.by_agent else "worker"
     if permission is not None:
         status.payload, status.constraints = permission.payload, permission.constraints
     if job.fold.question is not None:
@@ -80,7 +87,9 @@ def build_job_status(
 
 
 def _add_outcome(status: JobStatus, outcome: Outcome) -> None:
-    status.output, status.reason, status.review = outcome.value, outcome.reason, _REVIEWS.get(outcome.review or "")
+    status.output = outcome.value
+    status.reason = outcome.reason
+    status.review = _REVIEWS.get(outcome.review or "")
     if status.review is not None and outcome.value is None and outcome.reason:  # also if its key was erased
         status.review, status.message = "withheld", WITHHELD
     elif status.review == "redacted":

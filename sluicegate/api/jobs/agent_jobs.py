@@ -1,13 +1,23 @@
-"""Job operations on behalf of one agent: submit, take a permission, report, withdraw, answer.
+"""Submit, start, report and withdraw jobs on behalf of one agent.
 
-A permission is handed out at most once, although API instances share nothing but the log. The log names the one call
-that runs an attempt, by a hash of its *claim*. Only a call with that claim gets the permission, from any agent API, and
-again if the answer was lost. There are two ways into the log:
+A job that the agent runs itself takes three steps:
 
-- The intent has the claim. If the gate grants the job at once, its `Granted` names that call, and no other can start.
-- Otherwise an API writes `Started`. `outputs` accepts the first start of an attempt, and says so in its journal.
+    submit             writes the intent, and waits until the gate has accepted it
+    take_permission    waits for the grant, checks it as a worker would, and tells the caller to run the job
+    report             writes the job's output for review
 
-Either way the API looks for a pause or a revocation last, right before it answers.
+A *permission* is that answer to one caller. It must go to only one caller, or the job could run twice, although API
+instances share nothing but the log. So each caller has a *claim*, a random id for its attempt to run the job, and the
+log names the one claim that runs an attempt, by its hash. Only a call with that claim gets the permission. It can get
+the permission from any instance, and again if the answer was lost.
+
+The claim reaches the log in one of two ways:
+
+- The intent has the claim. If the gate grants the job at once, its `Granted` names that claim, and no other can start.
+- Otherwise an API instance writes `Started`. `outputs` accepts the first start of an attempt, and records it in its
+  journal.
+
+In both cases the agent API checks for a pause or a revocation last, right before it answers.
 """
 
 from __future__ import annotations
@@ -80,10 +90,15 @@ class Declined(SluicegateError):
 
 
 class Call(NamedTuple):
-    """What a caller is about to run. An agent chooses its job ids and claims, so neither proves what a job is for.
+    """What a caller is about to run, for comparison with the job whose permission it asks for.
 
-    A caller without a ``topic`` runs whatever the job is. One without ``has_payload`` runs the payload of the grant.
-    ``has_folders`` is given the session that the gate judged, and says whether the caller runs in the same folders.
+    An agent chooses its job ids and claims, so neither proves what a job is for.
+
+    Attributes:
+        topic: The topic that the caller will run. With None, the caller runs whatever the job is.
+        has_payload: Is given the grant's payload, and says whether the caller will run the same one. With None, the
+            caller runs the grant's payload.
+        has_folders: Is given the session that the gate judged, and says whether the caller runs in the same folders.
     """
 
     topic: str | None
@@ -118,7 +133,7 @@ class AgentJobs:
         return TrackedJob(self.agent_id, job_id, self._backend.index.get_entries(self.agent_id, job_id), self._keys)
 
     async def read_in_turn(self, job_id: str) -> TrackedJob:
-        """As `get_job`, but for a large job first wait for one of the agent's slots and its turn; see `large_jobs`."""
+        """Return a job like `get_job`. For a large job, first wait for a slot and the turn (`large_jobs.py`)."""
         if self._backend.index.get_record_bytes_max(self.agent_id, job_id) > LARGE_BYTES:
             await current_slot.get().take(self._large_jobs)
         return self.get_job(job_id)
@@ -129,8 +144,9 @@ class AgentJobs:
         return self._backend.stopping
 
     def hash_privately(self, text: str) -> str:
-        """Return 32 hex digits that every agent API computes alike, and from which nobody can guess the text."""
-        return self._signer.salt(f"hash of {text}").hex()  # no job id has a blank
+        """Return a keyed hash as 32 hex digits. It is the same in every API instance, and does not reveal the text."""
+        # Job ids have no spaces, so this can never be the salt of a job.
+        return self._signer.salt(f"hash of {text}").hex()
 
     def find_by_claim(self, claim: str, prefix: str = "") -> TrackedJob | None:
         """Find the last job that was started with this claim and whose id begins with ``prefix``."""
@@ -174,7 +190,10 @@ class AgentJobs:
 
     @contextmanager
     def _recording_faults(self) -> Iterator[None]:
-        """Record when a service fails, or is so slow that the caller disconnects. A report may be lost then."""
+        """Note the time if a service fails, or is so slow that the caller disconnects.
+
+        A report may have been lost at that time. The agent's next intents tell the gate so, in `api_fault_at_ms`.
+        """
         try:
             yield
         except (Unavailable, asyncio.CancelledError):
@@ -184,6 +203,7 @@ class AgentJobs:
     async def _wait_for_step(
         self, job_id: str, condition: Callable[[TrackedJob], object], component: str
     ) -> TrackedJob:
+        """Wait until the processor ``component`` has made ``condition`` true. Raises Unavailable on a timeout."""
         with self._recording_faults():
             job = await self.wait_until(job_id, condition, time.monotonic() + STEP_SEC_MAX)
             if not condition(job):
@@ -248,7 +268,9 @@ class AgentJobs:
         self, job_id: str, event: Event, record_id: str, condition: Callable[[TrackedJob], object], extra: Headers = ()
     ) -> TrackedJob:
         """Write an event of the agent and wait for its effect. Raises Declined if the gate refuses it."""
-        backend, key, value = self._backend, self.agent_id.encode(), self._backend.codec.encode(event)
+        backend = self._backend
+        key = self.agent_id.encode()
+        value = self._backend.codec.encode(event)
         kafka_topic = to_kafka_name(self.tenant, INTENTS)
         headers = build_signed_headers(
             self._signer, kafka_topic, event, record_id, wall_clock.now_ms(), key, value, extra, "api"
@@ -280,24 +302,28 @@ class AgentJobs:
             job_id, lambda job: not job.by_agent or job.state != "queued", time.monotonic() + RECHECK_SEC
         )
         await self._require_call(self.get_job(job_id), call)
-        while is_available(
-            job := await self.wait_until(
+        while True:
+            job = await self.wait_until(
                 job_id, lambda job: job.has_ended or job.asks_user or is_available(job), deadline
             )
-        ):
+            if not is_available(job):
+                break
             await check_caller()
             await self._require_call(job, call)  # again, because the job may have had no grant before the wait
-            judgement, (grant, record) = await self._judge(job), _require_grant(job)
+            judgement = await self._judge(job)
+            grant, record = _require_grant(job)
             if job.state == "running" and isinstance(judgement, Start):
                 return job, judgement
             events = self._create_worker_events(runner)
             if isinstance(judgement, Start):
+                # Another claim may start first. The next round of the loop sees which claim `outputs` has accepted.
                 await self._send_to_outputs(job, events.build_started(grant, record.headers))
             elif isinstance(judgement, Refuse) and job.state == "ready":
                 await self._send_to_outputs(job, events.build_refused(grant, judgement.code, judgement.message, record))
             elif time.monotonic() >= deadline or self._backend.stopping:
-                # Also if the log has its start: this caller may never have had the permission.
-                job.state = "paused" if job.state == "ready" or isinstance(judgement, Wait) else job.state
+                # Report a pause even if the log has the job's start: this caller may never have got the permission.
+                if job.state == "ready" or isinstance(judgement, Wait):
+                    job.state = "paused"
                 break
             else:
                 del job, grant, record  # a pause may be long, so keep neither a large payload nor its slot
@@ -317,6 +343,7 @@ class AgentJobs:
         return call.has_payload(await self.decrypt_payload(job))
 
     async def _has_folders(self, job: TrackedJob, call: Call) -> bool:
+        """Return whether the caller runs in the folders for which the gate judged the job."""
         if call.has_folders is None or job.grant is None or job.decision is None:
             return True
         if job.grant.session is None:  # a grant of logic version 1 never has one
@@ -347,7 +374,8 @@ class AgentJobs:
         control = await self._backend.get_control()  # last, because asking for the key may take time
         if (revoked := describe_revocation(grant, control)) is not None:
             return Refuse(REVOKED, revoked)
-        return judgement if (paused := control.find_pause(*get_grant_scope(grant))) is None else Wait(paused)
+        paused = control.find_pause(*get_grant_scope(grant))
+        return judgement if paused is None else Wait(paused)
 
     async def decrypt_payload(self, job: TrackedJob) -> Any:
         """Decrypt the payload that was permitted. The job must have a ``grant``."""
@@ -361,7 +389,7 @@ class AgentJobs:
         return None if sealed is None else json.loads((await self.run_in_thread(self._keys.open, sealed))[0])
 
     async def permitted(self, job_id: str) -> TrackedJob:
-        """Return the job if its permission was handed out. Raises Declined otherwise."""
+        """Return the job if its permission was issued. Raises Declined otherwise."""
 
         def is_permitted(job: TrackedJob) -> bool:
             return job.grant is not None and job.runner is not None
@@ -394,8 +422,9 @@ class AgentJobs:
         if job.confirmation == "prompted" and not interrupted:  # the host runs such a job only after the user's yes
             with suppress(Declined):
                 await self._send_confirmation(job, "confirmed")
-        (grant, record), events = _require_grant(job), self._create_worker_events(job.runner or "")
-        # A worker does not count the text of an error either.
+        grant, record = _require_grant(job)
+        events = self._create_worker_events(job.runner or "")
+        # As in a worker, the text of an error does not count against the limit on the output's size.
         is_error = not succeeded and max(len(content), size_bytes) <= ERROR_CHARS_MAX
         terms = EnforcedLimits(output_bytes_max=None if is_error else json.loads(grant.constraints).get(OUTPUT))
         result = await self.run_in_thread(check_output, grant, content, terms, size_bytes)
@@ -417,19 +446,22 @@ class AgentJobs:
         )
 
     def _derive_output_salt(self, grant_id: str) -> bytes:
-        """Every agent API derives the same salt, so that each of them recognises a repeated report."""
-        return self._signer.salt(f"output of {grant_id}")  # no job id has a blank
+        """Derive the same salt in every API instance, so that each instance recognises a repeated report."""
+        # Job ids have no spaces, so this can never be the salt of a job.
+        return self._signer.salt(f"output of {grant_id}")
 
     async def withdraw(self, job_id: str) -> TrackedJob:
         """End a job that has not started. One that has ended stays as it is. Raises Declined if it is too late."""
-        job, open_states = await self.require_job(job_id), ("paused", "waiting")
+        job = await self.require_job(job_id)
+        open_states = ("paused", "waiting")
         event = Withdrawal(job_id=job_id, agent_id=self.agent_id)
         record_id = derive_id("withdrawal", self.agent_id, job_id)
         while job.state in open_states or (job.by_agent and job.state in ("queued", "ready")):
             if job.state in open_states:  # also after a grant has expired
                 job = await self._send_to_gate(job_id, event, record_id, lambda job: job.state not in open_states)
             elif job.state == "ready":
-                (grant, record), events = _require_grant(job), self._create_worker_events(AGENT_POOL)
+                grant, record = _require_grant(job)
+                events = self._create_worker_events(AGENT_POOL)
                 refusal = events.build_refused(grant, REVOKED, "the agent withdrew the job", record)
                 job = await self._send_to_outputs(job, refusal)
             else:
@@ -453,7 +485,7 @@ class AgentJobs:
         return await self._send_to_gate(job_id, event, record_id, lambda job: job.fold.question != question)
 
     async def confirm(self, job_id: str, answer: ConfirmationAnswer) -> TrackedJob:
-        """Report on the question to a job's user. It is safe to repeat. Raises Declined if none is open."""
+        """Report the user's answer to a job's question. Safe to repeat. Raises Declined if no question is open."""
         job = await self.require_job(job_id)
         return job if job.confirmation == answer else await self._send_confirmation(job, answer)
 

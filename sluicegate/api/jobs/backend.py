@@ -1,7 +1,12 @@
-"""State shared by all requests of one API process: Kafka connections, the job index, and waiters by job.
+"""The state that all requests of one API process share: Kafka connections, the job index, and the waiting calls.
 
-One thread reads the log (`Backend.poll`). Calls run in an event loop and take a thread only to write or to ask for a
-key.
+A call that waits for a job does not poll Kafka itself:
+
+    the call, in the event loop     `subscribe(agent_id, job_id)`, and then waits for the event
+    the thread that calls `poll`    reads a record about that job, adds it to the index, and sets the event
+    the call                        reads the job from the index again
+
+So a waiting call needs no thread. Calls take one only for slow work, such as writing to Kafka or asking for a key.
 """
 
 from __future__ import annotations
@@ -74,7 +79,11 @@ class Backend:
 
     @property
     def ready(self) -> bool:
-        """Whether the index has all that was in the log when the agent API started, or found the index damaged."""
+        """Whether calls can be answered from the index.
+
+        The index must have read the log up to where it ended when this process started, or when damage was last found.
+        If no agent can have called yet, there is nothing to read.
+        """
         return (self._caught_up and not self.index.damaged) or not self._find_first_use_ms()
 
     def _find_first_use_ms(self) -> int:
@@ -86,7 +95,7 @@ class Backend:
 
     @property
     def latest_documents(self) -> str:
-        """The documents of the policy that was last known to be active. Nothing may be permitted by them."""
+        """The documents of the last known active policy. They may be out of date, so never permit anything by them."""
         active = self._control.latest.active
         assert active is not None, "the agent API's control waits for a policy"
         return active.documents
@@ -131,9 +140,10 @@ class Backend:
     def drain(self) -> None:
         """Keep polling while calls are in progress, so that they get their decisions; at most `DRAIN_SEC_MAX`."""
         deadline = time.monotonic() + DRAIN_SEC_MAX
-        while (now := time.monotonic()) < deadline and (
-            self.waiting_calls or now < self._last_call_at + RECENT_CALL_SEC
-        ):
+        while (now := time.monotonic()) < deadline:
+            has_calls = self.waiting_calls or now < self._last_call_at + RECENT_CALL_SEC
+            if not has_calls:
+                break
             self.poll()
 
     def release_waiters(self) -> None:
@@ -142,6 +152,8 @@ class Backend:
         self._wake(None)
 
     def _wake(self, jobs: set[tuple[str, str]] | None) -> None:
+        """Wake the calls that wait for these (agent, job id) pairs; with None, all calls. Any thread may call this."""
+
         def wake() -> None:
             for job in self._waiters if jobs is None else jobs:
                 for changed in self._waiters.get(job, ()):
@@ -161,7 +173,8 @@ class Backend:
             self._read_log(first_ms - self._retention_ms)
         except DamagedState:
             # The next poll sets the index aside and reads the log again. Calls wait for that, or are told to retry.
-            self._caught_up, tail, self._tail = False, self._tail, None
+            self._caught_up = False
+            tail, self._tail = self._tail, None
             if tail is not None:
                 tail.close()
 
@@ -184,7 +197,10 @@ class Backend:
         spans = {place: tail.fetch_offset_range(*place) for place in tail.list_partitions(TOPICS)}
         self._startup_end_offsets = {place: end for place, (_, end) in spans.items()}
         offsets = self.index.resume(f"{tail.cluster_id(DECISIONS)} {self.settings.tenant}", spans)
-        tail.assign(self._startup_end_offsets | tail.offsets_at(spans, since_ms) if self.index.is_new else offsets)
+        if self.index.is_new:
+            tail.assign(self._startup_end_offsets | tail.offsets_at(spans, since_ms))
+        else:
+            tail.assign(offsets)
 
     def _index_records(self, records: list[Record], positions: dict[tuple[str, int], int]) -> None:
         entries, replies, changed = [], {}, set()

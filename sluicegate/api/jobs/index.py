@@ -1,6 +1,9 @@
-"""The records of each job, found by its id: a copy of a part of the log in SQLite.
+"""Find the records of a job by its agent and id, in a SQLite copy of a part of the log.
 
-It is only a cache. An agent API that has lost it reads the log again. Payloads and results stay encrypted in it.
+Kafka cannot look up a record by job id, but a caller may ask any API instance about any job, even days later.
+`backend.py` therefore adds the jobs' decisions, grants and results here, and `get_entries` returns those of one job.
+
+The index is only a cache. An agent API that has lost it reads the log again. Payloads and results stay encrypted in it.
 """
 
 from __future__ import annotations
@@ -49,7 +52,7 @@ class JobIndex(SqliteStore):
         """Set by `clear`. Whoever fills the index resets it at the end of the log."""
 
     def clear(self, source: str) -> None:
-        """As `SqliteStore.clear`."""
+        """Start again with an empty file. Lookups fail until `is_rebuilding` is reset."""
         self.is_rebuilding, self._reached_ms = True, {}
         super().clear(source)
 
@@ -62,14 +65,16 @@ class JobIndex(SqliteStore):
     ) -> None:
         """Store (agent, job id, entry) tuples and the read offsets in one transaction, and purge expired jobs.
 
-        Forgets jobs that ended more than ``kept_ms`` before these entries, and before the last entry of each partition
-        that is still ``behind``: a record that came after its job was forgotten would stay forever, as an open job.
+        A job expires ``kept_ms`` after its end. That time is measured by the last of these entries, or by a partition
+        that is still ``behind`` if its last entry is older. Otherwise that partition could deliver a record of a job
+        that was already purged, and the record would stay forever as an open job.
         """
         with self.transaction(dict(positions)) as db:
             reached_ms = 0
             for agent, job, (record, event) in entries:
                 runner = get_runner_at_grant(event, record.timestamp_ms)
-                runner = event.worker_id if isinstance(event, AttemptStarted) else runner
+                if isinstance(event, AttemptStarted):
+                    runner = event.worker_id
                 row_key = (agent, job, getattr(event, "submission_seq", 0), record.topic, record.offset)
                 row = (*row_key, record.timestamp_ms, get_outcome(event) is not None, runner, encode_row(record))
                 db.execute("INSERT OR IGNORE INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", row)

@@ -1,4 +1,15 @@
-"""The status of a job, from its records in the log. Pure: the same records give the same status in every instance."""
+"""Compute the state of a job from its records in the log. Pure, so every API instance computes the same state.
+
+For example, a job that needs approval and that the agent runs itself passes through these states:
+
+    waiting      the gate has asked for approval
+    ready        the job has a grant, and nobody has started it
+    running      the log names the claim that runs it
+    succeeded    its output was reported and has passed review
+
+The records come from several Kafka topics, which may have been read up to different times. `TrackedJob` allows for
+that: for example, a job does not count as ended until its result has been read too.
+"""
 
 from __future__ import annotations
 
@@ -43,9 +54,11 @@ def derive_runner_id(claim: str) -> str:
 class TrackedJob:
     """The latest job with an id. ``entries`` may be in any order, and topics may have been read to different times.
 
-    ``job_hash`` is that of the submitted content, and empty until the gate has accepted the job. ``grant`` is the
-    current one if the agent runs the job itself, and ``runner`` whoever has started the current attempt.
-    ``succeeded`` is what its report said, and None without one.
+    Attributes:
+        job_hash: The hash of the submitted content. Empty until the gate has accepted the job.
+        grant: The grant of the current attempt, if the agent runs the job itself.
+        runner: Who has started the current attempt, if anybody has.
+        succeeded: What the job's report said. None without a report.
     """
 
     def __init__(self, agent_id: str, job_id: str, entries: Iterable[Entry], keys: Keyring) -> None:
@@ -56,10 +69,13 @@ class TrackedJob:
             self.fold.apply(event)
         submission = self.fold.submission
         view = submission.view
-        self.job_id, self.job_hash = job_id, submission.job_hash
-        self.decision, self.result, self.runner = submission.decision, submission.result, view.worker_id
+        self.job_id = job_id
+        self.job_hash = submission.job_hash
+        self.decision = submission.decision
+        self.result = submission.result
+        self.runner = view.worker_id
         self.closed = view.gate_state == view.state and view.has_ended
-        """Whether the gate has ended it."""
+        """Whether the gate has ended the job."""
         # The gate's final event may be read before the result, which the response must include.
         self.state: JobState = "running" if self.fold.wanted_result is not None else view.state or "queued"
         self.grant: Grant | None = None
@@ -82,29 +98,29 @@ class TrackedJob:
 
     @property
     def has_ended(self) -> bool:
-        """Whether it has an outcome, and its result is read if it has one."""
+        """Whether the job has an outcome, and its result, if there is one, has been read."""
         return self.state in OUTCOMES
 
     @property
     def by_agent(self) -> bool:
-        """Whether the agent runs it itself."""
+        """Whether the agent runs the job itself, instead of a worker."""
         return self.decision is not None and self.decision.pool == AGENT_POOL
 
     @property
     def topic(self) -> str | None:
-        """Its topic; None until it is judged."""
+        """The job's topic; None until the job is judged."""
         named = self.grant or self.decision
         return None if named is None else named.topic
 
     @property
     def confirmation(self) -> ConfirmationAnswer | None:
-        """What was last reported about the question to its user."""
+        """The last reported answer of the user who was asked to confirm the job."""
         recorded = self.fold.submission.confirmation
         return None if recorded is None else recorded.answer
 
     @property
     def asks_user(self) -> bool:
-        """Whether it waits for its user's confirmation."""
+        """Whether the job waits for its user's confirmation."""
         return (
             self.state == "waiting" and self.decision is not None and self.decision.asks_user and not self.confirmation
         )

@@ -35,7 +35,7 @@ class AgentSlots:
 
 
 class Slot:
-    """The place of one call among those that may work on a large job."""
+    """One call's hold on a slot and on the turn of its agent. Every request has a `Slot`, which starts out empty."""
 
     def __init__(self) -> None:
         self._taken_from: AgentSlots | None = None
