@@ -1,4 +1,9 @@
-"""Check that a trusted gate has signed a grant, and that no operator has revoked it. Pure."""
+"""Check that a trusted gate has signed a grant, and that no operator has revoked the grant. Pure.
+
+Without the signature check, anybody who can write to a topic of grants could make a worker run a job that policy never
+judged. A revocation is an operator's command for a scope, such as `agent:deployer`. It invalidates the grants in that
+scope that the gate issued before it had read the command.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +24,7 @@ def find_signature_fault(
     members: Mapping[str, Member],
     renewals_ms: Sequence[int] = (),
 ) -> tuple[str, str] | None:
-    """Return (code, message) if a grant is not signed by a gate that this worker trusts, else None.
+    """Return an error code and a message if a grant is not signed by a trusted gate. Otherwise return None.
 
     ``renewals_ms`` are the times at which the tenant's keys were renewed, in milliseconds.
     """
@@ -39,8 +44,6 @@ def get_grant_scope(grant: Grant) -> tuple[str, str, list[str], str]:
 def describe_revocation(grant: Grant, control: WorkerControl) -> str | None:
     """Return a message that says who revoked a grant, or None if it is not revoked."""
     revocation = control.find_revocation(grant.control_offset, *get_grant_scope(grant))
-    return (
-        None
-        if revocation is None
-        else f"`{revocation.by}` revoked `{revocation.scope}` (command `{revocation.command_id}`)"
-    )
+    if revocation is None:
+        return None
+    return f"`{revocation.by}` revoked `{revocation.scope}` (command `{revocation.command_id}`)"

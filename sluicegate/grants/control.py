@@ -1,4 +1,9 @@
-"""Whom a worker trusts: the operators who may pause it, and the gates whose grants it runs."""
+"""Load the keys of the gates that a worker trusts, and start reading the operators' commands.
+
+The *control state* is the result of all commands so far: pauses, stops, revocations and enrolled members. A worker that
+could not be paused or stopped must not run jobs. It therefore refuses to start if it trusts no operator, and it does
+not go on after its reader of commands has failed.
+"""
 
 from __future__ import annotations
 
@@ -54,6 +59,7 @@ def start_control_reader(settings: Settings, user: str, instance: str, codec: Co
 def get_latest_control(source: ControlSource[WorkerControl]) -> WorkerControl:
     """Return the last confirmed control state. It may be too old to start a job, but its stop commands apply.
 
-    Raises the error that ended its reader: a worker that gets no commands could not be paused or stopped.
+    If the reader of commands has failed, this raises the reader's error, because a worker that receives no commands
+    could not be paused or stopped.
     """
     return source.latest if isinstance(source, ControlReader) else source.current()

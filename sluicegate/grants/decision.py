@@ -1,4 +1,19 @@
-"""What a worker does with a grant: start the job, wait, let it lapse, or refuse it. Pure."""
+"""Decide what a worker does with a grant: start the job, wait, let the grant lapse, or refuse it. Pure.
+
+These checks make sure that a worker runs exactly the job that the gate judged, only once, and in time. `judge_grant`
+returns the result of the first row that applies:
+
+    the grant is for another tenant or pool                 Refuse("grant_misrouted")
+    payload, topic, agent or tags do not match the hash     Refuse("grant_altered")
+    this worker has taken the grant before                  Refuse("grant_repeated")
+    an operator has revoked the grant                       Refuse("revoked")
+    the start-by time has passed                            Lapse()
+    the job is in a paused scope                            Wait(scope)
+    otherwise                                               Start(payload, constraints)
+
+The hash can be checked only after the payload is decrypted. While the key is unavailable, the grant waits. If the key
+was erased, the grant counts as revoked. The caller checks the grant's signature, with `authority.py`.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +36,7 @@ REVOKED: Final = "revoked"
 
 
 class WorkerControl(Protocol):
-    """The part of the control state that a worker needs. It does not depend on the policy."""
+    """The part of the control state that a worker needs. `ControlState` implements and documents these members."""
 
     @property
     def offset(self) -> int: ...
@@ -50,10 +65,15 @@ class WorkerControl(Protocol):
 
 
 class EnforcedLimits(msgspec.Struct, frozen=True):
-    """What the worker enforces for a job; None where the grant sets no limit.
+    """The limits that the worker enforces for a job. A limit is None if the grant does not set it.
 
-    ``budget`` has the amounts that the handler may spend, ``credential_set`` the name of its credentials (empty for the
-    default set), ``by_handler`` the constraints that only the handler itself checks.
+    Attributes:
+        runtime_sec_max: The constraint `max_runtime_sec`.
+        output_bytes_max: The constraint `max_output_bytes`.
+        network: The entries of `network_allowlist`.
+        budget: The amounts that the handler may spend, by constraint.
+        credential_set: The name of the handler's credentials. It is empty for the default set.
+        by_handler: The constraints that only the handler itself checks.
     """
 
     runtime_sec_max: float | None = None
@@ -73,7 +93,10 @@ class Start(msgspec.Struct, frozen=True):
 
 
 class Wait(msgspec.Struct, frozen=True):
-    """The scope is paused, the encryption key is unavailable, or all slots are taken: retry until the grant lapses."""
+    """The job cannot start now, so the worker tries again until the grant lapses.
+
+    Either the job's scope is paused, or its encryption key is unavailable, or the worker has no free slot.
+    """
 
     why: str
 
@@ -105,9 +128,10 @@ def judge_grant(
 ) -> Judgement:
     """Decide what to do with a grant at ``now_ms``.
 
-    ``seen`` has the ids of the grants that this worker has taken, ``paused`` is the paused scope that contains the job,
-    ``revoked`` says who revoked the grant. An invalid or revoked grant is refused even if it would also lapse or wait,
-    so that this is recorded.
+    ``seen`` has the ids of the grants that this worker has taken. ``paused`` is the paused scope that contains the job,
+    if any. ``revoked`` is a message that says who revoked the grant, if anybody did.
+
+    An invalid or revoked grant is refused even if it would also lapse or wait, so that the log records the refusal.
     """
     if grant.tenant != tenant or grant.pool != pool:
         destination = f"tenant `{grant.tenant}`, pool `{grant.pool}`"
@@ -115,7 +139,9 @@ def judge_grant(
     try:
         content, salt = (keys or NoKeyring()).open(grant.payload)
     except KeyErased as error:
-        return _refuse_repeat(grant) if grant.grant_id in seen else Refuse(REVOKED, f"payload erased: {error}")
+        if grant.grant_id in seen:
+            return _refuse_repeat(grant)
+        return Refuse(REVOKED, f"payload erased: {error}")
     except (Unavailable, KeyRefused) as error:  # KeyRefused concerns this worker, not the grant
         return _judge_without_key(grant, now_ms, seen, revoked, str(error))
     except SealingError as error:

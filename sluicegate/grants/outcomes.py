@@ -1,4 +1,10 @@
-"""How the run of a job ended, and the limits of its output. Pure."""
+"""Describe how an attempt ended, and check its output against the size limits. Pure.
+
+Every attempt ends in a `Finished`, which `records.py` turns into Kafka records. A failure has an output too, which
+describes the error. For example, with `max_output_bytes: 100`, `check_output` replaces a result of 250 bytes with:
+
+    {"error": {"type": "OutputTooLarge", "message": "the handler returned 250 bytes, more than 100; ..."}}
+"""
 
 from __future__ import annotations
 
@@ -23,7 +29,7 @@ ERROR_CHARS_MAX: Final = 2_000
 
 
 class Breach(msgspec.Struct, frozen=True):
-    """A constraint that the handler violated, or tried to (``prevented``)."""
+    """A constraint that the handler violated. If ``prevented`` is true, the handler tried but was blocked."""
 
     constraint: str
     detail: str
@@ -39,9 +45,19 @@ class StopResponse(msgspec.Struct, frozen=True):
 
 
 class Finished(msgspec.Struct, frozen=True, kw_only=True):
-    """How a handler's run ended. ``detail`` is the kind of the error, without any data of the job.
+    """How a handler's run ended.
 
-    ``overran``: it was still running at its `max_runtime_sec`, so its result does not count.
+    Attributes:
+        grant: The grant of the attempt.
+        succeeded: Whether the handler returned a valid result.
+        content: The result as JSON, or the description of the error.
+        detail: The kind of the error. It is logged unencrypted, so it must contain no data of the job.
+        stopped: Whether the handler ended early after a stop command.
+        interrupted: Whether it counts as neither success nor failure: the call was cancelled, or its sandbox failed.
+        overran: Whether the handler was still running at its `max_runtime_sec`. Its result then does not count.
+        breaches: The constraints that this outcome violates, such as the limit on the output's size.
+        api_review: Set only if ``content`` is the summary of a larger output.
+        agent_has_copy: Whether the agent ran the job itself and will not ask for an unchanged output.
     """
 
     grant: Grant
@@ -60,27 +76,29 @@ class Finished(msgspec.Struct, frozen=True, kw_only=True):
         """How the attempt ended, for the `Ended` event."""
         if self.overran:
             return "overran"
-        return "finished" if self.succeeded else "stopped" if self.stopped else "failed"
+        if self.succeeded:
+            return "finished"
+        return "stopped" if self.stopped else "failed"
 
 
 def build_failure(grant: Grant, kind: str, message: str, detail: str | None = None, **fields: Any) -> Finished:
     """Build the outcome of a failed job. Its output is `{"error": {"type": kind, "message": message}}`."""
-    content = to_json_bytes(
-        {"error": {"type": kind, "message": message.encode(errors="replace").decode()[:ERROR_CHARS_MAX]}}
-    )
+    valid_text = message.encode(errors="replace").decode()  # strict JSON cannot hold a lone surrogate
+    content = to_json_bytes({"error": {"type": kind, "message": valid_text[:ERROR_CHARS_MAX]}})
     return Finished(grant=grant, succeeded=False, content=content, detail=detail or kind, **fields)
 
 
 def check_output(grant: Grant, content: bytes, terms: EnforcedLimits, size_bytes: int = 0) -> Finished:
-    """Build the outcome of a job that returned this JSON: a failure if it is invalid or too large.
+    """Build the outcome of a job that returned this JSON. The job fails if the JSON is invalid or too large.
 
-    ``size_bytes`` is the size of the whole output, if the content has only a summary of a part of it.
+    If a part of the output was replaced with a summary, ``size_bytes`` is the size of the original output.
     """
     try:
         content = to_json_bytes(content)
     except BadPayload as error:
         return build_failure(grant, "BadOutput", f"the handler returned {error}")
-    size, granted_bytes = max(len(content), size_bytes), terms.output_bytes_max
+    size = max(len(content), size_bytes)
+    granted_bytes = terms.output_bytes_max
     is_breach = granted_bytes is not None and size > granted_bytes
     if is_breach or len(content) > OUTPUT_BYTES_MAX:
         bytes_max = granted_bytes if is_breach else OUTPUT_BYTES_MAX

@@ -1,4 +1,14 @@
-"""Build the Kafka records with which a worker or the agent API reports about a grant and its attempt."""
+"""Build the Kafka records with which a worker or the agent API reports about a grant and its attempt.
+
+`Output` goes to `job.outputs`, and all other events go to `job.starts`. Some typical sequences:
+
+    the job succeeds              Started, Progressed (a heartbeat), ..., Output
+    the handler raises an error   Started, Output (with the error), Ended
+    the handler runs too long     Started, Breached, Ended
+    the job never starts          Lapsed or GrantRefused
+
+This module only builds the records. The caller writes them.
+"""
 
 from __future__ import annotations
 
@@ -44,8 +54,9 @@ from sluicegate.streams.keys.request import KeyRefused
 class WorkerEvents:
     """Builds the records that a worker writes, keyed by agent id. They are signed after `set_signer`.
 
-    Keep ``logic_version`` at that of the log. From version 2 on, the hash of an output includes its salt, so that
-    nobody can guess a short output from the log. Output review of an older release would refuse such a hash.
+    The caller must keep ``logic_version`` equal to the log's logic version. From version 2 on, the hash of an output
+    includes its salt, so that nobody can guess a short output from the log. Output review of an older release would
+    refuse such a hash.
     """
 
     def __init__(self, codec: Codec, worker_id: str, keys: Keyring | None = None, tenant: str = DEFAULT_TENANT) -> None:
@@ -59,7 +70,9 @@ class WorkerEvents:
         self._signing = signer, clock_ms
 
     def _build_record(self, topic: str, key: str, event: Event, record_id: str, extra: Headers = ()) -> OutputRecord:
-        source, value, key_bytes = f"worker/{self._worker_id}", self._codec.encode(event), key.encode()
+        source = f"worker/{self._worker_id}"
+        value = self._codec.encode(event)
+        key_bytes = key.encode()
         if self._signing is None:
             return OutputRecord(topic, key_bytes, value, build_event_headers(event, source, record_id, extra))
         signer, clock_ms = self._signing
@@ -113,7 +126,7 @@ class WorkerEvents:
     def build_unreadable(self, record: Record) -> OutputRecord:
         """Build the refusal of a record that is not a grant. The agent is unknown, so the worker id is the key.
 
-        It is an event, because a line in the worker's log file is no evidence.
+        The refusal is written as an event, because a line in the worker's log file would not count as evidence.
         """
         source = f"worker/{self._worker_id}"
         position = f"{record.topic}/{record.partition}/{record.offset}"
@@ -132,7 +145,8 @@ class WorkerEvents:
 
     def build_progressed(self, grant: Grant, number: int, note: str | None, headers: Headers) -> OutputRecord:
         """Build a heartbeat. The handler's note is encrypted, or left out if the job's key is unavailable."""
-        record_id, sealed = derive_id("progressed", grant.grant_id, number), None
+        record_id = derive_id("progressed", grant.grant_id, number)
+        sealed = None
         if note is not None:
             with suppress(SealingError, Unavailable):
                 sealed = self._keys.seal(note.encode(errors="replace"), os.urandom(SALT_BYTES), grant.payload.key_id)
@@ -145,17 +159,20 @@ class WorkerEvents:
 
     def build_breached(self, grant: Grant, number: int, breach: Breach, headers: Headers) -> OutputRecord:
         """Build the record for a constraint that the handler violated or tried to."""
-        detail, record_id = breach.detail[:ERROR_CHARS_MAX], derive_id("breached", grant.grant_id, number)
+        detail = breach.detail[:ERROR_CHARS_MAX]
+        record_id = derive_id("breached", grant.grant_id, number)
         fields = {"constraint": breach.constraint, "detail": detail, "prevented": breach.prevented}
         return self._build_attempt_record(STARTS, grant, Breached, record_id, headers, **fields)
 
     def build_output(
         self, result: Finished, headers: Headers, broken: Iterable[str] = (), salt: bytes | None = None
     ) -> list[OutputRecord]:
-        """Build the encrypted output, which ends the attempt. Raises Unavailable while there is no key.
+        """Build the records that end an attempt. Raises Unavailable while the encryption key cannot be fetched.
 
-        A second record says why an attempt failed or was stopped. There is no output if the handler overran, or if a
-        worker's key was erased meanwhile. ``broken`` names the constraints that the handler violated or tried to: the
+        A successful attempt needs only its encrypted `Output`. If the attempt failed or was stopped, an `Ended` record
+        follows. If the handler overran, or a worker can no longer encrypt the output, there is only `Ended`.
+
+        ``broken`` names the constraints that the handler violated or tried to violate. The output repeats them because
         review may read the output before the `Breached` events. ``salt`` has 16 secret bytes, and is random by default.
         """
         if result.overran:
@@ -169,7 +186,8 @@ class WorkerEvents:
             if grant.pool != AGENT_POOL or not isinstance(error, KeyErased):
                 detail = f"the output is lost because it cannot be encrypted: {error}"
                 return [self.build_ended(grant, "failed", detail, headers)]
-            # A missing report counts against the agent. So send an empty one; review sees its key is erased.
+            # The agent ran this job itself, and a missing report would count against the agent. So send an empty
+            # output. Review will see that the output's key is erased.
             sealed = msgspec.structs.replace(grant.payload, content=b"")
             result = msgspec.structs.replace(result, content=b"")
         output = self._build_attempt_record(
@@ -187,9 +205,9 @@ class WorkerEvents:
             api_review=result.api_review,
             agent_has_copy=result.agent_has_copy,
         )
-        return (
-            [output] if result.succeeded else [output, self.build_ended(grant, result.outcome, result.detail, headers)]
-        )
+        if result.succeeded:
+            return [output]
+        return [output, self.build_ended(grant, result.outcome, result.detail, headers)]
 
     def build_stop_answered(self, grant: Grant, response: StopResponse, headers: Headers) -> OutputRecord:
         """Build the record that says what happened to the attempt after a stop command."""
