@@ -1,4 +1,14 @@
-"""One running attempt of a job: its process, its heartbeats, and how its exit becomes an outcome."""
+"""Follow one running attempt of a job: start its process, schedule its heartbeats, and work out how it ended.
+
+The worker's loop keeps one `Attempt` for each running job. Heartbeats renew the attempt's *lease*. If they stop for a
+whole lease, the attempt counts as lost. When the handler's process has exited, `build_finished` chooses the outcome:
+
+    the handler ran longer than `max_runtime_sec`    failure "Overran", even if it returned a result later
+    the process sent an invalid message              failure "BadFrame"
+    the handler raised ValueError                    failure "ValueError"
+    the handler returned JSON                        success, unless the JSON is invalid or too large
+    the process exited without a result              failure "Crashed", "TooManyProcesses" or "NoProcess"
+"""
 
 from __future__ import annotations
 
@@ -37,7 +47,7 @@ _LOGGER: Final = logging.getLogger("sluicegate.worker")
 
 
 def build_finished(grant: Grant, exit_info: ExitInfo, terms: EnforcedLimits, *, asked: bool) -> Finished:
-    """Build the outcome of a handler process that has ended; ``asked``: a stop command was sent to it."""
+    """Build the outcome of a handler's process that has exited. ``asked`` means that a stop command was sent to it."""
     reply = exit_info.result
     if exit_info.overran:
         return _build_overrun(grant, exit_info, terms)
@@ -48,10 +58,11 @@ def build_finished(grant: Grant, exit_info: ExitInfo, terms: EnforcedLimits, *, 
     if isinstance(reply, Raised):
         # A `Stopped` without a stop command is a failure like any other. Any error after a stop command counts as
         # stopped, because the handler did not finish.
-        message = f"{reply.message or 'asked to stop'}; its changes are not undone" if reply.stopped else reply.message
-        return build_failure(
-            grant, reply.kind, message, reply.kind if reply.kind in _PLAINTEXT_ERROR_KINDS else "Error", stopped=asked
-        )
+        message = reply.message
+        if reply.stopped:
+            message = f"{reply.message or 'asked to stop'}; its changes are not undone"
+        plaintext_kind = reply.kind if reply.kind in _PLAINTEXT_ERROR_KINDS else "Error"
+        return build_failure(grant, reply.kind, message, plaintext_kind, stopped=asked)
     if isinstance(reply, Returned):
         return check_output(grant, bytes(reply.content), terms)
     kind, message = _describe_crash(exit_info.ended)
@@ -85,19 +96,20 @@ def _describe_crash(ended: ProcessEnded) -> tuple[str, str]:
 class Attempt:
     """A running attempt: its process, its next heartbeat, and the stop commands for it.
 
-    ``control_offset`` is the control offset at its start: later stop commands apply to it.
+    ``control_offset`` is how far the worker had read the operators' commands when the attempt started. Only stop
+    commands after that offset apply to the attempt.
     """
 
     def __init__(self, grant: Grant, headers: Headers, first_heartbeat_at: float, control_offset: int = -1) -> None:
         self.grant, self.headers, self.control_offset = grant, headers, control_offset
         self.log_extra = log_fields(grant.agent_id, grant.job_id, get_traceparent(headers))
-        """The `extra` of log lines about it."""
+        """The `extra` argument for log lines about this attempt."""
         self.stops = StopTracker(self._request_stop, self._kill)
         self.process: HandlerProcess | None = None
         self._stop_reason: str | None = None
         self._breach_count = 0
         self.violated: dict[str, None] = {}
-        """The constraints that the handler violated or tried to, so far."""
+        """The constraints that the handler has violated or tried to violate so far, as an ordered set."""
         self._next_heartbeat_at, self._heartbeat_count = first_heartbeat_at, 0
         self._note: str | None = None
         self._has_new_note = False
@@ -145,7 +157,7 @@ class Attempt:
         return numbered
 
     def progress(self, note: str) -> None:
-        """Called by the handler: send a heartbeat with this note at once."""
+        """Store a progress note of the handler, and make a heartbeat due at once to carry the note."""
         self._note, self._has_new_note = note[:ERROR_CHARS_MAX], True
 
     def is_heartbeat_due(self, now: float) -> bool:
@@ -153,19 +165,21 @@ class Attempt:
         return self._has_new_note or now >= self._next_heartbeat_at
 
     def schedule_heartbeat_by(self, at: float) -> None:
-        """Send the next heartbeat by then at the latest, because the lease may have become shorter."""
+        """Make the next heartbeat due no later than ``at``. This matters if the lease has become shorter."""
         self._next_heartbeat_at = min(self._next_heartbeat_at, at)
 
     def record_heartbeat(self, next_at: float) -> tuple[int, str | None]:
         """Count a heartbeat as sent and schedule the next. Return its number and note."""
-        self._next_heartbeat_at, self._heartbeat_count, self._has_new_note = next_at, self._heartbeat_count + 1, False
+        self._next_heartbeat_at = next_at
+        self._heartbeat_count += 1
+        self._has_new_note = False
         return self._heartbeat_count, self._note
 
 
 def build_heartbeats(
     events: WorkerEvents, running: Iterable[Attempt], now: float, lease_sec: float
 ) -> list[OutputRecord]:
-    """Build the heartbeats that are due at the monotonic time ``now``: three per lease."""
+    """Build the heartbeats that are due at the monotonic time ``now``. An attempt sends three heartbeats per lease."""
     heartbeats: list[OutputRecord] = []
     for attempt in running:
         attempt.schedule_heartbeat_by(now + lease_sec / 3)

@@ -1,4 +1,15 @@
-"""The Kafka consumer of a worker for `job.grants.<pool>`."""
+"""Read a worker's grants from the Kafka topic `job.grants.<pool>`, and keep them until the worker takes them.
+
+The consumer never commits an offset itself. The worker commits the offsets in the same transaction as its `Started`
+events, so that a crash can neither lose a grant nor start it twice. One round of the worker's loop looks like this:
+
+    grants.poll(timeout_sec)                   # read more grants into `grants.waiting`
+    taken = ...                                # those that start, lapse or are refused now
+    offsets = grants.compute_offsets(taken)    # commit these together with the events
+    grants.mark_taken(taken)                   # only after that commit has succeeded
+
+Grants can be taken out of order. `partition_state.py` explains how the committed offset records that.
+"""
 
 from __future__ import annotations
 
@@ -32,13 +43,16 @@ if TYPE_CHECKING:
 
 POLL_INTERVAL_MS_MAX: Final = 60_000
 FULL_SEC_MAX: Final = 0.5
-"""How long a full worker skips polling. After that it pauses the consumer, which discards all prefetched records."""
+"""How long a worker with `WAITING_MAX` waiting grants merely skips polling.
+
+After that it pauses the consumer. It does not pause at once, because a pause discards all prefetched records.
+"""
 _LOGGER: Final = logging.getLogger("sluicegate.worker")
 _TRANSIENT_CODES: Final = {KafkaError._PARTITION_EOF, KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN}
 
 
 class GrantConsumer:
-    """The grants that are assigned to this worker. For one thread only."""
+    """Reads the partitions of grants that Kafka has assigned to this worker. Only one thread may use it."""
 
     def __init__(self, settings: Settings, user: str, member: str, pool: str, codec: Codec) -> None:
         self._codec, self._user, self._member = codec, user, member
@@ -65,12 +79,12 @@ class GrantConsumer:
 
     @property
     def assigned(self) -> bool:
-        """Whether Kafka has assigned partitions, perhaps none."""
+        """Whether Kafka has made an assignment for this worker, even an empty one."""
         return self._was_assigned
 
     def _on_assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
-        # No `list_topics` here: it clears confluent-kafka's state of this poll, and the next callback in the same
-        # poll, even one for a log line, aborts the process.
+        # Do not call `list_topics` here. It clears confluent-kafka's state of the current poll, and the next callback
+        # in the same poll, even one for a log line, then aborts the process.
         committed = consumer.committed(partitions, timeout=OUTAGE_SEC_MAX) if partitions else []
         for position in committed:
             if position.error is not None:
@@ -86,7 +100,7 @@ class GrantConsumer:
         self._was_assigned, self._paused = True, False
 
     def _on_revoke(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
-        self._partition_count = 0  # the cause may be that the topic has got more
+        self._partition_count = 0  # count again later: new partitions may have caused this rebalance
         for revoked in partitions:
             self._partition_states.pop(revoked.partition, None)
 
@@ -107,7 +121,7 @@ class GrantConsumer:
             time.sleep(timeout_sec)
             return
         self._set_paused(capacity <= 0)
-        self._count_partitions()  # once a fetch is open, the answer would wait for its end
+        self._count_partitions()  # count before polling, or Kafka's answer would have to wait behind an open fetch
         try:
             messages = poll_batch(self._consumer, max(capacity, 1), timeout_sec)
         except KafkaException as error:
@@ -129,7 +143,10 @@ class GrantConsumer:
     def _set_paused(self, paused: bool) -> None:
         if paused != self._paused:
             assignment = self._consumer.assignment()
-            self._consumer.pause(assignment) if paused else self._consumer.resume(assignment)
+            if paused:
+                self._consumer.pause(assignment)
+            else:
+                self._consumer.resume(assignment)
             self._paused = paused
 
     def _add_message(self, message: Any) -> None:
@@ -162,7 +179,7 @@ class GrantConsumer:
         return self._consumer.consumer_group_metadata()
 
     def mark_taken(self, taken: Iterable[WaitingGrant]) -> None:
-        """Mark these as taken, after their transaction has committed."""
+        """Remove these grants from `waiting`. Call this after their transaction has committed."""
         for waiting in taken:
             self._partition_states[waiting.record.partition].mark_taken([waiting.record.offset])
 

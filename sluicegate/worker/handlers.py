@@ -1,4 +1,13 @@
-"""The handlers of a worker: which one takes a topic, what constraints it supports, and the process it runs in."""
+"""The registry of a worker's handlers: find the handler for a job topic, and create the process that runs it.
+
+The first handler whose pattern matches the topic gets the job:
+
+    >>> handlers = Handlers()
+    >>> handlers.add("job.deploy.web", lambda call: "web")
+    >>> handlers.add("job.deploy.*", lambda call: "any other service")
+    >>> handlers.find("job.deploy.web"), handlers.find("job.deploy.db"), handlers.find("job.refund.pay")
+    (0, 1, None)
+"""
 
 from __future__ import annotations
 
@@ -41,7 +50,7 @@ def _compile_glob(glob: str) -> re.Pattern[str]:
 
 
 class Handlers:
-    """The registered handlers. Between `start` and `stop` there is a process (zygote) to fork handlers from."""
+    """The registered handlers. Between `start` and `stop`, it also owns the zygote that they are forked from."""
 
     def __init__(
         self,
@@ -99,7 +108,7 @@ class Handlers:
         return terms if isinstance(terms, Refuse) else Start(start.payload, start.constraints, terms)
 
     def start(self) -> None:
-        """Start the process that loads the handlers, without waiting for it. Raises BadInput."""
+        """Start the zygote, without waiting until it has loaded the handlers. Raises BadInput."""
         if self._log_path is not None:
             try:
                 self._log = HandlerLog(self._log_path)
@@ -141,7 +150,7 @@ class Handlers:
         return self._credentials.get(start.limits.credential_set, {})
 
     def stop(self) -> None:
-        """End the process and everything that still runs."""
+        """Stop the zygote and every handler that still runs."""
         zygote, self._zygote = self._zygote, None
         if zygote is not None:
             zygote.close()

@@ -1,4 +1,8 @@
-"""Health probes and SIGTERM handling for a worker process."""
+"""Serve a worker's health probes, and stop the worker gracefully on SIGTERM.
+
+A worker is *ready* if Kafka has made an assignment for it, its loop and its control state are current, and it is not
+stopping. It is *live* unless its loop has stalled for `LIVE_STALL_SEC_MAX`.
+"""
 
 from __future__ import annotations
 
@@ -30,13 +34,16 @@ class WorkerHealth:
     def record_tick(self, control: object = None, running: int = 0, *, assigned: bool = False) -> None:
         """Record one iteration of the loop with ``running`` jobs; call it without arguments while connecting."""
         is_stale = isinstance(control, ControlReader) and control.age_ms > READY_STALL_SEC_MAX * 1000
-        self._last_tick_at, self._connected, self._running = time.monotonic(), assigned and not is_stale, running
+        self._last_tick_at = time.monotonic()
+        self._connected = assigned and not is_stale
+        self._running = running
 
     @contextmanager
     def as_process(self) -> Iterator[None]:
-        """In the main thread: stop at SIGTERM, unless the program handles it, and serve `metrics_port` if it is set.
+        """Within the block, stop on SIGTERM and serve the probes on `metrics_port`, if that is set.
 
-        Raises Unavailable if that port is taken.
+        This does nothing outside the main thread, and it leaves the program's own SIGTERM handler in place. Raises
+        Unavailable if the port is taken.
         """
         with ExitStack() as stack:
             if threading.current_thread() is threading.main_thread():
@@ -53,9 +60,8 @@ class WorkerHealth:
         def health() -> Health:
             stalled_sec = time.monotonic() - self._last_tick_at
             ready = self._connected and stalled_sec <= READY_STALL_SEC_MAX and not self._stopping.is_set()
-            return Health(
-                ready, {"running_jobs": self._running, "jobs_max": self._jobs_max}, stalled_sec <= LIVE_STALL_SEC_MAX
-            )
+            live = stalled_sec <= LIVE_STALL_SEC_MAX
+            return Health(ready, {"running_jobs": self._running, "jobs_max": self._jobs_max}, live)
 
         labels = {"application": "worker", "instance": self._worker_id, "tenant": self._settings.tenant}
         stack.enter_context(HealthServer(health, labels, self._settings.metrics_port, self._settings.metrics_host))

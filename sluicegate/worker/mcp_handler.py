@@ -1,7 +1,10 @@
-"""A worker's handler that passes each job to an MCP server.
+"""A ready-made handler that runs each job as a tool call on an MCP server.
 
-The server is started anew for each job, inside the handler's sandbox. So the job's limits on time and network hold for
-it too, and it keeps nothing in memory from one job to the next.
+With this handler the worker holds the server's credentials, not the agent. The job's topic selects the tool, and its
+payload is the tool's arguments. If the server repeats a credential in its answer, the agent gets `[REDACTED]` instead.
+
+The server is started anew for each job, inside the handler's sandbox. So the job's limits on time and network apply to
+the server too, and the server keeps nothing in memory from one job to the next.
 """
 
 from __future__ import annotations
@@ -26,9 +29,9 @@ from sluicegate.schemas.tool_definitions import definition_hash, definition_text
 from sluicegate.worker.handler.call import Call
 
 SECRET_CHARS_MIN: Final = 8
-"""A shorter value would be found in ordinary text."""
+"""Shorter secrets are not redacted, because they would also match ordinary text."""
 _SECRET_HEADER: Final = re.compile(r"[\w-]*(?:auth|cookie|key|secret|token)[\w-]*:\s*(?:\w+ +)?(.+?)\s*", re.IGNORECASE)
-"""Its group is the value without a scheme such as `Bearer`."""
+"""Matches a header with a name like `Authorization`. Group 1 is its value, without a scheme such as `Bearer`."""
 _RESULT_KEYS: Final = ("content", "structuredContent")
 
 
@@ -38,10 +41,10 @@ class ToolFailed(Exception):
 
 @dataclass(frozen=True)
 class McpHandler:
-    """Calls the tools of the server ``name``, which ``command`` starts or names by URL.
+    """Calls the tools of the MCP server ``name``. ``command`` is the server's command line or its URL.
 
-    The values of the variables ``secret_names``, and of headers that are named like secrets, are removed
-    from all that it returns.
+    The values of the environment variables ``secret_names``, and of headers that are named like secrets, are removed
+    from every result and error message.
     """
 
     name: str
@@ -54,6 +57,7 @@ class McpHandler:
         in_headers = [found[1] for found in map(_SECRET_HEADER.fullmatch, self.headers) if found]
         values = [*(os.environ[name] for name in self.secret_names), *in_headers]
         secrets = [value for value in values if len(value) >= SECRET_CHARS_MIN]
+        # A server may repeat a secret in an escaped form: in a URL, in JSON, or in Python's notation.
         forms = {
             form
             for value in secrets
@@ -80,11 +84,15 @@ class McpHandler:
         result = get_object(response, "result")
         if result.get("isError") or "content" not in result:
             texts = [get_object(block).get("text") for block in result.get("content") or ()]
-            raise ToolFailed("\n".join(map(str, filter(None, texts))) or get_object(response, "error").get("message"))
+            error_text = "\n".join(str(text) for text in texts if text)
+            raise ToolFailed(error_text or get_object(response, "error").get("message"))
         return {key: result[key] for key in _RESULT_KEYS if key in result}
 
     def _find_tool(self, call: Call, tools: list[Message]) -> str:
-        """Return the name of the one tool of a topic, if it is as the policy has recorded it. Raises ToolFailed."""
+        """Return the name of the tool for the job's topic.
+
+        Raises ToolFailed unless exactly one tool matches and its definition is the one that the policy has recorded.
+        """
         found = [tool for tool in tools if tool_topic(self.name, tool["name"]) == call.topic]
         if len(found) != 1:
             raise ToolFailed(f"This call has not run: the server has {len(found)} tools for `{call.topic}`, not one")
@@ -95,8 +103,8 @@ class McpHandler:
 
 
 def _decline_requests(server: Server) -> None:
-    """Answer what the server asks, such as a question to the user. Else it would wait for ever."""
-    sending = []
+    """Refuse every request of the server except `ping`. Without any answer, the server would wait forever."""
+    sending = []  # asyncio keeps only weak references to tasks
 
     def answer(message: Message) -> None:
         if "id" in message:
@@ -114,6 +122,7 @@ def _redact(value: Any, secrets: Sequence[str]) -> Any:
         return [_redact(item, secrets) for item in value]
     if isinstance(value, int) and str(value) in secrets:
         return REDACTED
-    for secret in secrets if isinstance(value, str) else ():
-        value = value.replace(secret, REDACTED)
+    if isinstance(value, str):
+        for secret in secrets:
+            value = value.replace(secret, REDACTED)
     return value

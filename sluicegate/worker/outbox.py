@@ -1,4 +1,9 @@
-"""Queues for the results and records that a worker has not yet written to Kafka."""
+"""Queues for the results and records that a worker has not yet written to Kafka.
+
+The thread of a job puts the handler's result into the `ResultQueue`. The worker's loop takes the result, builds its
+records, and adds them to the `Outbox`. They stay there until Kafka has confirmed them, so an aborted transaction loses
+no result.
+"""
 
 from __future__ import annotations
 
@@ -41,31 +46,38 @@ class ResultQueue:
     def take(self) -> list[Finished]:
         """Remove and return all results."""
         with self._changed:
-            results, self._retries, self._new = self._retries + self._new, [], []
+            results = self._retries + self._new
+            self._retries, self._new = [], []
         return results
 
 
 class Outbox(list[OutputRecord]):
-    """Records that wait for the next commit. They stay if it fails."""
+    """The records that wait for the next commit. If the commit fails, they stay in the outbox."""
 
     publisher: Publisher | None = None
-    """Writes what needs no transaction; None until the worker has connected."""
+    """Writes records that need no transaction. It is None while the worker is not connected."""
 
     def commit(self, transactor: Transactor, extra: Sequence[OutputRecord], *offsets: Any) -> list[WrittenRecord]:
-        """Commit the queued records, then ``extra``; return the positions of the latter. Raises as the transactor."""
+        """Commit the queued records and then ``extra``, and return where the records of ``extra`` were written.
+
+        Raises the errors of `Transactor.commit`.
+        """
         count = len(self)
         written = transactor.commit([*self, *extra], *offsets)
         self.clear()
         return written[count:]
 
     def write(self, transactor: Transactor, heartbeats: Sequence[OutputRecord]) -> None:
-        """Write the queued records and heartbeats, in a transaction only if they need one. Raises as the transactor.
+        """Write the queued records and heartbeats, in a transaction only if they need one.
 
-        After a broker has died, Kafka may begin no transaction for longer than a lease, and a job would count as lost.
-        Output review ignores a repeated output or heartbeat, but a repeated breach would be a second incident.
+        After a broker has crashed, Kafka may be unable to begin a transaction for longer than a lease, and running jobs
+        would count as lost. Outputs and heartbeats therefore go without a transaction: output review ignores their
+        duplicates. Other records need a transaction. For example, a duplicate breach would be a second incident.
+
+        Raises the errors of `Transactor.commit`.
         """
         if self.publisher is not None and all(record.topic == OUTPUTS for record in self):
-            # If this fails too, the transaction says whether to try again or to connect again.
+            # If this fails, fall back to a transaction. Its error tells the worker whether to retry or to reconnect.
             with suppress(Unavailable):
                 self.publisher.publish_all([*self, *heartbeats])
                 self.clear()

@@ -1,8 +1,16 @@
-"""Track which grants of a partition have been taken, since they can be taken out of order. Pure.
+"""Track which grants of a Kafka partition have been taken, since they can be taken out of order. Pure.
 
-A grant in a paused scope waits, but later ones can start. Kafka stores one offset per partition: here the offset of the
-first waiting grant. The commit metadata lists the other waiting grants up to the last one read; all others are taken.
-Both are committed in the transaction that takes a grant, so they are exact after a crash.
+A grant in a paused scope waits, while later grants start. Kafka stores only one offset per partition, so the worker
+commits the offset of the first waiting grant. The commit's metadata says how far the worker has read and which grants
+still wait. Without the metadata, a restarted worker would run the later grants a second time.
+
+For example, suppose that the worker has read the offsets 10 to 14, and that 11 and 13 must wait. It commits:
+
+    offset 11, metadata "1:4:0,2"
+
+The metadata has three parts: the version of the format, the number of offsets read from 11 on, and the waiting offsets
+relative to 11. Offset and metadata are committed in the transaction that takes a grant, so they are exact after a
+crash.
 """
 
 from __future__ import annotations
@@ -18,14 +26,14 @@ from sluicegate.schemas.events import Grant
 from sluicegate.streams.contract.engine import Record
 
 WAITING_MAX: Final = 64
-"""The most grants that wait in a worker before it stops reading. Their offsets must fit into 4,096 bytes."""
+"""A worker stops reading when this many grants wait. Their offsets must fit into 4,096 bytes of commit metadata."""
 _METADATA_VERSION: Final = "1"
 
 
 class WaitingGrant(msgspec.Struct, frozen=True):
-    """A grant that was read but not taken; ``grant`` is None if the record cannot be decoded.
+    """A grant that was read but not taken. ``grant`` is None if the record cannot be decoded as a grant.
 
-    ``misplaced``: it is in the wrong partition for its key, so two workers of the pool could see it.
+    ``misplaced`` means that the record is in the wrong partition for its key, so another worker may have a copy of it.
     """
 
     record: Record
@@ -39,6 +47,7 @@ class PartitionState:
     def __init__(self, position: int, metadata: str = "") -> None:
         """Resume from the committed ``position`` and ``metadata``. Raises InvariantBroken for unknown metadata."""
         self._read_to = position
+        # A previous worker took all grants below `_skip_below`, except for those in `_not_skipped`.
         self._skip_below, self._not_skipped = position, frozenset[int]()
         self.waiting: OrderedDict[int, WaitingGrant] = OrderedDict()
         if metadata:
@@ -65,9 +74,8 @@ class PartitionState:
         if not remaining:
             return read_to, ""
         first = min(remaining)
-        return first, ":".join(
-            (_METADATA_VERSION, str(read_to - first), ",".join(str(offset - first) for offset in sorted(remaining)))
-        )
+        relative_offsets = ",".join(str(offset - first) for offset in sorted(remaining))
+        return first, f"{_METADATA_VERSION}:{read_to - first}:{relative_offsets}"
 
     def mark_taken(self, taken: Iterable[int]) -> None:
         """Mark these as taken, after their transaction has committed."""
@@ -76,6 +84,7 @@ class PartitionState:
 
 
 def _parse_metadata(position: int, metadata: str) -> tuple[int, frozenset[int]]:
+    """Return the offset up to which grants had been read at the commit, and the offsets that were still waiting."""
     try:
         version, length, waiting_offsets = metadata.split(":")
         if version != _METADATA_VERSION:

@@ -1,4 +1,4 @@
-"""The client for workers: it runs jobs that were allowed, each at most once.
+"""`Worker` and its main loop, which takes grants from Kafka and runs each granted job at most once.
 
     worker = Worker(settings, "default")
 
@@ -8,15 +8,17 @@
 
     worker.run()
 
-One thread (`run`) owns the Kafka consumer and the transactions. It takes a grant by committing `Started` and the offset
-in one transaction. Only then does the handler run, so an attempt starts at most once despite crashes or rebalances. The
-`Output` needs no transaction, because only the first one counts. If a worker disappears during a job, the outputs
-processor decides what happens next.
+One thread (`run`) owns the Kafka consumer and the transactions. Each round of its loop (`_tick`) reads grants, collects
+results, starts jobs, passes on stop commands, and writes reports. The worker takes a grant by committing `Started` and
+the grant's offset in one transaction. Only then does the handler run, so an attempt starts at most once despite crashes
+or rebalances. The `Output` needs no transaction, because only the first one counts. If a worker disappears during a
+job, the outputs processor decides what happens next.
 
-Each handler call runs in its own process, which enforces the constraints of the grant. The process shares no memory
-with your program or with other calls: open connections inside the handler, and return the result. It cannot see the run
-folder or the worker's environment, except for paths and locale; add variables with ``environment``. What it prints is
-discarded, or appended to ``handler_log``.
+Each handler call runs in its own process, under the constraints of the grant. The process shares no memory with your
+program or with other calls, so open connections inside the handler, and return the result. A handler does not inherit
+the worker's environment variables, except for paths and locale; add variables with ``environment``. Where Linux
+namespaces are available, it cannot see the run folder either. What it prints is discarded, or appended to
+``handler_log``.
 """
 
 from __future__ import annotations
@@ -70,7 +72,7 @@ BUSY_POLL_SEC: Final = 0.005  # the poll interval while handlers run; short, bec
 RECONNECT_DELAY_SEC: Final = 1.0
 """How long a worker waits before it connects again. Connecting itself waits up to 30 s for Kafka."""
 TRANSIENT_ERRORS: Final = (NothingWritten, StaleControl, Unavailable)
-"""Errors that stop once Kafka is back. After an IndeterminateCommit running jobs continue; see `_run_once`."""
+"""Errors that go away once Kafka is available again. `_run_once` handles IndeterminateCommit separately."""
 PUBLISH_SEC_MAX: Final = 2.0
 """How long a worker waits for Kafka to confirm an output, before it writes it again in a transaction."""
 STOP_SEC_MAX: Final = 30.0
@@ -266,7 +268,7 @@ class Worker:
         self._gates = require_trusted_gates(settings)
         control = self._injected_control or start_control_reader(settings, self._user, self._instance, self._codec)
         self._events.set_signer(load_pool_signer(settings, self.pool), self._clock_ms)
-        # The producer first: it ends transactions of a previous run before any offset is read.
+        # Create the producer before the consumer. It ends open transactions of a previous run before offsets are read.
         transactor = Transactor(build_kafka_config(settings, self._user), self._group_member_id, tenant=settings.tenant)
         self._outbox.publisher = Publisher(settings, self._user, PUBLISH_SEC_MAX)
         grants = GrantConsumer(self._settings, self._user, self._group_member_id, self.pool, self._codec)
@@ -300,11 +302,11 @@ class Worker:
         """Run in a thread, and return when the worker is ready.
 
         Args:
-            timeout_sec: How many seconds to wait for that.
+            timeout_sec: How many seconds to wait until the worker is ready.
 
         Raises:
             Unavailable: It is not ready in time.
-            SluicegateError: What `run` raises.
+            SluicegateError: Any error that `run` raises.
         """
         self._stopping.clear()
         self._ready.clear()
@@ -344,7 +346,12 @@ class Worker:
         if self._running:  # with a backlog, the results of a whole round of handlers share one transaction
             busy_sec = self._settings.commit_interval_ms / 1000 if grants.waiting else BUSY_POLL_SEC
             self._finished.wait(len(self._running), busy_sec)
-        grants.poll(0.0 if self._running else POLL_SEC if grants.waiting or self._outbox else IDLE_POLL_SEC)
+            poll_sec = 0.0
+        elif grants.waiting or self._outbox:
+            poll_sec = POLL_SEC
+        else:
+            poll_sec = IDLE_POLL_SEC
+        grants.poll(poll_sec)
         self._health.record_tick(source, len(self._running), assigned=grants.assigned)
         if grants.assigned:
             self._ready.set()
@@ -378,6 +385,7 @@ class Worker:
             raise error
 
     def _take_grants(self, transactor: Transactor, grants: GrantConsumer, source: ControlSource[WorkerControl]) -> None:
+        """Judge the waiting grants, commit the resulting events with their offsets, and only then start handlers."""
         if not grants.waiting:
             return
         free_slots = self.jobs_max - len(self._running)
@@ -385,8 +393,9 @@ class Worker:
         control = source.current() if free_slots > 0 else get_latest_control(source)
         now_ms = self._clock_ms()
         taken: list[WaitingGrant] = []
-        starts: list[tuple[int, WaitingGrant, Start]] = []
+        starts: list[tuple[int, WaitingGrant, Start]] = []  # each with the index of its `Started` record in `outputs`
         outputs: list[OutputRecord] = []
+        # New ids go into the first map, so they are forgotten if the commit fails and the grants are judged again.
         seen = ChainMap[str, None]({}, self._seen_grant_ids)
         for waiting in grants.waiting:
             judgement = self._judge(waiting, now_ms, seen, control, has_slot=len(starts) < free_slots)
@@ -415,6 +424,7 @@ class Worker:
         if starts:
             control = source.current()  # again, because the commit may have waited through a Kafka outage
         for index, waiting, start in starts:
+            # The start time is the timestamp of the `Started` record, plus the time since the commit began.
             waited_ms = round((time.monotonic() - started_at) * 1000)
             self._launch(waiting, start, published[index].timestamp_ms + waited_ms, control)
 
@@ -510,6 +520,7 @@ class Worker:
             self._outbox.append(self._events.build_breached(attempt.grant, number, breach, attempt.headers))
 
     def _drain(self, transactor: Transactor, source: ControlSource[WorkerControl]) -> None:
+        """Wait up to `STOP_SEC_MAX` for the running jobs and write their results, without taking new grants."""
         deadline = time.monotonic() + STOP_SEC_MAX
         while self._running or self._outbox:
             with suppress(SluicegateError):  # if the control reader has failed, still report the results

@@ -1,4 +1,11 @@
-"""Decide whether a worker may start a grant: check its signature, its partition and its handler. Pure."""
+"""Run all of a worker's checks on one waiting grant, and decide whether its job may start.
+
+The checks are, in this order: a free slot, the gate's signature, the grant itself (`judge_grant`), the record's key and
+partition, a handler for the job's topic, and whether the constraints can be enforced for that handler.
+
+Key and partition matter because a worker remembers only the grants that it has taken itself. A copy of a grant in
+another partition could reach another worker of the pool, and the job would run twice.
+"""
 
 from __future__ import annotations
 
@@ -25,9 +32,10 @@ def judge_waiting_grant(
     *,
     has_slot: bool,
 ) -> Judgement | None:
-    """Decide what to do with a waiting grant; None if the record is no grant. ``seen`` has earlier grants' ids.
+    """Decide what to do with a waiting grant. Return None if the record is not a grant.
 
-    Unless ``has_slot`` is true a grant waits, and no key is fetched, except if it has lapsed or was revoked.
+    ``seen`` has the ids of the grants that this worker has taken. Without a free slot (``has_slot``), a grant waits and
+    its key is not fetched, unless the grant has lapsed or was revoked.
     """
     grant = waiting.grant
     if grant is None:

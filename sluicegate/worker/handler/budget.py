@@ -1,4 +1,15 @@
-"""The budget that a handler has left for each limit of its grant. The worker keeps it, out of the handler's reach."""
+"""Track how much a handler may still spend under each limit of its grant.
+
+The `Ledger` lives in the worker's process, so a handler cannot raise its own budget. Amounts are exact decimals. With
+floats, spending 0.1 three times would exceed a limit of 0.3.
+
+    >>> ledger = Ledger({"max_amount_usd": 0.3})
+    >>> [str(ledger.spend("max_amount_usd", 0.1)) for _ in range(3)]
+    ['0.2', '0.1', '0.0']
+    >>> ledger.spend("max_amount_usd", 0.1)
+    Traceback (most recent call last):
+    sluicegate.worker.handler.call.BudgetExceeded: `max_amount_usd` allows 0.0 more, not 0.1
+"""
 
 from __future__ import annotations
 
@@ -14,7 +25,7 @@ from sluicegate.worker.handler.call import BudgetExceeded
 from sluicegate.worker.proxy.allowlist import to_printable
 
 AMOUNT_BITS_MAX: Final = 1_024
-"""The bit length of the largest integer amount; it equals that of the largest float."""
+"""The bit length of the largest integer amount. The largest float has the same length."""
 EXPONENT_MAX: Final = 400
 DIGITS_MAX: Final = 2_000
 """The precision of sums: more than any amount needs, so nothing is rounded."""
@@ -25,13 +36,18 @@ _EXACT: Final = decimal.Context(
 
 
 def to_exact_decimal(amount: object) -> Decimal:
-    """Convert an amount to an exact decimal, so 0.1 is a tenth. Raises BadInput unless finite and not negative."""
+    """Convert an amount to a decimal, so that the float 0.1 becomes exactly one tenth.
+
+    Raises BadInput unless the amount is a finite number, 0 or more, with a limited exponent and number of digits.
+    """
     if isinstance(amount, bool) or not isinstance(amount, int | float | Decimal):
         raise BadInput(f"an amount must be a number, not `{type(amount).__name__}`")
     if isinstance(amount, int):
         value = Decimal(amount if amount.bit_length() <= AMOUNT_BITS_MAX else math.inf)
+    elif isinstance(amount, Decimal):
+        value = amount
     else:
-        value = amount if isinstance(amount, Decimal) else Decimal(repr(amount))
+        value = Decimal(repr(amount))
     if (
         not value.is_finite()
         or value < 0
@@ -86,8 +102,9 @@ class Ledger:
             if value > remaining:
                 if name not in self._breaches:
                     self._breaches.append(name)
-                amounts = [to_printable(f"{quantity:f}", 40) for quantity in (value, remaining)]
-                raise BudgetExceeded(f"`{name}` allows {amounts[1]} more, not {amounts[0]}")
+                wanted_text = to_printable(f"{value:f}", 40)
+                remaining_text = to_printable(f"{remaining:f}", 40)
+                raise BudgetExceeded(f"`{name}` allows {remaining_text} more, not {wanted_text}")
             remainder = self._remaining[name] = _EXACT.subtract(remaining, value)
             return remainder
 

@@ -1,7 +1,15 @@
-"""The handler's side: the `Call` that a handler gets, and how its process talks to the worker.
+"""The code that runs inside a handler's process: the `Call` that the handler receives, and the pipes to the worker.
 
-All of it also works in processes that a handler forks: notes and spending use a lock between processes, and a stop
-request is the state of a pipe that all of them can check.
+`serve_call` is the main function of that process. It exchanges messages like these with the worker:
+
+    worker to handler    CallMessage(job_id=..., payload=...)
+    handler to worker    Note("starting")                   from `call.progress("starting")`
+    handler to worker    Spend("max_amount_usd", "40")      from `call.budget("max_amount_usd").spend(40)`
+    worker to handler    SpendResponse(remaining="60")
+    handler to worker    Returned(...) or Raised(...)
+
+A `Call` also works in processes that the handler forks. They share a lock for sending notes and spending, and each of
+them can check the pipe that signals a stop request.
 """
 
 from __future__ import annotations
@@ -45,7 +53,7 @@ from sluicegate.worker.handler.stopping import Stopped, Stopping
 READ_BYTES: Final = 65_536
 REASON_BYTES_MAX: Final = 2_000
 WARM_UP_CALLS: Final = 20
-"""The interpreter specializes a function's bytecode during its first calls."""
+"""How many calls `warm_up` runs. The interpreter specializes a function's bytecode during its first calls."""
 
 
 class BudgetExceeded(SluicegateError):
@@ -62,7 +70,7 @@ class BudgetExceeded(SluicegateError):
 
 
 class Spender(Protocol):
-    """Tracks the budgets. The amount is a decimal string."""
+    """Deducts amounts from the budgets of an attempt. An amount is a decimal number in a string."""
 
     def spend(self, budget: str, amount: str) -> SpendResponse: ...
 
@@ -83,14 +91,18 @@ class Budget:
     def _request_spend(self, amount: str) -> str | None:
         response = SpendResponse() if self._spender is None else self._spender.spend(self.name, amount)
         if response.refused is not None:
-            raise (BudgetExceeded if response.exceeded else BadInput)(response.refused)
+            if response.exceeded:
+                raise BudgetExceeded(response.refused)
+            raise BadInput(response.refused)
         return response.remaining
 
     @property
     def left(self) -> float:
         """What is left, in the constraint's unit; infinity if the grant has no such limit."""
         remaining = self._request_spend("0")
-        return math.inf if remaining is None else int(remaining) if remaining.isdigit() else float(remaining)
+        if remaining is None:
+            return math.inf
+        return int(remaining) if remaining.isdigit() else float(remaining)
 
     def spend(self, amount: float | Decimal) -> None:
         """Deduct an amount. Call this before the action that costs it.
@@ -105,10 +117,11 @@ class Budget:
         """
         if isinstance(amount, bool) or not isinstance(amount, int | float | Decimal):
             raise BadInput(f"an amount must be a number, not `{type(amount).__name__}`")
-        digits = str(amount) if not isinstance(amount, int) or amount.bit_length() <= AMOUNT_CHARS_MAX else ""
+        is_huge_integer = isinstance(amount, int) and amount.bit_length() > AMOUNT_CHARS_MAX
+        digits = "" if is_huge_integer else str(amount)
         if not 0 < len(digits) <= AMOUNT_CHARS_MAX:
             raise BadInput(f"an amount can have at most {AMOUNT_CHARS_MAX} digits")
-        self._request_spend(digits)  # the shortest form, so that 0.1 is a tenth
+        self._request_spend(digits)  # `str` gives a float's shortest form, so 0.1 arrives as exactly one tenth
 
 
 class Call(msgspec.Struct, frozen=True, kw_only=True):
@@ -125,7 +138,7 @@ class Call(msgspec.Struct, frozen=True, kw_only=True):
         tool_hash: The hash of the MCP tool's definition that the policy has recorded, if any.
         progress: Call it with a note at any time, to show people how far the job is.
         stopping: Whether the handler should stop. A handler that runs long should check it regularly.
-        credentials: Those that the worker chose for the grant's constraints.
+        credentials: The credentials that the worker chose for the grant's constraints.
         spender: Keeps the budgets; use `budget`.
 
     Example:
@@ -167,7 +180,7 @@ Handler = Callable[[Call], Any]
 
 
 class PipeStopping(Stopping):
-    """`Stopping` over a pipe: set in every process of the handler when the worker writes to it or ends."""
+    """A `Stopping` that watches a pipe. It is set in every process of the handler once the worker writes or exits."""
 
     def __init__(self, descriptor: int) -> None:
         super().__init__()
@@ -184,21 +197,21 @@ class PipeStopping(Stopping):
         if not poller.poll(None if timeout_sec is None else max(timeout_sec, 0.0) * 1_000):
             return False
         reason = ""
-        with suppress(OSError):  # another process of this handler may have read it
+        with suppress(OSError):  # another process of this handler may have read the reason already
             reason = os.read(self._descriptor, REASON_BYTES_MAX).decode(errors="replace")
         self.ask(reason or "asked to stop")
         return True
 
 
 def _open_anonymous_file() -> int:
-    if hasattr(os, "memfd_create"):  # needs no folder that can be written
+    if hasattr(os, "memfd_create"):  # unlike a temporary file, this needs no writable folder
         return os.memfd_create("lock")
     with tempfile.TemporaryFile() as file:
         return os.dup(file.fileno())
 
 
 class Channel:
-    """The pipes to the worker: one for messages to it, one for the call and for its responses."""
+    """A handler's two pipes: one carries messages to the worker, the other brings the call and the responses."""
 
     def __init__(self, to_worker_fd: int, from_worker_fd: int) -> None:
         self._write_fd, self._read_fd = to_worker_fd, from_worker_fd
@@ -261,7 +274,7 @@ def _to_raised(error: BaseException) -> Raised:
     kind = name if re.fullmatch(ERROR_KIND_PATTERN, name) else "Exception"
     try:
         message = str(error)
-    except Exception:  # noqa: BLE001  # the handler's exception may fail here, too
+    except Exception:  # noqa: BLE001  # the `__str__` of the handler's exception may itself raise
         message = ""
     printable = message.encode(errors="replace").decode()[:ERROR_CHARS_MAX]
     return Raised(kind, printable, isinstance(error, Stopped))
@@ -311,7 +324,9 @@ def serve_call(handler: Handler, to_worker_fd: int, from_worker_fd: int, stop_fd
 def warm_up() -> None:
     """Run calls of a no-op handler, so that processes forked later start faster."""
     for _ in range(WARM_UP_CALLS):
-        (up_read, to_worker_fd), (from_worker_fd, down_write), (stop_fd, stop_write) = os.pipe(), os.pipe(), os.pipe()
+        up_read, to_worker_fd = os.pipe()
+        from_worker_fd, down_write = os.pipe()
+        stop_fd, stop_write = os.pipe()
         message = CallMessage(
             job_id="", topic="", payload={}, constraints={}, attempt=1, agent_id="", on_behalf_of=None, credentials={}
         )
@@ -323,7 +338,7 @@ def warm_up() -> None:
 
 
 def _serve(handler: Handler, channel: Channel, stop_fd: int) -> None:
-    # The same JSON parser as in the worker, so that numbers are the same.
+    # Use the same JSON parser as the worker, so that the handler sees the same numbers as the worker.
     message = msgspec.convert(json.loads(channel.receive()), CallMessage)
     call = Call(
         **{name: getattr(message, name) for name in message.__struct_fields__},

@@ -1,4 +1,7 @@
-"""Which constraints a worker can enforce for a handler, and how. Pure.
+"""Decide whether a worker can enforce a grant's constraints for a handler, and how. Pure.
+
+A constraint that nobody enforces would give reviewers false confidence, so a grant with such a constraint is refused. A
+handler declares what it supports when it is registered:
 
     @worker.handles(
         "job.support.refund",
@@ -7,10 +10,19 @@
         enforces=("path_allowlist",),  # checked only by the handler itself, and logged as such
     )
 
+`plan_enforcement` compares that declaration with the constraints of each grant:
+
+    >>> handler = build_capability("job.support.refund", limits={"max_amount_usd": "amount"})
+    >>> plan_enforcement({"max_amount_usd": 100}, {"amount": 40}, handler).budget
+    {'max_amount_usd': 100}
+    >>> plan_enforcement({"max_amount_usd": 100}, {"amount": 400}, handler).code
+    'constraint_exceeded'
+    >>> plan_enforcement({"max_affected_rows": 10}, {"amount": 40}, handler).code
+    'constraint_unenforceable'
+
 The worker itself enforces `max_runtime_sec`, `max_output_bytes` and `network_allowlist`. Constraints that are true or
 false select credentials: `Worker(..., credentials={"": {...}, "read_only": {...}, "dry_run+read_only": {...}})` has a
-set for each combination of true ones, and the handler gets only that set. A grant with any other constraint is refused,
-because nobody would enforce it.
+set for each combination of true constraints, and the handler receives only the set that matches its grant.
 """
 
 from __future__ import annotations
@@ -34,7 +46,7 @@ NETWORK: Final = "network_allowlist"
 BY_WORKER: Final = frozenset({RUNTIME, OUTPUT, NETWORK})
 """The constraints that the worker enforces for every handler."""
 HARMLESS_FALSE: Final = frozenset({"read_only", "dry_run"})
-"""Constraints without an effect if they are `false`. For others, `false` may be the tighter value."""
+"""Constraints that restrict nothing if they are `false`. For any other constraint, `false` may be the tighter value."""
 
 PathSteps = tuple[str | int, ...]
 _NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,63}")
@@ -95,9 +107,8 @@ def plan_enforcement(
     constraints: Mapping[str, Any], payload: Any, handler: Capability, set_names: Collection[str] = ()
 ) -> EnforcedLimits | Refuse:
     """Return what to enforce for this job, or why the grant is refused. ``set_names`` names the credential sets."""
-    credential_set = _choose_credential_set(
-        {name for name, value in constraints.items() if value is True} - BY_WORKER, handler, set_names
-    )
+    enabled_flags = {name for name, value in constraints.items() if value is True} - BY_WORKER
+    credential_set = _choose_credential_set(enabled_flags, handler, set_names)
     if isinstance(credential_set, Refuse):
         return credential_set
     for name in sorted(constraints):
@@ -118,7 +129,11 @@ def plan_enforcement(
 
 
 def _choose_credential_set(enabled: set[str], handler: Capability, set_names: Collection[str]) -> str | Refuse:
-    """Choose the credential set for these constraints, preferably one that leaves none of them to the handler."""
+    """Return the name of the credential set for the constraints that are true, or refuse the grant if none fits.
+
+    A set that covers all these constraints is preferred. The second choice is a set that covers only those that the
+    handler does not enforce itself.
+    """
     for names in (enabled, enabled - handler.enforces):
         name = "+".join(sorted(names))
         if not name or name in set_names:
@@ -129,6 +144,7 @@ def _choose_credential_set(enabled: set[str], handler: Capability, set_names: Co
 
 
 def _check_constraint(name: str, value: Any, payload: Any, handler: Capability) -> Refuse | None:
+    """Return a refusal if nobody would enforce this constraint or the payload exceeds it. Otherwise return None."""
     if name in BY_WORKER:
         return _check_builtin_constraint(name, value, handler)
     if isinstance(value, bool):
@@ -155,6 +171,7 @@ def _check_constraint(name: str, value: Any, payload: Any, handler: Capability) 
 
 
 def _check_builtin_constraint(name: str, value: Any, handler: Capability) -> Refuse | None:
+    """Return a refusal if a constraint that the worker enforces itself has an invalid value."""
     if name == NETWORK:
         if not isinstance(value, list) or not all(isinstance(entry, str) for entry in value):
             return _refuse_unenforceable(name, handler, "it is not a list of strings; correct the policy")
@@ -169,6 +186,7 @@ def _check_builtin_constraint(name: str, value: Any, handler: Capability) -> Ref
 
 
 def _check_payload_limit(name: str, limit: Decimal, payload: Any, handler: Capability) -> Refuse | None:
+    """Return a refusal unless the payload has a number within the limit at the path that the handler registered."""
     steps = handler.limits[name]
     value = read_path(payload, steps)
     location = f"`{_format_path(steps)}` of the payload"
@@ -178,13 +196,9 @@ def _check_payload_limit(name: str, limit: Decimal, payload: Any, handler: Capab
     if amount is None:
         return Refuse(EXCEEDED, f"{location} is not a number of 0 or more, so `{name}` cannot be checked")
     if amount > limit:
-        return Refuse(
-            EXCEEDED,
-            (
-                f"{location} is {to_printable(f'{amount:f}', 40)}, more than `{name}` allows "
-                f"({to_printable(f'{limit:f}', 40)})"
-            ),
-        )
+        amount_text = to_printable(f"{amount:f}", 40)
+        limit_text = to_printable(f"{limit:f}", 40)
+        return Refuse(EXCEEDED, f"{location} is {amount_text}, more than `{name}` allows ({limit_text})")
     return None
 
 
@@ -194,9 +208,9 @@ def _refuse_unenforceable(name: str, handler: Capability, remedy: str) -> Refuse
 
 
 def _format_value(value: Any) -> str:
-    return (
-        f"`{to_printable(str(value), 40)}`" if isinstance(value, str | float | None) else f"its {type(value).__name__}"
-    )
+    if isinstance(value, str | float | None):
+        return f"`{to_printable(str(value), 40)}`"
+    return f"its {type(value).__name__}"
 
 
 def _parse_amount(value: Any) -> Decimal | None:

@@ -1,7 +1,16 @@
-"""The messages between a worker and a handler's process: four bytes of length (big endian) and one JSON value.
+"""Encode and decode the messages between a worker and a handler's process.
 
-They use pipes, not a socket: a socket can pass file descriptors, and closing a hostile one may hang. The worker does
-not trust the process: an invalid frame, or one longer than ``FRAME_BYTES_MAX``, is `BadFrame`, and the attempt fails.
+Each message travels as a *frame*: its length in four bytes (big endian), followed by one JSON value.
+
+    >>> frame = encode_frame(Note("half done"))
+    >>> frame[:4].hex(), frame[4:]
+    ('00000022', b'{"type":"note","text":"half done"}')
+    >>> [decode_message(content) for content in FrameSplitter().feed(frame)]
+    [Note(text='half done')]
+
+The worker does not trust the handler's process. An invalid frame, or one longer than `FRAME_BYTES_MAX`, raises
+`BadFrame`, and the attempt fails. Frames travel over pipes because a socket could also carry file descriptors, and
+closing a descriptor that a hostile handler has sent may hang the worker.
 """
 
 from __future__ import annotations
@@ -16,7 +25,7 @@ from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX
 
 FRAME_BYTES_MAX: Final = MESSAGE_BYTES_MAX
 CALL_BYTES_MAX: Final = 8 * MESSAGE_BYTES_MAX
-"""Larger than a payload, because Python may write numbers with more digits."""
+"""The size limit of a call. It is above that of a payload, because Python may write numbers with more digits."""
 NAME_CHARS_MAX: Final = 200
 AMOUNT_CHARS_MAX: Final = 1_000
 LENGTH_BYTES: Final = 4
@@ -49,7 +58,7 @@ class Returned(msgspec.Struct, frozen=True, tag="returned", forbid_unknown_field
 
 
 class Raised(msgspec.Struct, frozen=True, tag="raised", forbid_unknown_fields=True):
-    """The handler raised an exception; ``stopped`` if it was `Stopped`."""
+    """The handler raised an exception. ``stopped`` is true if the exception was `Stopped`."""
 
     kind: Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX, pattern=rf"\A{ERROR_KIND_PATTERN}\Z")]
     message: Annotated[str, msgspec.Meta(max_length=ERROR_CHARS_MAX)]
@@ -61,9 +70,12 @@ HandlerMessage = Note | Spend | Returned | Raised
 
 
 class SpendResponse(msgspec.Struct, frozen=True):
-    """The answer to `Spend`: what is left (None: no limit), or why it was refused.
+    """The worker's answer to `Spend`.
 
-    ``exceeded``: too little is left. Otherwise the budget or the amount was invalid.
+    Attributes:
+        remaining: What is left of the budget. It is None if there is no limit, or if the request was refused.
+        refused: Why the request was refused; None if the amount was deducted.
+        exceeded: Whether it was refused because too little is left, rather than for an invalid budget or amount.
     """
 
     remaining: str | None = None

@@ -1,4 +1,4 @@
-"""The log file for what handlers print."""
+"""Write what handlers print to a log file, and rotate the file so that a noisy handler cannot fill the disk."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 LOG_BYTES_MAX: Final = 1_000_000
-"""At this size the file is renamed to `NAME.1`, which replaces an older one."""
+"""At this size the file is renamed to `NAME.1`, which replaces an older file of that name."""
 
 
 class HandlerLog:
@@ -25,7 +25,10 @@ class HandlerLog:
         self._file = self._open()
 
     def _open(self) -> int:
-        """Open the file. A handler may have put something else there, such as a pipe, which would block the worker."""
+        """Open the file, and refuse anything but a regular file.
+
+        A handler may have replaced the file with something else, such as a pipe, which would block the worker.
+        """
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
         descriptor = os.open(self._path, flags, 0o600)
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
@@ -39,5 +42,6 @@ class HandlerLog:
             if os.fstat(self._file).st_size + len(data) > self._bytes_max:
                 self._path.replace(self._path.with_name(f"{self._path.name}.1"))
                 old_descriptor, self._file = self._file, self._open()
-                os.close(old_descriptor)  # close it last: another file could reuse its descriptor
+                # Close it last. If `_open` failed, we would otherwise keep a descriptor that another file may reuse.
+                os.close(old_descriptor)
             os.write(self._file, data[: self._bytes_max])

@@ -1,7 +1,10 @@
-"""Messages with file descriptors between a worker, its zygote and the processes that supervise handlers.
+"""Send messages with file descriptors between a worker, its zygote and the processes that supervise handlers.
 
-On Linux a `SOCK_SEQPACKET` socket preserves message boundaries. macOS has no such Unix socket, so there each
-message is sent over a stream with a length prefix.
+For example, the worker sends an `AttemptRequest` to the zygote together with the pipes that the handler will use. The
+handler itself never gets such a socket. Its messages are in `frames.py`.
+
+On Linux a `SOCK_SEQPACKET` socket preserves message boundaries. macOS has no such Unix socket, so there each message is
+sent over a stream with a length prefix.
 """
 
 from __future__ import annotations
@@ -38,7 +41,10 @@ def send_message(connection: socket.socket, message: bytes, descriptors: Sequenc
 
 
 def _await_receipt(connection: socket.socket) -> None:
-    """On macOS a descriptor may be lost if its sender closes it before it is received (CPython's bpo-14669)."""
+    """Wait until the receiver confirms that it has the descriptors.
+
+    On macOS a descriptor may be lost if its sender closes it before it is received (CPython's bpo-14669).
+    """
     timeout_sec = connection.gettimeout()
     connection.settimeout(RECEIPT_SEC_MAX)
     try:
@@ -68,5 +74,5 @@ def receive_message(connection: socket.socket, bytes_max: int, descriptors_max: 
             return b"", descriptors
         message += part
     if descriptors:
-        connection.sendall(b"\0")
+        connection.sendall(b"\0")  # the receipt that `_await_receipt` waits for
     return message, descriptors

@@ -1,13 +1,16 @@
-"""The monitor process of one attempt: it starts the handler's process, supervises it, and finally kills everything.
+"""Supervise one attempt without namespaces: start the handler's process, watch it, and finally kill all that is left.
 
     zygote ── monitor process ── handler ── its children
 
-This is used without namespaces; `namespace_sandbox` uses them, with the same handler process. The monitor adopts
-orphans and kills all its descendants. It reads no input from the handler, only from the worker, so a handler cannot
-keep it from killing in time. Each process dies with its parent, and the zygote ends with the worker.
+The monitor process makes sure that nothing keeps running after the attempt has ended. It kills the handler when the
+worker asks, when the deadline passes, or when there are too many processes. It reads input only from the worker, never
+from the handler, so a handler cannot delay the kill. Each process dies with its parent, and the zygote exits with the
+worker.
 
-Only Linux lets a process adopt orphans. Elsewhere the monitor finds them by the handler's session, so it misses an
-orphan that has begun a session of its own.
+On Linux the monitor adopts orphans, so it can find and kill all descendants of the handler. Elsewhere it finds orphans
+by the handler's session, and misses an orphan that has started a session of its own.
+
+Where namespaces work, `namespace_sandbox.py` supervises instead. It shares this module's messages and `run_handler`.
 """
 
 from __future__ import annotations
@@ -38,16 +41,25 @@ DESCRIPTORS_MAX: Final = 1 << 20
 EXIT_UNREPORTED: Final = 70
 """The exit code of a process that could not report its error."""
 REQUEST_FDS_MAX: Final = 5
-"""The most descriptors sent with a request: the status socket (to the zygote only), then up, down, stop and log."""
+"""The most file descriptors that are sent with a request.
+
+A request to the zygote starts with the status socket. Every request then has the handler's four descriptors: to the
+worker, from the worker, for a stop request, and for the log.
+"""
 REQUEST_BYTES_MAX: Final = 200_000
 
 EndReason = Literal["itself", "asked", "deadline", "processes", "sandbox"]
+"""Why an attempt ended.
+
+It exited by itself, the worker asked to kill it, its deadline passed, it had too many processes, or its sandbox failed.
+"""
 
 
 class AttemptRequest(msgspec.Struct, frozen=True, kw_only=True):
     """The worker's request to the zygote: start one attempt."""
 
     handler: int
+    """The index of the handler in the list that the zygote has loaded."""
     namespaces: bool
     network: bool
     """Whether the process gets its own network, with the worker's proxy as the only way out."""
@@ -65,9 +77,9 @@ class Listening(msgspec.Struct, frozen=True, tag="listening"):
 
 
 class Ended(msgspec.Struct, frozen=True, tag="ended", kw_only=True):
-    """All processes of the attempt have ended, the handler's own with this ``code`` or ``signal``.
+    """A report that all processes of the attempt have ended. ``code`` or ``signal`` says how the handler's own ended.
 
-    ``is_reusable``: its sandbox is clean and waits for another attempt.
+    ``is_reusable`` means that the attempt's sandbox is clean and waits for another attempt.
     """
 
     reason: EndReason = "itself"
@@ -109,14 +121,15 @@ def supervise_process(
         _kill_descendants(pid)
     os.set_blocking(error_read, False)
     with suppress(BlockingIOError):
-        if data := os.read(error_read, REPORT_BYTES_MAX):
+        data = os.read(error_read, REPORT_BYTES_MAX)
+        if data:  # the child failed before it could run the handler
             child_report = msgspec.json.decode(data, type=Ended)
             return child_report if reason == "itself" else msgspec.structs.replace(child_report, reason=reason)
     return decode_wait_status(wait_status, reason)
 
 
 def run_in_fork(work: Callable[[], None], error_fd: int) -> NoReturn:
-    """Do the work of a forked process, and always exit."""
+    """Call ``work`` in a forked process, and then exit. An error is reported as `Ended` on ``error_fd``."""
     code = EXIT_UNREPORTED
     try:
         work()
@@ -134,34 +147,36 @@ def _wait_or_kill(
 ) -> tuple[EndReason, int]:
     """Wait for the process to end, or kill it; returns why it ended, and its status."""
     reason: EndReason = "itself"
-    pid_fd = _wake_on_child_exit()
+    child_exit_fd = _wake_on_child_exit()
     poller = select.poll()
-    poller.register(pid_fd, select.POLLIN)
+    poller.register(child_exit_fd, select.POLLIN)
     poller.register(status, select.POLLIN)
     is_counting = True
-    reaped = os.waitpid(pid, os.WNOHANG)  # it may have ended before there was a signal handler
-    while not reaped[0]:
+    reaped_pid, wait_status = os.waitpid(pid, os.WNOHANG)  # it may have exited before there was a signal handler
+    while not reaped_pid:
         waits = [COUNT_INTERVAL_SEC if is_counting else WAIT_SEC_MAX]
         if deadline is not None:
             waits.append(max(deadline - time.monotonic(), 0) + 0.001)
         ready = {descriptor for descriptor, _ in poller.poll(min(waits) * 1_000)}
-        if pid_fd in ready:
-            os.read(pid_fd, REPORT_BYTES_MAX)
-            if (reaped := os.waitpid(pid, os.WNOHANG))[0]:
+        if child_exit_fd in ready:
+            os.read(child_exit_fd, REPORT_BYTES_MAX)
+            reaped_pid, wait_status = os.waitpid(pid, os.WNOHANG)
+            if reaped_pid:
                 break
-        if status.fileno() in ready:  # the worker asked for it, or has ended
+        if status.fileno() in ready:  # the worker asks to kill the handler, or has exited
             poller.unregister(status)
             status.recv(REPORT_BYTES_MAX)
             reason = "asked" if reason == "itself" else reason
         elif deadline is not None and time.monotonic() >= deadline:
-            reason, deadline = "deadline" if reason == "itself" else reason, None
+            reason = "deadline" if reason == "itself" else reason
+            deadline = None
         elif is_counting and count_threads(_list_descendants(pid)) > request.processes_max:
             reason, is_counting = "processes", False
         else:
             continue
         # Outside Linux, the handler's children cannot be found once it is dead, so they are killed with it.
         _kill([pid] if sandbox.ON_LINUX else _list_descendants(pid))
-    return reason, reaped[1]
+    return reason, wait_status
 
 
 def _wake_on_child_exit() -> int:
@@ -210,20 +225,30 @@ def _kill_descendants(handler_pid: int) -> None:
 
 
 def die_with_monitor(alive_fd: int) -> None:
-    """Die with the parent process, also if it has ended already: then the other end of ``alive_fd`` is closed."""
+    """Arrange to die with the parent process, and exit at once if the parent has died already.
+
+    The parent holds the other end of ``alive_fd``, so that end is closed if the parent has died.
+    """
     sandbox.die_with_parent()
     poller = select.poll()
-    poller.register(alive_fd, 0)  # only whether it is closed
+    poller.register(alive_fd, 0)  # with no events requested, `poll` still reports a closed pipe
     if poller.poll(0):
         os._exit(1)
 
 
 def count_threads(pids: Iterable[int]) -> int:
-    """Count threads like processes, as the kernel's own limit does, which does not apply to root."""
+    """Return the total number of threads in these processes.
+
+    The kernel's limit on processes counts threads too, but it does not apply to root, so we count them ourselves.
+    """
     count = 0
     for pid in pids:
-        with suppress(OSError):  # it has ended
-            count += os.stat(f"/proc/{pid}/task").st_nlink - 2 if sandbox.ON_LINUX else _count_threads(pid)  # noqa: PTH116
+        with suppress(OSError):  # the process has exited
+            if sandbox.ON_LINUX:
+                # This folder has one subfolder per thread. A folder's link count is 2 plus its subfolders.
+                count += os.stat(f"/proc/{pid}/task").st_nlink - 2  # noqa: PTH116
+            else:
+                count += _count_threads(pid)
     return count
 
 
@@ -266,6 +291,7 @@ def run_handler(request: AttemptRequest, handler: Handler, pipes: list[int]) -> 
 
 
 def _close_all_but(*keep_open: int) -> None:
+    """Close every file descriptor except standard input, output and error, and these."""
     last = 2
     for descriptor in sorted(keep_open):
         os.closerange(last + 1, descriptor)

@@ -1,17 +1,20 @@
-"""A reusable sandbox: Linux namespaces in which a worker's attempts run, one after another.
+"""Run a worker's attempts one after another in a reusable sandbox of Linux namespaces.
 
     zygote ── monitor process ── init (process 1 of the namespaces) ── handler ── its children
 
-Creating namespaces and three processes costs more than a short handler. So a sandbox whose attempt ended normally takes
-the next one, and only the handler is forked again. It sees nothing of the last one: no process is left (the kernel
-tells process 1 of each child), and memory, open files, IPC objects, hidden paths and rights are its own. If something
-is left, or the attempt was killed, the whole sandbox ends: the kernel kills everything in it with process 1.
+The namespaces keep a handler away from the worker's keys, from other processes and, if the grant has a
+`network_allowlist`, from the network. Creating the namespaces and three processes takes longer than a short handler
+runs. So after an attempt has ended normally, its sandbox takes the next attempt, and only the handler is forked again.
 
-The monitor reads no input from a handler, only from the worker and from process 1, so a handler cannot keep it from
-killing in time. Each process dies with its parent, and the zygote ends with the worker.
+The next handler sees nothing of the previous one. No process is left, which process 1 can tell because it inherits
+every orphan. Memory, open files, IPC objects, hidden paths and rights are separate for each attempt. If a process is
+left, or the attempt was killed, process 1 exits, and the kernel then kills everything in the sandbox.
 
-No handler process serves two jobs, although that would be faster: it would keep one job's payload and credentials in
-the memory of the next.
+The monitor process reads input only from the worker and from process 1, so a handler cannot delay its own kill. Each
+process dies with its parent, and the zygote exits with the worker.
+
+A handler's process never serves two jobs. That would be faster, but one job's payload and credentials would still be in
+memory during the next job.
 """
 
 from __future__ import annotations
@@ -56,9 +59,10 @@ COUNT_INTERVAL_SEC: Final = 0.1
 def supervise_sandbox(
     request: AttemptRequest, handlers: Sequence[Handler], status: socket.socket, pipes: list[int]
 ) -> Ended:
-    """Run attempts in this forked process until one has to be killed; returns how that one ended.
+    """Run as the monitor process: serve attempts until the sandbox cannot be reused, and return how the last ended.
 
-    ``status`` is the connection to the worker. The worker gets a report after each attempt, and sends the next one.
+    ``status`` is the connection to the worker. After each attempt the worker receives a report and may send the next
+    request.
     """
     sandbox.die_with_parent()
     sandbox.set_dumpable(True)  # otherwise it cannot write files in /proc/self, such as uid_map
@@ -95,7 +99,10 @@ def supervise_sandbox(
 
 
 def _listen(status: socket.socket) -> int:
-    """Listen on the sandbox's loopback, and pass the socket to the worker. It stays in this network namespace."""
+    """Open the listening socket for the attempt's proxy, send it to the worker, and return its port.
+
+    The socket stays in this network namespace, so the handler can connect to it although the worker serves it.
+    """
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port: int = listener.getsockname()[1]
         socket.send_fds(status, [msgspec.json.encode(Listening(port))], [listener.fileno()])
@@ -110,11 +117,11 @@ def _wait_or_kill(init_pid: int, init_socket: socket.socket, status: socket.sock
     for watched_fd in (pid_fd, init_socket.fileno(), status.fileno()):
         poller.register(watched_fd, select.POLLIN)
     while True:
-        timeout_sec = (
-            WAIT_SEC_MAX if deadline is None else min(max(deadline - time.monotonic(), 0) + 0.001, WAIT_SEC_MAX)
-        )
+        timeout_sec = WAIT_SEC_MAX
+        if deadline is not None:
+            timeout_sec = min(max(deadline - time.monotonic(), 0) + 0.001, WAIT_SEC_MAX)
         ready = {descriptor for descriptor, _ in poller.poll(timeout_sec * 1_000)}
-        if pid_fd in ready:
+        if pid_fd in ready:  # process 1 has exited
             wait_status = os.waitpid(init_pid, 0)[1]
             data = _receive_report(init_socket)
             report = msgspec.json.decode(data, type=Ended) if data else decode_wait_status(wait_status)
@@ -122,18 +129,22 @@ def _wait_or_kill(init_pid: int, init_socket: socket.socket, status: socket.sock
                 report, is_reusable=False, reason=report.reason if reason == "itself" else reason
             )
         if init_socket.fileno() in ready:
+            # Only peek: if the sandbox is not reusable, the branch above reads the report once process 1 has exited.
             data = _receive_report(init_socket, socket.MSG_PEEK)
-            if data and reason == "itself" and (report := msgspec.json.decode(data, type=Ended)).is_reusable:
-                os.close(pid_fd)
-                init_socket.recv(REPORT_BYTES_MAX)
-                return report
+            if data and reason == "itself":
+                report = msgspec.json.decode(data, type=Ended)
+                if report.is_reusable:
+                    os.close(pid_fd)
+                    init_socket.recv(REPORT_BYTES_MAX)
+                    return report
             poller.unregister(init_socket)  # process 1 is about to end, and everything with it
         elif status.fileno() in ready:  # the worker asks to kill it, or has ended
             poller.unregister(status)
             status.recv(REPORT_BYTES_MAX)
             reason = "asked" if reason == "itself" else reason
         elif deadline is not None and time.monotonic() >= deadline:
-            reason, deadline = "deadline" if reason == "itself" else reason, None
+            reason = "deadline" if reason == "itself" else reason
+            deadline = None
         else:
             continue
         if reason != "itself":
@@ -197,9 +208,13 @@ def _reap_children(pid: int, processes_max: int) -> Ended:
         signal.sigtimedwait({signal.SIGCHLD}, COUNT_INTERVAL_SEC)
         ended = None
         try:
-            while (reaped := os.waitpid(-1, os.WNOHANG))[0]:
-                ended = decode_wait_status(reaped[1]) if reaped[0] == pid else ended
-        except ChildProcessError:  # every process in here is a child or has one as its parent: none is left
+            while True:
+                reaped_pid, wait_status = os.waitpid(-1, os.WNOHANG)
+                if not reaped_pid:
+                    break
+                if reaped_pid == pid:
+                    ended = decode_wait_status(wait_status)
+        except ChildProcessError:  # all other processes in the sandbox descend from this one, so none is left
             assert ended is not None
             return msgspec.structs.replace(ended, is_reusable=ended.code != EXIT_UNREPORTED)
         if ended is not None:
@@ -223,12 +238,13 @@ def probe_namespaces(folder: Path) -> sandbox.Isolation:
     if not data:
         return sandbox.Isolation(namespaces=False, why="the test process ended without a report")
     ended = msgspec.json.decode(data, type=Ended)
-    return sandbox.Isolation(
-        namespaces=ended.reason == "itself", why=None if ended.reason == "itself" else ended.detail
-    )
+    if ended.reason == "itself":
+        return sandbox.Isolation(namespaces=True)
+    return sandbox.Isolation(namespaces=False, why=ended.detail)
 
 
 def _probe_outer(folder: str, report_fd: int) -> None:
+    """Take the steps of a monitor process, and fork for the remaining steps."""
     sandbox.enter_namespaces(network=True)
     sandbox.bring_up_loopback()
     pid = os.fork()
@@ -238,6 +254,7 @@ def _probe_outer(folder: str, report_fd: int) -> None:
 
 
 def _probe_inner(folder: str, report_fd: int) -> None:
+    """Take the steps of process 1 and of a handler's process, and report success."""
     _restrict(network=True)
     sandbox.enter_attempt_namespaces()
     sandbox.hide_paths([sandbox.record_hidden_path(Path(folder))])

@@ -1,8 +1,12 @@
-"""One attempt's process, as the worker sees it: its messages, its spending, its run time and its end.
+"""The worker's side of one handler's process: send the call, answer its messages, and wait until it has exited.
 
-`wait` returns only when every process of the attempt has ended, so nothing still runs after the log says that it ended.
-The run time is enforced twice: here, the handler is asked to stop at its `max_runtime_sec`; the monitor, which the
-handler cannot influence, kills it ``KILL_AFTER_SEC`` later.
+    process = HandlerProcess(zygote, handler_index, call_message, limits)
+    process.start()               # asks the zygote or an idle sandbox to fork
+    exit_info = process.wait()    # meanwhile handles notes, spending and printed text
+
+`wait` returns only when every process of the attempt has exited, so nothing still runs once the log says that the
+attempt has ended. The run time is enforced twice. This module asks the handler to stop at its `max_runtime_sec`. The
+monitor process, which the handler cannot influence, kills it `KILL_AFTER_SEC` later.
 """
 
 from __future__ import annotations
@@ -85,9 +89,10 @@ def spend_from(ledger: Ledger, budget: str, amount: str) -> SpendResponse:
 
 
 class HandlerProcess:
-    """A handler in its own process. Call `start` once, then `wait` in a thread; the rest is thread-safe.
+    """A handler in its own process. Call `start` once, then `wait` in a thread. The other methods are thread-safe.
 
-    ``hidden`` are paths it must not see, ``on_note`` gets its progress notes, ``log`` what it prints.
+    ``handler`` is the handler's index in the zygote, and ``hidden`` are the paths that it must not see. ``on_note``
+    receives the handler's progress notes, and ``log`` receives what it prints.
     """
 
     def __init__(
@@ -125,9 +130,8 @@ class HandlerProcess:
         """Fork the process. Raises Unavailable or BadInput if it cannot start."""
         isolation = self._zygote.wait_until_ready().isolation
         environment: dict[str, str] = {}
-        self._outgoing += encode_frame(
-            self._call_message, CALL_BYTES_MAX
-        )  # first, so that an error leaves nothing open
+        # Encode the call first, so that an error leaves nothing open.
+        self._outgoing += encode_frame(self._call_message, CALL_BYTES_MAX)
         self._outgoing_max = len(self._outgoing) + CHUNK_BYTES
         if self._limits.network is not None:
             self._proxy = ForwardProxy(self._limits.network, self._on_proxy_refusal)
@@ -180,12 +184,13 @@ class HandlerProcess:
             self._forward_stop_and_kill()
 
     def kill(self) -> None:
-        """Kill all its processes now, or as soon as it has started."""
+        """Kill all processes of the attempt now, or as soon as the handler has started."""
         with self._lock:
             self._kill_requested = True
             self._forward_stop_and_kill()
 
     def _forward_stop_and_kill(self) -> None:
+        """Pass on a requested stop or kill, if the connection for it exists yet. The caller holds the lock."""
         if self._stop_fd is not None and self._stop_reason is not None:
             with suppress(OSError):
                 os.write(self._stop_fd, self._stop_reason.encode(errors="replace")[:REASON_BYTES_MAX])
@@ -220,10 +225,10 @@ class HandlerProcess:
                 selector.register(self._log_fd, selectors.EVENT_READ)
             while ended is None:
                 self._flush_outgoing(selector)
-                wake_at = min(
-                    (due_at for due_at in (deadline, self._exit_deadline) if due_at is not None), default=float("inf")
-                )
-                ready = {key.fd for key, _ in selector.select(min(max(wake_at - time.monotonic(), 0), WAIT_SEC_MAX))}
+                due_times = [due_at for due_at in (deadline, self._exit_deadline) if due_at is not None]
+                wake_at = min(due_times, default=float("inf"))
+                timeout_sec = min(max(wake_at - time.monotonic(), 0), WAIT_SEC_MAX)
+                ready = {key.fd for key, _ in selector.select(timeout_sec)}
                 if self._exit_deadline is not None and time.monotonic() >= self._exit_deadline:
                     self._exit_deadline = None
                     self.kill()
@@ -260,13 +265,11 @@ class HandlerProcess:
         try:
             try:
                 data, descriptors = receive_message(status, REPORT_BYTES_MAX, 1)
-            except ConnectionResetError:  # it ended before it read our last message; its report still comes
+            except ConnectionResetError:  # the monitor exited without reading our last message; its report follows
                 data, descriptors = receive_message(status, REPORT_BYTES_MAX, 1)
-            report = (
-                decode_report(data)
-                if data
-                else Ended(reason="sandbox", detail="the process that supervises it was killed")
-            )
+            if not data:
+                return Ended(reason="sandbox", detail="the process that supervises it was killed")
+            report = decode_report(data)
         except (OSError, msgspec.MsgspecError) as error:
             return Ended(reason="sandbox", detail=f"the process that supervises it sent an invalid message: {error}")
         if not isinstance(report, Listening):
@@ -295,7 +298,7 @@ class HandlerProcess:
         return True
 
     def _handle_frame(self, frame: bytes) -> None:
-        if self._result is not None:  # only the first result counts; the rest is being killed
+        if self._result is not None:  # only the first result counts; processes that still run are killed shortly
             return
         message = decode_message(frame)
         if isinstance(message, Note):
@@ -316,6 +319,7 @@ class HandlerProcess:
         return response
 
     def _flush_outgoing(self, selector: selectors.BaseSelector) -> None:
+        """Write queued bytes to the handler without blocking. If the pipe is full, let ``selector`` wait for room."""
         try:
             while self._outgoing:
                 del self._outgoing[: os.write(self._write_fd, self._outgoing[:CHUNK_BYTES])]
@@ -329,6 +333,7 @@ class HandlerProcess:
             selector.unregister(self._write_fd)
 
     def _copy_log(self) -> bool:
+        """Copy one chunk of what the handler has printed to the log. Return whether there was any."""
         assert self._log_fd is not None
         assert self._log is not None
         try:

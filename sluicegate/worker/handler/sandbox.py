@@ -1,10 +1,12 @@
-"""Restricts a handler's process with the Linux kernel: namespaces, capabilities, limits and system calls, by ctypes.
+"""Restrict a handler's process with features of the Linux kernel: namespaces, capabilities, limits and seccomp.
 
-Python has `os.unshare` only from 3.12 on, and no way to mount. Each function changes the process that calls it, which
-must have one thread, and raises OSError if the kernel refuses. The monitor process calls `enter_namespaces` and
-`bring_up_loopback`; process 1 calls `mask_proc_and_sys`, `drop_capabilities` and the three `forbid_` functions;
-the handler's process calls `enter_attempt_namespaces`, `hide_paths`, `clear_capabilities` and `set_rlimits`, in this
-order.
+This module calls the C library through ctypes, because Python has `os.unshare` only from 3.12 on and cannot mount. Each
+function changes the process that calls it, which must have only one thread. A function raises OSError if the kernel
+refuses. `namespace_sandbox.py` calls them in this order:
+
+    monitor process      enter_namespaces, bring_up_loopback
+    process 1            mask_proc_and_sys, drop_capabilities, the three `forbid_` functions
+    handler's process    enter_attempt_namespaces, hide_paths, clear_capabilities, set_rlimits
 
 docs/agents.md lists what a handler can still do, with namespaces and without.
 
@@ -33,11 +35,13 @@ from typing import Any, Final
 import msgspec
 
 ON_LINUX: Final = platform.system() == "Linux"
-"""Elsewhere only `die_with_parent`, `raise_oom_score`, `set_dumpable` and `set_rlimits` work: no namespaces."""
+"""On other systems, only `die_with_parent`, `raise_oom_score`, `set_dumpable` and `set_rlimits` may be called."""
 PARENT_CHECK_SEC: Final = 0.1
 RLIMIT_NPROC_MARGIN: Final = 8
-"""How far the kernel's limit is above an attempt's own. An attempt is killed only once it has exceeded its own limit,
-and the kernel also counts the processes that run the sandbox."""
+"""How far the kernel's limit on processes is above the attempt's own limit.
+
+An attempt is killed only once it has exceeded its own limit, and the kernel also counts the sandbox's own processes.
+"""
 
 NEW_MOUNTS: Final = 0x0002_0000
 NEW_IPC: Final = 0x0800_0000
@@ -45,15 +49,20 @@ NEW_USER: Final = 0x1000_0000
 NEW_PIDS: Final = 0x2000_0000
 NEW_NETWORK: Final = 0x4000_0000
 
+# Flags of mount(2) and mount_setattr(2), and the number of the latter system call.
 _READ_ONLY, _NO_SUID, _NO_DEVICES, _NO_EXEC, _REMOUNT, _BIND = 1, 2, 4, 8, 32, 4096
 _RECURSIVE, _PRIVATE = 0x4000, 1 << 18
 _NO_SUID_DEV_EXEC: Final = _NO_SUID | _NO_DEVICES | _NO_EXEC
 _MOUNT_SETATTR: Final = 442
 _AT_FDCWD, _AT_RECURSIVE = -100, 0x8000
 
+# Options of prctl(2).
 _PDEATHSIG, _SET_DUMPABLE, _CAPBSET_DROP, _SECUREBITS, _SECCOMP, _SUBREAPER, _NO_NEW_PRIVS = 1, 4, 24, 28, 22, 36, 38
 _NO_ROOT_LOCKED: Final = 0b10_1111
-"""NOROOT, NO_SETUID_FIXUP and KEEP_CAPS off, each locked: being user 0 inside gives no rights to what is executed."""
+"""The secure bits that give user 0 of the namespace no special rights when it executes a program.
+
+NOROOT and NO_SETUID_FIXUP are on, KEEP_CAPS is off, and all three are locked.
+"""
 _CAPABILITY_VERSION: Final = 0x2008_0522
 _SIGKILL: Final = 9
 
@@ -65,7 +74,12 @@ _IO_URING_SETUP: Final = 425
 _RLIMIT_COUNT: Final = 16
 """The number of resource limits in Linux (getrlimit(2))."""
 _X32: Final = 0x4000_0000
+"""The bit that marks a system call of the x32 ABI. The filters refuse these calls, which have different numbers."""
+# A seccomp filter is a classic BPF program. Each instruction is a tuple of the operation, how many instructions to skip
+# if a comparison is true, how many to skip if it is false, and the operand. `_LOAD` reads from `struct seccomp_data`,
+# which has the call's number at offset 0, the architecture at 4, and the first two arguments at 16 and 24.
 _LOAD, _EQUAL, _AT_LEAST, _RETURN = 0x20, 0x15, 0x35, 0x06
+# Results of a filter: run the call, or fail it as if the kernel did not know it.
 _ALLOW, _UNKNOWN = 0x7FFF_0000, 0x0005_0000 | errno.ENOSYS
 
 _PROC_READ_ONLY: Final = ("/proc/sys", "/proc/sysrq-trigger", "/proc/irq", "/proc/bus", "/proc/fs")
@@ -117,6 +131,7 @@ def die_with_parent() -> None:
 
 
 def _kill_group_after(parent: int) -> None:
+    """Wait until the process ``parent`` is no longer the parent, and then kill this process and its group."""
     while os.getppid() == parent != 1:
         time.sleep(PARENT_CHECK_SEC)
     with suppress(OSError):  # it has no group of its own yet
@@ -168,9 +183,10 @@ def _mount(source: str | None, target: str, kind: str | None, flags: int, option
 
 
 class HiddenPath(msgspec.Struct, frozen=True):
-    """A path to hide, and its folder, by which it is recognised if it is moved.
+    """A path to hide from handlers, with the identity of its folder, so that a moved or replaced folder is noticed.
 
-    ``folder`` is the path itself if it is a folder, else its parent; ``device`` and ``inode`` identify the folder.
+    ``folder`` is the path itself if that is a folder, and otherwise its parent. ``device`` and ``inode`` identify the
+    folder. They are 0 if the folder did not exist.
     """
 
     path: str
@@ -224,7 +240,7 @@ def mask_proc_and_sys() -> None:
     except PermissionError:  # in a container that masks parts of /proc: hide all of it
         _mask_path("/proc")
     else:
-        # Before it is read-only: forbid further user namespaces, which would expose more of the kernel.
+        # While /proc/sys is still writable, forbid further user namespaces, which would expose more of the kernel.
         Path("/proc/sys/user/max_user_namespaces").write_text("0")
         for path in _PROC_READ_ONLY:
             if os.path.exists(path):  # noqa: PTH110
@@ -244,7 +260,8 @@ def enter_attempt_namespaces() -> None:
 
 def hide_paths(hidden: Iterable[HiddenPath]) -> None:
     """Mount empty files or folders over these paths. Raises OSError if the folder of one was replaced."""
-    working_dir = os.getcwd()  # noqa: PTH109  # the working directory still refers to the unmasked folder
+    # The working directory would keep referring to the unmasked folder, so it is entered again by name at the end.
+    working_dir = os.getcwd()  # noqa: PTH109
     # Open all before masking any, because a hidden folder may contain the next.
     for folder, entry in [(_open_folder(entry), entry) for entry in hidden]:
         if folder is not None:
@@ -299,12 +316,12 @@ def _build_keyring_filter(machine: str) -> bytes:
     """Build a BPF program that forbids `add_key`, `request_key` and `keyctl`, which have consecutive numbers."""
     architecture, *_, first = _SYSTEM_CALLS[machine]
     instructions = [
-        (_LOAD, 0, 0, 4),
-        (_EQUAL, 0, 5, architecture),
-        (_LOAD, 0, 0, 0),
-        (_AT_LEAST, 3, 0, _X32),
-        (_AT_LEAST, 0, 1, first),
-        (_AT_LEAST, 0, 1, first + 3),
+        (_LOAD, 0, 0, 4),  # the architecture
+        (_EQUAL, 0, 5, architecture),  # refuse calls of other architectures
+        (_LOAD, 0, 0, 0),  # the call's number
+        (_AT_LEAST, 3, 0, _X32),  # refuse x32 calls
+        (_AT_LEAST, 0, 1, first),  # allow numbers below the three calls
+        (_AT_LEAST, 0, 1, first + 3),  # allow numbers above them, and refuse the three
         (_RETURN, 0, 0, _ALLOW),
         (_RETURN, 0, 0, _UNKNOWN),
     ]
@@ -322,15 +339,15 @@ def _build_socket_filter(machine: str) -> bytes:
         (equal, 0, 16, architecture),  # other architectures number their calls differently
         (load, 0, 0, number),
         (at_least, 14, 0, _X32),
-        (equal, 13, 0, _IO_URING_SETUP),  # it can create sockets without the call
+        (equal, 13, 0, _IO_URING_SETUP),  # io_uring can create sockets without calling `socket`
         (equal, 2, 0, socket_call),
         (equal, 5, 0, pair_call),
         (ret, 0, 0, allow),
-        (load, 0, 0, first),
+        (load, 0, 0, first),  # `socket`: check the address family
         (equal, 7, 0, int(socket.AF_INET)),
         (equal, 6, 0, int(socket.AF_INET6)),
         (equal, 5, 4, 16),  # netlink, used to list network interfaces
-        (load, 0, 0, second),
+        (load, 0, 0, second),  # `socketpair`: check the type, without its flags
         (bit_and, 0, 0, 0xF),
         (equal, 2, 0, int(socket.SOCK_STREAM)),
         (equal, 1, 0, int(socket.SOCK_SEQPACKET)),  # a datagram socket of a pair can send to any path
@@ -353,10 +370,10 @@ def _install_seccomp_filter(build_program: Callable[[str], bytes]) -> None:
 
 
 def forbid_kernel_keys() -> None:
-    """Forbid access to the kernel's keyrings: the worker's are inherited, and no namespace hides them.
+    """Forbid access to the kernel's keyrings. A handler inherits the worker's keyrings, and no namespace hides them.
 
-    A request for a key can also make the kernel start a program outside (`dns_resolver`). Raises OSError on an unknown
-    machine type.
+    A request for a key can also make the kernel start a program outside the sandbox (`dns_resolver`). Raises OSError on
+    an unknown machine type.
     """
     _install_seccomp_filter(_build_keyring_filter)
 

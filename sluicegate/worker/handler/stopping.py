@@ -1,7 +1,13 @@
-"""How a running attempt is stopped, and the answer to the stop command.
+"""Stop a running attempt when an operator commands it, and work out the worker's answer to that command.
 
-`Call.stopping` tells the handler to stop. It has `STOP_WITHIN_SEC` to end; then its process is killed with all its
-children. Changes it has already made are not undone.
+The handler sees the request in `Call.stopping`. It has `STOP_WITHIN_SEC` to end, and is then killed with all its
+children. Changes that it has already made are not undone. The operator gets one of three answers:
+
+    stopped             the handler raised an error, exited without a result, or was killed
+    already_finished    the handler did not end because of the command, for example because it returned a result
+    unknown             the handler was killed, but had still not ended `KILLED_WITHIN_SEC` later
+
+`Stopping` and `Stopped` are for handlers. `StopTracker` is the worker's side.
 """
 
 from __future__ import annotations

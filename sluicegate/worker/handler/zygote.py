@@ -1,8 +1,15 @@
-"""The process that handlers are forked from: `python -m sluicegate.worker.handler.zygote DESCRIPTOR`.
+"""The *zygote*: the clean Python process from which all handlers of a worker are forked.
 
-A handler's process must not inherit the worker's threads, files, logins and keys, and a new Python for every job would
-be slow. So the worker first starts this clean process with one thread. It reads the handlers once from standard input
-and forks a monitor for one attempt (`monitor_process`) or for many (`namespace_sandbox`). It ends with the worker.
+A handler's process must not inherit the worker's threads, files, logins and keys, so the worker cannot fork it
+directly. Starting a new Python for every job would be slow. So the worker starts the zygote once, with
+`python -m sluicegate.worker.handler.zygote DESCRIPTOR`, where the descriptor is a socket to the worker. The zygote then
+
+1. reads the pickled handlers from standard input, tests whether namespaces work, and loads the handlers,
+2. sends `Hello` to the worker,
+3. forks a monitor process for each `AttemptRequest`, until the worker exits.
+
+A monitor process serves one attempt (`monitor_process.py`) or, with namespaces, many (`namespace_sandbox.py`). The
+worker's side of all this is in `zygote_process.py`.
 """
 
 from __future__ import annotations
@@ -35,11 +42,11 @@ from sluicegate.worker.handler.monitor_process import (
 from sluicegate.worker.handler.namespace_sandbox import probe_namespaces, supervise_sandbox
 
 PARENT_CHECK_SEC: Final = 1.0
-"""How often it checks that its worker still runs, besides noticing a closed socket."""
+"""How often the zygote checks that its worker still runs. It also exits as soon as the worker's socket is closed."""
 
 
 class Hello(msgspec.Struct, frozen=True, kw_only=True):
-    """The first message of the zygote. ``load_error``: the error if a handler could not be loaded."""
+    """The zygote's first message to the worker. ``load_error`` is set if a handler could not be loaded."""
 
     isolation: sandbox.Isolation
     load_error: str | None = None
@@ -71,9 +78,8 @@ def _run_monitor(request: AttemptRequest, handlers: list[Handler], descriptors: 
     status = socket.socket(fileno=descriptors[0])
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     try:
-        ended = (supervise_sandbox if request.namespaces else supervise_process)(
-            request, handlers, status, descriptors[1:]
-        )
+        supervise = supervise_sandbox if request.namespaces else supervise_process
+        ended = supervise(request, handlers, status, descriptors[1:])
     except Exception as error:  # noqa: BLE001  # on any error, the handler must not run without its limits
         ended = Ended(reason="sandbox", detail=f"{type(error).__name__}: {error}"[: REPORT_BYTES_MAX // 2])
     with suppress(OSError):
@@ -108,7 +114,9 @@ def main() -> int:
     os.close(null_fd)
     isolation = sandbox.Isolation(namespaces=False, why="switched off")
     if zygote_input.namespaces:
-        isolation = probe_namespaces(Path("/var/empty") if Path("/var/empty").is_dir() else Path("/tmp"))  # noqa: S108  # only masked
+        # The probe needs some folder to hide. It writes nothing there.
+        probe_folder = Path("/var/empty") if Path("/var/empty").is_dir() else Path("/tmp")  # noqa: S108
+        isolation = probe_namespaces(probe_folder)
     handlers, load_error = _load_handlers(zygote_input)
     os.environ.clear()  # what an import has put there, such as the secrets of a `.env` file, is not for handlers
     os.environ.update(zygote_input.environment)

@@ -1,4 +1,11 @@
-"""The worker's side of the zygote: pickles the handlers, starts the process, and requests attempts."""
+"""The worker's side of the zygote: pickle the handlers, start the zygote's process, and ask it to run attempts.
+
+`zygote.py` explains why handlers are forked from a separate process. They do not inherit the worker's environment
+either, because it may contain secrets:
+
+    >>> build_environment({"PATH": "/usr/bin", "AWS_SECRET_ACCESS_KEY": "secret"}, extra={"REGION": "eu"})
+    {'PATH': '/usr/bin', 'REGION': 'eu'}
+"""
 
 from __future__ import annotations
 
@@ -68,8 +75,10 @@ def _pickling_by_value(handler: Any) -> Iterator[None]:
 
 
 def _is_importable(name: str) -> bool:
+    """Return whether a new process with the same import path could import a module by this name."""
     top = name.partition(".")[0]
     try:
+        # `find_spec` does not search the import path for a module that is in `sys.modules`.
         loaded = sys.modules.pop(name, None) if name == top else None
         try:
             return importlib.util.find_spec(name) is not None
@@ -95,9 +104,10 @@ def pickle_handlers(handlers: Sequence[tuple[str, Handler]]) -> list[tuple[str, 
 
 
 class Zygote:
-    """The process that handlers are forked from. Raises BadInput if a handler cannot be pickled.
+    """Starts and controls the process that handlers are forked from. Raises BadInput if a handler cannot be pickled.
 
-    ``environment`` is that of the handlers. The process starts at once; `wait_until_ready` waits for it to load them.
+    ``environment`` has the handlers' environment variables. The constructor starts the process without waiting for it.
+    `wait_until_ready` waits until the process has loaded the handlers.
     """
 
     def __init__(
@@ -108,14 +118,14 @@ class Zygote:
         self._lock = threading.Lock()
         self._hello: Hello | None = None
         self._idle_sandboxes: dict[bool, list[socket.socket]] = {False: [], True: []}
-        """Connections to sandboxes that wait for an attempt, without and with a network of their own."""
+        """Connections to sandboxes that wait for an attempt. The key says whether they have a network of their own."""
         self._start()
 
     def _start(self) -> None:
         self._control, child_end = make_pair()
         with child_end:
             self._process = subprocess.Popen(
-                # -P: a file in the working folder must not replace a module. The import path is sent.
+                # With -P, a file in the working folder cannot replace a module. `ZygoteInput` has the import path.
                 [sys.executable, "-P", "-m", "sluicegate.worker.handler.zygote", str(child_end.fileno())],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
@@ -158,7 +168,7 @@ class Zygote:
             try:
                 send_message(connection, data, pipes)
                 return connection
-            except OSError:  # it has ended meanwhile
+            except OSError:  # the sandbox has exited meanwhile
                 connection.close()
         worker_end, status = make_pair()
         with self._lock, status:

@@ -1,14 +1,26 @@
-"""Which hosts a job may reach: the entries of `network_allowlist`. Pure.
+"""Parse the entries of `network_allowlist`, and decide which hosts a job may reach. Pure.
+
+An entry is a host name, an address or a block of addresses, with an optional port:
 
     api.example.com          this host, on ports 443 and 80
     api.example.com:8443     this host, only on this port
     *.example.com            every subdomain of example.com, but not example.com itself
     203.0.113.7, [2001:db8::1]:443, 198.51.100.0/24, 10.1.0.0/16:5432, [2001:db8::/32]:443
 
-A name is checked twice: first the name itself, then each address that it resolves to. Special addresses (private,
-loopback, link-local, shared, multicast, reserved, or IPv6 with an IPv4 address inside) are reachable only if an entry
-is that address or a block inside such a range: `0.0.0.0/0` means the public internet and no private range. The ranges
-are those of IANA's special-purpose registries.
+A name is checked twice: first the name itself, then each address that it resolves to. The second check keeps an allowed
+name from leading a job into the worker's private network:
+
+    >>> allowlist = Allowlist(["*.example.com"])
+    >>> allowlist.check_target(parse_target("api.example.com:443")) is None
+    True
+    >>> allowlist.check_target(parse_target("example.org:443"))
+    'not in the allowlist'
+    >>> allowlist.check_address(ipaddress.ip_address("10.0.0.5"), 443, named=True)
+    '10.0.0.5 is not a public address, and the allowlist does not include it on port 443'
+
+*Special* addresses are private, loopback, link-local, shared, multicast or reserved, or IPv6 addresses that contain an
+IPv4 address. They are reachable only if an entry is that very address, or a block inside a special range. So
+`0.0.0.0/0` means the public internet and no private range. The ranges are those of IANA's special-purpose registries.
 """
 
 from __future__ import annotations
@@ -35,6 +47,7 @@ SHOWN_CHARS_MAX: Final = 200
 _LABEL: Final = re.compile(r"[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?")
 _PORT: Final = re.compile(r"[1-9][0-9]{0,4}")
 _LIKE_A_NUMBER: Final = re.compile(r"[0-9]+|0x[0-9a-f]*")
+"""Matches a label that a resolver could read as part of an IPv4 address, as in `2130706433` or `0x7f.0x1`."""
 _UNICAST: Final = ipaddress.IPv6Network("2000::/3")
 _SPECIAL_NETWORKS: Final[tuple[Network, ...]] = tuple(
     ipaddress.ip_network(cidr)
@@ -57,8 +70,11 @@ class Target(msgspec.Struct, frozen=True):
     address: Address | None = None
 
     def __str__(self) -> str:
-        host = self.name or (f"[{self.address}]" if self.address and self.address.version == 6 else str(self.address))
-        return f"{host}:{self.port}"
+        if self.name:
+            return f"{self.name}:{self.port}"
+        if self.address and self.address.version == 6:
+            return f"[{self.address}]:{self.port}"
+        return f"{self.address}:{self.port}"
 
 
 class InvalidTarget(BadInput):
@@ -69,7 +85,8 @@ def to_printable(text: str, chars_max: int = SHOWN_CHARS_MAX) -> str:
     """Shorten untrusted text for a log line, and escape everything but printable ASCII."""
     cut = text[:chars_max]
     escaped = "".join(char if " " <= char <= "~" else f"\\u{{{ord(char):x}}}" for char in cut)
-    return (escaped if len(escaped) <= chars_max else escaped[:chars_max]) + ("..." if len(text) > chars_max else "")
+    ellipsis = "..." if len(text) > chars_max else ""
+    return escaped[:chars_max] + ellipsis
 
 
 def parse_port(text: str) -> int:
@@ -103,6 +120,7 @@ def parse_host(text: str) -> str | Address:
 
 def _parse_ipv6(text: str) -> Address:
     try:
+        # `ipaddress` accepts a zone, as in `fe80::1%eth0`. The replacement makes such an address invalid.
         return ipaddress.IPv6Address(text.replace("%", "no zone"))
     except ValueError:
         raise InvalidTarget(f"`[{to_printable(text)}]` is not an IPv6 address; write it without a zone") from None
@@ -112,7 +130,8 @@ def parse_target(text: str, default_port: int | None = None) -> Target:
     """Parse `host:port`, or `host` if there is a default port. Raises `InvalidTarget`."""
     host, colon, port = text.rpartition(":")
     if not colon or text.endswith("]"):
-        host, port = text, "" if default_port is None else str(default_port)
+        host = text
+        port = "" if default_port is None else str(default_port)
     parsed, number = parse_host(host), parse_port(port)
     return Target(number, name=parsed) if isinstance(parsed, str) else Target(number, address=parsed)
 
@@ -126,6 +145,8 @@ def is_special(address: Address) -> bool:
 
 
 class _Entry(msgspec.Struct, frozen=True):
+    """One entry of an allowlist. Exactly one of ``name``, ``parent_domain`` and ``network`` is set."""
+
     ports: frozenset[int]
     name: str | None = None
     parent_domain: str | None = None
@@ -170,7 +191,7 @@ class Allowlist:
         return "not in the allowlist"
 
     def check_address(self, address: Address, port: int, *, named: bool) -> str | None:
-        """Return why an address is not allowed, or None. ``named``: an allowed name resolved to it."""
+        """Return why an address is not allowed, or None. ``named`` means that an allowed name resolved to it."""
         listed = any(port in entry.ports and entry.allows(address) for entry in self._entries)
         if listed or (named and not is_special(address)):
             return None
@@ -189,9 +210,9 @@ def find_allowlist_problem(entries: Iterable[str]) -> str | None:
 
 
 def _matches_name(entry: _Entry, name: str) -> bool:
-    return entry.name == name or (
-        entry.parent_domain is not None and name.endswith(entry.parent_domain) and name != entry.parent_domain
-    )
+    if entry.name == name:
+        return True
+    return entry.parent_domain is not None and name.endswith(entry.parent_domain) and name != entry.parent_domain
 
 
 def _parse_entry(text: str) -> _Entry:

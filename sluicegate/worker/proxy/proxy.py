@@ -1,18 +1,21 @@
-"""The forward proxy of an attempt: its only way out, limited to the grant's `network_allowlist`.
+"""The forward proxy of an attempt, which lets the handler reach only the hosts in the grant's `network_allowlist`.
 
     proxy = ForwardProxy(["api.example.com"], refused=on_refusal)
     proxy.start(listener)   # a socket that listens on the loopback of the job's own network namespace
 
-It accepts CONNECT, and plain requests for absolute `http://` addresses, one per connection. Names that are not listed
-are never resolved, so DNS cannot be used to send data out. A listed name is resolved once; all its addresses must be
-allowed, and the connection goes to exactly a checked address, so DNS rebinding does not work. Redirects come back as
-new requests. Traffic inside a tunnel is not inspected, only its size is limited.
+The job's network namespace has no other way out. The proxy accepts one request per connection: a CONNECT, or a plain
+request for an absolute `http://` address. Names that are not listed are never resolved, so DNS cannot be used to send
+data out. A listed name is resolved once, all its addresses must be allowed, and the connection goes to one of exactly
+those addresses, so DNS rebinding does not work. The proxy does not follow redirects; if the client does, that is a new
+request. Traffic inside a tunnel is not inspected. Only its size is limited.
 
-Without a network namespace there is no such socket. Then the proxy listens on 127.0.0.1 and requires a token in
-`Proxy-Authorization`. Requests without it come from another process, so they are logged but not reported for this job.
+Without a network namespace there is no such socket. The proxy then listens on 127.0.0.1 and requires a token in
+`Proxy-Authorization`. A request without the token comes from another process, so it is logged but not reported as a
+breach of this job.
 
-Why not a library: `mitmproxy` is much larger and terminates TLS, `pproxy` resolves names itself, and `proxy.py` runs as
-processes with command line flags. The strict parts would be ours anyway.
+We use no library for this. `mitmproxy` is much larger and terminates TLS, `pproxy` resolves names itself, and
+`proxy.py` runs as separate processes with command line flags. We would have to write the strict checks ourselves
+anyway.
 """
 
 from __future__ import annotations
@@ -103,11 +106,11 @@ class ForwardProxy:
 
     @property
     def url(self) -> str | None:
-        """`http://job:TOKEN@127.0.0.1:PORT` for `HTTPS_PROXY`; None with a listener."""
+        """The value for `HTTPS_PROXY`, `http://job:TOKEN@127.0.0.1:PORT`. None if `start` was given a listener."""
         return None if self.port is None else f"http://{USER}:{self._token}@127.0.0.1:{self.port}"
 
     def start(self, listener: socket.socket | None = None) -> None:
-        """Serve ``listener``, which only the job can reach; without one, 127.0.0.1. Raises Unavailable."""
+        """Serve ``listener``, which only the job can reach, or else a new port on 127.0.0.1. Raises Unavailable."""
         if self._thread is not None:
             raise BadInput("this proxy was already started; create a new one")
         self._listener = listener
@@ -154,6 +157,7 @@ class ForwardProxy:
         server.close()  # the end of the loop cancels open connections
 
     def _report_refusal(self, text: str) -> None:
+        """Report the first `refusals_max` refusals, then one notice that there are more, and then nothing."""
         self._refusals += 1
         if self._refusals > self._limits.refusals_max + 1:
             return
@@ -208,7 +212,8 @@ class ForwardProxy:
                 head = await reader.readuntil(b"\r\n\r\n")
         except asyncio.LimitOverrunError:
             reason = f"request: its headers have more than {self._limits.header_bytes_max} bytes"
-            raise Denied(reason, 431, reported=self._listener is not None) from None  # else from any process
+            # Without the job's own listener, any process could have sent this, so it does not count against the job.
+            raise Denied(reason, 431, reported=self._listener is not None) from None
         if self._listener is None:
             credentials = _AUTHORIZATION.findall(head)
             if len(credentials) != 1 or not hmac.compare_digest(credentials[0], self._authorization):
@@ -223,7 +228,8 @@ class ForwardProxy:
     def _count_transfer(self, size_bytes: int) -> None:
         self._transferred_bytes += size_bytes
         if self._transferred_bytes > self._limits.transfer_bytes_max:
-            is_first, self._transfer_exhausted = not self._transfer_exhausted, True
+            is_first = not self._transfer_exhausted
+            self._transfer_exhausted = True
             raise Denied(f"transfer: more than {self._limits.transfer_bytes_max} bytes", None, reported=is_first)
 
     async def _copy(
@@ -242,10 +248,13 @@ class ForwardProxy:
             self._count_transfer(len(data))
             sink.write(data)
             await sink.drain()
-            bytes_max = None if bytes_max is None else bytes_max - len(data)
+            if bytes_max is not None:
+                bytes_max -= len(data)
             idle.reschedule(loop.time() + self._limits.idle_sec_max)
 
     async def _tunnel(self, idle: asyncio.Timeout, client: _StreamPair, server: _StreamPair) -> None:
+        """Copy bytes in both directions until both sides have finished. Each side is a reader and a writer."""
+
         async def relay(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
             await self._copy(idle, source, sink)
             sink.write_eof()
@@ -313,5 +322,6 @@ async def _send_refusal(reader: asyncio.StreamReader, writer: asyncio.StreamWrit
             writer.write(head.encode() + body)
             writer.write_eof()
             await writer.drain()
+            # Closing a socket with unread data resets the connection, and the client could then miss the response.
             while await reader.read(CHUNK_BYTES):
                 pass

@@ -1,8 +1,14 @@
-"""Parses requests to the forward proxy strictly, so that no server can read them differently. Pure.
+r"""Parse requests to the forward proxy strictly, so that no server can read a request differently than we do. Pure.
 
-A request is a CONNECT, or a request for an absolute `http://` address. To prevent request smuggling, these are
-refused: a different or second `Host`, user information, a bare line end, a folded header, two lengths, and any transfer
-coding. The forwarded request is written again from the parsed one, with `Connection: close`.
+A request is a CONNECT, or a request for an absolute `http://` address. The proxy never forwards the original header
+block. It writes a new one from the parsed request:
+
+    >>> request = parse_request(b"GET http://example.com/a HTTP/1.1\r\nHost: example.com\r\n\r\n")
+    >>> str(request.target), request.head
+    ('example.com:80', b'GET /a HTTP/1.1\r\nHost: example.com\r\nConnection: close\r\n\r\n')
+
+To prevent request smuggling, these are refused: a different or second `Host`, user information, a bare line end, a
+folded header, two lengths, and any transfer coding.
 """
 
 from __future__ import annotations
@@ -31,9 +37,10 @@ Headers = list[tuple[str, str]]
 
 
 class Denied(Exception):
-    """A refused request. ``status`` is None if a response has already started; ``reason`` is for the log.
+    """A refused request. ``reason`` is for the log. ``status`` is the HTTP status, or None if a response has started.
 
-    ``reported``: it tried to reach something forbidden, so it is recorded for the job. Otherwise it just failed.
+    ``reported`` means that the handler tried something forbidden, which is recorded as a breach of the job. Otherwise
+    the request merely failed.
     """
 
     def __init__(self, reason: str, status: int | None = 403, *, reported: bool = True) -> None:
@@ -82,9 +89,12 @@ def parse_request(head: bytes) -> ProxyRequest:
 
 def _redact_target(raw_target: str) -> str:
     """Strip path, query and user information from a target, because they may be secret."""
-    scheme, mark, rest = raw_target.rpartition("://") if raw_target.count("://") == 1 else ("", "", raw_target)
-    host = rest[: min((position for char in "/?#" if (position := rest.find(char)) >= 0), default=len(rest))]
-    return to_printable(f"{scheme}{mark}{host.rpartition('@')[2]}", 100)
+    scheme, mark, rest = "", "", raw_target
+    if raw_target.count("://") == 1:
+        scheme, mark, rest = raw_target.rpartition("://")
+    authority_end = min((rest.find(char) for char in "/?#" if char in rest), default=len(rest))
+    host = rest[:authority_end].rpartition("@")[2]
+    return to_printable(f"{scheme}{mark}{host}", 100)
 
 
 def _parse_headers(label: str, lines: list[str]) -> Headers:

@@ -1,4 +1,9 @@
-"""Resolves the target of a proxied request, checks every address, and connects to exactly one of them."""
+"""Resolve the target of a proxied request, check every address, and connect to one of the checked addresses.
+
+The name is resolved only once. With a second lookup, a hostile DNS server could give a public address for the check and
+a private address for the connection (DNS rebinding). If a name resolves to both a public address and an unlisted
+`10.0.0.5`, the whole request is refused.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +33,10 @@ def resolve_with_system(name: str, port: int) -> list[str]:
 async def resolve_and_check(
     request: ProxyRequest, allowlist: Allowlist, resolve: Resolve, sec_max: float
 ) -> list[Address]:
-    """Return the allowed addresses for a request, resolving its name at most once in ``sec_max``. Raises Denied."""
+    """Return the addresses of a request's target, or raise Denied unless all of them are allowed.
+
+    The name is resolved at most once, and the lookup may take ``sec_max`` seconds.
+    """
     target = request.target
     problem = allowlist.check_target(target)
     if problem is not None:
