@@ -1,4 +1,17 @@
-"""`Gate` for tests: one object that acts as agent, worker, reviewers, operator and clock."""
+"""`Gate`, the entry point of the test kit: one object that acts as agents, worker, reviewers, operator and clock.
+
+A method such as `submit` or `approve` writes the signed event that the real client would write, and then lets the
+processors and handlers run until nothing is left to do. A test therefore never has to wait:
+
+    >>> rules = "rules: [{ id: ask, match: { topics: ['*'] }, decision: require_approval }]"
+    >>> gate = Gate({"rules.yaml": rules}, agents=["helper"], reviewers=["mei"])
+    >>> job = gate.submit("job.support.refund", {"amount": 400})
+    >>> job.state
+    'waiting'
+    >>> gate.deny(job, by="mei", reason="too much")
+    >>> job.outcome
+    'denied'
+"""
 
 from __future__ import annotations
 
@@ -101,7 +114,7 @@ class Gate:
         policies: A folder, a file, or texts by file name.
         agents: Agents to add to those that the policies list.
         reviewers: People to add to those that the policies list.
-        credentials: Those of the worker, as `Worker` takes them.
+        credentials: The worker's credentials, as `Worker` takes them.
         now: When the test begins; by default 1 January 2026, 00:00 UTC. Time moves only by `advance`.
         **settings: Settings that decisions depend on, such as `request_timeout_sec=600`; see `GateSettings`.
 
@@ -198,7 +211,7 @@ class Gate:
 
         Args:
             job: What `submit` returned.
-            reason: Why.
+            reason: The reason to record.
         """
         signer = agent_key(job.agent)
         sealed_reason = seal_cancel_reason(signer, TENANT, job.agent, job.id, reason)
@@ -269,15 +282,15 @@ class Gate:
         choice: str | None = None,
         permit: Permit | None = None,
     ) -> None:
-        """Approve what waits for a person; it then runs.
+        """Approve an open request. An approved job then runs.
 
         Args:
             about: The job, run or request that waits for a person.
             by: The id of the reviewer.
-            reason: Why.
+            reason: The reason to record.
             constraints: Limits that are tighter than those of the request.
             choice: For a held output `release` or `release_redacted`; for a sampled job `correct`.
-            permit: What no longer asks. The request's own `permit` is the most that it offers.
+            permit: Lets later jobs run without approval. It must stay within the request's own `permit`.
 
         Raises:
             VerdictRefused: The desk does not count the verdict.
@@ -286,7 +299,7 @@ class Gate:
         self._decide("approve", about, by, reason, constraints, choice, permit)
 
     def deny(self, about: Job | Run | ApprovalRequest, by: str, reason: str, *, choice: str | None = None) -> None:
-        """Deny what waits for a person. A held output is destroyed.
+        """Deny an open request. If it is about a held output, the output is destroyed.
 
         Args:
             about: The job, run or request that waits for a person.
@@ -316,6 +329,7 @@ class Gate:
             raise BadInput(f"nothing about `{about!r}` waits for a person")
         if kind == "deny" and request.kind == "output":
             choice = choice or "destroy"
+        # Like a real client, record that the reviewer viewed the whole request before deciding.
         look = Handling(
             handling_id=self._tenant.new_id("look"),
             request_id=request.request_id,
@@ -340,7 +354,8 @@ class Gate:
             permit=permit,
         )
         if choice in ("wrong", "harmful"):
-            verdict.error_class, verdict.severity = "other", "high" if choice == "harmful" else "low"
+            verdict.error_class = "other"
+            verdict.severity = "high" if choice == "harmful" else "low"
         record = self._tenant.signed(person_key(by), VERDICTS, request.desk, verdict)
         self.run()
         for event in self.events(Refused):
@@ -364,7 +379,7 @@ class Gate:
 
         Args:
             scope: Such as `topic:job.support.*` or `agent:helper`.
-            reason: Why.
+            reason: The reason to record.
 
         Raises:
             BadInput: The scope is invalid.
@@ -376,7 +391,7 @@ class Gate:
 
         Args:
             scope: What was given to `pause`.
-            reason: Why.
+            reason: The reason to record.
 
         Raises:
             BadInput: The scope is invalid.

@@ -1,4 +1,8 @@
-"""Views of a submitted job and of a started workflow, for assertions in tests."""
+"""`Job` and `Run`, which show a test the current state of a submitted job or of a started workflow.
+
+Their properties are computed from the test's log on every access. A `Job` uses the same `JobFold` as the real client,
+so a test sees the outcome that an agent would see.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +46,9 @@ class Job:
         """The id of the job."""
         self.agent = handle.agent_id
         """The id of the agent that submitted it."""
-        self._gate, self._fold, self._seen = gate, JobFold(handle), 0
+        self._gate = gate
+        self._fold = JobFold(handle)
+        self._applied_count = 0
 
     def __repr__(self) -> str:
         return f"<Job {self.id}: {self.decision}, {self.state}>"
@@ -50,9 +56,9 @@ class Job:
     def _refresh(self) -> JobFold:
         """Fold all new events, and return the job as the agent's client would see it."""
         answers = self._gate.answers()
-        for event in answers[self._seen :]:
+        for event in answers[self._applied_count :]:
             self._fold.apply(event)
-        self._seen = len(answers)
+        self._applied_count = len(answers)
         return self._fold
 
     @property
@@ -104,7 +110,7 @@ class Job:
 
     @property
     def result(self) -> Any:
-        """What the agent gets: the handler's JSON after output review. None if there is nothing for it."""
+        """The handler's JSON after output review, as the agent receives it. None if the agent receives no output."""
         outcome = self._refresh().outcome
         return None if outcome is None else outcome.value
 
@@ -157,9 +163,12 @@ class Run:
 
     @property
     def result(self) -> Any:
-        """What the agent that started it gets."""
+        """The run's output, as the agent that started the run receives it. None if there is no output yet."""
         ended = self._ended
-        return None if ended is None or ended.output is None else json.loads(NoKeyring().open(ended.output)[0])
+        if ended is None or ended.output is None:
+            return None
+        content, _ = NoKeyring().open(ended.output)
+        return json.loads(content)
 
     @property
     def errors(self) -> list[BaseException]:

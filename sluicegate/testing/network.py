@@ -1,4 +1,11 @@
-"""Enforce a `network_allowlist` in this process, for Python's own sockets only."""
+"""Enforce a `network_allowlist` on a handler that runs inside a test's own process.
+
+    with restrict_hosts(["api.example.com"], refused=print):
+        socket.create_connection(("example.org", 443))    # raises HostNotListed before the name is resolved
+
+An audit hook checks Python's own sockets. This catches mistakes, but it is no sandbox: subprocesses and C libraries can
+bypass it. A real worker uses a network namespace and `sluicegate.worker.proxy` instead.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +26,7 @@ class HostNotListed(PermissionError):
 
 
 class _AllowlistCheck:
-    """Checks each name that is resolved, and each address that is connected to unless such a name resolved to it."""
+    """Checks each name lookup and each connection. An address that an allowed name resolved to is allowed too."""
 
     def __init__(self, hosts: Sequence[str], on_refused: Callable[[str], None]) -> None:
         self._allowlist, self._on_refused = Allowlist(hosts), on_refused

@@ -1,4 +1,9 @@
-"""Runs granted jobs in this process, with the same checks as a real worker but without its sandbox."""
+"""The test kit's worker, which runs granted jobs one after another in the test's own process.
+
+It shares the real worker's code for judging a grant, checking constraints, keeping budgets and building reports. It has
+no sandbox, and it does not check a grant's signature or revocation. A grant without a matching handler waits instead of
+being refused, so a test may register the handler after it has submitted the job.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +68,7 @@ class _Attempt:
 
 
 class Worker:
-    """One worker for every pool. ``credentials`` as `sluicegate.clients.Worker` takes them."""
+    """A single worker that serves all pools. ``credentials`` has the same form as for `sluicegate.Worker`."""
 
     def __init__(self, tenant: Tenant, credentials: Credentials | None) -> None:
         self._tenant = tenant
@@ -98,9 +103,10 @@ class Worker:
         handler_index = self._handlers.find(grant.topic)
         if handler_index is None:
             return False
-        control, job = self._tenant.state(), (grant.agent_id, grant.topic, grant.judged_tags, grant.job_id)
+        control = self._tenant.state()
         now_ms = self._tenant.log.clock_ms
-        judgement = judge_grant(grant, now_ms, (), control.find_pause(*job), tenant=TENANT, pool=grant.pool)
+        paused = control.find_pause(grant.agent_id, grant.topic, grant.judged_tags, grant.job_id)
+        judgement = judge_grant(grant, now_ms, (), paused, tenant=TENANT, pool=grant.pool)
         if isinstance(judgement, Start):
             judgement = self._handlers.apply_constraints(handler_index, judgement)
         if isinstance(judgement, Wait):
@@ -151,9 +157,8 @@ class Worker:
         for index, breach in enumerate(breaches):
             self._write(self._events.build_breached(grant, index + 1, breach, headers))
         self._events.logic_version = self._tenant.state().logic_version
-        self._write(
-            *self._events.build_output(completion, headers, dict.fromkeys(breach.constraint for breach in breaches))
-        )
+        violated = dict.fromkeys(breach.constraint for breach in breaches)
+        self._write(*self._events.build_output(completion, headers, violated))
 
     def _capture_errors(self, handler: Handler, attempt: _Attempt) -> Handler:
         """Wrap a handler so that what it raises is kept with its traceback."""
@@ -170,6 +175,7 @@ class Worker:
 
     def advance(self, ms: int) -> None:
         """Advance the clock. Running handlers send heartbeats, and are asked to stop when their time is up."""
+        # A running handler may call this. Time then moves in thirds of a lease, so that its job does not count as lost.
         step_ms = self._tenant.state().lease_sec * 1000 // 3 if self._running else ms
         while ms > 0:
             self._tenant.advance_ms(min(ms, step_ms))
