@@ -1,4 +1,15 @@
-"""The clients: `Agent`, `Worker`, `Reviewer` and `Monitor`, with asyncio forms. They need neither Quix nor Faust."""
+"""The Python clients that talk to Kafka directly. They need the Kafka extra, but neither Quix Streams nor Faust.
+
+Each client acts in one role, and signs what it writes. Start reading at `agent`.
+
+- Agents: `agent` submits jobs, `pending` waits for them, and `runs` starts workflows. `jobs/` has their parts.
+- Reviewers: `reviewer` decides requests, and `desk_actions` has their other actions. `desk/` reads the requests.
+- Others: `operator` sends commands, `stops` collects the workers' answers to a stop command, `monitor` reports
+  incidents, and `auditor` queries the audit service over HTTP.
+
+`signing` has the base classes. `Worker` is exported here too, but lives in `sluicegate.worker`. An agent without access
+to Kafka uses `sluicegate.adapters` instead.
+"""
 
 from __future__ import annotations
 

@@ -78,7 +78,7 @@ class Agent(SigningClient):
         self.keys: Keyring = create_keyring(settings, self._signer, may_create=True, retry_sec=KEY_RETRY_SEC_MAX)
         """Encrypts this agent's payloads and decrypts its results; it has no keys for jobs of other agents."""
         self.titles = KeyringTitleReader(create_keyring(settings, self._signer, timeout_sec=TITLE_SEC_MAX))
-        """Decrypts the titles of its jobs, without waiting for an unreachable key service."""
+        """Decrypts the titles of this agent's jobs, without waiting for an unreachable key service."""
         self._event_reader: AgentEventReader | None = None
         self._lock = threading.Lock()
 
@@ -179,6 +179,7 @@ class Agent(SigningClient):
             results_from=results_from,
         )
         pending = Pending(self, reader, handle)
+        # The gate's answer may arrive before `_publish` returns the offset by which `pending` recognises that answer.
         pending.start_buffering()
         record_id = derive_id("intent", self.agent_id, intent.job_id, intent.job_hash)
         position = self._publish(intent, record_id, extra)
@@ -203,6 +204,7 @@ class Agent(SigningClient):
                 f"this handle belongs to agent `{parsed.agent_id}`, not to `{self.agent_id}`; use that agent's client"
             )
         reader = self._ensure_reader()
+        # Without the intent's offset, only the end of the log shows which job with this id is the latest.
         pending = Pending(self, reader, parsed, is_current=parsed.offset != UNKNOWN_POSITION)
         reader.rewind(parsed.decisions_from, parsed.results_from, pending.caught_up)
         return pending
@@ -210,7 +212,7 @@ class Agent(SigningClient):
     def find(self, job_id: str) -> Pending:
         """Wait for the latest job with an id. Slower than `resume`: it searches the log backwards for the job.
 
-        It finds a job that had an event within the idempotency window, 30 days by default. A handle works for ever.
+        It finds only a job that had an event within the idempotency window, 30 days by default. A handle never expires.
 
         Args:
             job_id: The id of a job of this agent.
@@ -243,18 +245,17 @@ class Agent(SigningClient):
 
     def publish_withdrawal(self, job_id: str, reason: str | None) -> RecordMetadata:
         """Write a withdrawal; ``reason`` is encrypted. Most callers want `Pending.cancel`."""
-        now_ms, tenant = wall_clock.now_ms(), self._settings.tenant
-        job_args = (self._signer, tenant, self.agent_id, job_id)
-        sealed_reason = seal_cancel_reason(*job_args, reason, keys=self.keys, now_ms=now_ms)
+        now_ms = wall_clock.now_ms()
+        sealed_reason = seal_cancel_reason(
+            self._signer, self._settings.tenant, self.agent_id, job_id, reason, keys=self.keys, now_ms=now_ms
+        )
         withdrawal = Withdrawal(job_id=job_id, agent_id=self.agent_id, context=sealed_reason)
         return self._publish(withdrawal, derive_id("withdrawal", self.agent_id, job_id), ())
 
     def _publish(self, event: Event, record_id: str, extra_headers: Headers) -> RecordMetadata:
-        topic, key, value = (
-            to_kafka_name(self._settings.tenant, INTENTS),
-            self.agent_id.encode(),
-            self._codec.encode(event),
-        )
+        topic = to_kafka_name(self._settings.tenant, INTENTS)
+        key = self.agent_id.encode()
+        value = self._codec.encode(event)
         now_ms = wall_clock.now_ms()
         headers = build_signed_headers(self._signer, topic, event, record_id, now_ms, key, value, extra_headers)
         size = measure_output(OutputRecord(INTENTS, key, value, headers))

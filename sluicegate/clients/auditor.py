@@ -1,4 +1,12 @@
-"""The client of the audit service. It needs neither Kafka nor ClickHouse, only a token."""
+"""The client of the audit service, through which auditors query the copy of the log in ClickHouse and fetch proofs.
+
+    auditor = Auditor(Settings())
+    for event in auditor.timeline("job-1").dicts():
+        print(event["type"])
+
+The projector runs the audit service. This client speaks HTTP to it, so it needs only the service's token, and no login
+for Kafka or ClickHouse.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +28,7 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 RESPONSE_TIMEOUT_SEC: Final = 45.0
-"""How long a response may take: queries run one after the other, 10 s each at most."""
+"""How long a response may take. The service runs queries one after another, and each may take up to 10 s."""
 _START_HINT: Final = "start `sluicegate up`, or `sluicegate run projector`; if it runs, read the projector's log"
 
 
@@ -74,8 +82,8 @@ class Auditor:
         settings: Where the service is: `audit_url`, or else the run folder.
 
     Raises:
-        BadInput: `audit_url` is set, but this machine has no token or certificate for it; or it is an enrolled
-            auditor's.
+        BadInput: `audit_url` is set, but this machine has no token or certificate for it. Or this machine is
+            enrolled as an auditor, which cannot use the service.
 
     Example:
         ```python
@@ -148,7 +156,8 @@ class Auditor:
             The content of the file, for `sluicegate verify --proof`.
 
         Raises:
-            BadInput: There is no such job, there are several, or it is not encrypted.
+            BadInput: There is no such job, or there are several, or the job's content is not encrypted and
+                `with_content` is false.
             Unavailable: The audit service does not answer, or the job's records do not fit together, as when Kafka
                 still holds some back.
         """
@@ -167,7 +176,7 @@ class Auditor:
         return str(self._request("/checkpoint", None, 0)["checkpoint"])
 
     def logic_version(self) -> int:
-        """Return the newest logic that the projector has, which decides what events it can read.
+        """Return the newest logic version that the projector supports, which decides what events it can read.
 
         Returns:
             The version, as `sluicegate control upgrade` names it.

@@ -1,4 +1,14 @@
-"""What reviewers do besides deciding: claim, hand over, snooze, escalate, ask the agent, take breaks, delegate."""
+"""What reviewers do besides deciding: claim, hand over, snooze, escalate, ask the agent, take breaks and delegate.
+
+These methods are part of `Reviewer`. Each one sends a signed event to the desk, and all but `record_access` wait for
+the desk's answer. The desk enforces the rules, and its refusal is an answer, not an exception:
+
+    answer = reviewer.claim(request_id)
+    if answer.status != "accepted":
+        print(answer.message)
+
+A *claim* here is a reviewer's temporary lock on a request.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +49,7 @@ class DeskActions:
         self._recorded_looks: set[tuple[str, bool]] = set()
 
     def claim(self, request_id: str, timeout_sec: float = WAIT_SEC) -> VerdictAnswer:
-        """Claim a request for some minutes. Claim it again to renew that.
+        """Claim a request for some minutes. Call this again to renew the claim.
 
         Args:
             request_id: The id of the request.
@@ -105,7 +115,7 @@ class DeskActions:
     def record_access(
         self, request_id: str, shown_ms: int | None = None, *, whole: bool = False, once: bool = False
     ) -> None:
-        """Record that you are given a request's texts. It waits for Kafka, but not for the desk.
+        """Record in the log that you have received a request's texts. It waits for Kafka, but not for the desk.
 
         Args:
             request_id: The id of the request.
@@ -114,7 +124,7 @@ class DeskActions:
             once: Write nothing if this client has already recorded the same or a fuller access.
 
         Raises:
-            Unavailable: Kafka does not answer. Show nothing then.
+            Unavailable: Kafka does not answer. Do not show the texts then.
         """
         if once and not self._recorded_looks.isdisjoint({(request_id, whole), (request_id, True)}):
             return
@@ -246,11 +256,11 @@ class DeskActions:
     def revoke_permit(
         self, agent_id: str, permit_id: str, reason: str | None = None, timeout_sec: float = WAIT_SEC
     ) -> VerdictAnswer:
-        """End a permit, so that its calls ask again. The gate does that a moment after the desk has answered.
+        """Revoke a permit, so that its calls need approval again. This takes effect shortly after the desk answers.
 
         Args:
             agent_id: The agent that has the permit.
-            permit_id: Its id: that of the request whose approval gave it, or of the offer.
+            permit_id: The permit's id, which is the id of the approved request or of the offer.
             reason: Why; the log keeps it.
             timeout_sec: How many seconds to wait for the desk's answer.
 
@@ -272,7 +282,9 @@ class DeskActions:
         queue: str,
         excluded: Sequence[str],
     ) -> VerdictAnswer:
-        """Remember what a user has confirmed: take an offer from `agent.permits`. For a request, use `approve`.
+        """Give a permit for a call that a user has confirmed, by accepting an offer from `agent.permits`.
+
+        To give a permit for an approval request, use `approve` instead.
 
         Args:
             agent_id: The agent of the offer.
@@ -328,7 +340,8 @@ class DeskActions:
         queues: Sequence[str] = (),
         reason: str | None = None,
     ) -> VerdictAnswer:
-        at_ms, person_id = now_ms(), person or self.person_id
+        at_ms = now_ms()
+        person_id = person or self.person_id
         duty = Duty(
             duty_id=derive_id("duty", person_id, self.person_id, at_ms, action),
             desk=self.desk_view.desk,

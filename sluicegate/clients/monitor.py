@@ -1,4 +1,8 @@
-"""The client for monitoring systems: report an incident, and the agent loses its autonomy level at once."""
+"""The client for monitoring systems, which report incidents that the gate cannot see itself.
+
+For example, a system that notices a duplicate refund calls `Monitor.report`. The agent then loses its autonomy level at
+once.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,13 @@
-"""The client for operators: publish policy snapshots, send commands, wait until every gate has confirmed them."""
+"""The client for operators: publish policy snapshots, send commands, and wait until every gate has confirmed them.
+
+A command is only a record in Kafka until the gates have read it. To know that a pause is in force, listen for their
+acknowledgements:
+
+    with Operator(settings) as operator, listen_for_acks(settings) as acks:
+        command_id = operator.command("pause", "agent:deployer", "it deploys the wrong version")
+        result = acks.wait(command_id)
+    print(result.acknowledged, result.missing)
+"""
 
 from __future__ import annotations
 
@@ -210,7 +219,7 @@ class Operator(SigningClient):
         Args:
             snapshot: What was given to `publish_snapshot`.
             reason: Why; the log keeps it.
-            settings: The settings that decisions depend on; by default those of the constructor.
+            settings: The settings that decisions depend on; by default taken from this client's `Settings`.
             previous: The name of the snapshot that was active before.
             difference: What changes in the policy, in words.
 
@@ -308,7 +317,7 @@ class AckListener:
     """Waits for the gates' answers to a command. Create it before you send the command."""
 
     def __init__(self, settings: Settings, user: str = "") -> None:
-        """``user`` is a Kafka login to use instead of those of an operator."""
+        """``user`` is a Kafka login to use instead of the operator's and the auditor's logins."""
         self._settings, self._user = settings, user or OPERATOR
         self._codec = Codec(get_registry(settings.registry_url))
         self._tail = Tail(settings, user or AUDITOR_LOGIN, (DECISIONS,), start="end")
@@ -321,12 +330,15 @@ class AckListener:
         """Wait until every gate process has answered, at most ``timeout_sec``. Returns at once if none runs."""
         started_at = time.monotonic()
         acks: dict[str, Acknowledged] = {}
-        members, refreshed_at = list_group_members(self._settings, self._user), started_at
+        members = list_group_members(self._settings, self._user)
+        refreshed_at = started_at
         while True:
             now = time.monotonic()
             if now - refreshed_at > MEMBERS_REFRESH_SEC:
-                members, refreshed_at = list_group_members(self._settings, self._user), now
-            if set(members) <= acks.keys() or now - started_at > timeout_sec:
+                members = list_group_members(self._settings, self._user)
+                refreshed_at = now
+            have_all_answered = set(members) <= acks.keys()
+            if have_all_answered or now - started_at > timeout_sec:
                 refused = {name: ack.code or "" for name, ack in acks.items() if not ack.accepted}
                 accepted = sorted([name for name, ack in acks.items() if ack.accepted])
                 awaiting = any(ack.accepted and ack.code == AWAITING_SIGN_OFF for ack in acks.values())
@@ -373,10 +385,10 @@ def list_other_builds(settings: Settings) -> list[str]:
 
 
 def _describe_group(settings: Settings, user: str, application: str) -> list[str]:
-    """Return the name of each running instance of an application; that of a step ends with its version.
+    """Return the name of each running instance of an application. The name of a step's instance ends with its version.
 
-    Kafka creates the group coordinator on first use, and moves it to another broker when its broker
-    stops. Until that is done it returns an error, and the request is retried.
+    Kafka creates the group coordinator on first use, and moves it to another broker when its broker stops. Meanwhile
+    Kafka returns an error, so the request is retried.
     """
     from confluent_kafka import KafkaError, KafkaException
     from confluent_kafka.admin import AdminClient

@@ -1,4 +1,11 @@
-"""A submitted job: wait for its decision and its result, with threads or with asyncio."""
+"""`Pending` and `AsyncPending`, with which an agent waits for the decision and the result of a submitted job.
+
+    job = agent.submit("job.deploy.web", {"version": "1.4.2"})
+    outcome = job.result(timeout_sec=10)    # an `Outcome`, or a `Handle` if the job has not ended yet
+
+The agent's reader thread passes each event of the job to `Pending.apply`, which updates a `JobFold` and wakes the
+waiting callers. A timeout ends only the wait. The job continues, and any process can resume waiting with the handle.
+"""
 
 from __future__ import annotations
 
@@ -103,7 +110,8 @@ class Pending:
         with self._changed:
             self._handle = handle or self._handle
             self._fold.handle = self._handle
-            events, self._buffered_events = self._buffered_events or [], None
+            events = self._buffered_events or []
+            self._buffered_events = None
             for event in events:
                 self._fold.apply(event)
             self._notify()
@@ -235,7 +243,8 @@ class Pending:
     def _fetch_earlier_events(self) -> None:
         """Fetch the final events of an earlier submission of this job, which precede the reader's start offset."""
         with self._changed:
-            wants_closed, submission_seq = self._fold.wants_closed, self._fold.submission.view.submission_seq
+            wants_closed = self._fold.wants_closed
+            submission_seq = self._fold.submission.view.submission_seq
         if wants_closed:
             closed = self._reader.find_closed(self.job_id, submission_seq)
             with self._changed:
@@ -260,6 +269,7 @@ class Pending:
             raise self._failure
 
     def _wait(self, get_value: Callable[[], T | None], timeout_sec: float) -> T | Handle:
+        """Wait until ``get_value`` returns a value other than None. On timeout, return the handle instead."""
         deadline = time.monotonic() + timeout_sec
         while True:
             if self._needs_earlier_events():
@@ -320,7 +330,9 @@ class AsyncPending:
         return await self._wait(self._pending._get_cancellation, timeout_sec)
 
     async def _wait(self, get_value: Callable[[], T | None], timeout_sec: float) -> T | Handle:
-        loop, changed, pending = asyncio.get_running_loop(), asyncio.Event(), self._pending
+        loop = asyncio.get_running_loop()
+        changed = asyncio.Event()
+        pending = self._pending
 
         def listener() -> None:
             loop.call_soon_threadsafe(changed.set)
@@ -333,7 +345,7 @@ class AsyncPending:
                 changed.clear()
                 if pending._needs_earlier_events():
                     await asyncio.to_thread(pending._fetch_earlier_events)
-                # In a thread, because it may ask the key service for the key of a result.
+                # `get_value` runs in a thread, because it may ask the key service for the key of a result.
                 value = await asyncio.to_thread(get_value) if pending._is_current else None
                 if value is not None:
                     return value

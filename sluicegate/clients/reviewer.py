@@ -1,4 +1,13 @@
-"""The client for reviewers: list open requests, read them, and approve or deny them."""
+"""The client for reviewers: list open requests, read them, and approve or deny them.
+
+    with Reviewer(settings, "ken") as reviewer:
+        request = reviewer.show(request_id)       # decrypts the texts, and records that Ken received them
+        answer = reviewer.approve(request_id)     # signs a verdict, and waits for the desk's answer
+
+A verdict names the hash of the job and the policy snapshot of its request, so it cannot count for different content. It
+also says whether the reviewer was shown the whole request. The desk, not this client, decides whether the verdict
+counts. Claims, breaks and the other actions are in `desk_actions.py`.
+"""
 
 from __future__ import annotations
 
@@ -113,8 +122,8 @@ class Reviewer(DeskActions):
         """List the open requests, oldest first.
 
         Args:
-            queue: Only those of this queue.
-            texts: Whether to decrypt their texts; the log records that you got them. Without, only titles are
+            queue: List only the requests in this queue.
+            texts: Whether to decrypt their texts; the log records that you got them. If false, only titles are
                 decrypted, which is faster.
 
         Returns:
@@ -198,8 +207,8 @@ class Reviewer(DeskActions):
             constraints: Limits that are tighter than those of the request.
             timeout_sec: How many seconds to wait for the desk's answer.
             edits: Maps payload paths from `Request.editable` to new values. The edited payload is approved.
-            permit: What no longer asks: numbers of `Request.offered_scopes`, within the limits of `Request.permit`.
-                Without numbers it is the same call with the same arguments.
+            permit: Lets later calls run without approval. It lists numbers of `Request.offered_scopes`, and must stay
+                within the limits of `Request.permit`. Without numbers it covers the same call with the same arguments.
             choice: The path that a workflow takes, if its step offers some.
             shown_whole: False if the person did not see everything; the desk then refuses the approval.
             summary_only: Set it if your program fetched the texts but showed a summary.
@@ -429,10 +438,11 @@ class Reviewer(DeskActions):
                 verdict.shown_whole = None
         positions = [self.desk_view.send(self._signer, verdict, verdict.verdict_id, at_ms) for verdict in verdicts]
         until_ms = now_ms() + int(timeout_sec * 1000)
-        return [
-            self._await_answer(position, verdict.verdict_id, verdict.request_id, max(0.0, (until_ms - now_ms()) / 1000))
-            for position, verdict in zip(positions, verdicts, strict=True)
-        ]
+        answers = []
+        for position, verdict in zip(positions, verdicts, strict=True):
+            remaining_sec = max(0.0, (until_ms - now_ms()) / 1000)
+            answers.append(self._await_answer(position, verdict.verdict_id, verdict.request_id, remaining_sec))
+        return answers
 
     def _decide(
         self,
@@ -486,6 +496,11 @@ class Reviewer(DeskActions):
         )
 
     def _was_shown_whole(self, request: Request) -> bool | None:
+        """Return the `shown_whole` of an approval, which has three values.
+
+        It is False if a text cannot be decrypted, True if the reviewer is on record as having received all texts, and
+        None otherwise.
+        """
         if not request.whole:
             return False
         in_journal = any(look.whole and look.person == self.person_id for look in request.looks)
@@ -504,7 +519,10 @@ class Reviewer(DeskActions):
             return self._keyrings[request_id]
 
     def _add_edits(self, verdict: Verdict, edits: Mapping[str, Any]) -> None:
-        """Add the encrypted edits, and the hash of what they give: only by that can a stranger check them."""
+        """Add the encrypted edits to a verdict, together with the hash of the edited payload.
+
+        The hash lets somebody without the keys check which payload the reviewer approved.
+        """
         keys, values = self.keys(verdict.request_id), to_json_bytes(dict(edits))
         payload = self.desk_view.get_view_for(verdict.request_id).get_payload(verdict.request_id)
         verdict.edits = keys.seal(values, os.urandom(SALT_BYTES), "" if payload is None else payload.key_id)

@@ -137,7 +137,9 @@ class Runs(SigningClient):
             NotPermitted: Kafka does not let this login write.
             Unavailable: Kafka does not answer.
         """
-        run_id, now_ms, tenant = run_id or f"run-{uuid.uuid4().hex}", wall_clock.now_ms(), self._settings.tenant
+        run_id = run_id or f"run-{uuid.uuid4().hex}"
+        now_ms = wall_clock.now_ms()
+        tenant = self._settings.tenant
         key_id = job_key(tenant, self.agent_id, now_ms, run_id).text
         event = Trigger(
             run_id=run_id,
@@ -163,9 +165,10 @@ class Runs(SigningClient):
             Unavailable: Kafka does not answer.
         """
         command_id = f"command-{uuid.uuid4().hex}"
-        now_ms, tenant = wall_clock.now_ms(), self._settings.tenant
-        run_args = (self._signer, tenant, self.agent_id, run_id)
-        sealed_reason = seal_cancel_reason(*run_args, reason, keys=self._keys, now_ms=now_ms)
+        now_ms = wall_clock.now_ms()
+        sealed_reason = seal_cancel_reason(
+            self._signer, self._settings.tenant, self.agent_id, run_id, reason, keys=self._keys, now_ms=now_ms
+        )
         event = RunCommand(run_id=run_id, command_id=command_id, action="cancel", context=sealed_reason)
         self._write(TRIGGERS, run_id, event, command_id)
 
@@ -215,9 +218,10 @@ class Runs(SigningClient):
 def follow_run(
     settings: Settings, run_id: str, timeout_sec: float | None, *, user: str = AUDITOR_LOGIN
 ) -> list[RunEvent]:
-    """Read the events of the latest run with an id, until it ends or ``timeout_sec`` is over; None for all past ones.
+    """Return the events of the latest run with this id, waiting until the run ends or ``timeout_sec`` is over.
 
-    Raises LoginRefused, NotPermitted or Unavailable if Kafka cannot be read.
+    With a timeout of None, it returns the events so far and does not wait for new ones. Raises LoginRefused,
+    NotPermitted or Unavailable if Kafka cannot be read.
     """
     codec, key = Codec(get_registry(settings.registry_url)), run_id.encode()
     deadline = math.inf if timeout_sec is None else time.monotonic() + timeout_sec
@@ -233,13 +237,14 @@ def follow_run(
     ):
         ((position, end),) = live.positions().items()
         for records in past.read_backwards(position, end):
-            # A run that was triggered just now starts after `end`, and then the search is over, too.
+            # Also read new events: a run that was triggered just now starts after `end`, and that ends the search too.
             events = decode(reversed(records)) + events + decode(live.poll(0))
             if any(isinstance(event, RunStarted) for event in events) or time.monotonic() > deadline:
                 break
         while timeout_sec is not None and not _has_ended(events) and time.monotonic() <= deadline:
             events += decode(live.poll(POLL_SEC))
-    return events[max((index for index, event in enumerate(events) if isinstance(event, RunStarted)), default=0) :]
+    latest_start = max((index for index, event in enumerate(events) if isinstance(event, RunStarted)), default=0)
+    return events[latest_start:]
 
 
 def _has_ended(events: Sequence[RunEvent]) -> bool:
@@ -266,7 +271,8 @@ def send_run_command(
     signer: AgentSigner | Signer = (
         load_agent_signer(settings, agent) if agent else load_operator_signer(settings, operator)
     )
-    writer, reader = (f"agent.{agent}",) * 2 if agent else (OPERATOR, AUDITOR_LOGIN)
+    writer = f"agent.{agent}" if agent else OPERATOR
+    reader = f"agent.{agent}" if agent else AUDITOR_LOGIN
     command_id = f"command-{uuid.uuid4().hex}"
     event = RunCommand(run_id=run_id, command_id=command_id, action=action, step=step or None, reason=reason or None)
     codec, publisher = Codec(get_registry(settings.registry_url)), Publisher(settings, writer)
@@ -277,13 +283,9 @@ def send_run_command(
         while time.monotonic() <= deadline:
             for record in tail.poll(POLL_SEC):
                 answer = codec.decode_known_fields(record.value, record.headers)
-                if isinstance(answer, (RunChanged, Refused)) and (
-                    answer.cause.partition,
-                    answer.cause.offset,
-                ) == (
-                    published.partition,
-                    published.offset,
-                ):
+                if not isinstance(answer, (RunChanged, Refused)):
+                    continue
+                if (answer.cause.partition, answer.cause.offset) == (published.partition, published.offset):
                     return answer
     finally:
         tail.close()

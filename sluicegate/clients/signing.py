@@ -1,4 +1,4 @@
-"""Base classes of the clients: one signs and publishes events as a principal, the other wraps a client for asyncio."""
+"""The base classes of the clients. `SigningClient` signs and publishes events, and `AsyncClient` adapts to asyncio."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class SigningClient:
-    """One principal's connection to Kafka. Call ``close`` at the end, or use it in a ``with`` block."""
+    """A Kafka connection that signs what it writes. Call ``close`` at the end, or use it in a ``with`` block."""
 
     def __init__(self, settings: Settings, user: str, signer: Signer) -> None:
         self._settings, self._user = settings, user

@@ -1,7 +1,13 @@
-"""Collect the workers' responses to a stop command.
+"""Collect the workers' answers to a stop command, so that an operator learns whether everything has really stopped.
 
-Every running attempt reports within a third of its lease, so the workers' records of the last lease name all that are
-running.
+To notice a missing answer, we must know which attempts are running. Every running attempt sends a heartbeat three times
+per lease, so it is enough to read the workers' records of the last lease.
+
+    >>> fold = StopFold()
+    >>> fold.apply(Progressed(job_id="job-1", agent_id="deployer", grant_id="g-1", attempt=1, worker_id="default.1"))
+    >>> report = fold.build_report("command-1", "agent:deployer")
+    >>> [attempt.job_id for attempt in report.silent], report.all_ended
+    (['job-1'], False)
 """
 
 from __future__ import annotations
@@ -27,10 +33,10 @@ if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 TOPICS: Final = (STARTS, OUTPUTS, RESULTS)
-"""Only `job.results` has the start of a job whose agent took the permission with its intent."""
+"""`job.results` is needed for jobs that an agent starts with its intent, because no other topic has their start."""
 POLL_SEC: Final = 0.1
 SETTLE_SEC: Final = 1.0
-"""How long after `control_age_ms_max` a job may still start: one transaction."""
+"""How much longer than `control_age_ms_max` after a command a job may still start: the time for one transaction."""
 
 
 class RunningAttempt(msgspec.Struct, frozen=True):
@@ -42,7 +48,13 @@ class RunningAttempt(msgspec.Struct, frozen=True):
 
 
 class StopReport(msgspec.Struct):
-    """The responses to one stop. ``silent`` attempts run but did not respond; ``unclear`` may be out of scope."""
+    """The result of one stop command.
+
+    Attributes:
+        answers: The workers' answers so far.
+        silent: The running attempts in the command's scope that have not answered.
+        unclear: The running attempts that have not answered, and of which we cannot tell whether they are in the scope.
+    """
 
     answers: list[StopAnswered] = []
     silent: list[RunningAttempt] = []
@@ -86,7 +98,11 @@ class StopFold:
             self.answered[event.command_id, event.grant_id] = event
 
     def build_report(self, command_id: str, scope: str) -> StopReport:
-        """Build the report for one command. Topic and tag scopes are unclear: workers report neither."""
+        """Build the report for one command.
+
+        Workers report neither a job's topic nor its tags. For such a scope, every attempt without an answer is
+        `unclear`.
+        """
         report = StopReport(
             [response for (answered_id, _), response in self.answered.items() if answered_id == command_id]
         )
@@ -118,7 +134,8 @@ class StopListener:
         self, command_id: str, scope: str, wait_sec: float, on_response: Callable[[StopAnswered], Any]
     ) -> StopReport:
         """Wait until every job in the scope has answered or ended, at most ``wait_sec``. Raises as `Tail.read_to`."""
-        started_at, reported_count = time.monotonic(), 0
+        started_at = time.monotonic()
+        reported_count = 0
         settled_sec = min(wait_sec, self._settings.control_age_ms_max / 1000 + SETTLE_SEC)
         while True:
             waited_sec = time.monotonic() - started_at
@@ -130,7 +147,9 @@ class StopListener:
             for response in report.answers[reported_count:]:
                 on_response(response)
             reported_count = len(report.answers)
-            if waited_sec >= (wait_sec if report.silent or report.unclear else settled_sec):
+            # Even if nothing runs now, wait until every worker has seen the command, as a job could still start.
+            limit_sec = wait_sec if report.silent or report.unclear else settled_sec
+            if waited_sec >= limit_sec:
                 return report
 
     def _apply(self, records: Iterable[Record]) -> None:

@@ -1,4 +1,12 @@
-"""The effects of a request as people see them: in words, and marked in the text of the arguments. Pure."""
+"""Show reviewers what a call would do: describe its effects in words, and mark them in its arguments. Pure.
+
+A dangerous step is easy to miss in a long command. The gate records which characters each effect comes from, and this
+module splits the argument there so that they can be highlighted:
+
+    >>> effect = {"kind": "delete", "subject": "src", "argument": "command", "start": 8, "end": 18}
+    >>> build_effects([effect], {"command": "make && rm -rf src"}).marked[0].pieces
+    (('make && ', False), ('rm -rf src', True))
+"""
 
 from __future__ import annotations
 
@@ -16,11 +24,11 @@ from sluicegate.schemas.paths import read_path
 from sluicegate.text.safe_text import escape_line, escape_text
 
 PIECE_CHARS_MAX: Final = 400
-"""A longer piece loses its middle here. The whole payload is shown too."""
+"""The middle of a longer piece is left out. Reviewers still see it, because the whole payload is shown too."""
 
 
 class ShownEffect(msgspec.Struct, frozen=True):
-    """One effect. ``subject`` is the agent's text, made safe; ``text`` says both in English."""
+    """One effect. ``subject`` is the agent's text, escaped. ``text`` describes the kind and the subject in English."""
 
     kind: str
     subject: str
@@ -28,7 +36,7 @@ class ShownEffect(msgspec.Struct, frozen=True):
 
 
 class MarkedText(msgspec.Struct, frozen=True):
-    """The text of an argument in safe pieces, each with whether an effect comes from it."""
+    """The text of an argument, split into escaped pieces. A piece's flag is true if an effect comes from it."""
 
     argument: str
     pieces: tuple[tuple[str, bool], ...]
@@ -60,6 +68,7 @@ def build_effects(document: Any, payload: Any) -> ShownEffects:
 
 
 def _split(text: str, spans: Sequence[tuple[int, int]]) -> Iterator[tuple[str, bool]]:
+    """Cut the text at the edges of the sorted spans. Yield each piece, and whether it lies inside a span."""
     merged: list[list[int]] = []
     for start, end in (span for span in spans if 0 <= span[0] < span[1]):
         if merged and start <= merged[-1][1]:
@@ -68,9 +77,10 @@ def _split(text: str, spans: Sequence[tuple[int, int]]) -> Iterator[tuple[str, b
             merged.append([start, end])
     cuts = [0, *(position for span in merged for position in span), len(text)]
     for index, (start, end) in enumerate(pairwise(cuts)):
-        piece, half = text[start:end], PIECE_CHARS_MAX // 2
+        piece = text[start:end]
+        if len(piece) > PIECE_CHARS_MAX:
+            half = PIECE_CHARS_MAX // 2
+            piece = f"{piece[:half]} […] {piece[-half:]}"
+        is_marked = index % 2 == 1  # the pieces alternate between outside and inside a span
         if piece:
-            yield (
-                escape_text(piece if len(piece) <= PIECE_CHARS_MAX else f"{piece[:half]} […] {piece[-half:]}"),
-                index % 2 == 1,
-            )
+            yield escape_text(piece), is_marked

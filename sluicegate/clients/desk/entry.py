@@ -1,4 +1,10 @@
-"""One request as each reader may see it. Pure."""
+"""Build the `Request` that one person may see from the stored state of an approval request. Pure.
+
+Not everybody sees the same request. A second review is only worth something if it is independent. So if Ken has
+approved a request that is then drawn for a second review, Mei sees it with `blind=True`, without Ken's verdict or name.
+
+The built request is cached until the state changes, or until a claim or a snooze expires.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +26,10 @@ FOR_EVER_MS: Final = 1 << 62
 
 
 class CachedTitle:
-    """A sealed title and its plain form. If it is encrypted, `DeskTitles` sets ``title`` and clears it on erasure."""
+    """A sealed title and its plain form in ``title``.
+
+    For an encrypted title, `DeskTitles` sets ``title`` later, and clears it again if the title's key is erased.
+    """
 
     def __init__(self, sealed: Sealed) -> None:
         self.sealed = sealed
@@ -65,21 +74,16 @@ class Entry:
             if state.request is None:
                 return None
             ends = [until_ms for until_ms in (*state.claims.values(), *state.snoozed.values()) if until_ms > now_ms]
-            self._cached_view, self._cache_expires_at_ms = (
-                self._build_view(state.request, now_ms),
-                min(ends, default=FOR_EVER_MS),
-            )
-        # "Approved" must never appear beside the title of a payload that was approved only with changes.
+            self._cached_view = self._build_view(state.request, now_ms)
+            self._cache_expires_at_ms = min(ends, default=FOR_EVER_MS)
+        # If a reviewer edited the payload, "approved" must not appear beside the title of the original payload.
         edited = state.resolved is not None and state.resolved.outcome == "approved" and state.is_edited
         title = _get_title(self.edited_title if edited else self.title)
         if self._cached_view.title is not title:
             self._cached_view = msgspec.structs.replace(self._cached_view, title=title)
-        if (
-            state.second_review_draw is not None
-            and state.resolved is None
-            and reader not in (None, *self._cached_view.excluded)
-        ):
-            return msgspec.structs.replace(self._cached_view, excluded=())  # it would name the first reviewer
+        is_open_second_review = state.second_review_draw is not None and state.resolved is None
+        if is_open_second_review and reader not in (None, *self._cached_view.excluded):
+            return msgspec.structs.replace(self._cached_view, excluded=())  # `excluded` would name the first reviewer
         if reader is None or not state.is_blind or reader in state.voters:
             return self._cached_view
         return self._hide_verdicts(self._cached_view)

@@ -1,7 +1,11 @@
-"""The view of a desk's requests as people see it, with the desk's answers to them. Pure.
+"""Compute a desk's requests from its events, and remember the desk's answer to each action of a reviewer. Pure.
 
-Many people share it: encrypted texts stay encrypted until somebody decrypts them with their own keys, and people who
-must not see earlier verdicts do not get them.
+A reviewer's client writes a verdict to `approval.verdicts`, for example at offset 7 of partition 0. The desk's answer,
+such as `VerdictAccepted` or `Refused`, names that position as its cause. Once `DeskFold.apply` has seen the answer,
+`answer(0, 7)` returns it.
+
+Many people can share one fold. Encrypted texts stay encrypted until a person decrypts them with their own keys, and
+`entry.py` hides earlier verdicts from people who must not see them.
 """
 
 from __future__ import annotations
@@ -53,7 +57,7 @@ class DeskFold(RequestsView):
     def apply(self, event: Event, appended_at_ms: int = 0) -> None:
         """Process one event of this desk from `approval.requests` or `approval.events`."""
         super().apply(event, appended_at_ms)
-        self._answer(event)
+        self._store_answer(event)
 
     def _on_cached(self, state: RequestState) -> None:
         if state.request_id not in self._entries:
@@ -66,15 +70,18 @@ class DeskFold(RequestsView):
     def _entry(self, request_id: str) -> Entry | None:
         return None if self.get(request_id) is None else self._entries[request_id]
 
-    def _answer(self, event: Event) -> None:
-        """Keep the desk's answer to a record of `approval.verdicts`."""
+    def _store_answer(self, event: Event) -> None:
+        """Store the event if it is the desk's answer to a record of `approval.verdicts`."""
         cause_and_answer = _to_answer(event)
         if cause_and_answer is None:
             return
         cause, answer = cause_and_answer
         position = (cause.partition, cause.offset)
-        if cause.topic != VERDICTS or (position in self._answers and not isinstance(event, VerdictAccepted | Refused)):
-            return  # a verdict may cause further events, such as a claim or a break
+        if cause.topic != VERDICTS:
+            return
+        # A verdict may cause further events, such as a claim or a break. They must not replace its real answer.
+        if position in self._answers and not isinstance(event, VerdictAccepted | Refused):
+            return
         self._answers[position] = answer
         while len(self._answers) > ANSWERS_KEPT_MAX:
             self._answers.popitem(last=False)
@@ -91,7 +98,10 @@ class DeskFold(RequestsView):
     def closed(
         self, *, now_ms: int = 0, reader: str | None = None, voter: str | None = None, topic: str | None = None
     ) -> Iterator[Request]:
-        """The cached closed requests, latest first, with ``voter`` only those they decided; else like `open`."""
+        """The cached closed requests, latest first, in the same form as `open` returns.
+
+        With ``voter``, only the requests that this person gave a verdict on. With ``topic``, only those of this topic.
+        """
         states: Iterator[RequestState] = reversed(self.closed_requests.values())
         if voter is not None:
             states = (state for state in states if voter in state.voters)
@@ -100,12 +110,12 @@ class DeskFold(RequestsView):
         return filter(None, (self._entries[state.request_id].get_view(now_ms, reader) for state in states))
 
     def find(self, request_id: str, *, now_ms: int = 0, reader: str | None = None) -> Request | None:
-        """A request, open or closed; otherwise like `open`."""
+        """One request, open or closed, without encrypted texts, as ``reader`` may see it."""
         entry = self._entry(request_id)
         return None if entry is None else entry.get_view(now_ms, reader)
 
     def texts(self, request_id: str) -> SealedTexts | None:
-        """The encrypted texts of a request, for `with_texts`, which may take long."""
+        """The encrypted texts of a request. Decrypt them with `add_decrypted_texts`, which may take long."""
         entry = self._entry(request_id)
         return None if entry is None else entry.get_sealed_texts()
 
@@ -120,7 +130,7 @@ class DeskFold(RequestsView):
         return None if state is None or state.request is None else state.request.payload
 
     def second_reviews(self, *, now_ms: int = 0, reader: str | None = None) -> list[Request]:
-        """The requests that wait for a second review, in no order; otherwise like `open`."""
+        """The requests that wait for a second review, in no order, as ``reader`` may see them."""
         waiting = [state.second_request_id or state.request_id for state in self.blind_requests.values()]
         return list(filter(None, (self.find(request_id, now_ms=now_ms, reader=reader) for request_id in waiting)))
 

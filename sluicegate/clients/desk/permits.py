@@ -1,6 +1,13 @@
-"""Permits as people see and choose them. Pure.
+"""Describe permits to reviewers, and check the permit that a reviewer has chosen. Pure.
 
-Each text is a template that the caller may translate. What stands in quotation marks comes from the agent.
+A *permit* is an approval that the gate remembers, so that similar calls do not ask a person again. A request offers
+numbered *scopes* that the permit can cover. Before reviewers agree, they are told in plain words what it would allow:
+
+    >>> scopes = [ShownScope(number=1, kind="program", tag="unknown", subject="shopctl")]
+    >>> print(describe_permit("helper", "job.claude.bash", scopes, Permit(uses_max=20, lasts_sec=3600, scopes=[1])))
+    helper is no longer asked about running “shopctl”, also with other arguments. This holds ... 20 times within 1 h.
+
+Each text is a template that the caller may translate. The words in quotation marks come from the agent.
 """
 
 from __future__ import annotations
@@ -62,7 +69,7 @@ class ShownScope(msgspec.Struct, frozen=True):
 
 
 def open_subjects(sealed: Sequence[Sealed | None], reader: TitleReader) -> list[Title | None]:
-    """Decrypt the subjects of some offers; None for those that are erased, or if the key service is down."""
+    """Decrypt the subjects of offered scopes. An entry is None if it is missing or cannot be decrypted now."""
     titles: list[Title | None] = []
     with contextlib.suppress(Unavailable):
         titles = reader.open([envelope for envelope in sealed if envelope is not None])
@@ -78,12 +85,17 @@ def build_scopes(scopes: Sequence[PermitScope], subjects: Title | None) -> tuple
 
 def describe_scope(scope: ShownScope, topic: str, translate: Translate = str) -> str:
     """Say what a scope covers, as words that follow "is no longer asked about"."""
-    subject = translate(TEXTS["unreadable"]) if scope.subject is None else scope.subject.replace("”", '"')
-    return translate(TEXTS.get(f"{scope.kind}/{scope.tag}") or TEXTS[scope.kind]).format(subject=subject, topic=topic)
+    if scope.subject is None:
+        subject = translate(TEXTS["unreadable"])
+    else:
+        subject = scope.subject.replace("”", '"')  # the agent's text must not close our quotation marks
+    template = TEXTS.get(f"{scope.kind}/{scope.tag}") or TEXTS[scope.kind]
+    return translate(template).format(subject=subject, topic=topic)
 
 
 def format_span(sec: int, translate: Translate = str) -> str:
     """Format seconds exactly, in the largest unit that fits."""
+    # Each unit has its name, its length in seconds, and the smallest count for which it is used.
     units = (("days", 86_400, 2), ("h", 3_600, 1), ("min", 60, 1), ("sec", 1, 0))
     unit, length = next((unit, length) for unit, length, least in units if sec % length == 0 and sec >= least * length)
     return translate(TEXTS[unit]).format(count=sec // length)
@@ -104,9 +116,10 @@ def describe_permit(
 
 
 def complete_permit(chosen: Permit, maximum: Permit | None, scopes: Sequence[ShownScope]) -> Permit:
-    """Return a permit as it will be sent. Raises BadInput if it goes beyond the offer.
+    """Fill in the defaults of a chosen permit, and return it. Raises BadInput if it exceeds the offered ``maximum``.
 
-    Without scopes it names the same call, if that is offered. Without a budget it has the largest one.
+    If no scopes were chosen, the permit covers the same call again, provided that this scope is offered. If no budget
+    was chosen, the permit gets the largest budget on offer.
     """
     if maximum is None:
         raise BadInput("nothing about this job can be remembered; approve it without a permit")

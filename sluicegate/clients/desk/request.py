@@ -1,4 +1,12 @@
-"""Approval requests as people see them, and the answers of the desk. Pure."""
+"""Approval requests as reviewers see them, the decryption of their texts, and the desk's answers to reviewers.
+
+A `Request` is first built without its encrypted texts, which is enough for a list. `add_decrypted_texts` then fills in
+the payload, the context and the other texts, with one reviewer's keys.
+
+Most of these texts come from an agent, which could use them to mislead a reviewer. They are therefore converted to
+*safe text*, in which hidden and control characters are escaped. A text that cannot be decrypted is replaced with
+"(cannot be shown: ...)". The request then has `whole=False`, and cannot be approved.
+"""
 
 from __future__ import annotations
 
@@ -130,9 +138,9 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     context: str | None = None
     """Lists without texts omit it, as well as `payload`, `output` and the agent's answers."""
     effects: tuple[ShownEffect, ...] = ()
-    """What the gate has read in the arguments, and the targets that nobody named; the most serious first."""
+    """The effects that the gate found in the arguments, and the targets that nobody named; the most serious first."""
     marked: tuple[MarkedText, ...] = ()
-    """The arguments in which these effects are only a part, with those parts marked."""
+    """The arguments of which only some parts cause these effects, with those parts marked."""
     chain: RunSummary | None = None
     """For requests from a workflow: the run so far."""
     reason: str
@@ -288,11 +296,11 @@ def add_decrypted_texts(view: Request, texts: SealedTexts, keys: Keyring) -> Req
         msgspec.structs.replace(inquiry, answer=_try_decrypt(texts.answers.get(inquiry.question_id), keys).text)
         for inquiry in view.inquiries
     ]
-    by_workflow = view.agent_id.startswith(WORKFLOW)  # an agent could imitate this format in its context
-    session, (subjects,) = (
-        _try_decrypt(texts.session, keys).value,
-        open_subjects([texts.offered_subjects], KeyringTitleReader(keys)),
-    )
+    # Only a workflow's request gets a run summary, because an agent could imitate that format in its context.
+    by_workflow = view.agent_id.startswith(WORKFLOW)
+    summary_document = payload.value if view.kind == "step" else context.value
+    session = _try_decrypt(texts.session, keys).value
+    (subjects,) = open_subjects([texts.offered_subjects], KeyringTitleReader(keys))
     user_request = session.get("request") if isinstance(session, dict) else None
     return msgspec.structs.replace(
         view,
@@ -301,7 +309,7 @@ def add_decrypted_texts(view: Request, texts: SealedTexts, keys: Keyring) -> Req
         payload=payload.text or "",
         context=context.text,
         **build_effects(_try_decrypt(texts.effects, keys).value, payload.value)._asdict(),
-        chain=_parse_run_summary(payload.value if view.kind == "step" else context.value) if by_workflow else None,
+        chain=_parse_run_summary(summary_document) if by_workflow else None,
         output=output.text,
         inquiries=tuple(inquiries),
         whole=payload.whole and context.whole and output.whole,

@@ -1,4 +1,9 @@
-"""Keeps the titles of a desk decrypted, in memory only. A thread does it, so that no list waits for the key service."""
+"""Decrypt the titles of a desk's requests in a background thread, so that no list has to wait for the key service.
+
+The decrypted titles exist only in memory, and they must disappear when a job is erased. So the thread keeps asking the
+key service for its *generation*, a value that changes after an erasure, and then decrypts all titles again. If the key
+service is unavailable for longer than `UNCONFIRMED_SEC_MAX`, an erasure could go unnoticed, so all titles are cleared.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +49,7 @@ class DeskTitles:
             self._condition.notify_all()
 
     def wait(self) -> None:
-        """Wait until all are decrypted: at most `WAIT_SEC_MAX`, and not at all while the key service is down."""
+        """Wait until all titles are decrypted, at most `WAIT_SEC_MAX`. Do not wait while the key service is down."""
         with self._condition:
             self._condition.wait_for(lambda: not self._new or self._unavailable or self._closed, WAIT_SEC_MAX)
 
@@ -66,7 +71,7 @@ class DeskTitles:
         if not self._all:
             return
         try:
-            generation = self._reader.generation()  # first, so that an erasure in between is noticed next time
+            generation = self._reader.generation()  # read first, so that the next call notices an erasure meanwhile
             with self._condition:
                 to_decrypt = list(self._new if generation == self._generation else self._all)
             titles = self._reader.open([cached.sealed for cached in to_decrypt])
@@ -79,7 +84,9 @@ class DeskTitles:
             self._on_change()
         with self._condition:
             self._new.difference_update(to_decrypt)
-            self._generation, self._confirmed_at, self._unavailable = generation, self._clock(), False
+            self._generation = generation
+            self._confirmed_at = self._clock()
+            self._unavailable = False
             self._condition.notify_all()
 
     def _handle_unavailable(self, error: Unavailable) -> None:

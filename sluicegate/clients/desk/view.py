@@ -1,4 +1,13 @@
-"""A live view of a desk that many people share: one thread reads the log, everybody else reads the state."""
+"""`DeskView`, a live view of a desk's approval requests that many reviewers can share.
+
+    with DeskView(settings) as view:
+        view.refresh()                                 # wait until the view has reached the end of the log
+        for request in view.requests(reader="ken"):    # answered from memory
+            print(request.topic, request.reason)
+
+One thread follows the log and applies its events to a `DeskFold`. All other threads read that state under a lock. The
+view also sends the signed actions of reviewers to the desk, and waits for the desk's answers.
+"""
 
 from __future__ import annotations
 
@@ -41,13 +50,14 @@ class DeskView:
     """A live view of a desk. Thread-safe. Call ``close`` at the end, or use it in a ``with`` block.
 
     The constructor connects to Kafka and raises LoginRefused, NotPermitted or Unavailable. If Kafka fails later, the
-    view keeps its last state and reconnects; `failure` has the error, and only `refresh` raises it. If its store
-    is damaged, the view is rebuilt from the log; a read waits for that, and raises Unavailable after `REBUILD_SEC_MAX`.
+    view keeps its last state and reconnects. `failure` then has the error, and only `refresh` raises it. If the view's
+    store is damaged, the view is rebuilt from the log. A read waits for that, and raises Unavailable after
+    `REBUILD_SEC_MAX`.
 
-    Requests have their titles only with ``titles``, from `sluicegate.streams.keys.titles.create_title_reader`.
+    Encrypted titles are shown only if you pass ``titles``, from `sluicegate.streams.keys.titles.create_title_reader`.
 
-    Closed requests are known for 30 days. Without ``history`` a new view starts at the oldest open request, and reads
-    those days only when `get_view_for` needs them; its reviewer statistics then leave them out.
+    Closed requests are known for 30 days. Without ``history``, a new view starts reading at the oldest open request,
+    and its reviewer statistics leave out the earlier days. `get_view_for` reads those days when it needs them.
     """
 
     def __init__(
@@ -189,16 +199,15 @@ class DeskView:
         """One request, open or closed; with ``keys``, such as `Reviewer.keys`, also its texts."""
         fold = self._fold
         from_store = self._read(lambda: fold.get_cached(request_id) is None and fold.get(request_id) is not None)
-        if from_store and keys is not None:
+        if from_store and keys is not None:  # the request was loaded just now, so its title may still be encrypted
             self._titles.wait()
         view, texts = self._read(
             lambda: (fold.find(request_id, now_ms=now_ms(), reader=reader), fold.texts(request_id))
         )
         if view is None or texts is None or keys is None:
             return view
-        return add_decrypted_texts(
-            view, texts, keys(texts.key_request_id)
-        )  # outside the lock, because the key service may be slow
+        # Decrypt outside the lock, because the key service may be slow.
+        return add_decrypted_texts(view, texts, keys(texts.key_request_id))
 
     def get_raw_output(self, request_id: str) -> Sealed | None:
         """The encrypted, unmasked output of a request, if it has one."""

@@ -1,4 +1,11 @@
-"""A thread that reads one agent's partitions of `job.decisions` and `job.results`, and dispatches the events."""
+"""Read an agent's events from `job.decisions` and `job.results` in one thread, and pass them to the jobs that wait.
+
+All jobs of an `Agent` share one reader, which starts at the end of the log. Each `Pending` registers as a listener for
+its job id. To resume an older job, the agent rewinds the reader to the offsets in the job's handle, so listeners may
+receive an event twice. Listeners are held by weak references, so a job that nobody waits for is forgotten.
+
+`locate_job` finds these offsets if only the job's id is known.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +60,7 @@ class AgentEventReader:
         self._catching_up: list[tuple[dict[tuple[str, int], int], Callable[[], None]]] = []
         """For each rewind: the end offsets at that time, and the callback for when they are reached."""
         self._released_job_ids: queue.SimpleQueue[str] = queue.SimpleQueue()
-        """Jobs that lost a listener. The garbage collector adds them, so this takes no lock."""
+        """The ids of jobs that lost a listener. The garbage collector adds them, and must not wait for `_lock`."""
         self._closing = threading.Event()
         self.failure: SluicegateError | None = None
         self._tail = self._open_tail()
@@ -110,6 +117,7 @@ class AgentEventReader:
             self._tail.close()
 
     def _apply_rewinds(self) -> None:
+        """Rewind once to the earliest requested offsets, and note how far to read until each request has caught up."""
         rewind_offsets: dict[str, int] = {}
         callbacks = []
         while not self._rewind_requests.empty():
@@ -119,7 +127,7 @@ class AgentEventReader:
             }
             callbacks.append(caught_up)
         if callbacks:
-            # The reader began at the end of the log. Unless it is catching up already, it is still there.
+            # The current position is the end of the log, unless the reader is still catching up on an earlier rewind.
             end_offsets = self._tail.positions()
             for earlier_ends, _ in self._catching_up:
                 end_offsets = {
@@ -143,7 +151,8 @@ class AgentEventReader:
             return [listener for job_listeners in self._listeners.values() for listener in job_listeners]
 
     def _dispatch(self, record: Record) -> None:
-        if (event := self._codec.decode_known_fields(record.value, record.headers)) is None:
+        event = self._codec.decode_known_fields(record.value, record.headers)
+        if event is None:
             _LOGGER.warning("skipped an event that this version cannot read, at %s/%d", record.topic, record.offset)
             return
         with self._lock:
@@ -167,20 +176,19 @@ class AgentEventReader:
                 return None
             tail.assign({topic_partition: cause.offset})
             record = next(tail.read_before({topic_partition: cause.offset + 1}), None)
-        event = (
-            None
-            if record is None or record.key != self._key
-            else self._codec.decode_known_fields(record.value, record.headers)
-        )
+        if record is None or record.key != self._key:
+            return None
+        event = self._codec.decode_known_fields(record.value, record.headers)
         if isinstance(event, Result) and (event.agent_id, event.job_id) == (self._agent_id, job_id):
             return event
         return None
 
 
 def locate_job(settings: Settings, agent_id: str, job_id: str) -> Handle:
-    """Find where the latest job with an id begins in the log; at the end if there is none yet.
+    """Return a handle that points to where the latest job with this id begins, or to the log's end if there is none.
 
-    A job whose last event is older than the idempotency window is not found, so an old log costs no more time.
+    The search stops at the idempotency window, so that it does not get slower as the log grows. A job whose last event
+    is older than that is not found.
 
     Raises:
         SluicegateError: LoginRefused, NotPermitted or Unavailable.
@@ -188,9 +196,8 @@ def locate_job(settings: Settings, agent_id: str, job_id: str) -> Handle:
     codec = Codec(get_registry(settings.registry_url))
     with closing(Tail(settings, f"agent.{agent_id}", (), start={}, once=True)) as tail:
         decisions, results = tail.list_partitions((DECISIONS, RESULTS), agent_id.encode())
-        results_from, decisions_from = (
-            tail.fetch_offset_range(*topic_partition)[1] for topic_partition in (results, decisions)
-        )
+        _, results_from = tail.fetch_offset_range(*results)
+        _, decisions_from = tail.fetch_offset_range(*decisions)
         first: Record | None = None
         oldest_ms = wall_clock.now_ms() - settings.idempotency_window_sec * 1000 - CLOCK_SKEW_MS_MAX
         for record, event in _search_decisions(tail, codec, agent_id, job_id, oldest_ms):
@@ -214,11 +221,9 @@ def _search_decisions(
         if record.timestamp_ms < oldest_ms:
             return
         # Searching the raw bytes is much faster than decoding.
-        event = (
-            codec.decode_known_fields(record.value, record.headers)
-            if record.key == key and encoded_id in record.value
-            else None
-        )
+        if record.key != key or encoded_id not in record.value:
+            continue
+        event = codec.decode_known_fields(record.value, record.headers)
         if event is not None and (getattr(event, "agent_id", ""), getattr(event, "job_id", "")) == (agent_id, job_id):
             oldest_ms = 0  # the job's first event may be older
             yield record, event

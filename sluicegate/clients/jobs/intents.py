@@ -1,4 +1,11 @@
-"""Build the events that an agent writes to `job.intents`, with their contents validated and encrypted."""
+"""Build the events that an agent writes to `job.intents`, with their contents validated and encrypted.
+
+`build_intent` raises an error for an invalid topic, id or size before anything is sent. It encrypts the payload, the
+context and the session with the job's key, and leaves the ids, the topic and the tags readable.
+
+Salts are derived from the agent's key and the job's id instead of being random. An agent that submits the same job
+again after a crash therefore produces the same hash, and the gate recognises the repetition.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +30,7 @@ from sluicegate.streams.keys.identity import Signer
 CONTEXT_BYTES_MAX: Final = 131_072
 """Payload and context must fit into one Kafka record, together with what an approval request adds."""
 REQUEST_BYTES_MAX: Final = 16_384
-"""How much of the user's words an intent carries."""
+"""The most bytes of the user's request that an intent carries."""
 SESSION_BYTES_MAX: Final = {"signed_request": 49_152, "workspace": 4_096, "cwd": 4_096}
 CHARS_MAX: Final = 200
 """The longest job id or topic."""
@@ -92,8 +99,9 @@ def build_intent(
         text = f"the payload has {len(content) + SALT_BYTES} bytes, more than `payload_bytes_max` ({payload_bytes_max})"
         raise RecordTooLarge(f"{text}; send it in several smaller calls, or store it elsewhere and submit a link")
     context_json = None if context is None else _encode_context(context)
-    salt, context_id = signer.salt(job_id), f"{job_id}#context"
-    keyring, key_id = NoKeyring() if keys is None else keys, job_key(tenant, agent_id, now_ms, job_id).text
+    salt = signer.salt(job_id)
+    keyring = NoKeyring() if keys is None else keys
+    key_id = job_key(tenant, agent_id, now_ms, job_id).text
     intent = Intent(
         job_id=job_id,
         agent_id=agent_id,
@@ -113,11 +121,12 @@ def build_intent(
         tool_hash=tool_hash,
         user_can_confirm=user_can_confirm,
     )
-    _check_identifiers(intent)  # before a key is requested
+    _check_identifiers(intent)  # check with an empty payload first, so that an invalid intent requests no key
     sealed_payload = keyring.seal(content, salt, key_id, job_id)
-    sealed_context = (
-        None if context_json is None else keyring.seal(context_json, signer.salt(context_id), key_id, context_id)
-    )
+    sealed_context = None
+    if context_json is not None:
+        context_id = f"{job_id}#context"
+        sealed_context = keyring.seal(context_json, signer.salt(context_id), key_id, context_id)
     if session is not None and session != Session():
         session_id, session_json = f"{job_id}#session", msgspec.json.encode(fit_session(session))
         intent.session = keyring.seal(session_json, signer.salt(session_id), key_id, session_id)
@@ -134,13 +143,19 @@ def _encode_context(context: Any) -> bytes:
 
 
 def shorten_request(request: str) -> str:
-    """Return as much of the user's latest words as an intent carries, and no part of a word."""
+    """Return the end of the user's request, as much of it as an intent can carry. It is cut only at a space."""
     encoded = request.encode(errors="replace")
-    return (encoded if len(encoded) <= REQUEST_BYTES_MAX else encoded[-REQUEST_BYTES_MAX:].partition(b" ")[2]).decode()
+    if len(encoded) <= REQUEST_BYTES_MAX:
+        return encoded.decode()
+    _, _, whole_words = encoded[-REQUEST_BYTES_MAX:].partition(b" ")
+    return whole_words.decode()
 
 
 def fit_session(session: Session) -> Session:
-    """Return a session as an intent carries it. What does not fit is left out, which can only make the gate ask."""
+    """Return a session without the fields that an intent cannot carry, because they are too long or not printable.
+
+    Leaving a field out is safe, because it can only make the gate ask a person more often.
+    """
     texts = {"signed_request": session.signed_request, "workspace": session.workspace, "cwd": session.cwd}
     kept = {
         name: text
@@ -148,7 +163,7 @@ def fit_session(session: Session) -> Session:
         if text and text.isprintable() and len(text.encode()) <= SESSION_BYTES_MAX[name]
     }
     if session.cwd and "cwd" not in kept:
-        kept["cwd"] = ""  # without one, the call would count as running in the workspace
+        kept["cwd"] = ""  # with None, the call would count as running in the workspace
     folders = tuple(folder for folder in session.run_folders if folder.isprintable())
     return Session(request=shorten_request(session.request), run_folders=folders, **kept)
 

@@ -1,7 +1,16 @@
 """Convert the inputs and outputs of an agent's own tools to a form that the log can hold, and back. Pure.
 
-The log takes strict JSON of less than a megabyte. So a binary part becomes its summary, NaN a string, and a lone
-surrogate a private-use character. The agent API undoes this in its response.
+The log takes only strict JSON of less than a megabyte, but tools also return pictures and invalid text. So a binary
+part is replaced with a summary, NaN with a string, and a lone surrogate with a private-use character. The agent API
+undoes these changes in its response, so the agent still receives the original:
+
+    >>> output = {"file": "a very long text", "ratio": math.inf}
+    >>> sent = make_loggable(output, shorten=lambda text: summarize(text.encode(), TEXT))
+    >>> logged = json.loads(sent.content)
+    >>> logged["file"]
+    '[text/plain, 16 bytes, sha256 ...]'
+    >>> restore(logged, sent) == output
+    True
 """
 
 from __future__ import annotations
@@ -21,6 +30,7 @@ from sluicegate.schemas.strict_json import to_json_bytes
 
 TEXT: Final = "text/plain"
 _NUMBER_MARKER: Final = "\U0010f7ff"
+"""A private-use character that distinguishes the number NaN, written as a string, from the text "NaN"."""
 _NON_FINITE_NUMBERS: Final = {json.dumps(number) + _NUMBER_MARKER: number for number in (math.nan, math.inf, -math.inf)}
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _PRIVATE_USE: Final = re.compile("[\U0010f800-\U0010ffff]")
@@ -38,19 +48,25 @@ class LoggableValue(NamedTuple):
 def _map_leaves(value: Any, convert: Callable[[Any], Any], convert_key: Callable[[str], str]) -> Any:
     if isinstance(value, dict):
         return {convert_key(key): _map_leaves(part, convert, convert_key) for key, part in value.items()}
-    return [_map_leaves(part, convert, convert_key) for part in value] if isinstance(value, list) else convert(value)
+    if isinstance(value, list):
+        return [_map_leaves(part, convert, convert_key) for part in value]
+    return convert(value)
 
 
 def make_loggable(value: Any, shorten: Callable[[str], str | None] = lambda _: None) -> LoggableValue:
-    """Convert a value for the log. ``shorten`` returns the summary of a string to leave out. Raises BadPayload."""
+    """Convert a value for the log. Raises BadPayload.
+
+    ``shorten`` is called for each string. It returns a summary to log instead of the string, or None to keep the
+    string.
+    """
     parts: dict[str, str] = {}
     surrogates = 0
 
     def hide_surrogates(text: str) -> str:
         nonlocal surrogates
-        text, count = (
-            (text, 0) if text.isascii() else _SURROGATE.subn(lambda half: chr(ord(half[0]) + _SURROGATE_SHIFT), text)
-        )
+        if text.isascii():
+            return text
+        text, count = _SURROGATE.subn(lambda half: chr(ord(half[0]) + _SURROGATE_SHIFT), text)
         surrogates += count
         return text
 
@@ -60,9 +76,11 @@ def make_loggable(value: Any, shorten: Callable[[str], str | None] = lambda _: N
         if not isinstance(leaf, str):
             return leaf
         text = hide_surrogates(leaf)
-        if (summary := shorten(text)) is None:
+        summary = shorten(text)
+        if summary is None:
             return text
-        while parts.setdefault(summary, leaf) != leaf:  # the same file as base64 and as a data URL
+        # Different strings can have the same summary, such as one file in base64 and as a data URL. Keep them apart.
+        while parts.setdefault(summary, leaf) != leaf:
             summary += " "
         return summary
 
@@ -76,9 +94,10 @@ def make_output_loggable(output: Any, detectors: Detectors) -> LoggableValue:
 
 
 def make_payload_loggable(payload: Any, bytes_max: int, detectors: Detectors, *, is_observed: bool) -> LoggableValue:
-    """Convert a payload for the log, without its binary parts if above ``bytes_max``. It may still be too large.
+    """Convert a payload for the log, and shorten it step by step while it exceeds ``bytes_max``.
 
-    People and rules must see all text of what they allow. So text is left out only if the call ``is_observed``.
+    Binary parts are summarized first. Reviewers and rules must see all the text of a call that they allow, so text is
+    summarized only in observe mode (``is_observed``). Otherwise the result may still be too large.
     """
     loggable = make_loggable(payload)
     if len(loggable.content) > bytes_max:
@@ -92,9 +111,10 @@ def make_payload_loggable(payload: Any, bytes_max: int, detectors: Detectors, *,
 
 
 def restore(logged: Any, sent: LoggableValue | None) -> Any:
-    """Put back into a logged value the parts that were left out. ``sent`` has them, or is None if unknown.
+    """Undo `make_loggable` for a value that comes back from the log.
 
-    A binary part is not restored if review found something in its text.
+    ``sent`` has the parts that were left out. It is None if this process does not have them. If review has changed the
+    text that follows a summary, the part is not restored and becomes `[REDACTED]`.
     """
     parts = {} if sent is None else sent.parts
     summaries = {summary.partition("]")[0] for summary in parts}

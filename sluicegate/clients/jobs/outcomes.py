@@ -1,8 +1,15 @@
-"""The decision and outcome of a job, from the events that an agent may read. Pure.
+"""Work out a job's decision and outcome from the events that its agent may read. Pure.
 
-Outcomes are values, not exceptions: denied, expired and withdrawn are three different ones. An event counts only if it
-is about this submission: the gate's answer must name the offset of the intent. So nobody can make an
-agent believe that its job was refused by writing invalid records under its job id.
+`JobFold` receives the events of one job, and answers with the values that `Pending` returns:
+
+    Decision(ALLOW)                       `judged` is a `Judged`, and `outcome` is still None
+    Result(succeeded=True, output=...)    `outcome` is Outcome("succeeded", value=...)
+
+An outcome is a value, not an exception, and `denied`, `expired` and `withdrawn` are three different outcomes.
+
+A job id can be used more than once, so an event counts only if it is about the agent's own submission: the gate's
+answer must name the offset of the agent's intent. Otherwise somebody could write invalid records under the job's id,
+and make the agent believe that its job was refused.
 """
 
 from __future__ import annotations
@@ -231,7 +238,7 @@ def _is_at_position(cause: Cause, topic: str, partition: int, offset: int) -> bo
 
 
 class Submission:
-    """One use of a job id: its view, and the events that hold what the view leaves out."""
+    """The events of one use of a job id. ``view`` has the job's state, and the stored events have the details."""
 
     def __init__(self) -> None:
         self.view = JobView()
@@ -254,7 +261,8 @@ class Submission:
             self.title_event = _pick_later(self.title_event, event)
         match event:
             case Decision():
-                self.decision, self.job_hash = _pick_later(self.decision, event), event.submitted_hash or event.job_hash
+                self.decision = _pick_later(self.decision, event)
+                self.job_hash = event.submitted_hash or event.job_hash
             case Held() if event.cause.topic == INTENTS or not self.job_hash:
                 self.job_hash = event.job_hash
             case Granted():
@@ -289,6 +297,7 @@ class JobFold:
         self._opened: tuple[Result, Any, str | None] | None = None
         self._submissions: dict[int, Submission] = {}
         self._own_seq: int | None = None
+        """The key in `_submissions` of the submission with which the gate has answered the handle's intent."""
         self._repeated: Repeated | None = None
         self._refused: Refused | None = None
         self._is_result_absent = False
@@ -317,7 +326,8 @@ class JobFold:
             self._submissions.setdefault(event.submission_seq, Submission()).apply(event)
             if isinstance(event, (Decision, Held, Compared, Repeated)) and self._is_own(event.cause):
                 self._own_seq = event.submission_seq
-                self._repeated = event if isinstance(event, Repeated) else self._repeated
+                if isinstance(event, Repeated):
+                    self._repeated = event
         return True
 
     def _refuse_withdrawal(self, cause: Cause, code: str, reason: str) -> None:
@@ -332,10 +342,10 @@ class JobFold:
         if seq is None or self._refused is not None:
             return Submission()
         submission = self._submissions[seq]
-        is_other = (
-            self._repeated is None and self.handle.job_hash and submission.job_hash not in ("", self.handle.job_hash)
-        )
-        return Submission() if is_other else submission
+        has_other_content = self.handle.job_hash and submission.job_hash not in ("", self.handle.job_hash)
+        if self._repeated is None and has_other_content:
+            return Submission()
+        return submission
 
     @property
     def title(self) -> Sealed | None:
@@ -346,7 +356,9 @@ class JobFold:
     @property
     def state(self) -> JobState | Literal["submitted"]:
         """The state of the job; `submitted` until the gate has answered."""
-        return "denied" if self._refused is not None else self.submission.view.state or "submitted"
+        if self._refused is not None:
+            return "denied"
+        return self.submission.view.state or "submitted"
 
     @property
     def judged(self) -> Judged | None:
@@ -462,12 +474,10 @@ class JobFold:
     def wants_closed(self) -> bool:
         """Whether a repeated job has ended, and its `Closed` event is before the point where reading began."""
         repeated, submission = self._repeated, self.submission
-        if (
-            repeated is None
-            or repeated.state not in OUTCOMES
-            or (repeated.state, repeated.decision) == ("denied", "DENY")
-        ):
+        if repeated is None or repeated.state not in OUTCOMES:
             return False
+        if (repeated.state, repeated.decision) == ("denied", "DENY"):
+            return False  # a denial by policy has no `Closed` event
         return submission.closed is None and submission.result is None
 
     def result_absent(self) -> None:
