@@ -1,4 +1,14 @@
-"""The HTTP client of the agent API, and adapters for agent frameworks. Nothing here needs Kafka."""
+"""The HTTP client of the agent API, and adapters that put an agent's tool calls behind the gate. No Kafka is needed.
+
+Every adapter does the same with a call: submit it as a job, wait for the decision, run the tool, report its output, and
+give the model only the reviewed output. Start reading at `client`, and then `lifecycle`, which has these steps.
+
+- `function` gates a plain Python function, and `mcp/` gates the tools of an MCP server.
+- `langchain`, `openai_agents` and `pydantic_ai` adapt these frameworks. They share `tools` and `threads`.
+- `values`, `tables` and `descriptions` convert Python objects to JSON for review, and back.
+- `status` has what a call returns, `conversations` adds the user's request to a call, and `api_requests` and `endpoint`
+  send the HTTP requests.
+"""
 
 from __future__ import annotations
 

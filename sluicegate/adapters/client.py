@@ -1,4 +1,16 @@
-"""The agent API's client: `Client`, and `AsyncClient` for asyncio. It needs a URL and a token, and no Kafka."""
+"""The clients of the agent API: `Client`, and `AsyncClient` for asyncio. They need a URL and a token, but no Kafka.
+
+    with Client() as client:
+        status = client.call("job.refund.pay", {"amount": 40}, lambda payload: pay(**payload))
+        print(status.text)    # the reviewed output, or else a message for the model
+
+`call` takes a job from submission to reviewed output. `submit`, `start`, `get` and `report` send single requests. A
+*claim* in this module is a random token that identifies one try to run a job. The agent API lets only one claim run the
+job, so it does not run twice even if several processes resume it.
+
+Both clients inherit their operations from `_Operations`, and differ only in how they send a request and call the tool.
+The steps of a call are in `lifecycle.py`.
+"""
 
 from __future__ import annotations
 
@@ -102,6 +114,7 @@ def _set_constraints(permission: Status) -> Iterator[None]:
 
 
 def _never_run(_: Any) -> NoReturn:
+    """Stands in for the tool in lifecycles that only wait, and therefore never ask to run it."""
     raise AssertionError("this life runs nothing")
 
 
@@ -110,6 +123,8 @@ def _parse_status(body: dict[str, Any]) -> Status:
 
 
 class _Operations(ABC, Generic[Answer, Output]):
+    """The operations of both clients. ``Answer`` is a `Status`, or for `AsyncClient` a coroutine that returns one."""
+
     def __init__(
         self, url: str | None = None, token: str | None = None, *, ca_file: str | None = None, retry_sec: float = 10
     ) -> None:
@@ -125,13 +140,15 @@ class _Operations(ABC, Generic[Answer, Output]):
     def _request_status(self, request: JobRequest) -> Answer: ...
 
     @abstractmethod
-    def _drive(self, lifecycle: Lifecycle, run: Callable[[Any], Output]) -> Answer: ...
+    def _drive(self, lifecycle: Lifecycle, run: Callable[[Any], Output]) -> Answer:
+        """Run a lifecycle to its end: send each request that it yields, and call ``run`` if it yields a status."""
 
     def _build_exchange(self, request: JobRequest) -> Exchange:
         from sluicegate.adapters.api_requests import Exchange
 
         api = self._api
-        if TRACEPARENT.fullmatch(traceparent := RELAYED_TRACEPARENT.get() or current_traceparent()):
+        traceparent = RELAYED_TRACEPARENT.get() or current_traceparent()
+        if TRACEPARENT.fullmatch(traceparent):
             api = api._replace(headers=api.headers | {"traceparent": traceparent})
         params = add_conversation(request.params) if request.path == "/v1/jobs" else request.params
         return Exchange(request.method, request.path, params, api, self._retry_sec * request.retry_factor)
@@ -174,13 +191,10 @@ class _Operations(ABC, Generic[Answer, Output]):
             Refused: The agent API does not accept the request.
             Unavailable: The agent API does not answer.
         """
-        submission, budget = {"topic": topic, "payload": payload, **options}, WaitBudget(wait_sec, work_sec)
-        return self._drive(
-            run_lifecycle(
-                obtain_permission(job_id or new_id(), claim or new_id(), submission, budget), budget, enforces
-            ),
-            run,
-        )
+        submission = {"topic": topic, "payload": payload, **options}
+        budget = WaitBudget(wait_sec, work_sec)
+        permission = obtain_permission(job_id or new_id(), claim or new_id(), submission, budget)
+        return self._drive(run_lifecycle(permission, budget, enforces), run)
 
     def resume(
         self,
@@ -223,7 +237,7 @@ class _Operations(ABC, Generic[Answer, Output]):
     def prepare(
         self, topic: str, payload: Any, *, job_id: str, claim: str, wait_sec: float, **options: Unpack[JobOptions]
     ) -> Answer:
-        """Do the first half of `call`. If the job is `permitted`, follow at once with `call` and the same ``claim``.
+        """Submit a job and wait until it may run, as `call` does, but do not run it yet.
 
         Args:
             topic: The kind of action, such as `job.refund.pay`.
@@ -391,7 +405,12 @@ class _Operations(ABC, Generic[Answer, Output]):
             Refused: With the code `no_confirmation` if the job has no such question.
             Unavailable: The agent API does not answer.
         """
-        answer = "nobody" if is_confirmed is None else "confirmed" if is_confirmed is True else "declined"
+        if is_confirmed is None:
+            answer = "nobody"
+        elif is_confirmed is True:
+            answer = "confirmed"
+        else:
+            answer = "declined"
         return self._request_status(build_job_request(job_id, "POST", "/confirm", answer=answer))
 
 
@@ -495,9 +514,9 @@ class AsyncClient(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
     async def _request_status(self, request: JobRequest) -> Status:
         if request.retry_factor:
             return _parse_status(await self._send(request))
-        # A request without retries is the cleanup after a cancellation. A thread lets it survive a second one.
+        # A request without retries cleans up after a cancellation. In a thread, it survives a second cancellation.
         sending = asyncio.get_running_loop().run_in_executor(None, self._send_and_close, self._build_exchange(request))
-        anyio = sys.modules.get("anyio")  # if the program uses it, it repeats a cancellation at each `await`
+        anyio = sys.modules.get("anyio")  # anyio, if the program uses it, repeats a cancellation at every `await`
         with anyio.CancelScope(shield=True) if anyio else nullcontext():
             body = await asyncio.shield(sending)
         return _parse_status(body)

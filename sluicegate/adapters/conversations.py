@@ -1,8 +1,14 @@
-"""Tell the gate which conversation the calls belong to, and what the user has asked for in it.
+"""Tell the gate which conversation the calls belong to, and what the user has asked for in that conversation.
 
-The adapters do not take the request from a framework's messages: in a subagent, the "user" is another model, and an
-injected text could then pass off any recipient as the user's wish. Only the program that talks to the user knows
-their words.
+    >>> with conversation("chat-17", request="Mail the report to ann@example.com"):
+    ...     add_conversation({"topic": "job.mail.send"})["session"]
+    {'request': 'Mail the report to ann@example.com'}
+
+With this, a policy can tell a recipient that the user has named from one that the model has chosen.
+
+The adapters do not take the request from a framework's messages. In a subagent the "user" is another model, so an
+injected text could pass off any recipient as the user's wish. Only the program that talks to the user knows their
+words.
 """
 
 from __future__ import annotations
@@ -19,14 +25,14 @@ _JOB_FIELDS: Final[ContextVar[dict[str, Any] | None]] = ContextVar("conversation
 def conversation(
     conversation_id: str | None = None, *, request: str = "", signed_request: str = "", workspace: str | None = None
 ) -> Iterator[None]:
-    """Pass these on with every call that any adapter gates inside the block, also in tasks that it starts.
+    """Attach a conversation to every gated call inside the block, including calls in tasks that the block starts.
 
     The gate uses the request only for actions with `request_from`, and the folder only with `workspace: adapter`.
 
     Args:
         conversation_id: The id of the conversation, without blanks. Jobs have it as `correlation_id`.
         request: All that the user has written in it. Leave out what a model, a customer or a pasted mail says.
-        signed_request: The same as a JWT that your front end has signed for this conversation.
+        signed_request: The request as a JWT that your front end has signed for this conversation.
         workspace: The folder that the agent works in.
 
     Returns:
@@ -48,7 +54,7 @@ def conversation(
 
 
 def add_conversation(submission: dict[str, Any]) -> dict[str, Any]:
-    """Return a submission with the fields of the current conversation. Its own fields win."""
+    """Return a submission with the fields of the current conversation added. Fields that it has already are kept."""
     fields = _JOB_FIELDS.get() or {}
     return submission | {name: value for name, value in fields.items() if submission.get(name) is None}
 

@@ -1,4 +1,14 @@
-"""`@gated`: any Python function runs only with a permission."""
+"""The decorator `@gated`, which lets a Python function run only after the gate has allowed the call.
+
+    @gated("job.refund.pay")
+    def pay(order: str, amount: int) -> str: ...
+
+    status = pay("o-1", 900)
+
+This submits a job with the payload `{"order": "o-1", "amount": 900}`. The call returns a `Status` instead of the
+function's own result, because the job may be denied or may still wait for a person. The reviewed result is in
+`status.output`.
+"""
 
 from __future__ import annotations
 
@@ -106,7 +116,8 @@ def _make_decorator(
     topic: str, client: Client | AsyncClient | None, enforces: Collection[str], options: dict[str, Any]
 ) -> _Decorator:
     def decorate(function: Callable[..., Any]) -> Any:
-        signature, kind = inspect.signature(function), AsyncClient if inspect.iscoroutinefunction(function) else Client
+        signature = inspect.signature(function)
+        kind = AsyncClient if inspect.iscoroutinefunction(function) else Client
         _check_gateable(function, signature)
         if client is not None and not isinstance(client, kind):
             raise BadInput(f"the client of `{topic}` does not fit its function; use `{kind.__name__}`")
@@ -119,7 +130,8 @@ def _make_decorator(
 
         def once(key: str | None) -> Any:
             def call(*args: Any, **kwargs: Any) -> Any:
-                bound, job_id = signature.bind(*args, **kwargs), f"{topic}:{new_id() if key is None else key}"
+                bound = signature.bind(*args, **kwargs)
+                job_id = f"{topic}:{new_id() if key is None else key}"
                 return get_client().call(topic, _build_payload(bound), run, job_id=job_id, enforces=enforces, **options)
 
             async def call_async(*args: Any, **kwargs: Any) -> Any:

@@ -1,4 +1,13 @@
-"""LangChain and LangGraph: a middleware that gates tools, also those inside a tool, and parks with an interrupt."""
+"""The adapter for LangChain and LangGraph: a middleware that makes each tool call a job.
+
+    agent = create_agent(model, [pay], middleware=[Sluicegate("refund")], checkpointer=InMemorySaver())
+
+If a call of `pay` must wait for a person, the middleware *parks* the run with a LangGraph interrupt, and
+`Sluicegate.resume` continues it later. Tools that start inside a gated tool are gated too.
+
+`langchain_call.py` handles one call, and `langchain_results.py` converts its result for review. Importing this module
+patches `ToolNode` and, through `langchain_hooks.py`, a few other functions of LangChain.
+"""
 
 from __future__ import annotations
 
@@ -60,15 +69,20 @@ class Sluicegate(ToolGate[Sequence[Interrupt], Command[Any]], AgentMiddleware[An
 
     def _refuse_provider_tools(self, request: ModelRequest[Any]) -> None:
         for tool in request.tools:
-            if isinstance(tool, dict) and not (
-                _SCHEMA_KEYS & tool.keys() or tool.get("type", "").startswith(_LOCAL_TYPES)
-            ):
-                name = tool.get("name") or tool.get("type") or next(iter(tool), "")
-                if name not in self.ungated:
-                    raise BadInput(f"the model's provider runs `{name}`, so it cannot be gated; name it in `ungated`")
+            if not isinstance(tool, dict):
+                continue
+            runs_locally = _SCHEMA_KEYS & tool.keys() or tool.get("type", "").startswith(_LOCAL_TYPES)
+            if runs_locally:
+                continue
+            name = tool.get("name") or tool.get("type") or next(iter(tool), "")
+            if name not in self.ungated:
+                raise BadInput(f"the model's provider runs `{name}`, so it cannot be gated; name it in `ungated`")
 
     def make_call(self, request: ToolCallRequest) -> Call:
-        """Build the call for a request. Some models reuse call ids in each message, so the message counts too."""
+        """Build the `Call` for a request.
+
+        Some models reuse their call ids in every message, so the job's id also depends on the id of the message.
+        """
         call, state, execution = request.tool_call, request.state, request.runtime.execution_info
         messages = state.get("messages") if isinstance(state, dict) else getattr(state, "messages", state)
         message_ids = (
@@ -83,7 +97,8 @@ class Sluicegate(ToolGate[Sequence[Interrupt], Command[Any]], AgentMiddleware[An
         return [interrupt.value[JOB_ID_KEY] for interrupt in parked if is_parked(interrupt)]
 
     def _build_resume(self, parked: Sequence[Interrupt], pending: Collection[str]) -> Command[Any]:
-        if not (gate_interrupts := list(filter(is_parked, parked))):
+        gate_interrupts = list(filter(is_parked, parked))
+        if not gate_interrupts:
             raise BadInput("no interrupt of this run is Sluicegate's; answer them with your own `Command(resume=...)`")
         return Command(resume={interrupt.id: {ANSWERS: interrupt.value.get(ANSWERS)} for interrupt in gate_interrupts})
 
@@ -116,14 +131,16 @@ def _wrap_tool_node_init(initialize: Any) -> Any:
         def enclose(request: ToolCallRequest, handler: Any) -> Any:
             with gate.make_call(request).gate_nested_calls() as refusals:
                 return options["wrap_tool_call"](request, handler)
-            return refusals[0]
+            return refusals[0]  # reached only if `gate_nested_calls` has caught a refusal
 
         async def aenclose(request: ToolCallRequest, handler: Any) -> Any:
             with gate.make_call(request).gate_nested_calls() as refusals:
                 return await options["awrap_tool_call"](request, handler)
             return refusals[0]
 
-        enclosed = {"wrap_tool_call": wrap and enclose, "awrap_tool_call": awrap and aenclose} if gate else {}
+        enclosed: dict[str, Any] = {}
+        if gate:
+            enclosed = {"wrap_tool_call": wrap and enclose, "awrap_tool_call": awrap and aenclose}
         initialize(node, *args, **options | enclosed)
 
     return initialize_node

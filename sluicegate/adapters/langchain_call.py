@@ -1,4 +1,17 @@
-"""One call of a LangChain tool: its job, what review sees of it, and what the framework gets afterwards."""
+"""Take one call of a LangChain tool through the gate, and give the framework only the reviewed result.
+
+`Call.execute` submits the job. If the job may run, it runs the tool and holds back the tool's callbacks and stream
+writes, because they could show unreviewed output. It reports them together with the result. `_conclude` then chooses
+what LangChain receives:
+
+    review changed nothing         the tool's own result or exception, and the held events
+    review redacted something      a result and events that are rebuilt from the reviewed JSON
+    the job waits for a person     a `GraphInterrupt`, which parks the run
+    the job was denied             a `ToolMessage` with the status "error"
+
+LangGraph runs a node from its start again when it resumes. The job's id is therefore derived from the call's place in
+the run, so that the repeated call finds the same job.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +42,7 @@ _SCRATCHPAD_KEY: Final = "__pregel_scratchpad"
 
 
 class NoResult(ToolException):
-    """A tool that another tool has invoked was denied, or has no output. Uncaught, its text goes to the model."""
+    """Raised in a tool if another tool that it invokes is denied or has no output. If uncaught, the model reads it."""
 
 
 def is_parked(interrupt: Interrupt) -> bool:
@@ -38,15 +51,18 @@ def is_parked(interrupt: Interrupt) -> bool:
 
 
 def _make_interrupt_id(job_id: str) -> str:
-    """Return an id unlike that of `interrupt`, so that no tool mistakes the gate's resume for its user's answer."""
+    """Derive an id that differs from those of LangGraph's `interrupt`.
+
+    Otherwise a tool could mistake the value with which the gate resumes for an answer of the user.
+    """
     return job_id_of(job_id).removeprefix("call-")
 
 
 def _is_signal(outcome: Any) -> bool:
-    """Whether the tool has paused, and will run again."""
-    return (isinstance(outcome, GraphBubbleUp) and not isinstance(outcome, ParentCommand)) or (
-        isinstance(outcome, Exception) and is_invalid_resume(outcome)
-    )
+    """Whether the outcome is an exception by which LangGraph pauses the tool, which will then run again."""
+    if isinstance(outcome, GraphBubbleUp) and not isinstance(outcome, ParentCommand):
+        return True
+    return isinstance(outcome, Exception) and is_invalid_resume(outcome)
 
 
 def _get_arguments(tool: BaseTool, tool_input: Any) -> dict[str, Any]:
@@ -58,7 +74,12 @@ def _get_arguments(tool: BaseTool, tool_input: Any) -> dict[str, Any]:
 
 
 class Call(Scope):
-    """One tool call, made at ``place``. ``call`` has `name`, `args` and `id`; without an id it returns no message."""
+    """One tool call.
+
+    ``call`` has the keys `name`, `args` and `id`. If the id is None, the caller gets the tool's plain value instead of
+    a `ToolMessage`. ``place`` is a tuple that says where in the run the call is made, and becomes part of the job's id.
+    ``outer`` is the call inside which this one has started, if any.
+    """
 
     def __init__(self, gate: ToolGate[Any, Any], call: Any, config: Any, place: Any, outer: Call | None = None) -> None:
         super().__init__(config)
@@ -69,12 +90,13 @@ class Call(Scope):
         self.counters: Any = (
             outer.counters if outer else self._configurable.setdefault(_COUNTERS_KEY, defaultdict(count))
         )
-        # LangGraph resumes a node from its start. A sub-agent's step is a node; a tool that a tool invokes is not.
+        # LangGraph resumes a node from its start. A tool that another tool invokes has no node of its own, so parking
+        # would run the outer tool twice, and it waits in place instead. A sub-agent's step is a node, so it can park.
         self._waits_in_place = outer is not None and outer.is_running_in(self._configurable.get("checkpoint_ns"))
         self._is_running: bool = False
-        self._permitted: list[Any] = []
+        self._permitted: list[Any] = []  # the permitted arguments, until the tool has started with them
         self._outcome: Any = None  # what the tool has returned or raised; after review, what the framework gets
-        self._document: Any = object()
+        self._document: Any = object()  # what was reported for review; until then, an object that matches nothing
 
     def is_in_tool(self) -> bool:
         return self._is_running and not self._permitted
@@ -126,7 +148,7 @@ class Call(Scope):
         return self._deliver()
 
     def run_tool(self, tool: BaseTool, tool_input: Any, options: dict[str, Any], run: Any, *, is_async: bool) -> Any:
-        """Run the permitted tool once, with the permitted arguments. Every other start becomes a call of its own."""
+        """Run the permitted tool once, with the permitted arguments. Any other start becomes a new `Call`."""
         args, config = _get_arguments(tool, tool_input), options["config"]
         if self._permitted and tool.name == self._name and args == _get_arguments(tool, self._permitted[0]):
             self._permitted.clear()
@@ -151,7 +173,11 @@ class Call(Scope):
 
     @contextmanager
     def gate_nested_calls(self) -> Iterator[list[Any]]:
-        """Gate each tool that starts inside. If one has no result for its caller, the list gets the refusal."""
+        """Gate every tool that starts inside the block.
+
+        If such a tool is refused and its caller does not catch `NoResult`, the block ends without an error, and the
+        yielded list then contains the refusal.
+        """
         token, refusals = SCOPE.set(self), list[Any]()
         try:
             yield refusals
@@ -162,7 +188,9 @@ class Call(Scope):
 
     @contextmanager
     def _track_run(self, args: Any) -> Iterator[None]:
-        self._permitted, self.is_holding = [args], self._name not in self._gate.ungated
+        """Within the block, hold back the tool's events, and store an exception as the outcome."""
+        self._permitted = [args]
+        self.is_holding = self._name not in self._gate.ungated
         self._is_running = True
         self._restore_answers()
         try:
@@ -181,9 +209,10 @@ class Call(Scope):
             return None
         outcome = self._outcome
         document = self._describe_outcome()
-        if event_documents := [
+        event_documents = [
             describe(event.value) for event in self.events if event.needs_review and event.value is not outcome
-        ]:
+        ]
+        if event_documents:
             document = {KIND: "streamed", "result": document, "events": event_documents}
         self._document = document
         if isinstance(outcome, Exception) and not isinstance(outcome, ParentCommand):
@@ -197,24 +226,26 @@ class Call(Scope):
         if isinstance(outcome, GraphInterrupt):
             return [None if is_parked(interrupt) else describe(interrupt.value) for interrupt in outcome.args[0]]
         if self._id is None or not isinstance(outcome, ToolMessage):
-            return (
-                {KIND: "list", "items": describe(outcome)}
-                if self._id and isinstance(outcome, list)
-                else describe(outcome)
-            )
+            if self._id and isinstance(outcome, list):
+                return {KIND: "list", "items": describe(outcome)}
+            return describe(outcome)
         content = outcome.content
         if self.returned and content in (self.returned[1], msg_content_output(self.returned[1])):
-            content = self.returned[0]  # LangChain has made a text of it, in which review could remove no field
+            # LangChain has turned the tool's value into text. Report the value, so that review can remove its fields.
+            content = self.returned[0]
         document = describe(outcome)
         if document.keys() <= {KIND, "content", "name", "tool_call_id", "status"} and get_kind(content) is None:
             return content
         return document | {"content": describe(content)}
 
     def _conclude(self, status: Status) -> bool:
-        """Apply the reviewed outcome of a job. Return False if it raised in an earlier try, so this is a retry."""
+        """Set the outcome and the events that the framework receives, from the status of the job.
+
+        Return False if the job ended with an error in an earlier try. This call is then a retry and needs a new job.
+        """
         document, events = status.output, []
         is_reviewed = status.run_by == "agent" and status.review in ("passed", "redacted")
-        if is_reviewed and document is self._document:
+        if is_reviewed and document is self._document:  # review has changed nothing
             self.events = [
                 event.replace_result(self._outcome) if event.name == "on_tool_end" else event for event in self.events
             ]
@@ -237,10 +268,16 @@ class Call(Scope):
         return True
 
     def _rebuild_signal(self, values: Any, message: str) -> Any:
+        """Return the exception by which the tool paused, with reviewed values in the tool's own interrupts.
+
+        If there are no reviewed ``values``, each such interrupt gets ``message`` instead.
+        """
         if not isinstance(self._outcome, GraphInterrupt):
             return self._outcome
         interrupts = self._outcome.args[0]
-        reviewed = zip(interrupts, values if isinstance(values, list) else [message] * len(interrupts), strict=True)
+        if not isinstance(values, list):
+            values = [message] * len(interrupts)
+        reviewed = zip(interrupts, values, strict=True)
         return GraphInterrupt(
             [
                 interrupt if is_parked(interrupt) else dataclasses.replace(interrupt, value=rebuild(value))
@@ -262,8 +299,13 @@ class Call(Scope):
         return NoResult(text) if self._id is None else self._make_message(text, is_ok=False)
 
     def _replace_outcome(self, outcome: Any, reviewed_events: Any = ()) -> None:
-        """Set the outcome and end every held run. Other held events are sent as review left them, or dropped."""
-        reviewed, held, self.events = list(reviewed_events), self.events, []
+        """Set a new outcome, and rewrite the held events so that none of them shows unreviewed output.
+
+        An event that was reviewed gets its reviewed value. An event that ends a run gets the new outcome. All other
+        events are dropped.
+        """
+        reviewed = list(reviewed_events)
+        held, self.events = self.events, []
         for event in held:
             if reviewed and event.needs_review and event.value is not self._outcome:
                 self.events.append(event._replace(value=rebuild(reviewed.pop(0), event.value)))
@@ -285,7 +327,8 @@ class Call(Scope):
     def _park(self, status: Status) -> GraphInterrupt:
         """Build the interrupt that parks the call, with the user's answers, which LangGraph would otherwise forget."""
         value: dict[str, Any] = {JOB_ID_KEY: status.job_id, "tool": self._name, "state": status.state}
-        value |= {"user_question": status.user_question} if status.user_question else {}
+        if status.user_question:
+            value["user_question"] = status.user_question
         was_interrupted = status.job_id != self._job_id
         if was_interrupted and (scratchpad := self._configurable.get(_SCRATCHPAD_KEY)):
             self._restore_answers()
@@ -314,4 +357,5 @@ class Call(Scope):
 
 
 def _is_resume(value: Any) -> bool:
+    """Whether a resume value comes from `Sluicegate.resume`, as opposed to being an answer of the user."""
     return isinstance(value, dict) and value.keys() == {ANSWERS}

@@ -1,7 +1,9 @@
-"""Patches for what LangChain middleware cannot reach: tools started inside a tool, and events that expose output.
+"""Patch LangChain where a middleware cannot reach: tools that start inside a tool, and events that expose output.
 
-LangChain has no extension point for either, so `install` wraps seven of its functions. Outside a tool call of a gated
-agent they behave as before.
+Without these patches, a gated tool could call `other_tool.invoke(...)` past the gate, and a callback such as
+`on_tool_end` would receive the output before review. LangChain has no extension point for either, so `install` wraps
+seven of its functions. The wrappers look up the current tool call in `SCOPE`. Outside a tool call of a gated agent they
+behave as before.
 """
 
 from __future__ import annotations
@@ -36,7 +38,11 @@ _handle_event, _ahandle_event = manager.handle_event, manager.ahandle_event
 
 
 class HeldEvent(NamedTuple):
-    """A held callback, whose last argument is ``value``; or without a ``name``, a call of the writer ``target``."""
+    """A callback or a stream write that is held back until review has finished.
+
+    For a callback, ``target`` has the handlers, and ``value`` is the last argument. For a stream write, ``name`` is
+    empty, ``target`` is the writer, and ``value`` is the chunk.
+    """
 
     name: str
     value: Any
@@ -46,7 +52,7 @@ class HeldEvent(NamedTuple):
 
     @property
     def needs_review(self) -> bool:
-        """Whether it shows something other than the result."""
+        """Whether the event must be reviewed separately, because it shows something other than the tool's result."""
         return self.name not in _END_EVENTS and not isinstance(self.value, GraphBubbleUp)
 
     def replace_result(self, outcome: Any) -> HeldEvent:
@@ -71,7 +77,11 @@ class HeldEvent(NamedTuple):
 
 
 class Scope(ABC):
-    """One tool call. While ``is_holding``, its events wait in ``events``; those of a sub-agent's steps do not."""
+    """One tool call, as the patches see it. `langchain_call.Call` is the implementation.
+
+    While ``is_holding`` is true, the tool's events are collected in ``events`` instead of being delivered. The events
+    of a sub-agent's steps are not held.
+    """
 
     def __init__(self, config: Any) -> None:
         self.config, self.is_holding = config, False
@@ -88,6 +98,7 @@ class Scope(ABC):
         """Whether the permitted tool has started, so that any tool that starts now is a call of its own."""
 
     def _is_own_run(self, metadata: Any) -> bool:
+        """Whether a run belongs to this call's node, and not to a step of a sub-agent."""
         key = "langgraph_checkpoint_ns"
         return (metadata or {}).get(key) in (None, self.config.get("metadata", {}).get(key))
 
@@ -104,7 +115,7 @@ class Scope(ABC):
         def hold_or_write(chunk: Any) -> None:
             if self.is_holding and self._is_own_run(ensure_config().get("metadata")):
                 chunk = copy.copy(chunk)  # a tool may write one dict again and again
-                context = copy_context()  # a writer finds its namespace there
+                context = copy_context()  # the writer reads its namespace from the context
                 self.events.append(HeldEvent("", chunk, lambda reviewed: context.run(write, reviewed)))
             else:
                 write(chunk)
@@ -123,7 +134,8 @@ class Scope(ABC):
         if not isinstance(argument, ToolRuntime):
             return argument
         bound: Any = copy.copy(argument)
-        bound.config, bound.stream_writer = self.bind_config(argument.config), self._wrap_writer(argument.stream_writer)
+        bound.config = self.bind_config(argument.config)
+        bound.stream_writer = self._wrap_writer(argument.stream_writer)
         bound.emit_output_delta = self._wrap_writer(argument.emit_output_delta)
         return bound
 
@@ -132,6 +144,8 @@ SCOPE: Final[ContextVar[Scope | None]] = make_inherited_variable("sluicegate_sco
 
 
 def _wrap_run(original: Any, *, is_async: bool) -> Any:
+    """Wrap `BaseTool.run` or `BaseTool.arun`, so that the current scope handles every tool that starts inside it."""
+
     def run(tool: BaseTool, tool_input: Any, *args: Any, **options: Any) -> Any:
         outer = SCOPE.get() or (options.get("config") or {}).get("configurable", {}).get(_SCOPE_KEY)
         if outer is None:
@@ -152,12 +166,17 @@ def _wrap_run(original: Any, *, is_async: bool) -> Any:
 
 
 def _wrap_ainvoke(original: Any) -> Any:
-    """Keep a nested sync tool's wait out of the thread that LangChain would use, where it cannot be cancelled."""
+    """Wrap `ainvoke`, so that a nested synchronous tool waits for the gate in the event loop.
+
+    LangChain would move the whole call to a thread, where the wait could not be cancelled.
+    """
 
     @wraps(original)
     async def ainvoke(tool: BaseTool, *args: Any, **options: Any) -> Any:
-        is_nested = (scope := SCOPE.get()) is not None and scope.is_in_tool()
-        return await (BaseTool.ainvoke if is_nested else original)(tool, *args, **options)
+        scope = SCOPE.get()
+        if scope is not None and scope.is_in_tool():
+            return await BaseTool.ainvoke(tool, *args, **options)
+        return await original(tool, *args, **options)
 
     return ainvoke
 
@@ -174,11 +193,15 @@ def install() -> None:
         return output
 
     def handle_event(handlers: Any, name: str, /, *args: Any, **kwargs: Any) -> None:
-        if not ((scope := SCOPE.get()) and scope.hold(handlers, name, args, kwargs)):
+        scope = SCOPE.get()
+        is_held = scope and scope.hold(handlers, name, args, kwargs)
+        if not is_held:
             _handle_event(handlers, name, *args, **kwargs)
 
     async def ahandle_event(handlers: Any, name: str, /, *args: Any, **kwargs: Any) -> None:
-        if not ((scope := SCOPE.get()) and scope.hold(handlers, name, args, kwargs)):
+        scope = SCOPE.get()
+        is_held = scope and scope.hold(handlers, name, args, kwargs)
+        if not is_held:
             await _ahandle_event(handlers, name, *args, **kwargs)
 
     vars(base).update(_format_output=keep_returned)

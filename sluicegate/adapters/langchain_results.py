@@ -1,4 +1,12 @@
-"""Convert LangChain's results and errors to documents for review and back, also from the log in another process."""
+"""Convert LangChain's results and errors to documents for output review, and rebuild them from reviewed documents.
+
+A *document* is plain data that names the class of each framework object under the key `langchain_type`:
+
+    Document(page_content="hello")    becomes    {"langchain_type": "Document", "page_content": "hello"}
+
+`rebuild` needs only the document, so it also works in another process that resumes the run from the log. If a tool's
+own dictionary has that key, `describe` wraps it, so that data cannot be rebuilt as a `Command` that steers the graph.
+"""
 
 from __future__ import annotations
 
@@ -64,7 +72,8 @@ def _list_details(error: BaseException | None) -> list[str]:
         chain.append(error)
         error = error.__cause__ or error.__context__
     errors = [cause for cause in chain if not isinstance(cause, GraphBubbleUp)]
-    return [text for cause in errors for text in (str(cause), repr(cause), *getattr(cause, "__notes__", ()))][1:]
+    texts = [text for cause in errors for text in (str(cause), repr(cause), *getattr(cause, "__notes__", ()))]
+    return texts[1:]
 
 
 def rebuild(document: Any, raised: object = None) -> Any:
@@ -95,13 +104,14 @@ def _rebuild_error(name: str, message: str, raised: object) -> Exception:
 def format_content(content: Any) -> Any:
     """Format reviewed content as LangChain gives it to a model. A picture or file that lost its data becomes text."""
     if isinstance(content, list):
-        content = [
-            {"type": "text", "text": note}
-            if isinstance(block, dict) and (note := _find_redaction_mark(block))
-            else block
-            for block in content
-        ]
+        content = [_replace_redacted_media(block) for block in content]
     return msg_content_output(_format_output(content, None, "", "", "success").content)  # type: ignore[union-attr]
+
+
+def _replace_redacted_media(block: Any) -> Any:
+    """Return a text block with the redaction mark if review has removed a block's data, and otherwise the block."""
+    mark = _find_redaction_mark(block) if isinstance(block, dict) else None
+    return {"type": "text", "text": mark} if mark else block
 
 
 def _find_redaction_mark(block: dict[str, Any]) -> str | None:

@@ -1,6 +1,17 @@
-"""The lifecycle of one call: submit, wait, run, report, wait for the review. Shared by `Client` and `AsyncClient`.
+"""The steps of one gated call: submit the job, wait, run the tool, report its output, and wait for the review.
 
-A lifecycle is a generator without I/O. It yields what must be done next, and is sent the result or thrown the error.
+`Client` and `AsyncClient` share these steps, so a *lifecycle* is a generator that does no I/O. It yields what must be
+done next. The client does that, and sends the result into the generator or throws the error into it. A call that waits
+for a person goes like this:
+
+    the lifecycle yields              the client sends back
+    POST /v1/jobs                     Status(state="waiting")
+    POST /v1/jobs/ID/start            Status(state="permitted")
+    that Status, meaning "run now"    what the tool returned
+    POST /v1/jobs/ID/output           Status(state="succeeded", output=...)
+
+A status in the state `permitted` is called the *permission* here. Once a caller has it, the job must be reported
+whatever happens, even after a cancellation, because a missing report counts against the agent.
 """
 
 from __future__ import annotations
@@ -39,7 +50,7 @@ class JobRequest(NamedTuple):
 
 
 Lifecycle = Generator[JobRequest | Status, Any, Status]
-"""It yields a request to send, or a permission to run."""
+"""A generator that yields a request to send or a permission to run the tool, and returns the job's last status."""
 
 
 def build_job_request(job_id: str, method: str, suffix: str = "", retry_factor: float = 1, **params: Any) -> JobRequest:
@@ -51,9 +62,9 @@ def build_job_request(job_id: str, method: str, suffix: str = "", retry_factor: 
 
 
 class _OpenCalls:
-    """The objects of this process's calls that have not ended, by job id. Beyond ``count_max`` the oldest are dropped.
+    """Keeps Python objects of this process's unfinished calls, by job id. Beyond ``count_max`` the oldest are dropped.
 
-    A job without them continues with the data in the log, as it does in another process.
+    If a job's objects are missing, the job continues with the JSON in the log, as it would in another process.
     """
 
     def __init__(self, count_max: int) -> None:
@@ -82,7 +93,9 @@ class _Output(NamedTuple):
 
 
 _WAITING_CALLS: Final = _OpenCalls(1_000)
+"""The submissions of jobs that have not run yet, so that a resumed call gets the caller's original arguments."""
 _HELD_OUTPUTS: Final = _OpenCalls(32)
+"""The outputs whose review has not finished, so that a resumed call gets the tool's original objects."""
 
 
 def _format_output_note(fault: str) -> str:
@@ -94,7 +107,7 @@ def _build_error_output(kind: str, message: str) -> dict[str, Any]:
 
 
 class WaitBudget:
-    """How long a call waits from now on, in seconds: for anything, and for a worker."""
+    """How many seconds a call may wait from now on. It waits ``wait_sec``, but at least ``work_sec`` for a worker."""
 
     def __init__(self, wait_sec: float, work_sec: float) -> None:
         self._started, self._wait_sec, self._work_sec = time.monotonic(), wait_sec, work_sec
@@ -126,17 +139,20 @@ def obtain_permission(
     topic: str | None = None,
     session: Mapping[str, str | None] | None = None,
 ) -> Lifecycle:
-    """Drive a job up to its permission. Raises BadPayload.
+    """Submit or resume a job, and wait until it is permitted, has ended, asks the user, or the time is over.
 
     Without a ``submission`` the job must exist, and the agent API checks that it has ``topic`` and the folders of
-    ``session``, if these are given.
+    ``session``, if these are given. If the wait is cancelled, the job is withdrawn. Raises BadPayload.
     """
     status: Status
     local_submission = submission or _WAITING_CALLS.pop(job_id)
     payload, types = encode_arguments(local_submission["payload"]) if local_submission else (None, None)
     # The log may hold only the hash of a large argument, so each request has the payload.
-    start_params: dict[str, Any] = {"claim": claim} | ({"payload": payload} if local_submission else {})
-    start_params |= {} if topic is None else {"topic": topic}
+    start_params: dict[str, Any] = {"claim": claim}
+    if local_submission:
+        start_params["payload"] = payload
+    if topic is not None:
+        start_params["topic"] = topic
     folders = select_folders(submission or {"session": session})
     resume_params = start_params | ({"session": folders} if folders else {})
     try:
@@ -164,7 +180,10 @@ def obtain_permission(
 
 
 def run_lifecycle(permitting: Lifecycle, budget: WaitBudget, enforces: Collection[str]) -> Lifecycle:
-    """Drive the whole lifecycle of a job, which begins with the lifecycle ``permitting``."""
+    """Run the lifecycle ``permitting``. If that permits the job, run the tool, report it, and wait for the review.
+
+    If this process has run the job earlier and its output was held, only the wait for the review is left.
+    """
     status = yield from permitting
     is_permitted = status.state == "permitted"
     output: _Output | None = _HELD_OUTPUTS.pop(status.job_id)
@@ -182,38 +201,39 @@ def run_lifecycle(permitting: Lifecycle, budget: WaitBudget, enforces: Collectio
             status = yield output.report  # only the response to a report has the parts that are not in the log
     if not status.done:
         _HELD_OUTPUTS.put(status.job_id, output)
-    if output.is_lost and status.ok:  # it succeeded, but callers must not mistake the note for output
+    if output.is_lost and status.ok:  # the job succeeded, but callers must not mistake our note for its output
         status = dataclasses.replace(status, review="withheld", message=str(status.output), output=None)
-    sent = output.report.params["output"] if is_permitted else to_json(output.value)  # it may have changed since
+    # An object that was kept from an earlier call may have changed since, so it is converted again.
+    sent = output.report.params["output"] if is_permitted else to_json(output.value)
     value = restore(status.output, sent, output.value, is_output=True)
     return dataclasses.replace(status, output=value, error=output.error, permitted_here=is_permitted)
 
 
 def _withdraw_cancelled(job_id: str, claim: str) -> Generator[JobRequest, Any, None]:
+    """Withdraw the job of a cancelled call. If it was permitted in the meantime, report that it has not run."""
     try:
         yield build_job_request(job_id, "DELETE", retry_factor=0)
     except Refused as error:
         # The permission may have been in flight. Without a report it would count against the agent.
         start_request = build_job_request(job_id, "POST", "/start", 0, claim=claim, wait_sec=0)
-        if error.code == "too_late" and (yield start_request).state == "permitted":
-            yield _build_interruption(job_id, "Cancelled", "the call was cancelled and has not run").report._replace(
-                retry_factor=0
-            )
+        if error.code == "too_late":
+            status = yield start_request
+            if status.state == "permitted":
+                interruption = _build_interruption(job_id, "Cancelled", "the call was cancelled and has not run")
+                yield interruption.report._replace(retry_factor=0)
 
 
 def _build_output(job_id: str, value: Any, error: Exception | None = None, *, interrupted: bool = False) -> _Output:
     try:
         document, is_lost = to_json(value), False
-    except Exception as fault:  # noqa: BLE001  # the value's own methods ran; the job must be reported all the same
-        value = document = _format_output_note(
-            f"cannot be reviewed: {fault}" if isinstance(fault, BadPayload) else "is not JSON"
-        )
+    except Exception as fault:  # noqa: BLE001  # the value's own methods may raise anything; report the job anyway
+        problem = f"cannot be reviewed: {fault}" if isinstance(fault, BadPayload) else "is not JSON"
+        value = document = _format_output_note(problem)
         is_lost = True
     outcome = {"succeeded": error is None and not interrupted, "interrupted": interrupted}
     # Retry for longer, in case the agent API restarts: an output that is not reported is lost.
-    return _Output(
-        value, build_job_request(job_id, "POST", "/output", 6, output=document, wait_sec=0, **outcome), error, is_lost
-    )
+    report = build_job_request(job_id, "POST", "/output", retry_factor=6, output=document, wait_sec=0, **outcome)
+    return _Output(value, report, error, is_lost)
 
 
 def _build_interruption(job_id: str, kind: str, message: str) -> _Output:
@@ -225,13 +245,15 @@ def _restore_arguments(permission: Status) -> Any:
     if permission.submission is None:
         return decode(permission.payload, permission.payload_types)
     original = permission.submission["payload"]
-    # Encoded again: an object that was changed while the call waited is not what was permitted.
+    # Encode the original again. If an object was changed while the call waited, the tool must not receive that object.
     return restore(permission.payload, encode_arguments(original)[0], original, is_output=False)
 
 
 def _run(permission: Status, enforces: Collection[str]) -> Generator[JobRequest | Status, Any, _Output]:
+    """Let the client run the permitted tool, and return the output to report, also if the tool fails or cannot run."""
     job_id = permission.job_id
-    if names := ", ".join(find_unenforced(permission.constraints, enforces)):
+    names = ", ".join(find_unenforced(permission.constraints, enforces))
+    if names:
         LOGGER.warning("job `%s` has not run; if its tool keeps %s, say so with `enforces`", job_id, names)
         reason = f"the call has not run: the tool does not enforce {names}"
         return _build_interruption(job_id, "ConstraintUnenforceable", reason)
@@ -247,16 +269,19 @@ def _run(permission: Status, enforces: Collection[str]) -> Generator[JobRequest 
         return _build_output(job_id, _build_error_output(type(raised).__name__, str(raised)), raised)
     except GeneratorExit:
         raise
-    except BaseException:
+    except BaseException:  # cancelled, or Ctrl-C
         with suppress(SluicegateError):
-            yield _build_interruption(job_id, "Cancelled", "the call was cancelled while it ran").report._replace(
-                retry_factor=0
-            )
+            interruption = _build_interruption(job_id, "Cancelled", "the call was cancelled while it ran")
+            yield interruption.report._replace(retry_factor=0)
         raise
     return _build_output(job_id, value)
 
 
 def _send_report(job_id: str, report: JobRequest) -> Lifecycle:
+    """Report an output, or a note in its place if the agent API rejects it as invalid or too large.
+
+    Raises Unreported if the agent API does not confirm the report.
+    """
     status: Status
     try:
         try:
@@ -264,9 +289,8 @@ def _send_report(job_id: str, report: JobRequest) -> Lifecycle:
         except Refused as refused:
             if refused.status not in (400, 413):
                 raise
-            status = yield report._replace(
-                params=report.params | {"output": _format_output_note(f"cannot be reviewed: {refused}")}
-            )
+            note = _format_output_note(f"cannot be reviewed: {refused}")
+            status = yield report._replace(params=report.params | {"output": note})
     except SluicegateError as failure:
         raise Unreported(f"job `{job_id}` has run, but its output is not reported: {failure}") from None
     except GeneratorExit:

@@ -1,4 +1,18 @@
-"""OpenAI Agents SDK: gated tools, which park the run through `needs_approval`."""
+"""The adapter for the OpenAI Agents SDK: it makes gated copies of agents and tools.
+
+    agent = Sluicegate("refund").gated(Agent("helper", model=model, tools=[function_tool(pay)]))
+
+`_Copier` copies the agent, its tools and its handoffs, and gives each tool a `_GatedInvoker`. A call then has two
+steps:
+
+1. The SDK asks the tool's `needs_approval`, which is now `_GatedInvoker.must_wait`. This submits the job. If the job
+   has to wait, the SDK interrupts the run, which *parks* it until `Sluicegate.resume`.
+2. The SDK invokes the tool. The invoker runs the original tool if the job is permitted, and returns the reviewed
+   output. The SDK cannot park a run any more at this point, so any further wait happens in place.
+
+Importing this module patches the SDK (`_hook_into_sdk`), so that agents and tools which start inside a gated tool
+cannot bypass the gate.
+"""
 
 # ruff: noqa: SLF001  # the SDK keeps what a wrapper of its tools needs in private names
 from __future__ import annotations
@@ -35,7 +49,10 @@ _ENCLOSING_CALL: Final[ContextVar[_GatedInvoker | None]] = make_inherited_variab
 _TEXT_KEY: Final = "__str__"
 """The key under which review sees the text of an object, if that may show more than its fields."""
 _HANDOFF_GATES: Final[dict[int, Sluicegate]] = {}
-"""The gate of each live agent, by its id, that a gated agent hands off to. A chat's next turn may start with it."""
+"""The gate for each agent that a gated agent hands off to, by the `id` of that agent.
+
+The next turn of a chat may start with the original of such an agent, which must then be gated too.
+"""
 _Invoker = sdk._FailureHandlingFunctionToolInvoker
 
 
@@ -102,7 +119,10 @@ def _parse_arguments(arguments: str | None) -> Any:
 
 
 class _Copier(NamedTuple):
-    """Makes gated copies. ``copies`` has each agent and its copy, by id, because agents may hand off in a cycle."""
+    """Makes gated copies of agents, tools and handoffs. ``parks`` says whether the copied tools may park a run.
+
+    ``copies`` has each original agent and its copy by the original's `id`, because agents may hand off in a cycle.
+    """
 
     gate: Sluicegate
     parks: bool
@@ -137,7 +157,7 @@ class _Copier(NamedTuple):
         return self.copies[id(agent)][1]
 
     def copy_target(self, target: Any) -> Any:
-        """Copy what an agent hands off to, and note that the original needs this gate, too."""
+        """Copy the target of a handoff, and remember that a run which starts with the original needs this gate too."""
         if self.parks and isinstance(target, Agent) and not isinstance(target, _GatedAgent):
             if id(target) not in _HANDOFF_GATES:
                 weakref.finalize(target, _HANDOFF_GATES.pop, id(target), None)
@@ -155,8 +175,10 @@ class _Copier(NamedTuple):
         return gated
 
     def _copy_tool(self, original: FunctionTool) -> FunctionTool:
-        tool, invoker = copy.copy(original), _GatedInvoker(self, original)
-        tool.on_invoke_tool, tool.timeout_seconds = invoker, None  # waiting for the agent API must not time out
+        tool = copy.copy(original)
+        invoker = _GatedInvoker(self, original)
+        tool.on_invoke_tool = invoker
+        tool.timeout_seconds = None  # the wait for the agent API must not time out; the original keeps its timeout
         if original._agent_instance is not None:
             tool._agent_instance = self.copy_part(original._agent_instance)
         if invoker.parks:
@@ -165,7 +187,7 @@ class _Copier(NamedTuple):
 
 
 class _GatedAgent(Agent[Any]):
-    """An agent that also gates tools and handoffs that are added later. So do its clones."""
+    """A gated copy of an agent. It also gates tools and handoffs that are added later, and so do its clones."""
 
     copier: ClassVar[_Copier]
 
@@ -188,7 +210,8 @@ class _GatedAgent(Agent[Any]):
         self.gate_parts()
         own_tool_ids = {id(tool) for tool in self.tools}
         # A parked run does not keep the tools of MCP servers, so these wait in place.
-        copier, tools = self.copier.fork()._replace(parks=False), await super().get_all_tools(run_context)
+        copier = self.copier.fork()._replace(parks=False)
+        tools = await super().get_all_tools(run_context)
         return [tool if id(tool) in own_tool_ids or self._is_exempt(tool) else copier.copy_part(tool) for tool in tools]
 
     def _is_exempt(self, tool: Any) -> bool:
@@ -197,12 +220,20 @@ class _GatedAgent(Agent[Any]):
 
 
 def _gate_agent_of_run(agent: Agent[Any], run_input: Any) -> Agent[Any]:
-    """Return the agent with which a run starts: a gated copy inside a gated tool, or for a handoff's target."""
+    """Return the agent with which a run should start.
+
+    That is a gated copy if the run starts inside a gated tool, or if a gated agent hands off to this agent. Any other
+    agent is returned unchanged.
+    """
     if isinstance(agent, _GatedAgent):
-        agent.gate_parts()  # before the SDK notes its tools, which must not change under concurrent runs
+        # Do this before the SDK looks at the agent's tools, which must not change while concurrent runs use them.
+        agent.gate_parts()
     elif (invoker := _ENCLOSING_CALL.get()) is not None:
-        # Only `as_tool` passes a parked run on to the run around it.
-        copier = invoker.copier if agent is invoker.tool._agent_instance else _Copier(invoker.copier.gate, False, {})
+        # Only `as_tool` passes a parked inner run on to the outer run. Any other inner run must wait in place.
+        if agent is invoker.tool._agent_instance:
+            copier = invoker.copier
+        else:
+            copier = _Copier(invoker.copier.gate, parks=False, copies={})
         if isinstance(run_input, RunState) and not isinstance(run_input._current_agent, _GatedAgent):
             advice = f"load the state of `{agent.name}` with `gate.gated(agent)`"
             LOGGER.warning("`%s` cannot delegate: %s", invoker.name, advice)
@@ -241,7 +272,7 @@ def _hook_into_sdk() -> None:
         return make_approval("invoke" if is_gated else outcome, tool, invoker, arguments)
 
     async def invoke_gated(invoker: Any, context: ToolContext[Any], arguments: str) -> Any:
-        """A gated tool may call `on_invoke_tool` of another one."""
+        """Gate a tool whose `on_invoke_tool` is called directly from inside another, gated tool."""
         outer, tool = _ENCLOSING_CALL.get(), invoker._function_tool
         if outer is None or tool is None or tool.qualified_name == outer.name:
             return await invoke(invoker, context, arguments)
@@ -257,7 +288,14 @@ _hook_into_sdk()
 
 
 class _Outcome(NamedTuple):
-    """A tool's output. ``log_error`` traces and logs an error that the SDK has turned into this output."""
+    """What one invocation of a tool produced.
+
+    Attributes:
+        output: The tool's output, or the exception if ``is_raised``.
+        is_raised: Whether the tool raised an exception that the SDK did not handle.
+        is_sdk_text: Whether the output is a message, such as an error text, instead of a value of the tool's type.
+        log_error: Set if the SDK has turned an error into this output. It traces and logs the reviewed text.
+    """
 
     output: Any
     is_raised: bool = False
@@ -272,7 +310,8 @@ class _GatedInvoker(_Invoker):
         self.copier, self.tool, self.name, self._gate = copier, tool, tool.qualified_name, copier.gate
         self._invoke_tool_impl: Any = getattr(tool.on_invoke_tool, "_invoke_tool_impl", None)  # for `__wrapped__`
         self._claims: dict[str, str] = {}
-        # The tool's own checks come after `must_wait`, when a worker may have run the job already.
+        # A tool with checks of its own does not park. The SDK would run these checks only after `must_wait` has
+        # submitted the job, and by then a worker may have run it.
         has_checks = tool.needs_approval or tool.tool_input_guardrails
         self.parks = copier.parks and not has_checks and self.name not in self._gate.ungated
 
@@ -284,6 +323,7 @@ class _GatedInvoker(_Invoker):
         return None if self.parks else super().prepare_arguments(*args, **kwargs)
 
     async def must_wait(self, _: object, payload: dict[str, Any], call_id: str) -> bool:
+        """Submit the job, and return whether the run must be parked. Otherwise keep the claim for `__call__`."""
         gate, job_id = self._gate, job_id_of(self.name, call_id, payload)
         claim = self._claims.pop(job_id, None) or new_id()
         options: dict[str, Any] = {
@@ -292,7 +332,7 @@ class _GatedInvoker(_Invoker):
             "wait_sec": gate.wait_sec,
             "user_can_confirm": gate.user_confirms,
         }
-        with suppress(SluicegateError):  # the call itself asks again, and tells the model
+        with suppress(SluicegateError):  # `__call__` tries again, and tells the model about an error
             if (await gate.async_api.prepare(gate.topic(self.name), payload, **options)).pending:
                 return True
         self._claims.setdefault(job_id, claim)
@@ -307,11 +347,13 @@ class _GatedInvoker(_Invoker):
                 return _deliver(_Outcome(message_of(BadPayload()), is_sdk_text=True), context)
             tool.on_invoke_tool._invoke_tool_impl = _reject_arguments  # the SDK formats the error, and nothing runs
             return _deliver(await self._invoke(tool, context, arguments), context)
-        job_id, run = job_id_of(self.name, context.tool_call_id, payload), partial(self._run, context, arguments)
+        job_id = job_id_of(self.name, context.tool_call_id, payload)
+        run = partial(self._run, context, arguments)
         status = await self._gate.acall_without_parking(
             self.name, job_id, payload, run, claim=self._claims.pop(job_id, None)
         )
-        if not status.permitted_here and context.tool_call is not None:  # else its parked inner run would ask again
+        if not status.permitted_here and context.tool_call is not None:
+            # The tool has not run here. Drop its parked inner run, if any, which would otherwise ask again.
             scope_id = nested_runs.get_agent_tool_state_scope(context)
             nested_runs.drop_agent_tool_run_result(context.tool_call, scope_id=scope_id)
         return _deliver(self._to_outcome(status, context), context)
@@ -327,15 +369,17 @@ class _GatedInvoker(_Invoker):
         return _Outcome(result.output, is_sdk_text=result.is_sdk_generated_error)
 
     async def _run(self, context: ToolContext[Any], arguments: str, payload: Any) -> Described:
-        if json.dumps(payload) != json.dumps(_parse_arguments(arguments)):
+        """Run the original tool with the permitted payload, and describe its output for review. Raises Failed."""
+        if json.dumps(payload) != json.dumps(_parse_arguments(arguments)):  # a reviewer has edited the arguments
             arguments = context.tool_arguments = json.dumps(payload)
             context._function_tool_arguments = None
-        tool, handled = copy.copy(self.tool), list[Exception]()
-        if isinstance(invoker := tool.on_invoke_tool, _Invoker):  # it would put the raw error into the trace
-            log_error, invoker._on_handled_error = (
-                invoker._on_handled_error,
-                lambda _, error, *__: handled.append(error),
-            )
+        tool = copy.copy(self.tool)
+        handled: list[Exception] = []
+        invoker = tool.on_invoke_tool
+        if isinstance(invoker, _Invoker):
+            # The SDK would put the unreviewed error into the trace. Collect the error, and log it only after review.
+            log_error = invoker._on_handled_error
+            invoker._on_handled_error = lambda _, error, *__: handled.append(error)
         try:
             outcome = await self._invoke(tool, context, arguments)
         except Exception as error:  # noqa: BLE001  # it is raised again after review
@@ -408,8 +452,10 @@ def _describe(value: Any, show: Any = repr) -> Any:
         return value if is_plain or is_table(value) else Described(value, show(value))
     if isinstance(value, BaseModel):
         fields |= {name: getattr(value, name) for name in type(value).model_computed_fields}
-    pairs, text = [f"{name}={part!r}" for name, part in fields.items()], show(value)
+    pairs = [f"{name}={part!r}" for name, part in fields.items()]
+    text = show(value)
     parts = {name: _describe(part) for name, part in fields.items()}
+    # The default text of a model or a data class only repeats its fields. Any other text must be reviewed too.
     if text not in (" ".join(pairs), *(f"{name}({', '.join(pairs)})" for name in _get_class_names(type(value)))):
         parts[_TEXT_KEY] = text
     return Described(

@@ -1,4 +1,14 @@
-"""Pydantic AI: a toolset that gates tools, and defers a call while it waits."""
+"""The adapter for Pydantic AI: a capability that makes each tool call a job.
+
+    agent = Agent(model, tools=[pay], capabilities=[Sluicegate("refund")], output_type=[str, DeferredToolRequests])
+
+If a call of `pay` must wait for a person, the adapter raises `ApprovalRequired`. The run then ends with
+`DeferredToolRequests`, which *parks* it until `Sluicegate.resume`.
+
+`Sluicegate` and `GatedToolset` intercept the calls, and `_Call` takes one call through the gate. The tool's result or
+exception is reviewed together with the events and messages that the tool has sent. Importing this module wraps
+`Agent.iter`, so that an agent which runs inside a gated tool is gated too.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +72,7 @@ class Sluicegate(ToolGate[DeferredToolRequests, DeferredToolResults], AbstractCa
     parks = True
 
     def get_ordering(self) -> CapabilityOrdering:
-        # So other capabilities see only reviewed outputs, and the calls that they make pass the gate.
+        # In this position, other capabilities see only reviewed outputs, and the calls that they make pass the gate.
         return CapabilityOrdering(position="innermost")
 
     def get_wrapper_toolset(self, toolset: AbstractToolset[Any]) -> GatedToolset:
@@ -80,17 +90,18 @@ class Sluicegate(ToolGate[DeferredToolRequests, DeferredToolResults], AbstractCa
         self, ctx: RunContext[Any], *, call: Any, tool_def: Any, args: Any, handler: Any
     ) -> Any:
         """Gate the tools that another capability adds outside of our toolset."""
-        if _make_marker_key(self) in (tool_def.metadata or {}) or tool_def.tool_kind in (
-            "tool-search",
-            "capability-load",
-        ):
+        is_in_gated_toolset = _make_marker_key(self) in (tool_def.metadata or {})
+        if is_in_gated_toolset or tool_def.tool_kind in ("tool-search", "capability-load"):
             return await handler(args)
-        return await _Call(self, call.tool_name, ctx, args, lambda arguments, _: handler(arguments)).execute(
-            parks=self.parks
-        )
+        gated_call = _Call(self, call.tool_name, ctx, args, lambda arguments, _: handler(arguments))
+        return await gated_call.execute(parks=self.parks)
 
     async def wrap_output_process(self, ctx: RunContext[Any], *, output_context: Any, output: Any, handler: Any) -> Any:
-        """Gate an output function, which the framework can neither defer nor let fail."""
+        """Gate an output function.
+
+        The framework cannot defer an output function or let it fail, so it waits in place, and a refusal is a
+        `ModelRetry`.
+        """
         if not output_context.has_function:
             return await handler(output)
         name = output_context.function_name or "output"
@@ -126,7 +137,10 @@ class GatedToolset(WrapperToolset[Any]):
 
 
 def _make_marker_key(gate: Sluicegate) -> str:
-    """Return the metadata key that marks a tool whose calls reach a toolset of this gate, under whatever name."""
+    """Return the metadata key that marks the tools of this gate's toolsets, even if they are renamed later.
+
+    `wrap_tool_execute` skips a marked tool, so that its calls are not gated twice.
+    """
     return f"sluicegate_{id(gate)}"
 
 
@@ -181,6 +195,10 @@ class _Call:
     tool: ToolsetTool[Any] | None = None
 
     async def execute(self, *, parks: bool, refusal: type[Exception] = errors.ToolFailed) -> Any:
+        """Take the call through the gate, and return or raise the tool's reviewed outcome.
+
+        With ``parks``, a job that must wait raises `ApprovalRequired`. A job without a result raises ``refusal``.
+        """
         if self.name in self.gate.ungated:
             with _set_enclosing_gate(self.gate):
                 return await self.invoke(self.arguments, self.ctx)
@@ -188,20 +206,24 @@ class _Call:
             submitted = self._build_payload()
         except BadPayload as fault:
             raise refusal(message_of(fault)) from None
-        ctx, job_id = self.ctx, self._make_job_id()
+        ctx = self.ctx
+        job_id = self._make_job_id()
         parked = ctx.tool_call_metadata if isinstance(ctx.tool_call_metadata, dict) else {}
         is_resumed = str(parked.get(JOB_ID_KEY)).startswith(job_id)
         if is_resumed:  # resuming sets `tool_call_approved`; that must not satisfy a tool's own approval
             ctx = replace(ctx, tool_call_approved="approved" in parked, tool_call_metadata=parked.get("approved"))
         if ctx.tool_call_approved:  # whoever approved it may have changed its arguments
             job_id += job_id_of(submitted)[4:13]
-        acall, run = self.gate.acall if parks else self.gate.acall_without_parking, partial(self._run, ctx, submitted)
-        # A default such as `now()` is evaluated again on resume. The job keeps what was submitted.
-        status = await (
-            acall(self.name, parked[JOB_ID_KEY], None, run) if is_resumed else acall(self.name, job_id, submitted, run)
-        )
+        acall = self.gate.acall if parks else self.gate.acall_without_parking
+        run = partial(self._run, ctx, submitted)
+        if is_resumed:
+            # Send no payload: a default such as `now()` has been evaluated again, but the job keeps its first payload.
+            status = await acall(self.name, parked[JOB_ID_KEY], None, run)
+        else:
+            status = await acall(self.name, job_id, submitted, run)
         if is_resumed and was_interrupted_before(status) and status.review != "withheld" and status.error is None:
-            status = await acall(self.name, job_id, submitted, run)  # its signal was raised in another process
+            # The tool paused in another process, so the exception that it raised is not available here. Try anew.
+            status = await acall(self.name, job_id, submitted, run)
         if status.pending or (status.interrupted and isinstance(status.output, _Outcome)):
             self._get_call_counts().clear()  # the framework makes this call again from its start
         if status.pending and parks:
@@ -211,13 +233,19 @@ class _Call:
         return self._deliver(status, refusal)
 
     def _get_call_counts(self) -> Counter[str]:
-        """Count calls per tool: a wrapper may make many for one call of the model. A tool manager lasts one step."""
+        """Return how often each tool was called for the model's current call. A wrapper may make many such calls.
+
+        The counts are stored on the tool manager, which lasts for one step of the run.
+        """
         by_call = vars(self.ctx.tool_manager or self.ctx).setdefault("_sluicegate_counts", {})
         counts: Counter[str] = by_call.setdefault(self.ctx.tool_call_id, Counter())
         return counts
 
     def _make_job_id(self) -> str:
-        """Derive the job id, using the response's time: some models reuse call ids, and a resume changes `run_id`."""
+        """Derive a job id that stays the same when the run is resumed.
+
+        It uses the time of the model's response, because some models reuse call ids, and `run_id` changes on resume.
+        """
         ctx, counts = self.ctx, self._get_call_counts()
         if ctx.tool_call_id is None or ctx.partial_output:
             return new_id()
@@ -228,9 +256,8 @@ class _Call:
             if isinstance(message, ModelResponse)
             and any(call.tool_call_id == ctx.tool_call_id for call in message.tool_calls)
         )
-        return job_id_of(
-            next(response_times, (ctx.run_id, ctx.run_step)), ctx.tool_call_id, self.name, counts[self.name]
-        )
+        response_key = next(response_times, (ctx.run_id, ctx.run_step))
+        return job_id_of(response_key, ctx.tool_call_id, self.name, counts[self.name])
 
     def _build_payload(self) -> Any:
         """Build the payload as the tool's schema has it: a single argument that is a model becomes its fields."""
@@ -243,10 +270,12 @@ class _Call:
         return payload
 
     def _apply_edits(self, payload: Any, submitted: Any) -> Any:
+        """Convert an edited payload to the tool's arguments. Unchanged arguments keep their original objects."""
         if self.tool is None:
             return restore(payload, submitted, self.arguments, is_output=False)
         validate = partial(self.tool.args_validator.validate_json, context=self.ctx.validation_context)
-        if validate(json.dumps(submitted)) != self.arguments:  # a secret, for one, is only asterisks in the payload
+        # Edits work only if the payload gives back the arguments. A secret, for example, is only asterisks there.
+        if validate(json.dumps(submitted)) != self.arguments:
             raise Failed("the call has not run: the arguments of this tool cannot be edited", interrupted=True)
         original, edited = self.arguments, validate(json.dumps(payload))
         return {
@@ -270,7 +299,7 @@ class _Call:
             outcome = _Outcome(error, True, events, messages)
         else:
             outcome = _Outcome(result, False, events, messages)
-        finally:  # for work that the tool has left running
+        finally:  # work that the tool has left running writes to the real buffers from now on
             inner._event_stream_buffer, inner.pending_messages = ctx._event_stream_buffer, ctx.pending_messages  # noqa: SLF001
         if outcome.is_raised:
             raise Failed(_describe_outcome(outcome), interrupted=isinstance(outcome.result, _INTERRUPTIONS))
@@ -307,15 +336,20 @@ def _describe_outcome(outcome: _Outcome) -> Described:
     def rebuild(output: Any, events: Any = (), messages: Any = ()) -> Any:
         if outcome.is_raised and not isinstance(output, BaseException):
             return output
-        return _Outcome(output, outcome.is_raised, *([*filter(is_dataclass, sent)] for sent in (events, messages)))
+        return _Outcome(output, outcome.is_raised, [*filter(is_dataclass, events)], [*filter(is_dataclass, messages)])
 
     if not outcome.events and not outcome.messages:
         return Described(outcome, result, rebuild)
     whole = {"output": result, "events": _describe(outcome.events), "messages": _describe(outcome.messages)}
-    return Described(outcome, whole, lambda reviewed: rebuild(*map(reviewed.get, whole, (None, (), ()))))
+
+    def rebuild_whole(reviewed: Any) -> Any:
+        return rebuild(reviewed.get("output"), reviewed.get("events", ()), reviewed.get("messages", ()))
+
+    return Described(outcome, whole, rebuild_whole)
 
 
 def _describe_raised(error: Exception) -> Described:
+    """Describe an exception for review. One that steers the framework, such as `ModelRetry`, keeps that meaning."""
     described = describe_error(error)
     kind, field = next(
         ((kind, field) for kind, field in _CONTROL_EXCEPTION_FIELDS.items() if isinstance(error, kind)), (None, "")
@@ -342,7 +376,7 @@ def _describe(value: Any) -> Any:
     """Describe what the model would read of a value. Files keep their bytes, and framework objects their fields."""
     if value is None or type(value) in (str, int, float, bool):
         return value
-    if isinstance(value, bytes | Iterator):  # as JSON, bytes would hide their text, and an iterator be used up
+    if isinstance(value, bytes | Iterator):  # a dump would hide the text in bytes, and use up an iterator
         return value
     if is_table(value):
         return value

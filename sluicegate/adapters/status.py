@@ -1,4 +1,12 @@
-"""A job's status as the agent API reports it, the client's errors, and the texts that the model may read about them."""
+"""A job's `Status` as the agent API reports it, the client's errors, and the texts that a model may read about them.
+
+`Status.text` is what an adapter gives to the model. It never includes `reason` or `error`, which are for your logs:
+
+    >>> Status("job-1", "succeeded", done=True, message="It has run.", output={"paid": 40}, review="passed").text
+    '{"paid": 40}'
+    >>> Status("job-2", "denied", done=True, message="This call was denied.", reason="above 500 USD").text
+    'This call was denied.'
+"""
 
 from __future__ import annotations
 
@@ -23,7 +31,7 @@ class Status:
         state: Such as `waiting`, `permitted`, `succeeded` or `denied`.
         done: Whether the job has ended.
         message: What the model may read about the state.
-        reason: Why; for your logs, never for the model.
+        reason: Why the job is in this state; for your logs, never for the model.
         run_by: `agent` or `worker`.
         payload: With a permission: the arguments to run it with.
         constraints: With a permission: its limits, by name.

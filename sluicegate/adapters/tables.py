@@ -1,6 +1,12 @@
-"""Describe data frames and arrays for review. Their printed form leaves out most rows, but a caller can read them all.
+"""Describe data frames and arrays for output review.
 
-They are recognised by numpy's array protocol, which pandas, polars and Arrow have, too. None of them is imported.
+The printed form of a large table leaves out most rows, but the caller can read them all. A secret in row 500 would pass
+review unseen. So review gets the printed form together with every distinct text in the table:
+
+    {"text": "<the printed form>", "cells": {"email": ["ann@example.com", ...]}, "labels": ["email", "amount"]}
+
+Tables are recognised by numpy's array protocol, which pandas, polars and Arrow support too. None of these libraries is
+imported.
 """
 
 from __future__ import annotations
@@ -25,9 +31,14 @@ def describe_table(table: Any) -> Any:
     Numbers are left out, so that a large table of measurements stays within the size limit of an output.
     """
     names = getattr(table, "column_names", getattr(table, "columns", None))
+    if names is None:
+        columns = [("", table)]
+    else:
+        columns = [(str(name), table[name]) for name in names]
     cells: dict[str, list[str]] = {}
-    for name, column in [("", table)] if names is None else [(str(name), table[name]) for name in names]:
-        if texts := _list_texts(column):
+    for name, column in columns:
+        texts = _list_texts(column)
+        if texts:
             cells.setdefault(name, []).extend(texts)
     labels = [text for axis in (getattr(table, "index", None), names) for text in _list_texts(axis)]
     return {"text": str(table), "cells": cells, "labels": labels} if cells or labels else str(table)
@@ -39,10 +50,11 @@ def get_printed_form(description: Any) -> Any:
 
 
 def _list_texts(column: Any) -> list[str]:
+    """Return the distinct cells of a column as text, without numbers and times."""
     cells = column if isinstance(column, list) else []
-    with suppress(
-        AttributeError, TypeError, RuntimeError
-    ):  # no array, or a tensor that only gives its numbers on a CPU
-        if (array := column.__array__()).dtype.kind not in _NUMERIC_KINDS:
+    # The column may not be an array, or it may be a tensor that gives its numbers only on a CPU.
+    with suppress(AttributeError, TypeError, RuntimeError):
+        array = column.__array__()
+        if array.dtype.kind not in _NUMERIC_KINDS:
             cells = array.ravel().tolist()
     return list(dict.fromkeys(str(cell) for cell in cells if not isinstance(cell, Number | date | time | timedelta)))

@@ -1,7 +1,9 @@
 """Context variables that follow a tool into the threads that it starts, so that a sub-agent there is gated too.
 
-Python gives a new thread an empty context. So, as tracing libraries do, the first use wraps `Thread.start` and
-`ThreadPoolExecutor.submit`. Outside a gated tool they behave as before.
+The adapters keep the current gated call in a context variable. Python gives a new thread an empty context, so a tool
+that calls `pool.submit(sub_agent.run_sync, ...)` would run the sub-agent without the gate. To prevent that, the first
+call of `make_inherited_variable` wraps `Thread.start` and `ThreadPoolExecutor.submit`, as tracing libraries do. Outside
+a gated tool they behave as before.
 """
 
 from __future__ import annotations

@@ -1,4 +1,15 @@
-"""What the adapters of agent frameworks share: tools as topics, tool calls as jobs, and parked runs."""
+"""`ToolGate`, the base of the adapters for agent frameworks: it turns tool calls into jobs, and resumes parked runs.
+
+With the group "refund", a call of the tool `pay` becomes a job with the topic `job.refund.pay`. If the job must wait
+for a person, the adapter *parks* the run: the framework suspends it, and the program continues it later with
+`ToolGate.resume`. The framework then makes the same call again, perhaps in another process. Job ids are therefore
+derived from the call instead of being random, so that the repeated call finds the approved job:
+
+    >>> job_id_of("pay", "call_1", {"amount": 40}) == job_id_of("pay", "call_1", {"amount": 40})
+    True
+    >>> job_id_of("pay", "call_1", {"amount": 40}) == job_id_of("pay", "call_1", {"amount": 900})
+    False
+"""
 
 from __future__ import annotations
 
@@ -19,6 +30,7 @@ JOB_ID_KEY: Final = "sluicegate_job_id"
 """The key under which a parked call stores its job id."""
 
 TRIES_MAX: Final = 100
+"""The most jobs for one call of a tool that is interrupted again and again."""
 
 Parked = TypeVar("Parked")
 Resumed = TypeVar("Resumed")
@@ -61,11 +73,11 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
 
     Args:
         group: The middle part of each tool's topic, `job.GROUP.TOOL`.
-        topics: Other topics, by name of the tool.
-        ungated: The names of tools to leave out.
-        enforces: By name of the tool, the constraints that it obeys.
+        topics: Maps the name of a tool to a topic to use instead of `job.GROUP.TOOL`.
+        ungated: The names of tools that run without the gate.
+        enforces: Maps the name of a tool to the constraints that the tool enforces itself.
         wait_sec: How many seconds a call waits for a person before its run is parked. For a worker it waits 30.
-        user_confirms: Whether your program shows `questions` to its user. Without, only reviewers are asked.
+        user_confirms: Whether your program shows `questions` to its user. If not, only reviewers are asked.
         url: The address of the agent API; by default the variable `SLUICEGATE_URL`.
         token: The agent's token; by default the variable `SLUICEGATE_TOKEN`.
         ca_file: Your own CA, as PEM; by default the variable `SLUICEGATE_CA_FILE`.
@@ -204,7 +216,10 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         return {"wait_sec": self.wait_sec, "enforces": self._enforces.get(tool, ()), **asking}
 
     def call(self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Any], **more: Any) -> Status:
-        """Run `Client.call` for a tool, returning errors as a status too. A call that was interrupted is a new job."""
+        """Run `Client.call` for a tool. An error of the agent API is returned as a status instead of being raised.
+
+        If an earlier try of this call was interrupted, the next try becomes a new job.
+        """
         try:
             for try_id in iter_try_ids(job_id):
                 status = self.api.call(
@@ -219,7 +234,7 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
     async def acall(
         self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Awaitable[Any]], **more: Any
     ) -> Status:
-        """`call` for asyncio. If ``payload`` is None, the job exists."""
+        """`call` for asyncio. If ``payload`` is None, it resumes the existing job ``job_id``."""
         options = self._get_call_options(tool) | more
         try:
             if payload is None:

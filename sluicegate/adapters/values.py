@@ -1,7 +1,21 @@
-"""Convert Python values to JSON for rules, people and review, and back.
+"""Convert Python values to JSON for rules, reviewers and output review, and convert the JSON back.
 
-The JSON is only a description. A tool gets the caller's own objects, and the caller the tool's, in every place that no
-person has edited and review has not changed. NaN and lone surrogates stay as they are; the agent API accepts them.
+The gate sees only JSON, but a gated tool should work as it does without the gate. So the JSON is only a description.
+`restore` gives back the original objects wherever no reviewer has edited the JSON and review has not changed it:
+
+    >>> arguments = {"day": date(2026, 1, 31), "amount": Decimal("19.90")}
+    >>> sent, types = encode_arguments(arguments)
+    >>> sent
+    {'day': '2026-01-31', 'amount': 19.9}
+    >>> restore(sent | {"amount": 10}, sent, arguments, is_output=False)  # a reviewer has lowered the amount
+    {'day': datetime.date(2026, 1, 31), 'amount': Decimal('10')}
+
+Another process that resumes the job does not have the original objects. It rebuilds them from the types:
+
+    >>> decode(sent, types) == arguments
+    True
+
+NaN and lone surrogates stay as they are, because the agent API accepts them.
 """
 
 from __future__ import annotations
@@ -33,7 +47,7 @@ DEPTH_MAX: Final = 60
 OBJECT_DEPTH_MAX: Final = 4
 INT_BITS_MAX: Final = 2_000
 OPAQUE: Final = {"type": "opaque"}
-"""The types of a value that cannot be rebuilt from its JSON."""
+"""Stands in for the types of a value that cannot be rebuilt from its JSON."""
 _BINARY: Final = "data:application/octet-stream;base64,"
 _HAS_FAITHFUL_TEXT: Final = ("fractions", "ipaddress", "pydantic", "pydantic_core", "zoneinfo")
 """The packages whose objects are described by their text."""
@@ -57,7 +71,10 @@ def _bytes_to_text(content: bytes | bytearray | memoryview) -> str:
         text = bytes(content).decode()
     except UnicodeDecodeError:
         text = _BINARY
-    return _BINARY + base64.b64encode(content).decode() if text.startswith(_BINARY) or "\0" in text else text
+    # Text that itself starts with the prefix is encoded too, or `_text_to_bytes` would decode it.
+    if text.startswith(_BINARY) or "\0" in text:
+        return _BINARY + base64.b64encode(content).decode()
+    return text
 
 
 def _text_to_bytes(text: str) -> bytes:
@@ -78,6 +95,7 @@ _SCALARS: Final[dict[str, tuple[type, Callable[[Any], Any], Callable[[Any], Any]
     "bytearray": (bytearray, _bytes_to_text, lambda text: bytearray(_text_to_bytes(text))),
     "memoryview": (memoryview, _bytes_to_text, lambda text: memoryview(_text_to_bytes(text))),
 }
+"""For the name of each scalar type: its class, the conversion to JSON, and the conversion back."""
 _SIMPLE: Final = (str, int, float, Decimal, *(kind for kind, _, _ in _SCALARS.values()))
 _SUPPORTED_TYPES: Final = (*_SIMPLE, Enum, Mapping, list, tuple, set, frozenset, deque, range, Iterator, AsyncIterator)
 _COLLECTIONS: Final[dict[str, Any]] = {kind.__name__: kind for kind in (list, tuple, set, frozenset, deque)}
@@ -128,6 +146,11 @@ def _get_field_names(kind: type) -> Any:
 def _encode(
     value: Any, path: str, depth: int, *, is_output: bool, on_table: Callable[[Any], Any] = describe_table
 ) -> tuple[Any, Any]:
+    """Return a value's JSON and its types. ``path`` says where the value is, for error messages.
+
+    The types mirror the value. Each has the key `type`, and a container has the types of its parts under `of`. They are
+    None wherever the JSON says everything.
+    """
     while isinstance(value, Described):
         value = value.description
     kind = type(value)
@@ -151,7 +174,8 @@ def _encode(
     if isinstance(value, Mapping):
         return _encode_mapping(value, path, encode_part)
     if is_table(value) and (is_output or kind.__module__ == "numpy"):
-        return on_table(value) if is_output else encode_part(value.tolist(), "")[0], OPAQUE
+        plain = on_table(value) if is_output else encode_part(value.tolist(), "")[0]
+        return plain, OPAQUE
     if is_output and (content := _extract_content(value)) is not None:
         return encode_part(content, "")[0], OPAQUE
     if isinstance(value, list | tuple | set | frozenset | deque | KeysView | ValuesView | ItemsView | range):
@@ -175,7 +199,7 @@ def _extract_content(value: Any, levels_left: int = OBJECT_DEPTH_MAX) -> Any:
     names = [*getattr(value, "__dict__", ()), *getattr(value, "__slots__", ())]
     parts = {name: getattr(value, name) for name in names if not name.startswith("_") and hasattr(value, name)}
     if "status_code" in parts and isinstance(body := getattr(value, "_content", None), bytes):
-        parts["content"] = body  # of an HTTP response; its property could wait for the network
+        parts["content"] = body  # an HTTP response's body; its `content` property could wait for the network
     if not parts or isinstance(value, type | ModuleType):
         return list(value) if isinstance(value, Sequence) else None
     # Objects can refer to each other in cycles, so only a few levels are followed.
@@ -197,11 +221,12 @@ def _truncate_depth(value: Any, levels_left: int) -> Any:
 def _encode_mapping(
     mapping: Mapping[Any, Any], path: str, encode_part: Callable[[Any, str], tuple[Any, Any]]
 ) -> tuple[Any, Any]:
+    """Encode a mapping. JSON keys are strings, so the types also record each original key of another type."""
     plain, items, keys = {}, {}, {}
     for key, part in mapping.items():
-        name, key_types = encode_part(key, "")
-        if key_types or not isinstance(name, str):
-            name, plain_key = name if isinstance(name, str) else json.dumps(name), name
+        plain_key, key_types = encode_part(key, "")
+        name = plain_key if isinstance(plain_key, str) else json.dumps(plain_key)
+        if key_types or not isinstance(plain_key, str):
             keys[name] = [plain_key, key_types]
         if name in plain:
             raise BadPayload(f"two keys of `{path[:200]}` are the same as text; use only strings as keys")
@@ -213,7 +238,7 @@ def _encode_mapping(
 
 def _encode_scalar(value: Any, path: str, *, is_output: bool) -> tuple[Any, Any]:
     if isinstance(value, Decimal):
-        # An argument is a number where that is exact, because rules compare only numbers.
+        # Rules compare only numbers, so a Decimal argument becomes a float if that loses nothing.
         is_exact = not is_output and value.is_finite() and Decimal(repr(float(value))) == value
         return float(value) if is_exact else str(value), {"type": "Decimal", "text": str(value)}
     for name, (kind, to_plain, _) in _SCALARS.items():
@@ -223,7 +248,7 @@ def _encode_scalar(value: Any, path: str, *, is_output: bool) -> tuple[Any, Any]
     if isinstance(value, str | int | float):
         return json.loads(json.dumps(value)), OPAQUE
     if isinstance(value, re.Pattern):
-        return _encode(value.pattern, path, 0, is_output=is_output)[0], OPAQUE  # its text is cut off
+        return _encode(value.pattern, path, 0, is_output=is_output)[0], OPAQUE  # `str` would cut off a long pattern
     is_described = is_output or type(value).__module__.partition(".")[0] in _HAS_FAITHFUL_TEXT
     if is_described and not isinstance(value, Iterator | AsyncIterator):
         return str(value), OPAQUE
@@ -259,7 +284,10 @@ def _decode(plain: Any, types: Any) -> Any:
 
 
 def _construct(name: str, content: Any) -> Any:
-    """Instantiate a class by name. The name comes from the log, so nothing is imported and it must be a data class."""
+    """Instantiate an enum, a model or a data class by its name.
+
+    The name comes from the log and is not trusted. So no module is imported, and other kinds of classes are refused.
+    """
     module, _, qualified = name.partition(":")
     kind: Any = reduce(getattr, qualified.split("."), sys.modules[module])
     if issubclass(kind, Enum):
@@ -272,10 +300,11 @@ def _construct(name: str, content: Any) -> Any:
 
 
 def restore(changed: Any, sent: Any, original: Any, *, is_output: bool) -> Any:
-    """Return ``changed`` with the objects of ``original`` wherever it equals ``sent``, the JSON of ``original``.
+    """Return ``changed``, but with the objects of ``original`` wherever nothing was changed.
 
-    An edited argument gets the type that it had; raises BadPayload if it cannot. A part of an output that review has
-    changed keeps its class if that can show exactly the reviewed fields, and is plain JSON otherwise.
+    ``sent`` is the JSON of ``original``, and ``changed`` is that JSON after a reviewer's edits or after output review.
+    An edited argument is converted to the type that it had, and raises BadPayload if that is impossible. A changed part
+    of an output keeps its class if that class can show exactly the reviewed fields, and is plain JSON otherwise.
     """
     if json.dumps(changed) == json.dumps(sent):
         return original.value if isinstance(original, Described) else original
@@ -289,12 +318,13 @@ def restore(changed: Any, sent: Any, original: Any, *, is_output: bool) -> Any:
     mapping = original if isinstance(original, Mapping) else fields
     if mapping is not None and isinstance(changed, dict):
         originals = dict(zip(sent, mapping.items(), strict=True))
-        restored = dict(
-            (originals[key][0], restore(part, sent[key], originals[key][1], is_output=is_output))
-            if key in originals
-            else (key, part)
-            for key, part in changed.items()
-        )
+        restored: dict[Any, Any] = {}
+        for key, part in changed.items():
+            if key in originals:
+                original_key, original_part = originals[key]
+                restored[original_key] = restore(part, sent[key], original_part, is_output=is_output)
+            else:
+                restored[key] = part
         return restored if fields is None else rebuild_object(type(original), restored, lambda rebuilt: rebuilt)
     if type(original) in (list, tuple) and isinstance(changed, list) and len(changed) == len(sent):
         parts = zip(changed, sent, original, strict=True)
@@ -305,7 +335,11 @@ def restore(changed: Any, sent: Any, original: Any, *, is_output: bool) -> Any:
 
 
 def rebuild_object(kind: Any, fields: Any, describe: Callable[[Any], Any]) -> Any:
-    """Rebuild a model or data class from reviewed ``fields`` if it then shows exactly these; else return the fields."""
+    """Rebuild a model or a data class from reviewed ``fields``, or return the fields if that fails.
+
+    The new object must show exactly these fields. For example, a default must not bring back a field that review
+    removed.
+    """
     with suppress(Exception):  # the class's own code runs
         rebuilt = kind.model_validate(fields, by_name=True) if hasattr(kind, "model_validate") else kind(**fields)
         if to_json(describe(rebuilt)) == to_json(fields):

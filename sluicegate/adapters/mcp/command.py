@@ -1,4 +1,13 @@
-"""The command line of `sluicegate mcp`, and the client's side: standard input and output."""
+"""The entry point of `sluicegate mcp`: parse the options, start the proxy, and serve the client on standard I/O.
+
+An MCP client starts this command in place of the server, for example as `sluicegate mcp -- uvx mcp-server-git`. The
+server's name becomes part of each topic, `job.NAME.TOOL`. Without `--name` it is guessed from the command:
+
+    >>> guess_server_name(["uvx", "mcp-server-git"])
+    'git'
+    >>> guess_server_name(["npx", "@modelcontextprotocol/server-filesystem@latest", "work"])
+    'filesystem'
+"""
 
 from __future__ import annotations
 
@@ -48,10 +57,13 @@ def guess_server_name(command: Sequence[str]) -> str:
     if host := _parse_host(command):
         return to_topic_segment(host)
     for argument in command:
-        segments = re.sub(r"(?<=\w)(@|==|:)[^/]*$", "", argument.lower()).split("/")[-2:]
-        if re.search("mcp|server", segments[-1]) and not re.search("^-|=", "/".join(segments)):
+        without_version = re.sub(r"(?<=\w)(@|==|:)[^/]*$", "", argument.lower())
+        segments = without_version.split("/")[-2:]
+        is_option = re.search("^-|=", "/".join(segments))
+        if re.search("mcp|server", segments[-1]) and not is_option:
             for segment in reversed(segments):
-                if name_parts := [part for part in re.findall("[a-z0-9]+", segment) if part not in _GENERIC_WORDS]:
+                name_parts = [part for part in re.findall("[a-z0-9]+", segment) if part not in _GENERIC_WORDS]
+                if name_parts:
                     return "_".join(name_parts)
     raise BadInput("the command does not say what the server is called; give --name before `--`")
 
@@ -104,7 +116,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Serve one client until it exits. ``argv`` follows `mcp`. Returns 2 for unusable input, 3 if the server ends."""
     args = _build_parser().parse_args(argv)
     logging.basicConfig(format="sluicegate mcp: %(message)s")
-    sys.set_int_max_str_digits(0)  # else a message with a huge number is not JSON
+    sys.set_int_max_str_digits(0)  # otherwise a message with a huge number could not be parsed
     try:
         asyncio.run(_serve(args))
     except SluicegateError as error:
@@ -114,29 +126,39 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _choose_workspace(args: argparse.Namespace) -> str | None:
-    """Return the workspace. A remote server has none, and the home folder is one only if it is named."""
+    """Return `--workspace`, or else the first folder among the server's arguments, or else the current folder.
+
+    Without the option, a remote server has no workspace. The home folder is the workspace only if it is named.
+    """
     if args.workspace is None and _parse_host(args.server) is not None:
         return None
     given = (Path(word).expanduser() for word in args.server[1:] if word and os.path.isdir(os.path.expanduser(word)))  # noqa: PTH111, PTH112  # these never raise
     folder = args.workspace or next(given, None)
-    return None if folder is None and Path.cwd() == Path.home() else os.path.normpath((folder or Path()).absolute())
+    if folder is None and Path.cwd() == Path.home():
+        return None
+    return os.path.normpath((folder or Path()).absolute())
 
 
 async def _serve(args: argparse.Namespace) -> None:
     if not 0 <= args.wait <= RESPONSE_TIMEOUT_SEC:
         raise BadInput(f"--wait `{args.wait:g}` is not possible; give 0 to {RESPONSE_TIMEOUT_SEC:g} seconds")
-    name, server = to_topic_segment(args.name or guess_server_name(args.server)), build_server(args.server, args.header)
+    name = to_topic_segment(args.name or guess_server_name(args.server))
+    server = build_server(args.server, args.header)
     if name == "claude":
         raise BadInput("the name `claude` is for the tools of Claude Code itself; give `--name mcp_claude`")
-    api, loop, client_left = AsyncClient(), asyncio.get_running_loop(), asyncio.Event()
+    api = AsyncClient()
+    loop = asyncio.get_running_loop()
+    client_left = asyncio.Event()
     workspace = _choose_workspace(args)
     # A call in another workspace is another job. Without the option, the server's identity decides the workspace.
     chosen = [] if args.workspace is None else [str(workspace)]
     notes = CallNoteStore(os.environ["SLUICEGATE_TOKEN"], name, *server.identity, *chosen)
-    result_tool = f"{RESULT_TOOL}_{hash_json(name, args.server)[:6]}"  # many clients put all tools into one list
+    # Many clients put the tools of all servers into one list, so each proxy needs its own name for this tool.
+    result_tool = f"{RESULT_TOOL}_{hash_json(name, args.server)[:6]}"
     jobs = ToolJobs(api, name, server.identity, result_tool, notes, args.wait, args.enforces, workspace)
     proxy = Proxy(server, jobs, _write_stdout, only_tools=args.only_tools)
-    if prctl := getattr(ctypes.CDLL(None), "prctl", None):  # else a tool could read the token in our /proc/PID/environ
+    prctl = getattr(ctypes.CDLL(None), "prctl", None)
+    if prctl:  # on Linux, keep the server's tools from reading the token in our /proc/PID/environ
         prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0)
     for signal_number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         loop.add_signal_handler(signal_number, client_left.set)
@@ -151,7 +173,10 @@ async def _serve(args: argparse.Namespace) -> None:
 
 
 def _read_stdin(loop: asyncio.AbstractEventLoop, on_line: Callable[[bytes], None], on_end: Callable[[], None]) -> None:
-    """Read standard input in a thread, which works for any file. Not via `sys.stdin`: Python needs its lock at exit."""
+    """Pass each line of standard input to the event loop. This runs in a thread, which works for any kind of file.
+
+    It does not use `sys.stdin`, because Python needs that object's lock at exit, and a blocked read would hold it.
+    """
     with suppress(RuntimeError):  # the loop has ended
         with suppress(OSError), open(0, "rb", closefd=False) as lines:
             while (line := lines.readline(MESSAGE_BYTES_MAX)).endswith(b"\n"):

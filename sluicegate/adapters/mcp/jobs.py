@@ -1,4 +1,16 @@
-"""A tool call as a job of the agent API, and what the model reads about it."""
+"""Take an MCP tool call through the gate as a job, and build the answer that the model reads.
+
+An MCP client does not wait for hours, but a reviewer may take that long. So a call that is still undecided after
+`wait_sec` is answered with a *handle*, and the proxy adds a tool that takes this handle:
+
+    tools/call  delete_file {"path": "a.txt"}              error: it waits; check with the handle "mcp-.../delete_file"
+    (a reviewer approves)
+    tools/call  sluicegate_result_1a2b3c {"handle": ...}   the server runs the call now, and the result is reviewed
+
+A model may also simply repeat the call. `notes.py` maps the repeated call to the same job, so the tool runs only once.
+A job's id contains hashes of the server, the tool and the tool's definition, so an approval does not count for a tool
+that has changed since.
+"""
 
 from __future__ import annotations
 
@@ -41,10 +53,13 @@ CHANGED: Final = "This call has not run, because its tool has changed since the 
 
 
 class CallCallbacks(NamedTuple):
-    """The callbacks of one call: run a tool, get its definition, and tell the user that a wait begins.
+    """What a job needs from the proxy during one call.
 
-    ``run`` returns the server's response. ``get_definition`` takes a name, and whether to bypass the cache of tools.
-    ``ask_user`` is None if the client cannot ask. It returns their answer, or None if they gave none.
+    Attributes:
+        run: Calls a tool with these arguments, and returns the server's response.
+        get_definition: Returns the definition of a tool. If the second argument is true, it bypasses the cache.
+        report_progress: Tells the user why the call waits.
+        ask_user: Asks the user a question, and returns their answer or None. It is None if the client cannot ask.
     """
 
     run: Callable[[str, Any], Awaitable[Message]]
@@ -60,7 +75,10 @@ class _ToolChanged(Failed):
 
 @dataclass
 class ToolJobs:
-    """The jobs of one server. After ``wait_sec`` seconds a call that waits gets a handle for ``result_tool``."""
+    """Runs the tool calls of one server as jobs.
+
+    A call that still waits after ``wait_sec`` seconds is answered with a handle for the tool named ``result_tool``.
+    """
 
     api: AsyncClient
     name: str
@@ -71,7 +89,7 @@ class ToolJobs:
     enforces: Collection[str]
     workspace: str | None = None
     _joined: set[str] = field(default_factory=set)
-    """Handles of jobs that a hook submitted."""
+    """The handles of jobs that a hook of Claude Code submitted. They are valid although they lack our prefix."""
     _output_schemas: dict[str, Message | None] = field(default_factory=dict)
     """The output schema of each tool, as it was sent to the client."""
     _result_shapes: dict[str, str] = field(default_factory=dict)
@@ -98,7 +116,10 @@ class ToolJobs:
             return make_error_result(LOST if code == "unknown_job" else message_of(error))
 
     async def note_output_schemas(self, tools: Collection[Message]) -> None:
-        """Remember the `outputSchema` of these definitions. Remove it where a worker, not the server, gives results."""
+        """Remember each tool's `outputSchema`.
+
+        The schema is removed from a tool that a worker runs, because that tool's results do not come from this server.
+        """
         actions: list[Message] = []
         if any("outputSchema" in tool for tool in tools):
             with suppress(SluicegateError, TimeoutError):
@@ -159,15 +180,17 @@ class ToolJobs:
         )
 
     async def _call(self, params: Message, callbacks: CallCallbacks, deadline: float) -> Message:
+        """Continue the open job of an equal call, or else submit a new job. Then wait until ``deadline`` at most."""
         tool = params["name"]
         async with self.notes.lock(tool, get_object(params, "arguments")) as note:
             definition = await callbacks.get_definition(tool, bool(note.job_id))
             try:
-                before, status = (note.job_id, note.started), None
+                before = (note.job_id, note.started)
+                status = None
                 if note.started:
                     status = await self.api.get(note.job_id, wait_sec=0)
                     if status.done and status.is_released:
-                        # Resumed as by handle: this process may have parts of the output that are not in the log.
+                        # Resume the job, because this process may have parts of the output that are not in the log.
                         status = await self._wait(note.job_id, tool, callbacks, 0)
                 elif note.job_id.startswith(self._make_id_prefix(tool, definition)):
                     status = await self._submit(note, params, definition, callbacks)
@@ -181,14 +204,16 @@ class ToolJobs:
                 self.notes.forget(note.job_id)
                 raise
             if status.done:
-                return self._build_answer(status, tool, earlier=before == (note.job_id, note.started))
+                is_earlier_result = before == (note.job_id, note.started)  # this call neither created nor ran the job
+                return self._build_answer(status, tool, earlier=is_earlier_result)
         if status.user_question:
             status = await self._ask_user(status, params, callbacks)
             deadline = time.monotonic() + self.wait_sec
             if status.state in ("queued", "ready") or status.done:
                 return self._build_answer(await self._wait(status.job_id, tool, callbacks, self.wait_sec or 1), tool)
         callbacks.report_progress(status.message.partition(". ")[0])
-        if (remaining_sec := deadline - time.monotonic()) > 0:
+        remaining_sec = deadline - time.monotonic()
+        if remaining_sec > 0:
             status = await self._wait(status.job_id, tool, callbacks, remaining_sec)
         return self._build_answer(status, tool)
 
@@ -213,11 +238,10 @@ class ToolJobs:
         """Submit the job, and run it if no person is needed."""
         tool, arguments = params["name"], get_object(params, "arguments")
         tool_use_id = get_object(params, "_meta").get("claudecode/toolUseId")
-        claim = (
-            tool_use_id
-            if isinstance(tool_use_id, str) and re.fullmatch(ID, tool_use_id) and self.notes.reserve(tool_use_id)
-            else None
-        )
+        # Claude Code's hook may have submitted this call already. With the same claim, both get the same job.
+        claim = None
+        if isinstance(tool_use_id, str) and re.fullmatch(ID, tool_use_id) and self.notes.reserve(tool_use_id):
+            claim = tool_use_id
 
         async def run(payload: Any) -> Message:
             note.write(note.job_id, started=True)
@@ -255,7 +279,8 @@ class ToolJobs:
         self.notes.forget(status.job_id)
         if isinstance(status.error, _ToolChanged):
             raise status.error
-        answer, original_shape = to_answer(status, *[EARLIER] * earlier), self._result_shapes.pop(status.job_id, None)
+        answer = to_answer(status, EARLIER) if earlier else to_answer(status)
+        original_shape = self._result_shapes.pop(status.job_id, None)
         schema = self._output_schemas.get(tool)
         if schema is None or (status.review == "passed" and status.run_by == "agent"):
             return answer

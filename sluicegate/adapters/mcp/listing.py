@@ -1,4 +1,9 @@
-"""Asks a server for its tools: to draft a policy from them, and to notice when one changes. It calls none of them."""
+"""Ask an MCP server for the definitions of its tools. This module never calls a tool.
+
+`fetch_tools` lists them once, to draft a policy. The proxy uses `DefinitionCache` before each call, because a server
+could change what a tool does after the policy has allowed it. The gate compares the current definition with the one
+that the policy has recorded.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +40,7 @@ class ServerDown(NoAnswer):
 
 
 class DefinitionCache:
-    """A cache of a server's tools. The server need not announce changes, so it expires after `FRESH_SEC`."""
+    """Caches a server's list of tools for `FRESH_SEC`. It must expire, because a server need not announce changes."""
 
     def __init__(self, server: Server) -> None:
         self._server, self._lock, self._fresh_until = server, asyncio.Lock(), 0.0
@@ -46,10 +51,13 @@ class DefinitionCache:
         self._fresh_until = 0
 
     async def get(self, tool: str, params: Message) -> Message:
-        """Return a tool's entry; empty if the server has none, several that differ, or no list. Raises ServerDown."""
+        """Return a tool's definition. Raises ServerDown.
+
+        The result is empty if the server gives no list, does not list the tool, or lists it with different definitions.
+        """
         async with self._lock:
             if time.monotonic() >= self._fresh_until:
-                self._fresh_until = math.inf
+                self._fresh_until = math.inf  # `expire` may lower this during the fetch, and `min` below keeps that
                 try:
                     self._tools = await self._list(params)
                 except BaseException:
@@ -60,11 +68,15 @@ class DefinitionCache:
         return first if all(entry == first for entry in others) else {}
 
     async def _list(self, params: Message) -> list[Message]:
-        is_busy, listing = self._server.open_count > 0, asyncio.create_task(fetch_all_pages(self._server, params))
+        is_busy = self._server.open_count > 0
+        listing = asyncio.create_task(fetch_all_pages(self._server, params))
         try:
             # Many servers handle one request at a time, so keep waiting while another one is open.
-            while not (await asyncio.wait([listing], timeout=IDLE_SEC_MAX))[0] and is_busy:
-                is_busy = self._server.open_count > 1
+            while True:
+                done, _ = await asyncio.wait([listing], timeout=IDLE_SEC_MAX)
+                if done or not is_busy:
+                    break
+                is_busy = self._server.open_count > 1  # the listing itself is one open request
             return await asyncio.wait_for(listing, 0)
         except (Unavailable, TimeoutError) as error:
             if isinstance(error, NoAnswer):  # it is down, so it would not run a call either
@@ -85,7 +97,11 @@ async def fetch_tools(server: Server) -> list[Message]:
 
 
 async def initialize(server: Server) -> Message:
-    """Return the params that each request needs. Try `initialize` first: old servers may exit on an unknown method."""
+    """Start talking to a server, and return the params that each later request needs.
+
+    `initialize` is tried first, because an old server may exit on a method that it does not know. If that fails, the
+    server is assumed to speak revision 2026-07-28, in which each request carries its own `_meta`.
+    """
     with suppress(NoAnswer):
         response = await server.request("initialize", protocolVersion="2025-11-25", capabilities={}, clientInfo=_CLIENT)
         if "result" in response:

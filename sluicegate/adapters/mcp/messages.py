@@ -1,4 +1,13 @@
-"""JSON-RPC messages. Each is parsed and serialized again, so the other side cannot read it differently than we did."""
+r"""Parse, check and build the JSON-RPC messages of MCP.
+
+The proxy never forwards the bytes that it has received. It parses each message and serializes it again, so that the
+other side cannot read the message differently than the proxy did. For example, a lenient server could take `Method` for
+`method`, and run a tool that the gate never saw:
+
+    >>> message = parse_json('{"id": 1, "method": "ping", "Method": "tools/call"}')
+    >>> encode_line(sanitize_message(message))
+    b'{"jsonrpc":"2.0","id":1,"method":"ping"}\n'
+"""
 
 from __future__ import annotations
 
@@ -31,7 +40,8 @@ def encode_line(value: Any) -> bytes:
     """Encode a value as one line of JSON in UTF-8, in which no reader can find another line break."""
     text = json.dumps(value, separators=(",", ":"), ensure_ascii=False)  # clients limit the size of a line
     text = _NEEDS_ESCAPE.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
-    if "Infinity" in text:  # it may have come as a very large number, which every reader takes
+    # A number such as 1e999 is parsed as infinity, which Python writes as `Infinity`. That is not valid JSON.
+    if "Infinity" in text:
         text = _STRING_OR_INFINITY.sub(lambda match: match[1] or "1e999", text)
     return text.encode() + b"\n"
 
@@ -80,4 +90,6 @@ def make_error(request: Message, code: int, text: str) -> Message:
 def extract_tools(response: Message) -> list[Message]:
     """Return the tools that have a name in a response to `tools/list`."""
     tools = get_object(response, "result").get("tools")
-    return [tool for tool in tools if isinstance(get_object(tool).get("name"), str)] if isinstance(tools, list) else []
+    if not isinstance(tools, list):
+        return []
+    return [tool for tool in tools if isinstance(get_object(tool).get("name"), str)]

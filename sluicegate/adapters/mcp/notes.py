@@ -1,6 +1,11 @@
-"""Map each call whose result the client has not yet received to its job, in one small file (a note) per call.
+"""Remember on disk which job belongs to a tool call, until the client has received the call's result.
 
-MCP has no id for a call that outlives a connection. A note is only a hint: the agent API compares the job's content.
+MCP has no id for a call that outlives a connection. Without these *notes*, a model that repeats a waiting call, perhaps
+after a restart, would open a second job, and both jobs could be approved and run.
+
+A note is a small file in `~/.local/state/sluicegate/mcp`. Its name is a hash of the agent, the server, the tool and the
+arguments. It contains the job's id, followed by ` started` once the server has received the call. A note is only a
+hint, because the agent API compares the job's content itself.
 """
 
 from __future__ import annotations
@@ -41,7 +46,8 @@ class CallNote:
     def write(self, job_id: str, *, started: bool = False) -> None:
         self.job_id, self.started = job_id, started
         self._file.truncate(0)
-        self._file.write(f"{job_id}{' started' * started}".encode())
+        content = f"{job_id} started" if started else job_id
+        self._file.write(content.encode())
 
 
 class CallNoteStore:
@@ -59,20 +65,26 @@ class CallNoteStore:
     async def lock(self, tool: str, arguments: Any) -> AsyncIterator[CallNote]:
         """Lock and yield the note of a call. Raises OSError.
 
-        An equal call, also of another proxy, waits until the block ends, or takes another note once this call runs.
+        An equal call, even in another proxy, waits until the block ends. But if the first call's tool is already
+        running, the equal call gets a separate note, and so a separate job.
         """
-        number, deadline = 0, time.monotonic() + RESPONSE_TIMEOUT_SEC
+        number = 0
+        deadline = time.monotonic() + RESPONSE_TIMEOUT_SEC
         while time.monotonic() < deadline:
             with (self._folder / hash_json(self._owner, tool, arguments, number)).open("a+b", buffering=0) as file:
                 if _lock_existing(file):
                     yield CallNote(file)
                     return
-                number += CallNote(file).started
+                if CallNote(file).started:
+                    number += 1
             await asyncio.sleep(POLL_SEC)
         raise TimeoutError("an equal call does not end")
 
     def reserve(self, claim: str) -> bool:
-        """Reserve a claim; return False if a call of any proxy has it. The API would give both the same permission."""
+        """Reserve a claim, or return False if a call in any proxy has reserved it already.
+
+        The agent API would give the same permission to two calls with the same claim, so the tool could run twice.
+        """
         try:
             (self._folder / hash_json(claim)).touch(exist_ok=False)
         except FileExistsError:
@@ -84,7 +96,7 @@ class CallNoteStore:
         (self._folder / hash_json(claim)).unlink(missing_ok=True)
 
     def forget(self, job_id: str) -> None:
-        """Remove the note of a job, so that the next equal call is a new job; and all notes that are too old."""
+        """Remove the note of a job, so that the next equal call is a new job. Also remove all expired notes."""
         for path in self._folder.glob("*"):
             with suppress(OSError), path.open("rb") as file:
                 if CallNote(file).job_id == job_id or path.stat().st_mtime < time.time() - RETENTION_SEC:

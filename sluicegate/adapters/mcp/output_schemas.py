@@ -1,7 +1,14 @@
-"""Whether a result that review has changed still fits its tool's `outputSchema`. Pure.
+"""Check whether a result that review has changed still fits its tool's `outputSchema`. Pure.
 
-A client discards a result that violates the schema. The server's own result was valid, so only the changes are
-checked. That needs no validator, which an install without extras lacks.
+An MCP client discards a result that violates the schema. We assume that the server's own result was valid, and check
+only what review has changed. That needs no JSON Schema validator, which an install without extras lacks.
+
+    >>> shape = hash_shape({"contact": "ann@example.com"})
+    >>> reviewed = {"contact": "[REDACTED]"}
+    >>> fits_after_review(reviewed, shape, {"properties": {"contact": {"type": "string"}}})
+    True
+    >>> fits_after_review(reviewed, shape, {"properties": {"contact": {"type": "string", "format": "email"}}})
+    False
 """
 
 from __future__ import annotations

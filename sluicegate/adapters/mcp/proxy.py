@@ -1,7 +1,15 @@
-"""Relays messages between a client and a server. A tool call goes to the agent API first, and its result after review.
+"""Relay messages between an MCP client and its server, so that every tool call passes the gate.
 
-Nothing else may start a tool or carry its output. So the server gets only tool calls that are built here, and what
-could bring its text to the model is turned off: tasks, sampling, its log, and the texts of its progress.
+A tool call goes to the agent API before the server sees it, and its result reaches the client only after review. No
+other message may start a tool or carry a tool's output. So the proxy treats messages like this:
+
+    tools/call                                   becomes a job (`jobs.py`); the proxy builds the server's request itself
+    tools/list                                   relayed; the proxy adds the tool that checks on a waiting call
+    other methods with "tool" in their name      refused, because a lenient server could take them for a tool call
+    tasks, sampling                              refused, because they could bring unreviewed text to the model
+    the server's log                             dropped for the same reason
+    the server's progress                        relayed, but only the numbers
+    resources, prompts                           relayed without review, unless `--only-tools` is given
 """
 
 from __future__ import annotations
@@ -44,16 +52,22 @@ T = TypeVar("T")
 
 
 class Call:
-    """One tool call. If the server needs input, the client gets that as a response and sends another request."""
+    """One tool call, which can span several requests of the client.
+
+    If the call needs input from the user, the client receives that question as the response, and continues the call
+    with another request that names ``state``. ``results`` has the responses for the client, and ``inputs`` its answers.
+    """
 
     def __init__(self, request: Message) -> None:
-        self.request, self.state, self.progress_text = request, new_id(), "This call has no result yet"
+        self.request = request
+        self.state = new_id()
+        self.progress_text = "This call has no result yet"
         self.results: asyncio.Queue[Message] = asyncio.Queue()
         self.inputs: asyncio.Queue[Message] = asyncio.Queue()
         self.task: asyncio.Task[None]
         self.progress: float = 0
         self.progress_offset: float = 0
-        """The progress before the tool started. The server's is added to it, because progress must grow."""
+        """The progress before the tool started. It is added to the server's progress, because progress must grow."""
 
     @property
     def meta(self) -> Message:
@@ -112,11 +126,7 @@ class Proxy:
             self._definitions.expire()
         if message["method"] == "notifications/progress":
             self._relay_progress(get_object(message, "params"))
-        elif (
-            message["method"] in _RELAYED_SERVER_REQUESTS
-            if "id" in message
-            else _RELAYED_SERVER_NOTIFICATIONS.fullmatch(message["method"])
-        ):
+        elif _may_reach_client(message):
             self._write(message)
         elif "id" in message:
             _ = self._start_task(self._send_to_server(_make_not_relayed_error(message)))
@@ -137,12 +147,15 @@ class Proxy:
             task.add_done_callback(lambda _: self._requests.pop(message["id"]))
             return task
         if method == "notifications/cancelled":
-            if is_id(request_id := get_object(message, "params").get("requestId")) and request_id in self._requests:
+            request_id = get_object(message, "params").get("requestId")
+            if is_id(request_id) and request_id in self._requests:
                 _cancel(self._requests[request_id])
         elif method is None and message["id"] in self._questions:
-            if not (question := self._questions[message["id"]]).done():
+            question = self._questions[message["id"]]
+            if not question.done():
                 question.set_result(message)
-        elif method is None or method.startswith("notifications/"):  # a server may run a `tools/call` without an id
+        elif method is None or method.startswith("notifications/"):
+            # Any other message without an id is dropped, because a server might run a `tools/call` that has no id.
             _ = self._start_task(self._send_to_server(message))
         return None
 
@@ -160,16 +173,17 @@ class Proxy:
             if request["method"] == "initialize":
                 self._client_capabilities = get_object(request, "params", "capabilities")
         try:
-            return await (
-                self._handle_tool_call(request) if request["method"] == "tools/call" else self._relay(request)
-            )
+            if request["method"] == "tools/call":
+                return await self._handle_tool_call(request)
+            return await self._relay(request)
         except NoAnswer as error:
             return make_error(request, messages.INTERNAL, str(error))
-        except Exception:  # noqa: BLE001  # its text could hold raw output
+        except Exception:  # noqa: BLE001  # the error's text could contain unreviewed output
             LOGGER.exception("a request failed")
             return _make_internal_error(request)
 
     def _strip_capabilities(self, capabilities: Message) -> None:
+        """Remove the capabilities that the proxy blocks, so that neither side tries to use them."""
         for name in [name for name in capabilities if name.startswith(self._blocked_prefixes)]:
             del capabilities[name]
         get_object(capabilities, "extensions").pop(f"{messages.PROTOCOL}tasks", None)
@@ -190,7 +204,8 @@ class Proxy:
             await self._jobs.note_output_schemas(tools)
             for tool in tools:
                 tool.pop("execution", None)
-            result["tools"] = tools + ([] if get_object(request, "params").get("cursor") else [result_tool])
+            is_first_page = not get_object(request, "params").get("cursor")
+            result["tools"] = [*tools, result_tool] if is_first_page else tools
         return response
 
     async def _handle_tool_call(self, request: Message) -> Message:
@@ -216,6 +231,7 @@ class Proxy:
             keepalive.cancel()
 
     async def _send_keepalives(self, call: Call) -> None:
+        """Report progress regularly while the call waits for the gate, so that the client does not time out."""
         while True:
             await asyncio.sleep(PROGRESS_SEC)
             if call.state not in self._running:  # a tool that hangs hits the client's timeout, as without a proxy
@@ -255,7 +271,7 @@ class Proxy:
         )
 
     def _can_ask_user(self, call: Call) -> bool:
-        """Return whether the client shows forms. An empty capability means that, too."""
+        """Return whether the client can show a form. An empty `elicitation` capability also means that it can."""
         capabilities = get_object(call.meta, messages.CAPABILITIES) or self._client_capabilities
         elicitation = capabilities.get("elicitation")
         return isinstance(elicitation, dict) and (not elicitation or "form" in elicitation)
@@ -263,7 +279,8 @@ class Proxy:
     async def _ask_user(self, call: Call, question: str) -> bool | None:
         """Ask by elicitation. Return None if the user has dismissed the form, or nobody has answered in time."""
         params = {"message": question, "requestedSchema": _CONFIRMATION_SCHEMA}
-        request_id, answer = f"sluicegate-{new_id()}", Message()
+        request_id = f"sluicegate-{new_id()}"
+        answer: Message = {}
         with suppress(TimeoutError):
             if messages.VERSION in call.meta:
                 answers = await self._request_input(
@@ -305,7 +322,10 @@ class Proxy:
             del self._running[call.state]
 
     async def _request_input(self, call: Call, requests: Message) -> Message:
-        """Ask the client for input and return its answers. The job stays the same; the server's state stays here."""
+        """Ask the client for input, and return its answers.
+
+        The call remains the same job. The client gets our own `requestState`, and never sees that of the server.
+        """
         if any(get_object(request).get("method") not in _RELAYED_SERVER_REQUESTS for request in requests.values()):
             raise Failed({"error": {"message": "the tool needs sampling, which Sluicegate does not relay"}})
         self._awaiting_input[call.state] = call
@@ -316,6 +336,13 @@ class Proxy:
                 return await call.inputs.get()
         finally:
             self._awaiting_input.pop(call.state, None)
+
+
+def _may_reach_client(message: Message) -> bool:
+    """Whether a request or notification of the server is one that the proxy relays."""
+    if "id" in message:
+        return message["method"] in _RELAYED_SERVER_REQUESTS
+    return _RELAYED_SERVER_NOTIFICATIONS.fullmatch(message["method"]) is not None
 
 
 def _cancel(task: asyncio.Task[Any]) -> None:

@@ -1,4 +1,13 @@
-"""Convert the status of a job to what the client gets: the `result` or the `error` of a response. Pure."""
+"""Convert an MCP server's response for review, and a finished job to the answer that the client receives. Pure.
+
+A result that passes review arrives as the server sent it. A changed result needs some repairs:
+
+- Servers repeat `structuredContent` as JSON text. If review removes a field from the structure, that text would still
+  contain it, so the text is generated again.
+- Clients reject a picture whose base64 was redacted, so the picture becomes a text block.
+- Clients discard a result that no longer fits the tool's `outputSchema`. Such a result becomes an error result, with a
+  sentence that the call has succeeded and must not be repeated.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +29,7 @@ _HAS_OBJECT: Final = re.compile(r"""[^{]{0,200}\{\s*["']""")
 
 
 class _Unchanged(dict[str, Any]):
-    """The server's own `structuredContent`. If review changes it, a plain dictionary comes back."""
+    """Marks the server's own `structuredContent`. If review changes it, we get a plain dictionary back instead."""
 
 
 def to_output(response: Message) -> Message:
@@ -47,7 +56,7 @@ def make_error_result(text: str) -> Message:
 def to_answer(status: Status, *notes: str) -> Message:
     """Build the answer for a job that has ended, with ``notes`` for the model."""
     output = status.output
-    if status.review in ("redacted", "incomplete"):  # else the model may write the marks back into a file
+    if status.review in ("redacted", "incomplete"):  # tell the model, or it may write the marks back into a file
         notes += (status.message,)
     if status.run_by != "agent" or not isinstance(output, dict):
         output = {"content": _make_text_blocks(status.text)}
@@ -66,9 +75,10 @@ def to_answer(status: Status, *notes: str) -> Message:
 
 
 def fit_to_schema(answer: Message, original_shape: str | None, schema: Message) -> Message:
-    """Return an answer that review has changed in a form that a client accepts from a tool with this `outputSchema`.
+    """Return a reviewed answer in a form that a client accepts from a tool with this `outputSchema`.
 
-    If the structured content may no longer fit, it becomes an error result, which needs none, and says why.
+    If the structured content may no longer fit, the answer becomes an error result, because that needs no structured
+    content. The result then has the content as text, and a sentence that explains why it is marked as an error.
     """
     result = get_object(answer, "result")
     structured = result.get(STRUCTURED)
@@ -86,7 +96,8 @@ def _replace_broken_media(block: Any) -> Any:
     """Replace a block whose base64 is missing, redacted or summarized with text; clients would reject the result."""
     is_media = get_object(block).get("type") in ("image", "audio")
     encoded = block.get("data", "[REDACTED]") if is_media else get_object(block, "resource").get("blob")
-    if isinstance(encoded, str) and (mark := re.search(r"\[.*?\]", encoded)):
+    mark = re.search(r"\[.*?\]", encoded) if isinstance(encoded, str) else None  # base64 has no brackets
+    if mark:
         return _make_text_blocks(mark[0])[0]
     return block
 
@@ -97,10 +108,13 @@ def _replace_copies(blocks: list[Any], structured: Any) -> list[Any]:
         return blocks
     values = get_object(structured).values()  # a text equal to a value, such as a file's content, is no copy
     texts = [get_object(block).get("text") for block in blocks]
-    copies = [at for at, text in enumerate(texts) if _HAS_OBJECT.match(str(text)) and text not in values]
-    if not copies:
+    copy_indices = [index for index, text in enumerate(texts) if _HAS_OBJECT.match(str(text)) and text not in values]
+    if not copy_indices:
         return blocks
-    # Servers wrap what is not an object, and write a text for each item of a list.
+    # Servers wrap a value that is not an object in `{"result": ...}`. For a list, they write one text block per item.
+    # So the first copy gets the whole unwrapped value, and the other copies are dropped.
     document = structured["result"] if list(get_object(structured)) == ["result"] else structured
-    copy, dropped = blocks[copies[0]] | {"text": json.dumps(document, ensure_ascii=False)}, set(copies[1:])
-    return [copy if at == copies[0] else block for at, block in enumerate(blocks) if at not in dropped]
+    first_index = copy_indices[0]
+    new_copy = blocks[first_index] | {"text": json.dumps(document, ensure_ascii=False)}
+    dropped = set(copy_indices[1:])
+    return [new_copy if index == first_index else block for index, block in enumerate(blocks) if index not in dropped]

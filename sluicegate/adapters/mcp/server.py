@@ -1,4 +1,11 @@
-"""The base class for the MCP server behind the proxy, and its implementation for a local process."""
+"""The proxy's connection to the MCP server behind it.
+
+`Server` matches responses to requests, and handles timeouts and cancellations. `StdioServer` starts a local process and
+exchanges lines of JSON with it. `remote.py` has the equivalent for HTTP.
+
+    async with StdioServer(["uvx", "mcp-server-git"]) as server:
+        response = await server.request("ping")
+"""
 
 from __future__ import annotations
 
@@ -29,7 +36,7 @@ END_SEC_MAX: Final = 1.0
 
 
 class NoAnswer(Unavailable):
-    """The server has not answered a request, which may have had effect."""
+    """The server has not answered a request. The request may still have had an effect."""
 
 
 class NewSession(NoAnswer):
@@ -37,7 +44,11 @@ class NewSession(NoAnswer):
 
 
 class Server(ABC):
-    """An MCP server, for `async with`. ``on_message`` gets its requests and notifications; ``identity`` names it."""
+    """A connection to an MCP server. Use it with `async with`.
+
+    ``on_message`` receives the server's own requests and notifications. ``identity`` has the strings that distinguish
+    this server from others, such as its command line.
+    """
 
     def __init__(self, *identity: str) -> None:
         self.identity, self.ended = identity, asyncio.Event()
@@ -60,7 +71,7 @@ class Server(ABC):
         """Send a message once. If a request fails, `ask` raises NoAnswer."""
 
     async def request(self, method: str, **params: Any) -> Message:
-        """Send a request as `ask` does, under an id that the client cannot guess, so it cannot get the raw response."""
+        """Build a request and `ask` the server. Its id is random, so that the client cannot obtain the raw response."""
         return await self.ask(make_notification(method, **params) | {"id": new_id()})
 
     async def ask(self, request: Message) -> Message:
@@ -110,7 +121,8 @@ class StdioServer(Server):
         self._command = command
 
     async def __aenter__(self) -> Self:
-        # With the token a tool could take permissions and report outputs itself, or show it to the model.
+        # The server must not get the agent's token. With it, a tool could start jobs and report outputs itself, or
+        # reveal the token to the model.
         variables = {name: value for name, value in os.environ.items() if not name.upper().startswith("SLUICEGATE_")}
         pipe = asyncio.subprocess.PIPE
         try:
@@ -125,7 +137,9 @@ class StdioServer(Server):
     async def __aexit__(self, *_: object) -> None:
         assert self._process.stdin is not None
         self._process.stdin.close()
-        for signal_number in (0, signal.SIGTERM, signal.SIGKILL):  # to the group, because `npx` starts the real server
+        # Signal 0 does nothing, so the server first gets time to exit by itself. The signals go to the process group,
+        # because a launcher such as `npx` starts the real server as its child.
+        for signal_number in (0, signal.SIGTERM, signal.SIGKILL):
             with suppress(ProcessLookupError):
                 os.killpg(self._process.pid, signal_number)
             with suppress(TimeoutError):
