@@ -421,7 +421,7 @@ class AuditStore:
         result = self._fetch_json(sql, options | bound_parameters)
         rows = result["data"]
         names = [column["name"] for column in result["meta"]]
-        types = [column["type"] for column in result["meta"]], [column["type"] for column in result["meta"]]
+        types = [column["type"] for column in result["meta"]]
         return QueryResult(names, types, rows[:QUERY_ROWS_MAX], len(rows) > QUERY_ROWS_MAX)
 
     def _fetch_json(self, sql: str, options: Mapping[str, Any]) -> Any:
