@@ -208,8 +208,8 @@ def test_cross_site_forms_are_refused(web_ui: WebUi) -> None:
     own = token_of(browser.get("/").text)
     assert browser.post("/requests/r1/approve", data={}).status_code == 403
     assert browser.post("/requests/r1/approve", data={"token": foreign}).status_code == 403
-    elsewhere = {"origin": "https://evil.example"}
-    assert browser.post("/requests/r1/approve", data={"token": own}, headers=elsewhere).status_code == 403
+    for origin in ("https://evil.example", "http://["):
+        assert browser.post("/requests/r1/approve", data={"token": own}, headers={"origin": origin}).status_code == 403
     assert web_ui.done == []
 
 

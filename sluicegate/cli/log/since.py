@@ -84,15 +84,15 @@ def read_topics(out: Output, log: Path | None, topics: Collection[str]) -> tuple
     from sluicegate.streams.contract.registry import get_registry
 
     settings = load_settings()
-    codec = Codec(get_registry(settings.registry_url))
     with out.show_status("reading the log"):
         if log is None:
             from sluicegate.streams.log.reading import read_log
 
-            return codec, read_log(settings, only=topics).records
-        from sluicegate.streams.log.copy import read_header, read_records
+            return Codec(get_registry(settings.registry_url)), read_log(settings, only=topics).records
+        from sluicegate.streams.log.copy import read_records, read_registry
 
-        read_header(log)
+        # The copy may come from a tenant whose registry has given the schemas other ids.
+        codec = Codec(read_registry(log))
         return codec, [record for record in read_records(log) if record.topic in topics]
 
 

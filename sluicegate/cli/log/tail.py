@@ -52,10 +52,11 @@ class EventFilter:
             return False
         if not self._queue:
             return True
-        request = getattr(event, "request_id", None) or ""
-        if getattr(event, "queue", None) == self._queue and len(self._requests) < REQUESTS_MAX:
+        request = getattr(event, "request_id", None)
+        names_queue = getattr(event, "queue", None) == self._queue
+        if names_queue and request and len(self._requests) < REQUESTS_MAX:
             self._requests.add(request)
-        return request in self._requests
+        return names_queue or request in self._requests
 
 
 def tail(

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from typing import Any, Final
-from urllib.parse import urlsplit
 
 from sluicegate.web.access import url_token
 
@@ -82,7 +81,7 @@ class SecurityMiddleware:
         if not length.isdigit() or int(length) > BODY_BYTES_MAX:
             return 413, f"the request is larger than {BODY_BYTES_MAX} bytes"
         origin = headers.get(b"origin")
-        if method not in ("GET", "HEAD") and origin is not None and urlsplit(origin).netloc != host:
+        if method not in ("GET", "HEAD") and origin is not None and origin.partition("://")[2] != host:
             return 403, "this form was sent from another site; open this page and try again"
         return None
 

@@ -37,12 +37,12 @@ _DONE_LABELS: Final[Mapping[ControlAction, str]] = {
     "revoke": N_("Revoked"),
 }
 _ACTIVE_GRANTS_SQL: Final = (
-    "SELECT g.job_id AS job_id, any(d.agent_id) AS agent_id, any(d.topic) AS topic, any(d.risk_tags) AS tags, "
+    "SELECT g.job_id AS job_id, g.agent_id AS agent_id, any(g.topic) AS topic, any(g.judged_tags) AS tags, "
     "max(s.job_id != '') AS started FROM granted AS g "
-    "LEFT ANY JOIN decisions AS d ON d.job_id = g.job_id "
     "LEFT ANY JOIN attempt_started AS s ON s.grant_id = g.grant_id "
     "LEFT ANY JOIN (SELECT grant_id FROM ended UNION ALL SELECT grant_id FROM outputs) AS e ON e.grant_id = g.grant_id "
-    "WHERE g.log_timestamp > now() - INTERVAL 1 DAY AND e.grant_id = '' GROUP BY job_id LIMIT 5000"
+    "WHERE g.log_timestamp > now() - INTERVAL 1 DAY AND e.grant_id = '' "
+    "GROUP BY agent_id, job_id LIMIT 5000"
 )
 """Finds the jobs that were granted in the last day and have no end or output yet. They are running, or may start."""
 

@@ -11,6 +11,7 @@ from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.events import Ended, Grant
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.partitioner import choose_partition
+from sluicegate.web.pages.control_pages import _ACTIVE_GRANTS_SQL
 from tests.support.fixtures.clickhouse import project, rows
 from tests.support.worlds.world import CODEC, World, ids, policy_files
 
@@ -120,3 +121,15 @@ def test_a_call_that_starts_with_its_grant_has_run_with_permission(audit_store: 
     world.finish(world.grants("j", AGENT_POOL)[-1], worker=runner_id)
     assert query_rows(audit_store, world, UNPERMITTED) == []
     assert rows(audit_store, f"SELECT job_id FROM {STARTS_THAT_RAN.format(db=audit_store.raw_database)}") == [["j"]]
+
+
+def test_the_preview_of_a_pause_keeps_the_jobs_of_two_agents_apart(audit_store: AuditStore) -> None:
+    """Each agent chooses its own job ids, so both can have a job `j`. Only one of them has started."""
+    world = World()
+    world.start(granted(world, "j"))
+    world.submit("j", "job.crm.read", agent="reader")
+    project(audit_store, world.records())
+    # The test's log is old, so the limit to the last day is lifted.
+    result = audit_store.read(_ACTIVE_GRANTS_SQL.replace("1 DAY", "50 YEAR"), raw=True)
+    assert result.types[0] == "String"
+    assert sorted((agent, started) for _, agent, _, _, started in result.rows) == [("deployer", 1), ("reader", 0)]
