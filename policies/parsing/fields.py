@@ -1,4 +1,8 @@
-"""Field types of policy documents: names, patterns, paths, keys and numbers with their ranges."""
+"""The field types of policy documents: names, patterns, paths, public keys, and numbers with their ranges.
+
+The models in `policies.documents` use these types, so a value is validated in the same way in every file. For example,
+a field of type `Patterns` accepts `["job.support.*"]`, but neither `[]` nor `["job.?"]`.
+"""
 
 from __future__ import annotations
 

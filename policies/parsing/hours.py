@@ -1,4 +1,14 @@
-"""Hours of a week in a time zone: when people work, and when a rule applies. Pure."""
+"""Weekly hours in a time zone, which say when a reviewer works or when a rule applies. Pure.
+
+A range may cross midnight. It then belongs to the day on which it begins:
+
+    >>> night_shift = Hours.model_validate({"days": ["fri"], "from": "22:00", "until": "06:00"})
+    >>> at_ms = 1_767_405_600_000
+    >>> format_utc_time(at_ms)  # a Saturday
+    '2026-01-03 02:00:00 UTC'
+    >>> night_shift.contains(at_ms)
+    True
+"""
 
 from __future__ import annotations
 
@@ -37,7 +47,8 @@ class Hours(StrictModel):
     def contains_in(self, zone: datetime.tzinfo, at_ms: int) -> bool:
         """Return whether a time would be within these hours if they were in this time zone."""
         local_time = datetime.datetime.fromtimestamp(at_ms / 1000, zone)
-        clock, today = f"{local_time:%H:%M}", DAYS[local_time.weekday()]
+        clock = f"{local_time:%H:%M}"
+        today = DAYS[local_time.weekday()]
         if self.begin < self.end:
             return today in self.days and self.begin <= clock < self.end
         yesterday = DAYS[local_time.weekday() - 1]

@@ -1,7 +1,12 @@
-"""Format and parse paths into a JSON document: `a.b[0].c`, or `$` for the whole document. Pure.
+"""Format and parse paths into a JSON document, such as `a.b[0].c`, or `$` for the whole document. Pure.
 
-A key with characters other than letters, digits, `_` and `-` is written in brackets and quotes, like `a["b.c"]`, so
-every path is unambiguous. `output-policy.yaml` uses the same form to name what is removed.
+    >>> parse_json_path("order.lines[0].cost")
+    ('order', 'lines', 0, 'cost')
+    >>> format_json_path(["files", "report.pdf"])
+    'files["report.pdf"]'
+
+A key with characters other than letters, digits, `_` and `-` is written in brackets and quotes, so every path is
+unambiguous. `output-policy.yaml` uses the same notation to name the fields that are removed from an output.
 """
 
 from __future__ import annotations

@@ -1,8 +1,22 @@
-"""One normal form for each kind of text that rules compare: plain text, paths, URLs and mail addresses. Pure.
+"""Convert texts, paths, URLs and mail addresses to the normal form in which rules compare them. Pure.
 
-Each function returns None for a value that programs read in different ways. Such a value counts as missing, and a
-missing value never loosens a decision. The parsers are ours and strict on purpose: `urllib` and `email` accept what is
-ambiguous, and change between versions of Python, so a replay could decide differently.
+Without a normal form, an agent could get past a rule by spelling a value differently:
+
+    >>> normalize_path("../../etc/passwd", cwd="/srv/shop")
+    '/etc/passwd'
+    >>> parse_url("HTTPS://ann@Example.com:443/docs/../admin").text
+    'https://example.com/admin'
+
+The parsers return None for a value that different programs read in different ways. Such a value counts as missing, and
+a missing value never makes a decision less strict:
+
+    >>> parse_url("https://example.com/docs/..%2Fadmin") is None
+    True
+
+The `fold_` functions go further and also remove differences that only some systems ignore, such as case.
+
+We use our own strict parsers, because `urllib` and `email` accept ambiguous input and change between versions of
+Python. With those parsers, a replay of the log could reach a different decision.
 """
 
 from __future__ import annotations
@@ -23,9 +37,9 @@ _HOME_FOLDER: Final = re.compile(r"(?:/home/[^/]+|/Users/[^/]+|/root)(?=/|\Z)")
 _ANY_HOME_FOLDER: Final = re.compile(r"\A(?:/home/[^/]+|/users/[^/]+|/root|~)(?=/|\Z)")
 _MACOS_ALIAS: Final = re.compile(r"(?i)\A/private(?=/(?:tmp|var|etc)(?:/|\Z))")
 _AMBIGUOUS_PATH: Final = re.compile(r"[\x00-\x1f\x7f\\]|\A(?:[\s$%\"']|[A-Za-z]:/|[a-z]+:/|~[^/])|\s\Z")
-"""Control characters, Windows paths, variables, URLs, and other users' homes."""
+"""Matches control characters, Windows paths, variables, URLs, and the home folders of other users (`~ann`)."""
 _LINK_TO_FOLDER: Final = re.compile(r"/(?:root|cwd|fd)/.")
-"""Below `/proc` and `/dev`, such a link leads anywhere."""
+"""Matches a path that continues after a link such as `/proc/self/cwd`. Such a link can lead anywhere."""
 _URL: Final = re.compile(
     r"(?:(?P<scheme>[A-Za-z][A-Za-z0-9+.-]*)://(?:[\w.~%:!$&'()*+,;=-]*@)?)?"
     r"(?P<host>\[[0-9A-Fa-f:.]+\]|[^/?#:@\[\]%]+)(?::(?P<port>[0-9]{1,5}))?(?P<path>/[^?#]*)?(?P<rest>[?#].*)?"
@@ -35,18 +49,22 @@ _SCHEMES_WITHOUT_HOST: Final = frozenset({"javascript", "vbscript", "data", "fil
 _HOST: Final = re.compile(r"(?:[a-z0-9_](?:[a-z0-9_-]{0,62})\.)*[a-z0-9_][a-z0-9_-]{0,62}")
 _NUMERIC_LABEL: Final = re.compile(r"[0-9]+|0x[0-9a-f]*")
 _IDNA_DEVIATIONS: Final = frozenset("ßẞς\u200c\u200d")
-"""The two versions of IDNA turn these into different hosts (Unicode TR 46)."""
+"""Characters that the two versions of IDNA convert to different host names (Unicode TR 46)."""
 _ESCAPE: Final = re.compile(r"%([0-9A-Fa-f]{2})")
 _HIDDEN_TRAVERSAL: Final = re.compile(r"\.\.(?:;|%2F|%5C|%00)|(?:%2F|%5C)\.\.|%252[EeFf]")
+"""Matches a disguised `..` in the path of a URL, such as `..;` or `..%2F`, and doubly encoded dots and slashes."""
 _ADDRESS: Final = r"[A-Za-z0-9_][A-Za-z0-9_.+'=-]{0,63}@[^\s@<>,;:\"()\[\]\\/]{1,253}"
 _MAILBOX: Final = re.compile(
     rf" *+(?:(?P<bare>{_ADDRESS})|(?:\"[^\"\\@]*\" *|[^\"@<>,;:()\\=]*)<(?P<named>{_ADDRESS})>) *(?:[,;] *|\Z)"
 )
-"""A display name may have no `@`: programs that search for addresses would find one there."""
+"""Matches one entry of an address list: `bo@example.com`, or `Ann <ann@example.com>`.
+
+A display name must not contain `@`, because a program that searches for addresses would find a second one there.
+"""
 
 
 class Url(NamedTuple):
-    """A URL without its user part. ``port`` is None if it is the scheme's own; ``rest`` is the query and fragment."""
+    """A URL without its user part. ``port`` is None for the scheme's default; ``rest`` is the query and fragment."""
 
     scheme: str
     host: str
@@ -71,7 +89,7 @@ class Url(NamedTuple):
 
 
 def normalize_text(text: str) -> str | None:
-    """Return a text in NFC; None if the log has only its summary, or if it is not valid Unicode."""
+    """Return a text in Unicode NFC; None if it is invalid Unicode, or the log's summary of a large or binary value."""
     if text.isascii():
         return None if SUMMARY.match(text) else text
     is_valid = not any("\ud800" <= char <= "\udfff" for char in text)
@@ -79,7 +97,7 @@ def normalize_text(text: str) -> str | None:
 
 
 def fold_text(text: str) -> str:
-    """Return a text without what people overlook: case, width, invisible characters and blanks at its ends."""
+    """Remove differences that people overlook: case, character width, invisible characters and surrounding spaces."""
     if not text.isascii():
         text = "".join([char for char in unicodedata.normalize("NFKC", text) if unicodedata.category(char) != "Cf"])
     return text.casefold().strip()
@@ -96,7 +114,10 @@ def normalize_path(text: str, cwd: str | None = None, home: str = HOME) -> str |
 
     A relative path needs ``cwd``, which must be in normal form. No file is opened, so symbolic links are not followed.
     """
-    if not 0 < len(text) <= VALUE_CHARS_MAX or _AMBIGUOUS_PATH.search(text) or (path := normalize_text(text)) is None:
+    if not 0 < len(text) <= VALUE_CHARS_MAX or _AMBIGUOUS_PATH.search(text):
+        return None
+    path = normalize_text(text)
+    if path is None:
         return None
     if path[0] == HOME:
         path = home + path[1:]
@@ -104,15 +125,14 @@ def normalize_path(text: str, cwd: str | None = None, home: str = HOME) -> str |
         if cwd is None:
             return None
         path = f"{cwd}/{path}"
-    if (
-        ("/proc/" in path or "/dev/fd/" in path)
-        and _LINK_TO_FOLDER.search(path[1:])
-        and not re.fullmatch(r"/dev/fd/\d", path)
-    ):
+    has_process_folder = "/proc/" in path or "/dev/fd/" in path
+    if has_process_folder and _LINK_TO_FOLDER.search(path[1:]) and not re.fullmatch(r"/dev/fd/\d", path):
         return None
     if path[0] == HOME:
         below = posixpath.normpath(f"./{path[1:]}")
-        return None if below.partition("/")[0] == ".." else HOME if below == "." else f"~/{below}"
+        if below.partition("/")[0] == "..":
+            return None  # the home folder is unknown, so its parent is unknown too
+        return HOME if below == "." else f"~/{below}"
     return _MACOS_ALIAS.sub("", posixpath.normpath("/" + path.lstrip("/")))
 
 
@@ -127,7 +147,10 @@ def is_under(path: str, folder: str) -> bool:
 
 
 def normalize_host(text: str) -> str | None:
-    """Return a host in lower case ASCII, so that one with look-alike letters equals no other."""
+    """Return a host in lower-case ASCII, or None if it is invalid or ambiguous.
+
+    Other letters are converted to punycode, so a host with look-alike letters never equals the host that it imitates.
+    """
     if text.startswith("["):
         try:
             address = ipaddress.IPv6Address(text[1:].removesuffix("]"))
@@ -156,11 +179,16 @@ def is_in_domain(host: str, domain: str) -> bool:
 
 
 def parse_url(text: str) -> Url | None:
-    """Parse an absolute URL. Without a scheme it counts as `https`, and may have no user part."""
-    if len(text) > VALUE_CHARS_MAX or "\\" in text or not text.isprintable() or (url := _URL.fullmatch(text)) is None:
+    """Parse an absolute URL; None if it is ambiguous. A URL without a scheme is `https`, and must have no user part."""
+    if len(text) > VALUE_CHARS_MAX or "\\" in text or not text.isprintable():
         return None
-    scheme, host = (url["scheme"] or "https").lower(), normalize_host(url["host"])
-    port, path = None if url["port"] is None else int(url["port"]), _ESCAPE.sub(_normalize_escape, url["path"] or "/")
+    url = _URL.fullmatch(text)
+    if url is None:
+        return None
+    scheme = (url["scheme"] or "https").lower()
+    host = normalize_host(url["host"])
+    port = None if url["port"] is None else int(url["port"])
+    path = _ESCAPE.sub(_normalize_escape, url["path"] or "/")
     if host is None or scheme in _SCHEMES_WITHOUT_HOST or (port or 0) > 65_535 or _HIDDEN_TRAVERSAL.search(path):
         return None
     path = posixpath.normpath("/" + path.lstrip("/"))

@@ -1,6 +1,12 @@
-"""Topic patterns: `*` matches any number of characters, including dots; everything else matches itself.
+"""Match topics against patterns, in which `*` stands for any number of characters, including dots.
 
-Agents choose topic names, so matching uses one forward scan and no regular expressions: no name can make it slow.
+    >>> Glob("job.*.refund").matches("job.support.eu.refund")
+    True
+    >>> can_overlap("job.support.*", "*.refund")
+    True
+
+There are no other wildcards. Agents choose the names of topics, so matching uses one forward scan instead of a regular
+expression. No name can make it slow.
 """
 
 from __future__ import annotations
@@ -44,7 +50,7 @@ class Glob:
 def can_overlap(pattern: str, other: str) -> bool:
     """Return whether some topic may match both patterns.
 
-    Of two patterns with `*` only the beginnings and the ends are compared, so false positives are possible.
+    If both patterns contain `*`, only their beginnings and their ends are compared.
     """
     if "*" not in pattern:
         return Glob(other).matches(pattern)

@@ -1,7 +1,14 @@
-"""Title templates such as `Deploy {service} to {environment}`, and how a payload fills them. Pure.
+"""Fill a title template with values from a payload, to give reviewers a readable name for a job. Pure.
 
-`verify` renders each title again, so the same payload must always give the same title. That is why characters are
-listed here: the categories of `unicodedata` change with the version of Python.
+    >>> template = TitleTemplate("Deploy {service} to {environment}")
+    >>> template.render({"service": "shop", "environment": "staging"}).line
+    'Deploy “shop” to “staging”'
+
+An agent chooses the values, so they must not be able to mislead a reviewer. Each value is marked as a quotation and
+limited in length, and its invisible characters and quotation marks are replaced.
+
+`verify` renders each title again, so the same payload must always give the same title. The special characters are
+therefore listed here. The categories of `unicodedata` would change with the version of Python.
 """
 
 from __future__ import annotations
@@ -19,7 +26,7 @@ VALUES_MAX: Final = 6
 STAKES_MAX: Final = 3
 VALUE_CHARS_MAX: Final = 60
 END_CHARS: Final = 20
-"""How many trailing characters a truncated value keeps: the end says most about an address or a file."""
+"""How many trailing characters a truncated value keeps. The end is the most telling part of an address or a path."""
 
 _FIELD: Final = re.compile(r"\{([^{}]*)\}")
 _SPACES: Final = re.compile("[ \t\r\n\xa0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000]+")
@@ -67,21 +74,27 @@ class TitleTemplate:
     """A compiled title template, with the payload paths of the values that reviewers see first (`stakes`)."""
 
     def __init__(self, template: str, stakes: Sequence[str] = ()) -> None:
+        # Splitting gives literal text at the even indexes, and the paths between braces at the odd indexes.
         parts = enumerate(_FIELD.split(template))
         self._parts = [compile_path(part) if index % 2 else TitlePart(part) for index, part in parts if part]
         self._has_values = "{" in template
         self._stakes = [compile_path(path) for path in stakes]
 
     def render(self, payload: Any) -> Title | None:
-        """Render the title for a payload; None if it has none of the values, because the topic is then more useful."""
+        """Render the title for a payload.
+
+        Return None if the payload has none of the values, because the job's topic then says more than the title.
+        """
         pieces = [part if isinstance(part, TitlePart) else _to_piece(read_path(payload, part)) for part in self._parts]
-        stakes = [piece.text for steps in self._stakes if (piece := _to_piece(read_path(payload, steps))).quoted]
+        stake_pieces = (_to_piece(read_path(payload, steps)) for steps in self._stakes)
+        stakes = [piece.text for piece in stake_pieces if piece.quoted]
         if self._has_values and not stakes and not any(piece.quoted for piece in pieces):
             return None
         return Title(tuple(pieces), tuple(stakes))
 
 
 def _to_piece(value: Any) -> TitlePart:
+    """Format a value of a payload. A missing value, a list and a mapping become placeholders that are not quoted."""
     if value is MISSING or value is None:
         return TitlePart("?")
     if isinstance(value, list | dict):
@@ -90,4 +103,5 @@ def _to_piece(value: Any) -> TitlePart:
     if len(text) > VALUE_CHARS_MAX:
         text = f"{text[: VALUE_CHARS_MAX - END_CHARS - 1]}…{text[-END_CHARS:]}"
     # Replace invisible characters rather than drop them, or a different value could read as `staging`.
-    return TitlePart(_QUOTES.sub("'", _HIDDEN.sub("\ufffd", _SPACES.sub(" ", text))), quoted=True)
+    visible_text = _HIDDEN.sub("\ufffd", _SPACES.sub(" ", text))
+    return TitlePart(_QUOTES.sub("'", visible_text), quoted=True)
