@@ -1,4 +1,15 @@
-"""The compiled form of `actions.yaml`: tags, facts, pool and other settings for each topic. Pure."""
+"""Compile `actions.yaml`, which gives each topic its risk tags, facts, worker pool and other settings. Pure.
+
+Several entries can match one topic. `Actions.for_topic` merges them into one `Action`, which has the tags and facts of
+all these entries. Most other settings come from the first entry that has them:
+
+    >>> refund = {"topics": ["job.support.refund"], "risk_tags": ["money"], "pool": "payments"}
+    >>> support = {"topics": ["job.support.*"], "risk_tags": ["write"], "pool": "support"}
+    >>> actions = Actions(ActionsDocument.model_validate({"actions": [refund, support]}))
+    >>> action = actions.for_topic("job.support.refund")
+    >>> action.risk_tags, action.pool
+    (('money', 'write'), 'payments')
+"""
 
 from __future__ import annotations
 
@@ -28,6 +39,7 @@ ACTION_CACHE_SIZE: Final = 4_096
 """How many topics are cached."""
 
 OBSERVABLE_FIELDS: Final = ("payload_schema", "audience", "tool_definition")
+"""The settings whose checks can be only recorded, not enforced, while their topic is listed in `observed_topics`."""
 
 _NO_VALUE: Final = "\x00"
 
@@ -78,7 +90,7 @@ class Action(msgspec.Struct, frozen=True):
 
     @property
     def reads_arguments(self) -> bool:
-        """Whether the gate derives tags from its effects or targets."""
+        """Whether the action declares `effects` or `targets`, from which the gate derives risk tags."""
         return bool(self.effects or self.targets)
 
     def find_schema_violation(self, payload: Any) -> str | None:
@@ -86,9 +98,9 @@ class Action(msgspec.Struct, frozen=True):
         return None if self.payload_schema is None else self.payload_schema.find_violation(payload)
 
     def read_references(self, payload: Any) -> list[str]:
-        """Return the payload's references as `name:value`, sorted, at most `REFERENCES_MAX`.
+        """Return the ids by which auditors can find the job, as `name:value`, sorted, at most `REFERENCES_MAX`.
 
-        Only a whole number or a text that looks like an id counts, because the log keeps it readable forever.
+        Only a whole number or a text that looks like an id counts, because the log keeps references readable forever.
         """
         references = {
             f"{name}:{value}"
@@ -124,16 +136,15 @@ class Actions:
     def for_topic(self, topic: str) -> Action:
         """Return the action of a topic, or the defaults when no entry matches."""
         cached = self._cache.get(topic)
-        return (
-            cached
-            if cached is not None
-            else put_in_cache(self._cache, topic, self._build_action(topic), ACTION_CACHE_SIZE)
-        )
+        if cached is not None:
+            return cached
+        return put_in_cache(self._cache, topic, self._build_action(topic), ACTION_CACHE_SIZE)
 
     def _are_observed(self, *topics: str) -> bool:
         return all(any(glob.matches(topic) for glob in self._observed_globs) for topic in topics)
 
     def _find_observed_fields(self, topic: str, entries: Sequence[ActionEntry]) -> frozenset[str]:
+        """Return the fields for which this topic is observed, as are all topics of the entry that sets the field."""
         entries_by_field = {
             name: [entry for entry in entries if getattr(entry, name) is not None] for name in OBSERVABLE_FIELDS
         }
@@ -147,17 +158,19 @@ class Actions:
         matching = [entry for globs, entry in self._entries if any(glob.matches(topic) for glob in globs)]
         facts: dict[str, DeclaredFact | TextFact] = {}
         groups: dict[str, str] = {}
-        for entry in reversed(matching):
+        for entry in reversed(matching):  # in reverse, so that earlier entries overwrite later ones
             if entry.is_only_title:  # a title-only entry must not remove its topics from a shared count
                 continue
             group = hash_topic_group(entry.topics)
             facts.update({name: compile_fact(fact) for name, fact in entry.facts.items()})
             groups.update({COUNT: group, **dict.fromkeys(entry.facts, group)})
         schema = _get_first_value(matching, "payload_schema")
-        target, workspace = _get_first_value(matching, "target"), _get_first_value(matching, "workspace")
+        target = _get_first_value(matching, "target")
+        workspace = _get_first_value(matching, "workspace")
         pool = _get_first_value(matching, "effective_pool") or DEFAULT_POOL
         tags = {tag for entry in matching for tag in entry.risk_tags}
-        failures_count, is_observed = _get_first_value(matching, "failures_count"), self._are_observed(topic)
+        failures_count = _get_first_value(matching, "failures_count")
+        is_observed = self._are_observed(topic)
         only_reads = "read" in tags and tags.isdisjoint(("write", "delete", "destructive"))
         return Action(
             risk_tags=tuple(sorted(tags)),
@@ -175,6 +188,7 @@ class Actions:
             targets=_collect_by_path([entry.targets for entry in matching]),
             known_targets=tuple(sorted({name for entry in matching for name in entry.known_targets})),
             request_from=tuple(_get_first_value(matching, "request_from") or ()),
+            # For a job that a worker runs, the agent could report any workspace.
             workspace=None if workspace == ADAPTER and pool != AGENT_POOL else workspace,
             window_groups=groups,
             reversible=_get_first_value(matching, "reversible"),
@@ -197,7 +211,10 @@ def hash_topic_group(topics: Sequence[str]) -> str:
 
 
 def _collect_by_path(mappings: Sequence[Mapping[str, T]]) -> tuple[tuple[PathSteps, T], ...]:
-    """Merge mappings by payload path; the first that has a path wins. The order of keys in a file must not matter."""
+    """Merge mappings whose keys are payload paths. The first mapping that has a path wins.
+
+    The result is sorted by path, because the order of keys in a file must not change a decision.
+    """
     merged = {path: value for mapping in reversed(mappings) for path, value in mapping.items()}
     return tuple((compile_path(path), merged[path]) for path in sorted(merged))
 

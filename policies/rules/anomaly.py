@@ -1,12 +1,27 @@
-"""The anomaly score: how unusual an action is for an agent, as a conformal p-value.
+"""Compute the anomaly score, which says how unusual a job is for its agent, from 0 to 1.
 
-Each feature of an observation falls into one of a few bins. For each agent and topic, a sketch of fixed size counts the
-bins of past events. The strangeness of an observation is the sum over its features of -log2(share of the bin), in 1/16
-bits. The sketch also counts how strange each past event was when it arrived. The p-value is the share of events that
-were at least as strange (Vovk, Gammerman and Shafer, *Algorithmic Learning in a Random World*, 2005). The score is
-min(1, -log10(p) / 3), so 0.8 means that about 4 of 1,000 normal events are as strange.
+After 400 refunds of 20 USD, another such refund is normal, but a refund of 90,000 USD is not:
 
-Bins and counts use integer arithmetic only, and the score is rounded to four decimals, so every machine computes the
+    >>> def refund(amount_usd):
+    ...     return Observation(at_ms=0, recent_count=1, amount_usd=amount_usd, payload_bytes=100, shape=0)
+    >>> sketch = Sketch()
+    >>> for _ in range(400):
+    ...     sketch.add_event(compute_bins(sketch, refund(20)))
+    >>> compute_anomaly_score(sketch, None, compute_bins(sketch, refund(20))).value
+    0.0
+    >>> compute_anomaly_score(sketch, None, compute_bins(sketch, refund(90_000))).value > 0.8
+    True
+
+The score is computed in four steps:
+
+1. `features` puts each feature of the job, such as its amount, into one of a few *bins*. For each agent and topic, a
+   *sketch* of fixed size counts the bins of past jobs.
+2. The job's *strangeness* is the sum over its features of -log2(share of the bin), in units of 1/16 bit.
+3. The sketch also counts how strange each past job was when it arrived. The share of jobs that were at least as strange
+   is a conformal p-value (Vovk, Gammerman and Shafer, *Algorithmic Learning in a Random World*, 2005).
+4. The score is min(1, -log10(p) / 3), so 0.8 means that about 4 of 1,000 normal jobs are as strange.
+
+Bins and counts use only integer arithmetic, and the score is rounded to four decimals, so every machine computes the
 same score.
 """
 
@@ -46,18 +61,20 @@ _EVENT_WEIGHT: Final = 16
 _FEATURE_EVENTS_MAX: Final = 2_000
 """How many events the feature counts hold before they are halved."""
 _SCORE_EVENTS_MAX: Final = 2_000
-"""The same for the counts of past strangeness. Half of it is still enough for a p-value of 0.1 %."""
+"""How many events the strangeness counts hold before they are halved. Half is still enough for a p-value of 0.1 %."""
 _PRIOR: Final = 2
-"""The initial count of every bin (additive smoothing): an eighth of an event, so that a bin without
-events stands out from a rare one.
+"""The initial count of every bin (additive smoothing).
+
+It is only an eighth of an event, so that a bin without events stands out from a rare bin.
 """
 
 _INDEX_BITS: Final = TARGET_BITS // 2
 _BITMAP_BITS: Final = 1 << _INDEX_BITS
 _BITMAP_BYTES: Final = _BITMAP_BITS // 8
 _CURRENT_BITS_MAX: Final = 192
-"""How many bits may be set in the current generation before it becomes the old one. At most about 7 of 100 new targets
-are then taken for known ones.
+"""How many bits may be set in the current bitmap of known targets before it replaces the previous bitmap.
+
+The two bitmaps are Bloom filters. With this limit, at most about 7 of 100 new targets are mistaken for known targets.
 """
 
 _FINE_RANGE: Final = (128, 640)
@@ -188,9 +205,9 @@ class Sketch:
         try:
             for neighbours, index, prior in zip(_NEIGHBOURS, bins[:-1], _PRIOR_TOTALS, strict=True):
                 left, middle, right = neighbours[index]
-                strangeness += _log2(total + prior) - _log2(
-                    counts[left] + 2 * counts[middle] + counts[right] + 4 * _PRIOR
-                )
+                # The bin and its neighbours have the weights 1, 2 and 1, so totals and priors are multiplied by 4.
+                smoothed_count = counts[left] + 2 * counts[middle] + counts[right] + 4 * _PRIOR
+                strangeness += _log2(total + prior) - _log2(smoothed_count)
         except (IndexError, ValueError):
             raise _make_bins_error(bins) from None
         if min(bins) < 0:
@@ -213,8 +230,9 @@ class Sketch:
             counts[neighbours[index][1]] += _EVENT_WEIGHT
         self._feature_units += _EVENT_WEIGHT
         self.n += 1
-        if bins[-2] != ABSENT_BIN:
-            self._add_target(bins[-1])
+        target_bin, target_hash = bins[-2:]
+        if target_bin != ABSENT_BIN:
+            self._add_target(target_hash)
         if self._feature_units >= _FEATURE_EVENTS_MAX * _EVENT_WEIGHT:
             self._counts = array("H", [count >> 1 for count in counts])
             self._feature_units >>= 1
@@ -232,11 +250,9 @@ class Sketch:
                 self._current_bitmap[bit >> 3] |= mask
                 self._current_bits += 1
         if self._current_bits >= _CURRENT_BITS_MAX:
-            self._previous_bitmap, self._current_bitmap, self._current_bits = (
-                self._current_bitmap,
-                bytearray(_BITMAP_BYTES),
-                0,
-            )
+            self._previous_bitmap = self._current_bitmap
+            self._current_bitmap = bytearray(_BITMAP_BYTES)
+            self._current_bits = 0
 
     def to_bytes(self) -> bytes:
         """Return the whole state in SKETCH_BYTES bytes, little-endian."""
@@ -245,7 +261,7 @@ class Sketch:
         return b"".join((header, counts, self._current_bitmap, self._previous_bitmap))
 
     def check(self) -> None:
-        """Raise ValueError when the counts are inconsistent. For sketches from files."""
+        """Raise ValueError if the counts are inconsistent. Call this for a sketch that was read from a file."""
         if not (0 <= self._strangeness_units == sum(self._strangeness_counts) < _SCORE_EVENTS_MAX * _EVENT_WEIGHT):
             raise ValueError("the counts of past strangeness do not add up; compute the sketch again from the log")
         offset = 0
@@ -277,11 +293,13 @@ def compute_bins(sketch: Sketch | None, observation: Observation) -> Bins:
 
 def p_value_to_score(p: float) -> float:
     """Return min(1, -log10(p) / 3) with 4 decimals, for p above 0. A p-value of 0.1 % or less gives 1."""
-    return min(1.0, round(-math.log10(p) / 3, 4) + 0.0)
+    return min(1.0, round(-math.log10(p) / 3, 4) + 0.0)  # adding 0.0 turns -0.0 into 0.0
 
 
 def compute_anomaly_score(agent_sketch: Sketch | None, pooled: Sketch | None, bins: Sequence[int]) -> AnomalyScore:
-    """Score with the agent's sketch, else the topic's pooled one. Return 0 if neither has 300 events.
+    """Score a job with its agent's sketch, or else with ``pooled``, the sketch of all agents on the topic.
+
+    A sketch is used only if it has `COLD_START_EVENTS` events. Without such a sketch, the score is 0.
 
     ``bins`` come from `compute_bins` for ``agent_sketch``. The pooled sketch ignores the target, because every target
     is new to a new agent. Raises ValueError for bins in another format.

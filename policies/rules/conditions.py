@@ -1,10 +1,23 @@
-"""Conditions on text, paths, URLs and mail addresses, such as `to: { every: { in_domain: staff } }`. Pure.
+"""Parse, check and evaluate a rule's conditions on texts, paths, URLs and mail addresses. Pure.
 
-Each condition becomes a fact of its own that is true, false or missing, named by its text. So the evaluator, the
-decision's record and `verify` treat it as any other fact, and the value itself stays sealed.
+A condition is true, false, or None if it cannot be decided:
 
-A value that fits only if case, invisible characters or another user's home folder are ignored makes the condition
-missing: some systems would take it for the listed value, and others would not.
+    >>> condition = parse_condition("file", {"under": ["/srv/reports"]})
+    >>> def holds(path):
+    ...     return CompiledCondition(condition, lists={}).evaluate(TextValue("path", (path,)))
+    >>> holds("/srv/reports/q1.pdf"), holds("/etc/passwd"), holds("/srv/Reports/q1.pdf")
+    (True, False, None)
+
+The last path fits only if case is ignored. Some systems would treat it as the listed folder and others would not, so
+the condition counts as a missing fact. The same applies to invisible characters and to another user's home folder.
+
+Each condition becomes a fact of its own, whose name is the text of the condition:
+
+    >>> condition.name
+    'file: under ["/srv/reports"]'
+
+The evaluator, the recorded decision and `verify` therefore treat a condition like any other fact, and the value from
+the payload stays encrypted.
 """
 
 from __future__ import annotations
@@ -37,17 +50,20 @@ OPERATORS: Final[Mapping[str, tuple[str, bool]]] = {
 """Each operator as written, with the comparison that it makes and whether it negates it."""
 _KINDS_BY_COMPARISON: Final = {"under": ("path", "url"), "in_domain": ("url", "email")}
 CONDITIONS_MAX: Final = 500
-"""How many different conditions a policy may have. A decision records each that holds, and must fit into a record."""
+"""How many different conditions a policy may have.
+
+A decision records each condition that holds, and the decision must fit into one Kafka record.
+"""
 NAME_CHARS_MAX: Final = 160
 """A longer name of a condition is shortened and ends with a hash."""
 
 Lists = Mapping[str, Sequence[str]]
 Problem = tuple[tuple[str | int, ...], str, str]
-"""Where a condition is wrong, as a path below its fact; the message; the fix."""
+"""The path of a mistake within a condition, the message, and the fix."""
 
 
 class TextValue(NamedTuple):
-    """The entries of a text fact in normal form, None for an unreadable one. No entries: the argument is absent."""
+    """The entries of a text fact in normal form. An unreadable entry is None, and an absent argument has no entries."""
 
     kind: TextKind
     entries: tuple[str | None, ...]
@@ -74,7 +90,9 @@ class Condition(NamedTuple):
     def name(self) -> str:
         """The name under which a decision records it, such as `to: every in_domain staff`."""
         parts = [f"{operator} {_format_values(values)}" for operator, values in self.comparisons]
-        text = " and ".join(parts) if self.absent is None else "absent" if self.absent else "not absent"
+        text = " and ".join(parts)
+        if self.absent is not None:
+            text = "absent" if self.absent else "not absent"
         name = f"{self.fact}: {self.quantifier} {text}" if self.quantifier else f"{self.fact}: {text}"
         if len(name) <= NAME_CHARS_MAX:
             return name
@@ -88,7 +106,7 @@ class Condition(NamedTuple):
 
 
 def is_condition_name(fact: str) -> bool:
-    """Return whether the name of a fact is that of a condition. No other has a colon."""
+    """Return whether a fact's name is the name of a condition. The names of other facts never contain a colon."""
     return ":" in fact
 
 
@@ -97,6 +115,7 @@ def _format_values(values: str | tuple[str, ...]) -> str:
 
 
 def _implies(narrow: Comparison, wide: Comparison) -> bool:
+    """Return whether every value that passes ``narrow`` also passes ``wide``. False if that is not certain."""
     if narrow.operator != wide.operator or isinstance(narrow.values, str) or isinstance(wide.values, str):
         return narrow == wide
     comparison, is_negated = OPERATORS[narrow.operator]
@@ -132,7 +151,10 @@ def _parse_comparison(operator: str, values: Any) -> Comparison:
 
 
 def normalize_entries(kind: TextKind, value: Any, cwd: str | None, home: str) -> list[str | None]:
-    """Return the normal forms in one value of a payload. Only a text of addresses can have several, or none."""
+    """Return the normal forms of one value of a payload, with None for an unreadable value.
+
+    The result has exactly one entry, except for the kind `email`: one text can contain any number of addresses.
+    """
     if not isinstance(value, str):
         return [None]
     if kind == "email":
@@ -152,7 +174,7 @@ def _normalize_listed(comparison: str, kind: TextKind, value: str, home: str) ->
 
 
 def _fold_url(url: str) -> str:
-    """Return a form that is equal for URLs that some servers take for the same."""
+    """Return a form that is equal for URLs that some servers treat as the same URL."""
     location, _, query = forms.fold_text(url.partition("://")[2]).partition("#")[0].partition("?")
     path = re.sub(r"(?:;[^/]*|/|%2f)+", "/", location).rstrip("/")
     return f"{path}?{query}" if query else path
@@ -171,10 +193,12 @@ _FOLDS: Final[Mapping[TextKind, Callable[[str], str]]] = {
     "email": forms.fold_address,
 }
 _Test = Callable[[str], bool | None]
+"""Tests one entry of a fact. It returns None if the entry fits only loosely, for example if case is ignored."""
 
 
 def _compile_pattern_test(pattern: str) -> _Test:
-    # `ls .*` must not allow a second line, and a line break must not get past a denial.
+    # A text with a line break must neither be allowed by the pattern `ls .*` nor escape a denial by that pattern.
+    # Such a text matches only the lenient form, in which `.` includes line breaks, so the outcome is None.
     exact, lenient = compile_regex(pattern), compile_regex(f"(?is:{pattern})")
 
     def test(entry: str) -> bool | None:
@@ -194,12 +218,16 @@ def _compile_test(comparison: str, kind: TextKind, written: Sequence[str], home:
         return lambda entry: not listed.isdisjoint(list_domains(get_host(kind, entry)))
     fold = _FOLDS[kind]
     folded = {fold(value) for value in listed}
-    if comparison == "one_of":
-        return lambda entry: True if entry in listed else None if fold(entry) in folded else False
+
+    def test_one_of(entry: str) -> bool | None:
+        if entry in listed:
+            return True
+        return None if fold(entry) in folded else False
 
     def test_under(entry: str) -> bool | None:
         entry = entry.partition("#")[0].partition("?")[0] if kind == "url" else entry
         if any(forms.is_under(entry, folder) for folder in listed):
+            # A tool that expands braces could leave the folder, as with `/srv/reports/{..,a}/keys`.
             return None if kind == "path" and ".." in entry.partition("{")[2] else True
         loose = fold(entry)
         may_fit = (
@@ -207,7 +235,7 @@ def _compile_test(comparison: str, kind: TextKind, written: Sequence[str], home:
         )
         return None if any(may_fit) else False
 
-    return test_under
+    return test_one_of if comparison == "one_of" else test_under
 
 
 def get_host(kind: TextKind, entry: str) -> str:
@@ -223,11 +251,19 @@ def list_domains(host: str) -> list[str]:
 
 
 def _all(outcomes: Sequence[bool | None]) -> bool | None:
-    return False if False in outcomes else None if None in outcomes else True
+    """Combine outcomes with a three-valued `and`, in which None means unknown."""
+    if False in outcomes:
+        return False
+    return None if None in outcomes else True
 
 
 def _negate(outcome: bool | None) -> bool | None:
     return None if outcome is None else not outcome
+
+
+def _run_tests(tests: Sequence[tuple[_Test, bool]], entry: str) -> bool | None:
+    """Return whether an entry passes all tests. Each test comes with whether its outcome is negated."""
+    return _all([_negate(test(entry)) if is_negated else test(entry) for test, is_negated in tests])
 
 
 class CompiledCondition:
@@ -247,27 +283,22 @@ class CompiledCondition:
         if not entries:
             return condition.quantifier == "every" if value.is_optional else None
         tests = self._get_tests(value.kind, value.home)
-        outcomes = [
-            None
-            if entry is None
-            else _all([_negate(test(entry)) if negated else test(entry) for test, negated in tests])
-            for entry in entries
-        ]
+        outcomes = [None if entry is None else _run_tests(tests, entry) for entry in entries]
         if condition.quantifier == "any":
             return _negate(_all([*map(_negate, outcomes)]))
         return _all(outcomes) if condition.quantifier or len(outcomes) == 1 else None
 
     def _get_tests(self, kind: TextKind, home: str) -> list[tuple[_Test, bool]]:
-        if (tests := self._tests.get((kind, home))) is None:
-            if len(self._tests) >= self.TESTS_CACHED_MAX:
-                self._tests.clear()
-            tests = self._tests[kind, home] = [
-                (
-                    _compile_test(OPERATORS[operator][0], kind, _resolve(values, self._lists), home),
-                    OPERATORS[operator][1],
-                )
-                for operator, values in self.condition.comparisons
-            ]
+        tests = self._tests.get((kind, home))
+        if tests is not None:
+            return tests
+        if len(self._tests) >= self.TESTS_CACHED_MAX:
+            self._tests.clear()
+        tests = []
+        for operator, values in self.condition.comparisons:
+            comparison, is_negated = OPERATORS[operator]
+            tests.append((_compile_test(comparison, kind, _resolve(values, self._lists), home), is_negated))
+        self._tests[kind, home] = tests
         return tests
 
 
@@ -295,18 +326,15 @@ def _find_shape_problems(written: Mapping[str, Any], path: tuple[str, ...] = ())
 
 
 def _describe_expected(key: str, value: Any) -> str | None:
-    """Return what a key takes, if its value is something else."""
+    """Describe the value that a key expects; return None if ``value`` is valid."""
     if key in QUANTIFIERS:
         return "a mapping such as `{ one_of: [a, b] }`"
     if key == ABSENT_KEY:
         return None if isinstance(value, bool) else "`true` or `false`"
     if OPERATORS[key][0] == "pattern":
         is_valid = isinstance(value, str) and all(map(compile_regex, (value, f"(?s:{value})")))
-        return (
-            None
-            if is_valid
-            else r"one regular expression in the syntax of RE2, such as `.*\.env` for the pattern `*.env`"
-        )
+        expected = r"one regular expression in the syntax of RE2, such as `.*\.env` for the pattern `*.env`"
+        return None if is_valid else expected
     is_list = isinstance(value, list) and len(value) > 0 and all(isinstance(entry, str) for entry in value)
     return None if is_list or isinstance(value, str) else "a list of texts, or the name of a list"
 
@@ -314,7 +342,11 @@ def _describe_expected(key: str, value: Any) -> str | None:
 def find_condition_problems(
     fact: str, written: Mapping[str, Any], kinds: Sequence[TextKind], has_many: bool, lists: Lists | None
 ) -> Iterator[Problem]:
-    """Yield the faults of a condition. ``kinds`` are all that actions give the fact; ``lists`` is None if unknown."""
+    """Yield the mistakes in a condition.
+
+    ``kinds`` are all the kinds with which actions declare the fact. ``has_many`` says whether the fact can have several
+    entries. ``lists`` is None if the policy's named lists could not be read.
+    """
     if (condition := parse_condition(fact, written)) is None:
         yield from _find_shape_problems(written)
         return
@@ -322,7 +354,8 @@ def find_condition_problems(
         fix = f"write `{fact}: {{ every: ... }}` in a rule that allows, and `any` in one that holds or denies"
         yield (), f"`{fact}` can have several entries", fix
     for operator, values in condition.comparisons:
-        place, comparison = (*filter(None, [condition.quantifier]), operator), OPERATORS[operator][0]
+        place = (condition.quantifier, operator) if condition.quantifier else (operator,)
+        comparison = OPERATORS[operator][0]
         if wrong := [kind for kind in kinds if kind not in _KINDS_BY_COMPARISON.get(comparison, kinds)]:
             fix = f"use another operator, or declare it as {' or '.join(_KINDS_BY_COMPARISON[comparison])}"
             yield place, f"`{operator}` does not apply to `{fact}`, which is of kind `{wrong[0]}`", fix

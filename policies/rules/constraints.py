@@ -1,4 +1,15 @@
-"""Constraints limit what a granted job may do. This module checks, merges and compares them."""
+"""Check, merge and compare constraints, which limit what a granted job may do.
+
+If several rules constrain one job, the strictest value of each constraint applies:
+
+    >>> merge_constraints({"max_runtime_sec": 60}, {"max_runtime_sec": 30, "read_only": True})
+    {'max_runtime_sec': 30, 'read_only': True}
+
+A reviewer may tighten the constraints of a job, but must not loosen them:
+
+    >>> find_loosened_constraints({"max_runtime_sec": 90, "dry_run": True}, ceiling={"max_runtime_sec": 60})
+    ['max_runtime_sec']
+"""
 
 from __future__ import annotations
 
@@ -14,7 +25,7 @@ from sluicegate.schemas.errors import SluicegateError
 ValueKind = Literal["number", "integer", "boolean", "list"]
 MergeStrategy = Literal["min", "max", "or", "and", "intersection", "union"]
 Constraints = dict[str, Any]
-"""Constraint name to a number, a boolean or a list of texts."""
+"""Maps the name of a constraint to a number, a boolean or a list of texts."""
 
 MERGES_BY_KIND: Final[Mapping[ValueKind, tuple[MergeStrategy, ...]]] = {
     "number": ("min", "max"),

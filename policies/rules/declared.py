@@ -1,7 +1,13 @@
-"""Read the facts that actions declare from a payload, and validate their values. Pure.
+"""Read the facts that `actions.yaml` declares from a payload, and validate their values. Pure.
 
-An invalid value is treated as missing, so the rules for missing facts apply (article, "Missing information"):
-otherwise a refund of minus 5 million would pass as a small one.
+An invalid value is treated as missing, and a missing fact never makes a decision less strict (see "Missing information"
+in the article). Otherwise a refund of minus 5 million would pass as a small refund:
+
+    >>> amount_usd = DeclaredFact(compile_path("order.total"))
+    >>> amount_usd.extract({"order": {"total": 120}})
+    120
+    >>> amount_usd.extract({"order": {"total": -5_000_000}}) is None
+    True
 """
 
 from __future__ import annotations
@@ -27,13 +33,17 @@ PathSteps = tuple[str | int, ...]
 _AGGREGATES: Final[Mapping[str, Callable[[list[Any]], Any]]] = {"sum": sum, "max": max, "min": min}
 _VALUE_MAX: Final = float(SUM_MAX)
 UNREADABLE: Final = object()
-"""Stands for a part of a payload that has another shape than its path expects."""
+"""Stands for a part of a payload whose shape does not fit the path, such as a number in place of a mapping."""
 ENTRIES_MAX: Final = 1_000
 """How many entries a text fact may have. With more it is unreadable."""
 
 
 class DeclaredFact(msgspec.Struct, frozen=True):
-    """A compiled fact. ``of_many`` aggregates all values at the path; ``only_if`` lists required paths and values."""
+    """A compiled fact whose value is a number or a boolean.
+
+    ``of_many`` says how to combine the values if the path finds several. ``low`` and ``high`` are the valid range.
+    ``only_if`` lists the values that other paths must have, such as the currency of an amount.
+    """
 
     steps: PathSteps
     of_many: str | None = None
@@ -91,9 +101,9 @@ def _has_values(payload: Any, required: tuple[tuple[PathSteps, Any], ...]) -> bo
 
 
 def iter_values(value: Any, steps: PathSteps, path: PathSteps = ()) -> Iterator[tuple[PathSteps, Any]]:
-    """Yield the values at a path, each with its own path. A list at the end is entered.
+    """Yield the values at a path, each with its own path. If the path ends at a list, yield the list's entries.
 
-    An absent key and null yield nothing. A wrong shape on the way yields `UNREADABLE`.
+    An absent key and null yield nothing. A value whose shape does not fit the next step yields `UNREADABLE`.
     """
     if value is None:
         return

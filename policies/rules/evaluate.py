@@ -1,17 +1,29 @@
-"""Evaluate rules against facts and return a judgement. Pure, and never raises because of a rule or a fact.
+"""Evaluate rules against the facts of a job, and return a judgement. Pure.
 
-Rules are filtered by topic and tags in advance (partial evaluation). A layer's residue is the rules that match topic
-and tags, in order, up to the first rule that compares no facts. They are evaluated like this:
+Here is a layer that holds refunds above 100 USD and allows all others. A refund without an amount is held too, because
+a missing fact must never allow more:
+
+    >>> def rule(name, decision, *tests):
+    ...     ref = RuleRef(layer="refunds", id=name, content_hash="", decision=decision)
+    ...     return ResidualRule(ref, RANKS[decision], tests, constraints={})
+    >>> layer = (rule("large", "REQUIRE_APPROVAL", FactTest("amount_usd", "above", 100)), rule("rest", "ALLOW"))
+    >>> residue = Residue(layers=(layer,), default=rule("default", "DENY"), types={})
+    >>> [evaluate(residue, {"amount_usd": amount}).decision for amount in (20, 500, None)]
+    ['ALLOW', 'REQUIRE_APPROVAL', 'REQUIRE_APPROVAL']
+
+`snapshot.compile` has already filtered the rules by the job's topic and tags. The *residue* is what remains: for each
+layer, the rules that match topic and tags, up to the first rule that compares no facts. Each layer is evaluated in
+order:
 
 1. The first rule whose facts are all known and match is the layer's match. The layer stops there.
-2. A rule is open when no comparison fails, but a declared fact is missing or unreadable. The layer continues. An open
-  `require_approval` or `deny` counts if it is stricter than the layer's match, or if there is no match. An open
-  `allow_with_constraints` only adds its constraints. An open `allow` has no effect.
+2. A rule is *open* if none of its comparisons fails, but a declared fact is missing or unreadable. The layer continues.
+   An open `require_approval` or `deny` counts if it is stricter than the layer's match, or if there is no match. If it
+   is exactly as strict as the match, it only adds its constraints. An open `allow_with_constraints` also only adds its
+   constraints, and an open `allow` has no effect.
 3. A rule that raises an error counts as `require_approval`. The layer continues, so that an error never hides a later
-  denial.
+   denial.
 
-The strictest decision of all layers wins, and the constraints of all rules that count are merged to the strictest. An
-open rule that is as strict as its layer's match adds its constraints too, because a missing fact must never allow more.
+The strictest decision of all layers wins. The constraints of all rules that count are merged to the strictest values.
 """
 
 from __future__ import annotations
@@ -36,20 +48,24 @@ RANKS: Final[Mapping[DecisionKind, int]] = {
     "DENY": 3,
 }
 """How strict each decision is."""
-_WORDS: Final[tuple[DecisionKind, ...]] = tuple(RANKS)
+_DECISIONS_BY_RANK: Final[tuple[DecisionKind, ...]] = tuple(RANKS)
 _ALLOW, _CONSTRAIN, _APPROVE, _DENY = range(4)
 _ABSTAINS: Final = -1
+"""The rank when no rule has decided. It is below the rank of every decision."""
 
 ERROR_CHARS_MAX: Final = 200
 """How many characters of a rule's error the judgement keeps."""
 
 
 class Subject(msgspec.Struct, frozen=True):
-    """The input of policy evaluation. A fact set to None is declared but missing; an unlisted one is undeclared.
+    """Everything that the policy knows about one intent.
 
-    ``fault`` says how the payload breaks the schema of its action. Such a payload is always denied, and so is one
-    with a redaction mark (``has_redaction_mark``). ``changed_tool`` is the hash of the tool's definition if that is
-    not the recorded one. ``effects`` explain the tags that the gate has derived from the arguments.
+    In ``facts``, None means that a fact is declared but missing. A fact that is not listed is not declared for the
+    topic, so a rule that compares it does not match. ``level`` is the agent's autonomy level.
+
+    ``fault`` says how the payload breaks the schema of its action. Such a payload is denied, and so is a payload with a
+    redaction mark (``has_redaction_mark``). ``changed_tool`` is the hash of the tool's definition if that differs from
+    the recorded definition. ``effects`` explain the tags that the gate has derived from the arguments.
     ``ignores_pools`` is for logic version 1, in which the `pools` of an agent had no effect.
     """
 
@@ -141,7 +157,7 @@ def evaluate(residue: Residue, facts: Mapping[str, FactValue]) -> Judgement:
             rules = sorted(tally.constraining_rules + rules, key=lambda ref: ref.layer)
     has_constraints = tally.rank in (_CONSTRAIN, _APPROVE)
     return Judgement(
-        decision=_WORDS[tally.rank],
+        decision=_DECISIONS_BY_RANK[tally.rank],
         rules=tuple(rules),
         constraints=merge_all(tally.constraints, residue.types) if has_constraints else {},
         missing=tuple(sorted(tally.missing)) if tally.missing else (),
@@ -158,6 +174,7 @@ def join_reasons(rules: Sequence[RuleRef]) -> str:
 
 
 def _evaluate_layer(layer: Sequence[ResidualRule], facts: Mapping[str, FactValue], tally: _Tally) -> None:
+    """Add a layer's match, its open rules and its errors to the tally, as the module's docstring describes."""
     open_rules: list[ResidualRule] | None = None
     matched_rule: ResidualRule | None = None
     for rule in layer:
@@ -175,6 +192,7 @@ def _evaluate_layer(layer: Sequence[ResidualRule], facts: Mapping[str, FactValue
                 continue
         matched_rule = rule
         break
+    # An open rule can make the layer stricter than its match, but never less strict.
     floor = _ABSTAINS if matched_rule is None else matched_rule.rank
     for rule in open_rules or ():
         if rule.rank >= _APPROVE and rule.rank > floor:
@@ -189,7 +207,11 @@ def _evaluate_layer(layer: Sequence[ResidualRule], facts: Mapping[str, FactValue
 
 
 def find_missing_facts(tests: Sequence[FactTest], facts: Mapping[str, Any]) -> list[str] | tuple[()] | None:
-    """Return the missing facts that leave a rule open: () if it matches, None if it cannot match."""
+    """Compare a rule's tests with the facts.
+
+    Return `()` if the rule matches, and None if it does not match. If the rule is open, return the names of the facts
+    that are missing or have the wrong type.
+    """
     missing: list[str] | tuple[()] = ()
     for test in tests:
         if test.fact not in facts:

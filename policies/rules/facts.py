@@ -1,4 +1,19 @@
-"""Facts in rules: `<fact>_above` and `<fact>_below` with a number, or `<fact>` with a boolean or a condition."""
+"""Compile and check the keys of a rule's `match` that compare facts, and define the built-in facts.
+
+A *fact* is a value that rules can ask about. It comes from the payload, from the agent (`confidence`), or from the gate
+(`retry_count`). A match compares a number with `<fact>_above` or `<fact>_below`. Under the fact's plain name, it has a
+boolean or a condition on text (see `conditions`):
+
+    >>> tests = compile_fact_tests({"amount_usd_above": 100, "first_time_action": True})
+    >>> [(test.fact, test.operator, test.threshold) for test in tests]
+    [('amount_usd', 'above', 100), ('first_time_action', 'is', True)]
+
+The `find_` functions give `policy check` its messages:
+
+    >>> message, fix, _ = find_key_problem("confidence_above", 80, declared=())
+    >>> message
+    'threshold `80` is out of range: `confidence` is a number from 0 to 1'
+"""
 
 from __future__ import annotations
 
@@ -39,7 +54,7 @@ COMPUTED_FACTS: Final[Mapping[str, float | bool]] = {
 
 
 DONE_BEFORE: Final = "done_before"
-"""Whether another job of any agent does or did the same action, so that nothing is done twice."""
+"""The fact that says whether another job, of any agent, has done the same action or is about to do it."""
 
 
 class FactTest(msgspec.Struct, frozen=True):
@@ -49,7 +64,7 @@ class FactTest(msgspec.Struct, frozen=True):
     operator: Operator
     threshold: float
     condition: Condition | None = None
-    """For a condition on a text. ``fact`` is then the condition's name, and must be true."""
+    """Set for a condition on text. ``fact`` is then the condition's name, and the test passes if that fact is true."""
 
 
 def split_key(key: str) -> tuple[str, Operator]:
@@ -63,12 +78,14 @@ def split_key(key: str) -> tuple[str, Operator]:
 
 def compile_fact_tests(fact_tests: Mapping[str, Any]) -> tuple[FactTest, ...]:
     """Return the comparisons of a valid match, sorted by key."""
-    return tuple(
-        FactTest(*split_key(key), value)
-        if (condition := parse_condition(key, value)) is None
-        else FactTest(condition.name, "is", True, condition)
-        for key, value in sorted(fact_tests.items())
-    )
+    tests = []
+    for key, value in sorted(fact_tests.items()):
+        condition = parse_condition(key, value)
+        if condition is None:
+            tests.append(FactTest(*split_key(key), value))
+        else:
+            tests.append(FactTest(condition.name, "is", True, condition))
+    return tuple(tests)
 
 
 def is_known_fact(fact: str, declared: Iterable[str]) -> bool:
@@ -94,7 +111,10 @@ def find_fact_name_problem(name: str) -> str | None:
 
 
 def find_key_problem(key: str, value: Any, declared: Iterable[str]) -> tuple[str, str, bool] | None:
-    """Return (message, fix, whether the key is at fault) for an invalid fact comparison, else None."""
+    """Check one key of a match and its value. ``declared`` are the facts that the policy declares.
+
+    Return (message, fix, whether the mistake is in the key rather than in the value), or None if there is no mistake.
+    """
     declared = set(declared)
     fact, operator = split_key(key)
     valid_keys = _list_match_keys(declared)

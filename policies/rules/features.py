@@ -1,8 +1,15 @@
-"""Extract the features of an intent for the anomaly score, and map each one to a histogram bin.
+"""Extract the features of an intent for the anomaly score, and put each feature into a bin of a histogram.
 
-Every fact comes from what the gate itself knows (time, size, recent count) or from a path that the platform team
-mapped, none from what an agent reports about itself. Numbers get two bins per power of two, chosen by their exponent
-and leading bit, so that bins do not depend on the C library's logarithm.
+For example, the feature `shape` describes the keys and types of a payload, but not its values:
+
+    >>> hash_shape({"order": "o-1", "amount": 20}) == hash_shape({"order": "o-2", "amount": 35})
+    True
+
+Every feature comes from what the gate measures itself (time, size, recent count) or from a payload path that
+`actions.yaml` declares. No feature comes from what an agent reports about itself.
+
+Numbers get two bins per power of two. The bin is chosen from the number's exponent and leading bit, so it does not
+depend on the logarithm of the machine's C library.
 """
 
 from __future__ import annotations
@@ -16,7 +23,7 @@ from typing import Any, Final
 import msgspec
 
 FEATURES: Final = ("rate", "hour", "amount", "affected_users", "payload_size", "shape", "new_target")
-"""Names of the features, in the order of their bins. All come from what the gate knows or the platform team mapped."""
+"""The names of the features, in the order in which `Bins` lists them."""
 
 Bins = tuple[int, ...]
 """One bin per feature, followed by the target's truncated hash, for the filter of known targets (0 without one)."""
@@ -51,11 +58,11 @@ _TARGET_CHARS_MAX: Final = 4_096
 
 
 class Observation(msgspec.Struct, frozen=True, kw_only=True):
-    """The raw values that the features are computed from. The gate measures them itself.
+    """The raw values from which the features are computed.
 
-    ``recent_count`` counts the agent's intents in the last 10 minutes, this one included. ``amount_usd`` and
-    ``affected_users`` are facts of the platform team's mapping, None where the payload has none. ``shape`` is
-    ``hash_shape(payload)``, ``target`` is ``hash_target(value)``, None where the mapping names no target.
+    ``recent_count`` counts the agent's intents in the last 10 minutes, including this intent. ``amount_usd`` and
+    ``affected_users`` are declared facts, and None if the payload lacks them. ``shape`` is the result of `hash_shape`.
+    ``target`` is the result of `hash_target`, and None if the action names no target.
     """
 
     at_ms: int

@@ -1,7 +1,16 @@
 """An index that finds the few rules that can match a topic and its tags.
 
-Agents can invent topics, and each new topic must not cost a pass over ten thousand rules. A rule is indexed by
-something it needs: a whole topic, the start or end of a pattern, or a tag. The rules found are only candidates.
+Agents can invent topics, and a new topic must not cost a pass over ten thousand rules. Each rule is therefore indexed
+by something that it requires: a whole topic, the start or the end of a pattern, or a tag.
+
+    >>> index = RuleIndex()
+    >>> index.add(0, ["job.db.*"], any_tags=(), all_tags=())
+    >>> index.add(1, ["job.mail.send"], any_tags=(), all_tags=())
+    >>> index.add(2, ["*"], any_tags=["prod"], all_tags=())
+    >>> index.find_candidates("job.db.drop", ["prod"])
+    [0, 2]
+
+The rules that are found are only candidates. The caller must still compare each of them with the job.
 """
 
 from __future__ import annotations

@@ -1,4 +1,13 @@
-"""The part of a match that needs no facts: topics and tags. All documents use it."""
+"""Compare a job's topic and tags with a `match`. This is the part of a match that needs no facts.
+
+Rules, routes to queues and mandatory audits all use it:
+
+    >>> match = StaticMatch(globs=(Glob("job.db.*"),), only_tags=frozenset({"read"}))
+    >>> match.matches("job.db.query", frozenset({"read"}))
+    True
+    >>> match.matches("job.db.query", frozenset({"read", "prod"}))
+    False
+"""
 
 from __future__ import annotations
 
@@ -13,7 +22,10 @@ if TYPE_CHECKING:
 
 
 class StaticMatch(msgspec.Struct, frozen=True):
-    """What a match requires of topic and tags; a missing field requires nothing."""
+    """What a match requires of topic and tags. A field that has its default value requires nothing.
+
+    A job needs at least one of ``any_tags``, all of ``all_tags``, and no tag outside ``only_tags``.
+    """
 
     globs: tuple[Glob, ...] = ()
     any_tags: frozenset[str] = frozenset()

@@ -1,10 +1,15 @@
-"""Validate payloads against their action's JSON Schema, using a subset of draft 2020-12 in bounded time. Pure.
+"""Validate a payload against the JSON Schema of its action, in bounded time. Pure.
 
-Local references are inlined, so a schema is a tree and never recursive. The work is counted in steps and stops at a
-limit, so every machine gives the same answer. The keywords work as in sections 6 and 10 of draft 2020-12; `format` is
-not checked.
+    >>> schema = PayloadSchema({"properties": {"amount": {"type": "number", "maximum": 500}}})
+    >>> schema.find_violation({"amount": 900})
+    '`properties.amount.maximum` does not hold'
 
-No library is used, because those have no such limit, and agents choose the payloads.
+Agents choose the payloads, so no payload may keep the gate busy for long. Libraries for JSON Schema have no such limit,
+which is why we use none. This validator counts its work in steps and stops at `STEPS_MAX`. It does not measure time, so
+every machine gives the same answer.
+
+A subset of draft 2020-12 is supported (see `schema_keywords`). The keywords work as in sections 6 and 10 of that draft,
+and `format` is not checked. Local references are inlined, so a schema is a tree and never recursive.
 """
 
 from __future__ import annotations
@@ -32,7 +37,13 @@ SchemaPath = tuple[str | int, ...]
 _Applies = Callable[[Any], bool]
 """Whether a keyword applies to a value: `minLength` only to strings, `items` only to lists."""
 _Check = Callable[["_Validation", Any, Any], SchemaPath | None]
+"""Checks one keyword. It gets the validation, the keyword's compiled argument, and the value.
+
+It returns None if the value is valid. Otherwise it returns the path of the violation below the keyword, which is `()`
+if the value violates the keyword itself.
+"""
 _Node = tuple[tuple[str, _Applies, _Check, Any], ...]
+"""A compiled schema. For each keyword it has the name, the values that it applies to, the check and its argument."""
 
 
 class _OutOfStepsError(Exception):

@@ -1,4 +1,12 @@
-"""Find unsupported or invalid keywords in a payload schema, and say what to write instead. Pure."""
+"""Check the JSON Schema of an action for unsupported or invalid keywords, and say what to write instead. Pure.
+
+Without this check, a misspelled keyword would be ignored, and the schema would accept more than its author expects:
+
+    >>> list(find_schema_problems({"type": "string", "maxLenght": 80}))
+    [(('maxLenght',), '`maxLenght` is not a keyword of JSON Schema', 'did you mean `maxLength`?')]
+
+`payload_schema` validates payloads against the schemas that pass.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +34,7 @@ _HUGE_REPEAT: Final = re.compile(r"\{[0-9]*,?[0-9]{5}")
 _PLAIN_NAME: Final = re.compile(r"[\w.-]+")
 """A name that needs no escapes in a reference."""
 _TYPES: Final = ("array", "boolean", "integer", "null", "number", "object", "string")
+# The supported keywords, grouped by the kind of value that they take.
 _SCHEMA: Final = frozenset(
     {"additionalProperties", "contains", "contentSchema", "else", "if", "items", "not", "propertyNames", "then"}
 )
@@ -48,6 +57,7 @@ SUPPORTED_KEYWORDS: Final = (
 )
 _FIX_INLINE: Final = "put the schema under `$defs` at the top, and write `$ref: '#/$defs/NAME'`"
 _NO_CHECK: Final = (_TEXT | _FLAG | {"$defs", "$schema", "default", "examples"}) - {PATTERN, "uniqueItems"}
+"""Keywords that do not restrict a value, such as `description`."""
 INLINED_PARTS_MAX: Final = 10_000
 INLINED_DEPTH_MAX: Final = 40
 """The maximum number and nesting depth of subschemas after the references of a payload schema are inlined."""
@@ -78,7 +88,7 @@ def find_schema_problems(schema: Any) -> Iterator[Problem]:
 
 
 def _definitions(schema: Any) -> dict[str, Any]:
-    """The schemas under `$defs` at the top, by the reference that names each."""
+    """Return the schemas under the top-level `$defs`, each under its reference, such as `#/$defs/Order`."""
     named = schema.get("$defs") if isinstance(schema, dict) else None
     if not isinstance(named, dict):
         return {}
@@ -86,15 +96,16 @@ def _definitions(schema: Any) -> dict[str, Any]:
 
 
 def inline_references(schema: Any) -> Any:
-    """The same schema as a tree, with each `$ref` replaced by what it names. Its keywords must be valid.
+    """Return the schema as a tree, with each `$ref` replaced by its definition. The keywords must be valid.
 
     Raises:
         ValueError: A definition contains itself, or the tree would be too large.
     """
-    definitions, parts = _definitions(schema), count(1)
+    definitions = _definitions(schema)
+    part_counter = count(1)
 
     def inline(part: Any, references: tuple[str, ...], depth: int) -> Any:
-        if references and (next(parts) > INLINED_PARTS_MAX or depth > INLINED_DEPTH_MAX):
+        if references and (next(part_counter) > INLINED_PARTS_MAX or depth > INLINED_DEPTH_MAX):
             limits = f"{INLINED_PARTS_MAX} schemas or {INLINED_DEPTH_MAX} levels"
             raise ValueError(f"the references of this payload schema stand for more than {limits}")
         if isinstance(part, bool):
@@ -113,6 +124,7 @@ def inline_references(schema: Any) -> Any:
         if reference in references:
             raise ValueError(f"`{_truncate(reference)}` contains itself")
         target = inline(definitions[reference], (*references, reference), depth + 1)
+        # Keywords beside a `$ref` apply in addition to the definition.
         return target if tree.keys() <= _NO_CHECK else tree | {"allOf": [*tree.get("allOf", ()), target]}
 
     return inline(schema, (), 0) if definitions else schema

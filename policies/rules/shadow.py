@@ -1,15 +1,27 @@
-"""Find rules that can never decide: matches that nothing satisfies, and rules that an earlier rule always precedes.
+"""Find rules that can never decide, because nothing satisfies their match or because an earlier rule covers them.
 
-A match depends on three independent things: the topic, the set of tags, and the facts. So an earlier rule covers a
-later one exactly if it covers it in each of the three:
+In a layer, the first rule that matches decides. Here the author wants to deny large refunds, but rule 1 is never
+reached, because rule 0 matches every job that rule 1 matches:
 
-- Topics. Replace each `*` of a pattern with a character that no pattern contains. Another pattern includes this one
-  exactly if it matches the result. Several patterns cover a pattern together only if one of them covers it alone.
-- Tags. The smallest possible sets of tags decide, except for `risk_tags_only`, where the largest set decides.
-- Facts. Each comparison must follow from a comparison of the same fact. A rule that could only be open because of a
-  missing fact counts as covered.
+    >>> rules = [
+    ...     {"match": {"topics": ["job.support.*"]}, "decision": "allow"},
+    ...     {"match": {"topics": ["job.support.refund"], "amount_usd_above": 500}, "decision": "deny"},
+    ... ]
+    >>> list(find_shadowed_rules(rules))
+    [(1, 0)]
 
-Rules are plain documents. A rule with a wrong type is skipped; that fault is reported elsewhere.
+A match depends on three independent things, so an earlier rule covers a later rule exactly if it covers all three:
+
+- Topics. Each `*` in a pattern of the later rule is replaced with a character that no pattern contains. The result is
+  called a *witness*. A pattern of the earlier rule covers the later pattern exactly if it matches the witness. Several
+  patterns cannot cover a pattern together unless one of them covers it alone.
+- Tags. It is enough to try the smallest sets of tags that the later rule matches. For `risk_tags_only`, the largest set
+  is tried.
+- Facts. Each comparison of the earlier rule must follow from the later rule's comparison of the same fact. The later
+  rule counts as covered even if a missing fact could still leave it open.
+
+The rules are plain dictionaries that have not been validated. A rule with a value of the wrong type is skipped, because
+another check reports that mistake.
 """
 
 from __future__ import annotations
@@ -48,11 +60,11 @@ class _MatchSpace(msgspec.Struct, frozen=True):
     conditions: Mapping[str, Condition]
 
     def list_facts(self) -> tuple[str, ...]:
-        """Return the facts that it compares."""
+        """Return the facts that the rule compares, sorted."""
         return tuple(sorted({*self.intervals, *self.flags, *self.conditions}))
 
     def iter_minimal_tag_sets(self) -> Iterator[frozenset[str]]:
-        """Yield the smallest sets of tags that it matches."""
+        """Yield the smallest sets of tags that the rule matches."""
         if not self.any_tags or self.any_tags & self.all_tags:
             yield self.all_tags
             return
@@ -86,8 +98,8 @@ def find_contradiction(match: Any) -> str | None:
     if only_tags is not None and all_tags and not all_tags <= only_tags:
         outside = min(all_tags - only_tags)
         return f"`{outside}` of `risk_tags_all` is not in `risk_tags_only`, so the match never applies"
-    bands, flags = _parse_fact_tests(match)
-    conflicting_fact = min(set(bands) & set(flags), default=None)
+    intervals_by_fact, flags = _parse_fact_tests(match)
+    conflicting_fact = min(set(intervals_by_fact) & set(flags), default=None)
     if conflicting_fact is not None:
         return f"`{conflicting_fact}` cannot be a number and also true or false, so the match never applies"
     return None
@@ -123,7 +135,7 @@ def _to_string_set(value: Any) -> frozenset[str] | None:
 
 def _parse_fact_tests(match: Mapping[str, Any]) -> tuple[dict[str, _Interval], dict[str, bool]]:
     """Return the numeric and the boolean comparisons; values of a wrong type are skipped."""
-    bands: dict[str, _Interval] = {}
+    intervals_by_fact: dict[str, _Interval] = {}
     flags: dict[str, bool] = {}
     for key, value in match.items():
         if key in MATCH_FIELDS:
@@ -133,33 +145,33 @@ def _parse_fact_tests(match: Mapping[str, Any]) -> tuple[dict[str, _Interval], d
             if isinstance(value, bool):
                 flags[fact] = value
         elif isinstance(value, int | float) and not isinstance(value, bool):
-            low, high = bands.get(fact, (-math.inf, math.inf))
-            bands[fact] = (value, high) if operator == "above" else (low, value)
-    return bands, flags
+            low, high = intervals_by_fact.get(fact, (-math.inf, math.inf))
+            intervals_by_fact[fact] = (value, high) if operator == "above" else (low, value)
+    return intervals_by_fact, flags
 
 
 def _parse_match(match: Any) -> _MatchSpace | None:
-    """Return what a match can match; None when it has a wrong type or can match nothing."""
+    """Return what a match requires; None if it has a value of the wrong type or can match nothing."""
     if not isinstance(match, Mapping) or not match or find_contradiction(match) is not None:
         return None
     sets = {name: _to_string_set(match[name]) for name in MATCH_FIELDS if name in match}
     if not all(values or (name == "risk_tags_only" and values is not None) for name, values in sets.items()):
         return None
-    bands, flags = _parse_fact_tests(match)
+    intervals_by_fact, flags = _parse_fact_tests(match)
     test_count = sum(1 for key in match if key not in MATCH_FIELDS)
     parsed = {key: parse_condition(key, value) for key, value in match.items() if key not in MATCH_FIELDS}
     conditions = {key: condition for key, condition in parsed.items() if condition is not None}
-    parsed_count = (
-        len(conditions) + len(flags) + sum(math.isfinite(low) + math.isfinite(high) for low, high in bands.values())
-    )
-    if test_count != parsed_count or any(high <= low for low, high in bands.values()):
+    threshold_count = sum(math.isfinite(low) + math.isfinite(high) for low, high in intervals_by_fact.values())
+    # A comparison with a value of the wrong type was skipped, so it is missing from this count.
+    parsed_count = len(conditions) + len(flags) + threshold_count
+    if test_count != parsed_count or any(high <= low for low, high in intervals_by_fact.values()):
         return None
     return _MatchSpace(
         patterns=sets.get("topics") or frozenset("*"),
         any_tags=sets.get("risk_tags") or frozenset(),
         all_tags=sets.get("risk_tags_all") or frozenset(),
         only_tags=sets.get("risk_tags_only"),
-        intervals=bands,
+        intervals=intervals_by_fact,
         flags=flags,
         conditions=conditions,
     )
@@ -179,11 +191,11 @@ class _RuleGroup:
         self._space = space
         self._literals = frozenset(pattern for pattern in space.patterns if "*" not in pattern)
         self._globs = [Glob(pattern) for pattern in sorted(space.patterns - self._literals)]
-        self._interval_fact = (
-            next(iter(space.intervals)) if len(space.intervals) == 1 and not (space.flags or space.conditions) else None
-        )
+        compares_one_number = len(space.intervals) == 1 and not (space.flags or space.conditions)
+        self._interval_fact = next(iter(space.intervals)) if compares_one_number else None
         self._members: list[tuple[int, _MatchSpace]] = []
-        # For each fact, the ranges not contained in another, sorted by lower bound and so also by upper bound.
+        # If the rules compare only one number, these are their intervals that no other interval contains. They are
+        # sorted by lower bound, and therefore also by upper bound, so a binary search finds a covering interval.
         self._lows: list[float] = []
         self._highs: list[float] = []
 
@@ -231,8 +243,8 @@ class _RuleGroup:
 def _is_implied_by(wide: _MatchSpace, narrow: _MatchSpace) -> bool:
     """Return whether every comparison in ``wide`` follows from those in ``narrow``."""
     for fact, (low, high) in wide.intervals.items():
-        band = narrow.intervals.get(fact)
-        if band is None or low > band[0] or high < band[1]:
+        interval = narrow.intervals.get(fact)
+        if interval is None or low > interval[0] or high < interval[1]:
             return False
     for fact, condition in wide.conditions.items():
         if fact not in narrow.conditions or not narrow.conditions[fact].implies(condition):
@@ -262,7 +274,7 @@ class _EarlierRules:
     def add(self, index: int, space: _MatchSpace) -> None:
         """Add a rule that no earlier rule covers."""
         facts = space.list_facts()
-        static = (
+        group_key = (
             space.patterns,
             space.any_tags,
             space.all_tags,
@@ -271,9 +283,9 @@ class _EarlierRules:
             frozenset(space.flags),
             frozenset(space.conditions),
         )
-        group = self._groups.get(static)
+        group = self._groups.get(group_key)
         if group is None:
-            group = self._groups[static] = _RuleGroup(space)
+            group = self._groups[group_key] = _RuleGroup(space)
             self._index_group(group, space, min(facts, key=self._fact_counts.__getitem__, default=None))
         group.add(index, space)
 
@@ -305,10 +317,11 @@ class _EarlierRules:
     def _iter_candidates(self, space: _MatchSpace) -> Iterator[_RuleGroup]:
         # Every pattern must be covered, so it is enough to look for rules that cover the most general one.
         pattern = min(sorted(space.patterns), key=lambda candidate: sum(map(len, _split_affixes(candidate))))
-        tags = (
-            None,
-            *min(space.iter_minimal_tag_sets(), key=lambda tag_set: sum(map(self._tag_counts.__getitem__, tag_set))),
+        rarest_tags = min(
+            space.iter_minimal_tag_sets(), key=lambda tag_set: sum(map(self._tag_counts.__getitem__, tag_set))
         )
+        # Groups that are indexed without a tag or without a fact are found under None.
+        tags = (None, *rarest_tags)
         facts = (None, *space.list_facts())
         for key in self._iter_covering_keys(pattern):
             groups = self._index.get(key)
@@ -331,7 +344,7 @@ class _EarlierRules:
 
 
 def _list_index_keys(pattern: str) -> tuple[_PatternKey, ...]:
-    """Return the keys for one pattern: the whole text if it has no `*`, else its beginning or its end."""
+    """Return the possible index keys of a pattern: its whole text (`=`), or its beginning (`<`) and its end (`>`)."""
     if "*" not in pattern:
         return (("=", pattern),)
     prefix, suffix = _split_affixes(pattern)

@@ -1,10 +1,19 @@
-"""Sums and counts over the last minutes, hours or days, so that a limit cannot be avoided with many small actions.
+"""Sum and count an agent's jobs over time, so that the agent cannot avoid a limit with many small jobs.
 
-`amount_usd_24h` is the sum of the positive values of `amount_usd`; `count_1h` is the number of intents. Each agent has
-its own windows, but `amount_usd_24h_over_owner` is the sum over all agents of the same owner, and
-`amount_usd_24h_over_tenant` that over all agents. A window has
-`BUCKETS` slices plus the current one, so it covers at least its length, and at most one slice more. Sums are whole
-millionths, so they are the same on every machine and in every order.
+The name of a fact describes its time window. `amount_usd_24h` is the sum of the positive values of `amount_usd` in the
+last 24 hours, and `count_1h` is the number of intents in the last hour:
+
+    >>> window, hour_ms = parse_window("amount_usd_24h"), 3_600_000
+    >>> slices = add_to_window({}, window, at_ms=0, amount=to_millionths(300))
+    >>> slices = add_to_window(slices, window, at_ms=10 * hour_ms, amount=to_millionths(250))
+    >>> [from_millionths(sum_window(slices, window, hours * hour_ms)) for hours in (10, 30)]
+    [550.0, 250.0]
+
+Each agent has its own windows. `amount_usd_24h_over_owner` is the sum over all agents with the same owner, and
+`amount_usd_24h_over_tenant` is the sum over all agents.
+
+A window is stored as `BUCKETS` slices of time plus the current slice. It therefore covers at least its length, and at
+most one slice more. Sums are kept in whole millionths, so they are the same on every machine and in every order.
 """
 
 from __future__ import annotations
@@ -27,7 +36,7 @@ MILLIONTHS: Final = 1_000_000
 SUM_MAX: Final = 2**63 - 1
 """The largest sum, in millionths. A sum that reaches it counts as `OVERFLOW_VALUE`."""
 OVERFLOW_VALUE: Final = 2.0**70
-"""More than any threshold in a document."""
+"""The value of a sum that has overflowed. It is larger than any threshold in a policy file."""
 
 _WINDOW: Final = re.compile(
     r"(?P<fact>[a-z][a-z0-9_]*)_(?P<number>[1-9][0-9]{0,3})(?P<unit>[mhd])(_over_(?P<over>owner|tenant))?"
@@ -86,9 +95,8 @@ def to_millionths(value: float) -> int:
         return 0
     if value >= SUM_MAX // MILLIONTHS:  # also infinity, and whole numbers too large for a float
         return SUM_MAX
-    return math.ceil(
-        round(value * MILLIONTHS, 3)
-    )  # floats are not exact: ignore differences below a thousandth of a unit
+    # Floats are not exact, so differences below a thousandth of a millionth are ignored before rounding up.
+    return math.ceil(round(value * MILLIONTHS, 3))
 
 
 def from_millionths(amount: int) -> float:
@@ -97,7 +105,7 @@ def from_millionths(amount: int) -> float:
 
 
 Slices = dict[int, int]
-"""Slice number since the epoch to its sum in millionths."""
+"""Maps the number of a slice, counted from the Unix epoch, to its sum in millionths."""
 
 
 def get_oldest_slice(window: Window, at_ms: int) -> int:
