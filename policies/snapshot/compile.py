@@ -1,4 +1,28 @@
-"""Compile a bundle: each rule once, and each combination of topic and tags once."""
+"""Compile a validated policy folder (a bundle) to a `CompiledPolicy`, which judges intents. Pure.
+
+    >>> from sluicegate.policies.snapshot.load import parse_bundle
+    >>> refunds = '''
+    ... rules:
+    ...   - { id: large, match: { topics: [job.refund], amount_usd_above: 100 }, decision: require_approval }
+    ...   - { id: small, match: { topics: [job.refund] }, decision: allow }
+    ... '''
+    >>> policy = compile_bundle(parse_bundle({"refunds.yaml": refunds}))
+    >>> judgement = policy.judge(Subject("job.refund", (), "support-bot", facts={"amount_usd": 500}))
+    >>> judgement.decision, judgement.reason
+    ('REQUIRE_APPROVAL', 'rule large')
+
+`CompiledPolicy.judge` works in three steps:
+
+1. It filters the rules of each layer by the job's topic and tags. The remaining rules, the *residue*, are cached, so
+   this is done only once for each combination of topic, tags, autonomy level and agent class.
+2. `rules.evaluate` compares the residue with the job's facts. If no remaining rule compares facts, the judgement itself
+   is cached.
+3. It applies the built-in rules, which for example deny a payload that breaks the schema of its action.
+
+Rules in observe mode do not change the decision. `Judgement.observed` says what would happen if they were enforced.
+
+`CompiledPolicy` also gives the processors the other parts of the policy, such as agents, reviewers and workflows.
+"""
 
 from __future__ import annotations
 
@@ -62,6 +86,7 @@ SCHEMA_REASON_PREFIX: Final = "the payload does not match its schema in actions.
 REDACTION_MARK: Final = "redaction-mark"
 """The name of the rule that denies a payload that contains a redaction mark from output review."""
 TOOL_CHANGED: Final = "tool-changed"
+"""The name of the rule that requires approval if a tool's definition differs from the one in `actions.yaml`."""
 POOL_NOT_LISTED: Final = "pool-not-listed"
 """The name of the rule that denies a job whose pool is not among the `pools` of its agent."""
 DEFAULT_CLASS: Final = "default"
@@ -182,9 +207,9 @@ class CompiledPolicy:
             if is_observed or self.is_only_observed(subject.agent_class):
                 judgement = msgspec.structs.replace(judgement, observed=full_judgement)
             else:
-                judgement = msgspec.structs.replace(
-                    _add_built_in_rule(judgement, rule), observed=judgement.observed and full_judgement
-                )
+                enforced = _add_built_in_rule(judgement, rule)
+                # `observed` stays None if nothing is in observe mode.
+                judgement = msgspec.structs.replace(enforced, observed=judgement.observed and full_judgement)
         return judgement
 
     def _judge_by_rules(self, subject: Subject) -> Judgement:
@@ -197,9 +222,9 @@ class CompiledPolicy:
         if residues is None:
             residues = self._compute_residues(subject, level)
             if not any(rule.tests for layer in residues.all_rules.layers for rule in layer):
-                return put_in_cache(
-                    self._judgement_cache, cache_key, self._evaluate(residues, subject), RULE_CACHE_SIZE
-                )
+                # No rule compares facts, so every subject with this key gets the same judgement.
+                judgement = self._evaluate(residues, subject)
+                return put_in_cache(self._judgement_cache, cache_key, judgement, RULE_CACHE_SIZE)
             put_in_cache(self._residue_cache, cache_key, residues, RULE_CACHE_SIZE)
         return self._evaluate(residues, subject)
 
@@ -210,7 +235,7 @@ class CompiledPolicy:
         return [rule for layer in layers for rule in layer.iter_matching_rules(subject.topic, tags)]
 
     def may_decide_in_chat(self, kind: str, tier: str) -> bool:
-        """Return whether a request may be shown and decided in a chat. Only one about a job that waits ever may."""
+        """Return whether a request may be shown and decided in a chat. Only requests about an intent qualify."""
         return kind == "intent" and tier in self._chat_tiers
 
     def get_action(self, topic: str) -> Action:
@@ -218,7 +243,7 @@ class CompiledPolicy:
         return self._actions.for_topic(topic)
 
     def get_conditions(self, topic: str) -> list[CompiledCondition]:
-        """Return the conditions on text that a match may need on a topic, and whose facts the topic has."""
+        """Return the conditions on text to evaluate for a topic: a match uses them there, and their fact exists."""
         if (cached := self._conditions_cache.get(topic)) is not None or not self._conditions:
             return cached or []
         facts = {*AGENT_FACTS, *self.get_action(topic).text_facts}
@@ -230,7 +255,7 @@ class CompiledPolicy:
         return put_in_cache(self._conditions_cache, topic, needed, RULE_CACHE_SIZE)
 
     def get_target_list(self, action: Action) -> TargetList:
-        """Return the targets that an action's lists make known."""
+        """Return the targets in the lists that an action names under `known_targets`."""
         names = action.known_targets
         if (cached := self._target_lists.get(names)) is not None:
             return cached
@@ -270,10 +295,11 @@ class CompiledPolicy:
         return frozenset(ref.key for ref in refs)
 
     def get_agent(self, agent_id: str) -> docs.AgentEntry | None:
-        """Return an enrolled agent, or None. Every workflow is one; `agents.yaml` may add details such as its level.
+        """Return an enrolled agent, or None.
 
-        A workflow that was removed still counts, because its runs continue and each of their actions is judged. Only
-        the workflow engine has the key to sign as a workflow.
+        Every workflow counts as an enrolled agent, and `agents.yaml` may add details such as its level. A workflow that
+        was removed still counts, because its runs continue and each of their actions is judged. Only the workflow
+        engine has the key to sign as a workflow.
         """
         entry = self.agents.get(agent_id)
         return _make_workflow_agent(agent_id) if entry is None and agent_id.startswith(WORKFLOW) else entry
@@ -284,7 +310,7 @@ class CompiledPolicy:
         return DEFAULT_CLASS if agent is None else agent.agent_class
 
     def has_confidence(self, agent_class: str) -> bool:
-        """Return whether agents of a class report a confidence. It is then declared for every topic."""
+        """Return whether agents of a class report a confidence. If so, `confidence` is a fact of every topic."""
         entry = self._classes.get(agent_class)
         configured = None if entry is None else entry.confidence
         return agent_class != docs.WORKFLOW_CLASS if configured is None else configured
@@ -316,7 +342,7 @@ class CompiledPolicy:
 
     @cached_property
     def agents_by_subject(self) -> Mapping[str, str]:
-        """The agent for each subject of the `token_issuer`."""
+        """Maps the subject of an access token from `token_issuer` to the id of its agent."""
         return {subject: agent.id for agent in self.agents.values() for subject in agent.subjects}
 
     def get_web_entry(self, member_id: str, name: str) -> WebHostEntry:
@@ -324,11 +350,15 @@ class CompiledPolicy:
         return self._find_member_entry(self._reviewers_document.pages, member_id, name) or WebHostEntry()
 
     def get_ticket_entry(self, member_id: str, name: str) -> TicketSystemEntry:
-        """Return for whom an enrolled ticket system may speak; for nobody if `reviewers.yaml` does not list it."""
+        """Return whose verdicts an enrolled ticket system may report; nobody's if `reviewers.yaml` does not list it."""
         return self._find_member_entry(self._reviewers_document.ticket_systems, member_id, name) or TicketSystemEntry()
 
     def _find_member_entry(self, entries: Mapping[str, E], member_id: str, name: str) -> E | None:
-        """An operator can enrol a new key under the same name. So if policies need a sign-off, only the id counts."""
+        """Find the entry of an enrolled host by its id, or else by its name.
+
+        An operator can enrol a new key under an existing name. If policy changes need a sign-off, that would bypass the
+        sign-off, so only the id counts then.
+        """
         return entries.get(member_id) or (entries.get(name) if self.sign_off is None else None)
 
     def can_report_logins(self, member_id: str, name: str, issuer: str) -> bool:
@@ -394,22 +424,20 @@ class CompiledPolicy:
                     enforced_layers.append(residue)
         if self._levels is not None and level not in self._levels:
             errors = (RuleError(layer=AUTONOMY, id=f"level_{level}", error=_UNDEFINED_LEVEL_REASON),)
-        types, is_observed = self.constraint_types, self.get_action(subject.topic).is_observed
-        default = ResidualRule(_OBSERVE_RULE, RANKS["ALLOW"], (), {}) if is_observed else self._default
-        return _Residues(
-            Residue(tuple(all_layers), self._default, types, errors),
-            Residue(tuple(enforced_layers), default, types, errors)
-            if is_observed or len(enforced_layers) < len(all_layers)
-            else None,
-        )
+        all_rules = Residue(tuple(all_layers), self._default, self.constraint_types, errors)
+        enforced_rules = None
+        is_observed = self.get_action(subject.topic).is_observed
+        if is_observed or len(enforced_layers) < len(all_layers):
+            # For a topic in `observed_topics`, the bundle's default is not enforced either.
+            default = ResidualRule(_OBSERVE_RULE, RANKS["ALLOW"], (), {}) if is_observed else self._default
+            enforced_rules = Residue(tuple(enforced_layers), default, self.constraint_types, errors)
+        return _Residues(all_rules, enforced_rules)
 
     def _iter_layers(self, level: int) -> Iterator[_Layer]:
         """Yield the layers sorted by name, including the layer `autonomy` for the agent's level."""
-        level_layer = (
-            None
-            if self._levels is None
-            else self._levels.get(level) or _make_undefined_level_layer(level, observed=self._levels_observed)
-        )
+        level_layer = None
+        if self._levels is not None:
+            level_layer = self._levels.get(level) or _make_undefined_level_layer(level, observed=self._levels_observed)
         for layer in self._layers:
             if level_layer is not None and level_layer.name < layer.name:
                 yield level_layer
@@ -444,7 +472,7 @@ class CompiledPolicy:
         return levels
 
     def get_editable_paths(self, rules: Iterable[RuleRef]) -> tuple[str, ...]:
-        """Return the payload paths that a person who approves may change: those that all these rules allow."""
+        """Return the payload paths that a reviewer may change. Each of these rules must list the path as `editable`."""
         permitted = [self._editable.get((rule.layer, rule.id, rule.content_hash), frozenset()) for rule in rules]
         return tuple(sorted(frozenset.intersection(*permitted))) if permitted else ()
 
@@ -481,7 +509,7 @@ class CompiledPolicy:
 
 
 def _compile_conditions(bundle: Bundle) -> list[tuple[CompiledCondition, list[StaticMatch]]]:
-    """Compile each different condition once, with the matches that have it. They are sorted by name."""
+    """Compile each distinct condition once, and list it with the matches that use it. The result is sorted by name."""
     by_name: dict[str, tuple[CompiledCondition, list[StaticMatch]]] = {}
     for match, _ in bundle.iter_matches():
         for test in compile_fact_tests(match.get_fact_tests()):

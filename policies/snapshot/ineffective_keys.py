@@ -1,6 +1,12 @@
 """Find keys that have no effect because of the other keys of a policy. Pure.
 
-`policy check` rejects them, because whoever wrote one relies on something that does not happen. Other commands only
+For example, the second `pool` here is never used, because the first entry that matches a topic chooses the pool:
+
+    actions:
+      - { topics: ["job.db.*"], pool: readers }
+      - { topics: ["job.db.drop"], pool: admins }
+
+`policy check` rejects such a key, because its author relies on something that does not happen. Other commands only
 warn, so a policy folder that an earlier version accepted still starts. Documents from the log are not checked.
 """
 
@@ -76,12 +82,9 @@ def _find_in_document(
             if "cooldown_sec" in fatigue.model_fields_set and fatigue.cooldown_after_approvals is None:
                 yield _Finding(("fatigue_controls", "cooldown_sec"), "without `cooldown_after_approvals`", "add that")
         case ReviewersDocument():
-            for index in (index for index, person in enumerate(model.people) if person.email is not None):
-                fix = "remove it; mail goes to the addresses in notify.yaml"
-                yield _Finding(("people", index, "email"), "because nothing reads a person's address here", fix)
+            yield from _find_in_reviewers(model)
         case OutputPolicyDocument():
-            for index in (at for at, entry in enumerate(model.detectors) if "confidence" in entry.model_fields_set):
-                yield _Finding(("detectors", index, "confidence"), "because every finding of your detector counts")
+            yield from _find_in_detectors(model)
         case ProgramsDocument():
             yield from _find_in_programs(model)
 
@@ -110,6 +113,7 @@ def _find_in_rule(path: Path, rule: docs.Rule, actions: Sequence[docs.ActionEntr
 def _find_overridden_keys(actions: Sequence[docs.ActionEntry]) -> Iterator[_Finding]:
     """Yield the keys for which earlier entries give another value on all topics of their entry."""
     for key in FIRST_ENTRY_KEYS:
+        # Both hold the index of the first entry that sets this key, and the entry's value.
         by_topic: dict[str, tuple[int, object]] = {}
         by_pattern: list[tuple[Glob, tuple[int, object]]] = []
         for index, entry in enumerate(actions):
@@ -121,7 +125,9 @@ def _find_overridden_keys(actions: Sequence[docs.ActionEntry]) -> Iterator[_Find
                 for topic in entry.topics
             ]
             if all(found is not None and found[1] != value for found in earlier):
-                name = key if key != "effective_pool" else "pool" if entry.pool else "run_by"
+                name = key
+                if key == "effective_pool":
+                    name = "pool" if entry.pool else "run_by"
                 why = "because an earlier entry sets it for all these topics, and the first entry applies"
                 yield _Finding(("actions", index, name), why, "move this entry up, or remove the key")
             for topic in (topic for topic, found in zip(entry.topics, earlier, strict=True) if found is None):
@@ -137,7 +143,8 @@ def _find_in_actions(actions: Sequence[docs.ActionEntry]) -> Iterator[_Finding]:
     with_phrases = [entry for entry in actions if entry.phrases]
     for index, entry in enumerate(actions):
         path: Path = ("actions", index)
-        # A draft sets these three for `job.NAME.*`, as defaults for the tools that the server has now or gets later.
+        # `policy draft` sets `known_targets`, `request_from` and `workspace` for `job.NAME.*`, as defaults for a
+        # server's present and future tools. These keys are therefore checked only in entries without a wildcard.
         is_specific = not any("*" in topic for topic in entry.topics)
         for key in ("known_targets", "request_from"):
             if is_specific and getattr(entry, key) and not any(_select_overlapping(entry.topics, readers)):
@@ -206,6 +213,19 @@ def _find_in_statistics(document: docs.AutonomyDocument) -> Iterator[_Finding]:
         if trigger.drift is not None and trigger.drift.usual_error_rate >= trigger.drift.feared_error_rate:
             why = "as a test unless `usual_error_rate` is lower than `feared_error_rate`"
             yield _Finding(("demotion_triggers", index, "drift"), why, "correct the two rates")
+
+
+def _find_in_reviewers(document: ReviewersDocument) -> Iterator[_Finding]:
+    for index, person in enumerate(document.people):
+        if person.email is not None:
+            fix = "remove it; mail goes to the addresses in notify.yaml"
+            yield _Finding(("people", index, "email"), "because nothing reads a person's address here", fix)
+
+
+def _find_in_detectors(document: OutputPolicyDocument) -> Iterator[_Finding]:
+    for index, entry in enumerate(document.detectors):
+        if "confidence" in entry.model_fields_set:
+            yield _Finding(("detectors", index, "confidence"), "because every finding of your detector counts")
 
 
 def _find_in_programs(document: ProgramsDocument) -> Iterator[_Finding]:

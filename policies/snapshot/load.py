@@ -1,7 +1,18 @@
-"""Read a folder of policy files and parse it to a bundle. Only ``read_folder`` does I/O.
+"""Read a folder of policy files, validate it, and return a `Bundle`.
 
-The digest of a bundle is the SHA-256 of the RFC 8785 JSON of {file name: parsed document}. Comments, spacing and the
-order of keys do not change it, and other tools can compute it.
+`read_folder` reads the texts, and `parse_bundle` parses and checks them. If any file is invalid, `PolicyFaults` lists
+the mistakes of all files at once.
+
+A bundle is named after the digest of its content. Comments, spacing and the order of keys do not change the digest:
+
+    >>> first = parse_bundle({"bundle.yaml": "{ version: v2, default: deny }"})
+    >>> second = parse_bundle({"bundle.yaml": "{ default: deny, version: v2 }  # strict"})
+    >>> first.snapshot_name
+    'v2:...'
+    >>> first.snapshot_name == second.snapshot_name
+    True
+
+The digest is the SHA-256 of the RFC 8785 JSON of {file name: parsed document}, so other tools can compute it too.
 """
 
 from __future__ import annotations
@@ -164,12 +175,12 @@ def _build_bundle(sources: list[Source]) -> Bundle:
         models[source.file] is None and detect_source_kind(source) in (ListsDocument, None) for source in sources
     )
     vocabulary = Vocabulary(
-        None if "bundle" in broken else types,
-        known_facts,
-        frozenset(settings.between),
-        [(name, fact) for entry in actions.actions for name, fact in entry.facts.items()],
-        None if has_broken_lists else lists,
-        set(),
+        types=None if "bundle" in broken else types,
+        facts=known_facts,
+        hours=frozenset(settings.between),
+        declarations=[(name, fact) for entry in actions.actions for name, fact in entry.facts.items()],
+        lists=None if has_broken_lists else lists,
+        conditions=set(),
     )
     for source in sources:
         check_semantics(source, detect_source_kind(source), vocabulary)
@@ -233,7 +244,12 @@ def _find_duplicates(sources: Iterable[Source]) -> Iterable[Fault]:
         kind = detect_source_kind(source)
         stem = docs.get_file_stem(source.file)
         is_named = stem in docs.KINDS_BY_NAME or kind is docs.RulesDocument
-        label = stem if is_named else kind.__name__ if kind in _SINGLETON_KINDS and kind is not None else source.file
+        if is_named:
+            label = stem
+        elif kind in _SINGLETON_KINDS and kind is not None:
+            label = kind.__name__
+        else:
+            label = source.file
         if label in first_files:
             message = f"`{source.file}` and `{first_files[label]}` are the same kind of document"
             yield Fault(source.file, 1, 1, "", message, "remove one, or rename one" if is_named else "keep one")
@@ -249,6 +265,7 @@ def _find_document(models: Mapping[str, BaseModel | None], kind: type[M]) -> M |
 
 
 def _resolve_version(settings: docs.BundleDocument, models: Iterable[BaseModel | None]) -> str:
+    """Return the version in `bundle.yaml`, else the version on which the documents agree, else `DEFAULT_VERSION`."""
     if settings.version is not None:
         return settings.version
     versions = {version for model in models if (version := getattr(model, "version", None)) is not None}

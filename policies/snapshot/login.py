@@ -1,4 +1,9 @@
-"""Validate `pages` (the web UI hosts) and `oidc` in `reviewers.yaml`, so that nobody has two reviewer ids."""
+"""Check the login settings in `reviewers.yaml`: web UIs (`pages`), ticket systems, and the OIDC provider (`oidc`).
+
+Above all, nobody may have two reviewer ids. Suppose that `ann` owns an agent, but `reviewers.yaml` does not give her
+`subject`, which is her id at the provider. If she logged in there, she would get a second reviewer id and could approve
+the jobs of her own agent. `check_login` reports such a policy as invalid.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +16,10 @@ from sluicegate.policies.people.accounts import Account, merge_accounts
 
 
 def assume_full_groups(reviewers: ReviewersDocument) -> ReviewersDocument:
-    """Return a copy with placeholder members in every OIDC group, since only the provider knows the real ones."""
+    """Return a copy in which every OIDC group has placeholder members.
+
+    Only the provider knows the real members, so the checks of queues and approvers assume that there are enough.
+    """
     if reviewers.oidc is None or not reviewers.oidc.groups:
         return reviewers
     placeholder = Account(subject="", groups=list(reviewers.oidc.groups), web_public_key="-")
@@ -38,13 +46,13 @@ def check_login(source: Source, reviewers: ReviewersDocument, agents: tuple[Sour
                 path = ("oidc", "groups", name, "queues", index)
                 source.add_fault(path, f"there is no queue `{queue}`", suggest(queue, reviewers.queues))
     if agents is not None:
+        agents_source, agents_document = agents
         person_ids = {person.id for person in reviewers.people}
-        for index, agent in enumerate(agents[1].agents):
+        for index, agent in enumerate(agents_document.agents):
             if agent.owner not in person_ids:
                 message = f"`{agent.owner}` could log in under another id and approve their own agent"
-                agents[0].add_fault(
-                    ("agents", index, "owner"), message, "list them in reviewers.yaml, with their `subject`"
-                )
+                fix = "list them in reviewers.yaml, with their `subject`"
+                agents_source.add_fault(("agents", index, "owner"), message, fix)
 
 
 def _check_web_entries(source: Source, reviewers: ReviewersDocument) -> None:

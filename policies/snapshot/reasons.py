@@ -1,9 +1,20 @@
-"""Why a call waits, and which of those reasons a permit or the user's confirmation can lift. Pure.
+"""Find every reason why a call waits, and work out whether a permit or the user's confirmation can lift it. Pure.
 
-A decision names only the first matching rule of each layer, which can hide others. So the call is judged again without
-the tags that the gate has derived from its arguments, and with each of them alone. A tag that makes a rule ask is one
-reason. The rules that ask even without such tags are another. A call runs unasked only if every reason is lifted, so
-an approval of an amount says nothing about the payee.
+A *permit* is an approval that the gate remembers for later calls. It must lift only the reason that it was given for.
+Suppose that an agent pays 5,000 USD to a new payee, under these rules:
+
+    - { id: new-payee, match: { risk_tags: [unknown_target] }, decision: require_approval }
+    - { id: large, match: { amount_usd_above: 1000 }, decision: require_approval }
+
+The decision names only `new-payee`, because the first match of a layer hides later rules. A permit for the payee must
+not let the large amount through, so `find_reasons` returns two reasons:
+
+    Reason(tag="unknown_target", rules=(new-payee,))
+    Reason(tag=BY_RULE, rules=(large,))
+
+To find them, it judges the call again without the *derived* tags, which the gate has added for the call's arguments. It
+then adds those tags one at a time. Each tag that makes a rule ask is one reason. The rules that ask even without such
+tags are one more reason, `BY_RULE`. The call runs without approval only if every reason is lifted.
 """
 
 from __future__ import annotations
@@ -26,10 +37,10 @@ if TYPE_CHECKING:
     from sluicegate.policies.snapshot.compile import CompiledPolicy
 
 BY_RULE: Final = ""
-"""Stands for the tag of the reason that no derived tag explains."""
+"""The value of `Reason.tag` for the rules that ask even without a derived tag."""
 _STOPPING: Final = ("REQUIRE_APPROVAL", "DENY")
 SCOPES_MAX: Final = 10
-"""A tag with more different targets, programs or folders in one call cannot be lifted."""
+"""A permit cannot lift a tag if one call has more than this many different targets, programs or folders for it."""
 
 
 class Reason(NamedTuple):
@@ -40,7 +51,10 @@ class Reason(NamedTuple):
 
 
 class Reasons(NamedTuple):
-    """All reasons of a call. ``rest`` is the call without their tags, and ``judgement`` what policy says about that."""
+    """All reasons why a call waits.
+
+    ``rest`` is the call without the tags of these reasons, and ``judgement`` is the policy's judgement of ``rest``.
+    """
 
     entries: tuple[Reason, ...]
     rest: Subject
@@ -79,30 +93,34 @@ def _implies(test: FactTest, other: FactTest) -> bool:
 
 
 def _iter_hidden_rules(policy: CompiledPolicy, subject: Subject, first: RuleRef) -> Iterator[RuleRef]:
-    """Yield the later rules of a layer that would stop the call, by a comparison that does not follow from ``first``.
+    """Yield the rules after ``first`` in its layer that would also stop the call, for an independent reason.
 
-    Any other later rule is the fallback that ``first`` makes an exception to, or the next step of a scale.
+    A rule is independent if one of its comparisons does not follow from the comparisons of ``first``. Any other later
+    rule is a fallback to which ``first`` is an exception, or the next step of a scale, as "above 100 USD" is after
+    "above 1,000 USD".
     """
     rules = policy.list_matching_rules(subject, first.layer)
-    at = next((index for index, rule in enumerate(rules) if rule.ref.key == first.key), len(rules))
-    for rule in rules[at + 1 :]:
+    first_index = next((index for index, rule in enumerate(rules) if rule.ref.key == first.key), len(rules))
+    for rule in rules[first_index + 1 :]:
         missing = find_missing_facts(rule.tests, subject.facts)
         if missing is None:
             continue
         if rule.ref.decision not in _STOPPING:
             if not missing:
                 return
-        elif not all(any(_implies(test, other) for test in rules[at].tests) for other in rule.tests):
+        elif not all(any(_implies(test, other) for test in rules[first_index].tests) for other in rule.tests):
             yield rule.ref
 
 
 def _find_next_rules(policy: CompiledPolicy, subject: Subject, skipped: Sequence[RuleRef]) -> tuple[RuleRef, ...]:
-    """Return the rules that would stop a call in the layers of some rules, if those did not match."""
-    keys, found = {rule.key for rule in skipped}, []
+    """Return the rules that would stop the call in the layers of ``skipped``, if those rules did not match."""
+    keys = {rule.key for rule in skipped}
+    found = []
     for layer in dict.fromkeys(rule.layer for rule in skipped):
         others = (rule for rule in policy.list_matching_rules(subject, layer) if rule.ref.key not in keys)
         first = next((rule.ref for rule in others if find_missing_facts(rule.tests, subject.facts) == ()), None)
-        found += [first] if first is not None and first.decision in _STOPPING else []
+        if first is not None and first.decision in _STOPPING:
+            found.append(first)
     return tuple(found)
 
 
@@ -132,23 +150,28 @@ def find_reasons(
         return reduced, (found.observed if as_enforced else None) or found
 
     rest, judgement = judge({*subject.risk_tags} - derived)
-    tags = []
+    # A derived tag that is no reason to wait goes back into `rest`. Routine tags are tried first.
+    reason_tags = []
     for tag in sorted(derived, key=lambda tag: (tag not in ROUTINE_TAGS, tag)):
         wider, wider_judgement = judge({*rest.risk_tags, tag})
         rules = _get_stopping_rules(wider_judgement)
-        # While a rule asks anyway, nothing shows whether a later one would ask about a serious tag.
+        # A rule that asks anyway could hide a later rule about this tag. A serious tag then counts as a reason.
         if _subtract(rules, _get_stopping_rules(judgement)) or (rules and tag not in ROUTINE_TAGS):
-            tags.append(tag)
+            reason_tags.append(tag)
         else:
             rest, judgement = wider, wider_judgement
-    base, entries = _add_hidden_rules(policy, rest, _get_stopping_rules(judgement)), []
+
+    # These rules ask even without the tags in `reason_tags`.
+    base = _add_hidden_rules(policy, rest, _get_stopping_rules(judgement))
     fallbacks = _find_next_rules(policy, rest, base)
-    for tag in tags:
+    entries = []
+    for tag in reason_tags:
         wider, wider_judgement = judge({*rest.risk_tags, tag})
         rules = _add_hidden_rules(policy, wider, _get_stopping_rules(wider_judgement))
-        # A rule about the amount may stand before the one about this tag, which asks when the amount is small.
+        # A rule about the amount may hide the rule about this tag, which would still ask if the amount were small.
         behind = _subtract(_find_next_rules(policy, wider, base), fallbacks)
-        entries.append(Reason(tag, (*_subtract(rules, (*base, *behind)), *behind) or rules or tuple(asking)))
+        tag_rules = (*_subtract(rules, (*base, *behind)), *behind)
+        entries.append(Reason(tag, tag_rules or rules or tuple(asking)))
     unexplained = _subtract(asking, (rule for reason in entries for rule in reason.rules))
     if own_rules := join_rules([*base, *unexplained]):
         entries.append(Reason(BY_RULE, tuple(own_rules)))
@@ -160,9 +183,10 @@ def _to_requested(subject: Subject) -> RequestedAction:
 
 
 def find_permit_limits(policy: CompiledPolicy, reasons: Reasons, reason: Reason) -> Permit | None:
-    """Return the most that a permit for a reason may allow; None if the policy wants a person every time.
+    """Return the most that a permit for a reason may allow; None if the policy requires a person every time.
 
-    The bundle's defaults serve only for tags, and not where the rule or the rest of the call is high-risk.
+    For a rule without its own `permit`, the defaults in `bundle.yaml` apply, but only if the reason is a derived tag
+    and neither the rule nor the rest of the call is high-risk.
     """
     defaults, rest = policy.permits, reasons.rest
     is_about_tag = reason.tag != BY_RULE
@@ -182,7 +206,10 @@ def find_permit_limits(policy: CompiledPolicy, reasons: Reasons, reason: Reason)
 
 
 def is_met_by(policy: CompiledPolicy, reason: Reason, approved: Sequence[RuleRef]) -> bool:
-    """Return whether people who meet the ``approved`` rules meet those of a reason: the others name no approvers."""
+    """Return whether people who satisfy the ``approved`` rules also satisfy all rules of a reason.
+
+    They do unless another rule of the reason asks for particular approvers, or for a number of them.
+    """
     others = map(policy.requests.get_rule_settings, _subtract(reason.rules, approved))
     return not any(settings.route or settings.any_of for settings in others)
 
@@ -205,15 +232,22 @@ def can_user_confirm(policy: CompiledPolicy, subject: Subject, reasons: Reasons)
 def iter_scopes(
     policy: CompiledPolicy, subject: Subject, reasons: Iterable[Reason], payload: Any
 ) -> Iterator[tuple[str, Scope]]:
-    """Yield what a permit must name to lift these reasons, each with the reason's tag.
+    """Yield the scopes that a permit must name to lift these reasons, each with the reason's tag.
 
-    A tag needs all of its scopes, and has none if one of its effects cannot be named. Of those of `BY_RULE` any one is
-    enough; the narrowest comes first. None quotes a secret, because every reviewer can read the list of permits.
+    A *scope* is what a permit covers, such as one address, program or folder. To lift a derived tag, permits must cover
+    all of the tag's scopes. Nothing is yielded for a tag if one of its effects has no scope. To lift `BY_RULE`, any one
+    scope is enough, and the narrowest comes first.
+
+    No scope quotes a secret, because every reviewer can read the list of permits.
     """
     for reason in reasons:
         if reason.tag == BY_RULE:
-            has_any = all(policy.requests.get_rule_settings(rule).permits_any_arguments for rule in reason.rules)
-            found = list_call_scopes(policy.get_action(subject.topic), subject.topic, payload, any_arguments=has_any)
+            any_arguments_permitted = all(
+                policy.requests.get_rule_settings(rule).permits_any_arguments for rule in reason.rules
+            )
+            found = list_call_scopes(
+                policy.get_action(subject.topic), subject.topic, payload, any_arguments=any_arguments_permitted
+            )
             yield from ((BY_RULE, scope) for scope in found if not policy.has_secret(scope.subject))
             continue
         effects = (effect for effect in subject.effects if KINDS[effect.kind].tag == reason.tag)

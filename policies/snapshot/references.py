@@ -1,6 +1,10 @@
-"""Check references between documents: levels, queues, roles and classes.
+"""Check that the levels, queues, roles and classes that one policy file names are defined in another.
 
-References are checked only when both documents could be read.
+For example, a rule with `route: finance` needs a queue `finance` in `reviewers.yaml`. If the rule also has
+`approvals: 3`, that queue needs three people who can decide. Otherwise the mistake would show only when a job waits for
+approvals that nobody can give.
+
+A reference is checked only if both documents could be read.
 """
 
 from __future__ import annotations
@@ -108,11 +112,13 @@ def _check_classes(source: Source, bundle: docs.BundleDocument, agents: docs.Age
 def _check_between(
     source: Source, bundle: docs.BundleDocument, actions: tuple[Source, docs.ActionsDocument] | None
 ) -> None:
+    """Check the time zone of each fact under `between`, and that its name has no other meaning."""
     declared = {fact for entry in (actions[1].actions if actions else ()) for fact in entry.facts}
     for name, hours in bundle.between.items():
         _check_zone(source, ("between", name), hours, f"nobody can tell whether `{name}` is true")
         conflict = f"`{name}` is a built-in fact" if name in BUILT_IN_FACTS else find_fact_name_problem(name)
-        conflict = f"actions.yaml declares `{name}`, too" if name in declared else conflict
+        if name in declared:
+            conflict = f"actions.yaml declares `{name}`, too"
         if conflict is not None:
             source.add_fault(("between", name), conflict, "choose another name", at_key=True)
 
@@ -222,14 +228,14 @@ def _check_escalation_chains(source: Source, reviewers: ReviewersDocument) -> No
             message = f"there is no queue `{queue.escalates_to}`"
             source.add_fault(path, message, suggest(queue.escalates_to, reviewers.queues))
             continue
-        visited, current = {name}, queue.escalates_to
-        while (
-            current not in visited
-            and (next_queue := reviewers.queues.get(current)) is not None
-            and next_queue.escalates_to is not None
-        ):
+        visited = {name}
+        current = queue.escalates_to
+        while current not in visited:
+            current_queue = reviewers.queues.get(current)
+            if current_queue is None or current_queue.escalates_to is None:
+                break
             visited.add(current)
-            current = next_queue.escalates_to
+            current = current_queue.escalates_to
         if current in visited:
             source.add_fault(
                 path,

@@ -1,6 +1,16 @@
-"""Semantic checks that the pydantic models cannot express: references, duplicates, facts, constraints, thresholds.
+"""Check each policy file for mistakes that its pydantic model cannot detect.
 
-They read the plain document and skip values of a wrong type, so that all faults are reported at once.
+Every field of this rule has a valid type, but the rule has two mistakes. No amount is both above 500 and below 100, and
+an `allow` rule cannot have constraints:
+
+    - match: { amount_usd_above: 500, amount_usd_below: 100 }
+      decision: allow
+      constraints: { max_runtime_sec: 60 }
+
+Other checks find duplicate ids, unknown facts and constraints, and rules that an earlier rule covers.
+
+The checks read the plain document instead of its model, and they skip values of the wrong type. They can therefore run
+on a file that failed validation, and the author sees all mistakes at once.
 """
 
 from __future__ import annotations
@@ -55,7 +65,10 @@ POOLS_MAX: Final = 200
 
 
 class Vocabulary(NamedTuple):
-    """The constraint types and the declared facts of a bundle; None when they are unknown."""
+    """The constraint types, facts and lists that a bundle defines for its other files.
+
+    A field is None if the file that defines it is invalid or was not read. The checks that need it are then skipped.
+    """
 
     types: Mapping[str, ConstraintType] | None
     facts: frozenset[str] | None
@@ -65,11 +78,11 @@ class Vocabulary(NamedTuple):
     """Each fact of each action."""
     lists: Lists | None
     conditions: set[str]
-    """The conditions on text that were met so far, to count them."""
+    """The conditions on text that the checks have seen so far. They are counted against `CONDITIONS_MAX`."""
 
 
 def check_semantics(source: Source, kind: type[BaseModel] | None, vocabulary: Vocabulary) -> None:
-    """Record in ``source`` all faults except wrong types and keys."""
+    """Record the mistakes of one document in its ``source``. Wrong types and unknown keys are left to the model."""
     document = source.root.to_plain() if source.root is not None else None
     if not isinstance(document, dict):
         return
@@ -171,7 +184,7 @@ def _check_rules(source: Source, path: Path, layer: str, rules: Any, vocabulary:
 
 
 def _check_request(source: Source, rule_path: Path, rule: Mapping[str, Any]) -> None:
-    """Check what a rule sets for the request that it creates."""
+    """Check the keys with which a rule configures its approval request."""
     set_keys = [key for key in docs.REQUEST_KEYS if rule.get(key) is not None]
     if set_keys and rule.get("decision") in ("allow", "allow_with_constraints", "deny"):
         message = f"`{set_keys[0]}` has no effect: only a `require_approval` rule creates a request"
@@ -200,7 +213,7 @@ def _check_unreviewed_tools(source: Source, rule_path: Path, rule: Mapping[str, 
 
 
 def _check_done_before(source: Source, path: Path, rule: Mapping[str, Any]) -> None:
-    """Refuse a rule that lets a job through because it is a repetition, or that stops only the first one."""
+    """Reject a rule that allows only repeated jobs, or that stops only the first of several identical jobs."""
     allows = rule.get("decision") in ("allow", "allow_with_constraints")
     if as_mapping(rule.get("match")).get(DONE_BEFORE) is allows:
         message = (
@@ -256,8 +269,11 @@ def _check_actions(source: Source, actions: Any) -> None:
             path = fact if isinstance(fact, str) else as_mapping(fact).get("path")
             if isinstance(path, str) and _LIST_INDEX.search(path):
                 message = f"`{path}` reads one entry of a list, so no rule sees what an agent puts into the others"
-                fix = f'write `{{ path: "{_LIST_INDEX.sub(ALL_ENTRIES, path)}", of_many: sum }}`, or `max`'
-                fix = f"write `{_LIST_INDEX.sub(ALL_ENTRIES, path)}`" if "kind" in as_mapping(fact) else fix
+                all_entries_path = _LIST_INDEX.sub(ALL_ENTRIES, path)
+                if "kind" in as_mapping(fact):
+                    fix = f"write `{all_entries_path}`"
+                else:
+                    fix = f'write `{{ path: "{all_entries_path}", of_many: sum }}`, or `max`'
                 source.add_fault((*entry_path, "facts", name), message, fix, severity="warning")
         schema = entry.get("payload_schema")
         for schema_path, message, fix in find_schema_problems(schema) if isinstance(schema, dict) else ():
@@ -303,11 +319,16 @@ def _check_condition(source: Source, path: Path, key: str, value: Any, vocabular
 
 
 def _check_fact(source: Source, path: Path, key: str, value: Any, vocabulary: Vocabulary) -> None:
-    declared, fact = vocabulary.facts or frozenset(), split_key(key)[0]
+    """Check a key of a match whose value is not a condition on text, such as `amount_usd_above: 100`."""
+    declared = vocabulary.facts or frozenset()
+    fact = split_key(key)[0]
     problem = find_key_problem(key, value, declared)
-    base = fact if (window := parse_window(fact)) is None else window.fact
+    window = parse_window(fact)
+    base = fact if window is None else window.fact
     kinds = {entry.kind for name, entry in vocabulary.declarations if name == base}
-    if (kinds and None not in kinds) or (not kinds and key in AGENT_FACTS and not isinstance(value, bool)):
+    is_declared_as_text = bool(kinds) and None not in kinds
+    is_agent_fact = not kinds and key in AGENT_FACTS and not isinstance(value, bool)
+    if is_declared_as_text or is_agent_fact:
         problem = f"`{base}` is a text fact", f"write a condition, like `{base}: {{ one_of: [a, b] }}`", True
     if fact in vocabulary.hours and not (key == fact and isinstance(value, bool)):
         problem = f"`{fact}` is true or false", f"write `{fact}: true`", True

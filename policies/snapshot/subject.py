@@ -1,8 +1,17 @@
-"""Build the `Subject` that policy evaluates for an intent: its tags, its level and all its facts. Pure.
+"""Build the `Subject` that the policy judges for an intent: its tags, its autonomy level and its facts. Pure.
 
-Declared facts are read from the payload, as `actions.yaml` says. A fact that is missing or has no valid value is None.
-Confidence is what the agent reports. The gate computes other facts from the log; in test cases and explanations they
-are those of a first intent.
+Suppose that `actions.yaml` has this entry:
+
+    - { topics: [job.refund], risk_tags: [money], facts: { amount_usd: order.total } }
+
+For the payload `{"order": {"total": 500}}`, `build_subject` then returns a subject with the tag `money` and these
+facts:
+
+    amount_usd: 500     declared, so it is read from the payload; None if it is missing or invalid
+    confidence: 0.9     reported by the agent
+    retry_count: 0      computed by the gate from the log, like `first_time_action` and time windows
+
+Test cases and explanations have no log, so their computed facts are those of an agent's first intent.
 """
 
 from __future__ import annotations
@@ -42,13 +51,19 @@ def merge_tags(action: Action, risk_tags: list[str] | tuple[str, ...]) -> tuple[
 
 
 def extract_declared_facts(action: Action, payload: Any) -> dict[str, FactValue]:
-    """Return the declared facts in this payload. `true` is no amount: the log and a reviewer would see it as 1."""
+    """Return the declared facts in this payload.
+
+    A boolean in place of an amount counts as missing, because the log and a reviewer would see `true` as 1.
+    """
     facts = {name: fact.extract(payload) for name, fact in action.facts.items()}
     return facts | {name: None for name in SUMMABLE_FACTS if isinstance(facts.get(name), bool)}
 
 
 def accept_session(policy: CompiledPolicy, intent: Intent, claimed: Session, at_ms: int) -> Session:
-    """Return a session whose ``request`` has only the words that count for the intent's action."""
+    """Return the session with only those words of the user's request that the intent's action trusts.
+
+    The action's `request_from` lists the trusted sources: the agent's adapter, or front ends that sign the request.
+    """
     sources = policy.get_action(intent.topic).request_from
     keys = [policy.front_end_keys[name] for name in sources if name != ADAPTER]
     texts = [claimed.request] if ADAPTER in sources else []
@@ -66,10 +81,11 @@ def find_place(action: Action, session: Session) -> Place:
 def evaluate_conditions(
     policy: CompiledPolicy, topic: str, agent_id: str, payload: Any, session: Session
 ) -> dict[str, FactValue]:
-    """Return for each condition on text that a topic needs whether it holds, by its name."""
+    """Evaluate the conditions on text that apply to a topic, and return the outcomes by the name of the condition."""
     if not (conditions := policy.get_conditions(topic)):
         return {}
-    action, agent = policy.get_action(topic), policy.get_agent(agent_id)
+    action = policy.get_action(topic)
+    agent = policy.get_agent(agent_id)
     identity = (agent_id, policy.get_agent_class(agent_id), None if agent is None else agent.owner)
     values = {name: TextValue("text", (text,)) for name, text in zip(AGENT_FACTS, identity, strict=True)}
     place = find_place(action, session)
@@ -99,9 +115,11 @@ def compute_first_window_value(fact: str, facts: Mapping[str, FactValue]) -> flo
 def compute_window_value(fact: str, facts: Mapping[str, FactValue], total: int) -> FactValue:
     """Return a window's value from its ``total`` in millionths, intent included; None if its share is unknown."""
     share = compute_window_share(fact, facts)
-    return (
-        None if share is None else compute_first_window_value(fact, facts) if total <= share else from_millionths(total)
-    )
+    if share is None:
+        return None
+    if total <= share:  # the window contains only this intent
+        return compute_first_window_value(fact, facts)
+    return from_millionths(total)
 
 
 def build_subject(
@@ -118,12 +136,15 @@ def build_subject(
     overrides: Mapping[str, FactValue] | None = None,
     session: Session = NO_SESSION,
 ) -> Subject:
-    """Build the subject of an intent. ``declared`` are its declared facts and conditions, by default from the payload.
+    """Build the subject of an intent.
 
-    The request in ``session`` counts if anybody's word does; the gate first passes it through `accept_session`.
+    ``declared`` are the declared facts and the outcomes of conditions. By default they are read from the payload.
+    ``computed`` are the facts from the log. A fact that ``computed`` lacks has its value for a first intent, and a time
+    window then contains only this intent. ``overrides`` replaces any fact, and declares it if necessary. ``level`` is
+    by default the agent's initial level.
 
-    ``computed`` are facts from the log. Missing ones are those of a first intent, and time windows then have only this
-    intent. ``overrides`` replaces any fact, and declares it. ``level`` is by default the agent's own.
+    The user's request in ``session`` is trusted if the action has any `request_from`. The gate therefore filters the
+    session with `accept_session` first.
     """
     action = policy.get_action(topic)
     agent_class = policy.get_agent_class(agent_id)

@@ -1,8 +1,15 @@
-"""Warn about names that no other document declares. Most are typos, which make a rule or setting never apply.
+"""Warn about names that no other document declares. Most are typos, which make a rule or a setting never apply.
 
-They are warnings, because agents may submit any topic and add tags of their own; what must exist is checked in
-`references` and `semantics`. A new name is legitimate in some places, such as a rule that denies an undeclared topic or
-a person's roles. There only a name that is close to a known one is reported. Documents from the log are not checked.
+For example, if `actions.yaml` declares the topic `job.support.refund` and a rule matches `job.suport.refund`, the
+author gets this warning:
+
+    no action in actions.yaml has a topic like `job.suport.refund`; did you mean `job.support.refund`?
+
+These are only warnings, because agents may submit any topic and add tags of their own. `references` and `semantics`
+check the names that must exist. In some places a new name is legitimate, such as in a rule that denies an undeclared
+topic or among a person's roles. There, a name is reported only if it is close to a known name.
+
+Documents from the log are not checked.
 """
 
 from __future__ import annotations
@@ -28,7 +35,10 @@ from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 
 Path = tuple[str | int, ...]
 NameLocations = Mapping[type[BaseModel], Mapping[str, str]]
-"""For each kind of document, paths and the kind of name there. `*` is every entry, `~` every key."""
+"""Says where names occur. For each kind of document, it maps a path to the kind of name at that path.
+
+In a path, `*` stands for every entry of a list or mapping, and `~` for every key of a mapping.
+"""
 
 USUAL_TAGS: Final = HIGH_TAGS | LOW_TAGS | {"write", "money", "outbound"}
 """Tags that agents add by themselves in the shipped policies and in the article."""
@@ -52,7 +62,7 @@ _MESSAGES: Final = {
     "level": "the autonomy document defines no `{}`",
     "workflow": "there is no workflow for `{}`",
 }
-"""Unknown names of other kinds are reported in `references` and `semantics`."""
+"""The warning for each kind of name. Unknown names of other kinds are reported in `references` and `semantics`."""
 
 
 def _list_match_locations(entry: str) -> dict[str, str]:
@@ -119,6 +129,7 @@ def check_unknown_names(sources: Iterable[Source], models: Mapping[str, BaseMode
     documents = [(source, source.root.to_plain()) for source in sources if source.has_text and source.root is not None]
 
     def collect(locations: NameLocations) -> list[tuple[Source, str, str, Path, bool]]:
+        """Return each name as (source, kind of name, name, path, whether it is in a rule that denies)."""
         return [
             (source, kind, f"level_{name}" if isinstance(name, int) else name, path, denies)
             for source, document in documents
@@ -137,18 +148,20 @@ def check_unknown_names(sources: Iterable[Source], models: Mapping[str, BaseMode
 
     for source, kind, name, path, denies in references:
         # Owners and signers need not review, and titles may be for topics without an action.
-        if problem := find_problem(kind, name, denies or kind == "person" or path[0] == "actions"):
+        may_be_new = denies or kind == "person" or path[0] == "actions"
+        if problem := find_problem(kind, name, may_be_new):
             source.add_fault(path, *problem, at_key=path[-1] == name, severity="warning")
-    # A mistyped reference is reported above or elsewhere; it must not make the right declaration look mistyped.
+
+    # A typo can also be in a declaration. Only references to declared or built-in names serve as corrections, so that
+    # a mistyped reference does not make the correct declaration look mistyped.
     names = _group_by_kind(declarations)
     used = {kind: referenced & names.get(kind, set()) for kind, referenced in _group_by_kind(references).items()}
     for source, kind, name, path, _ in declarations:
         is_label = kind not in ("agent", "owner", "person", "level")
-        if (
-            is_label
-            and name not in used.get(kind, ())
-            and (correction := _find_typo_correction(name, used.get(kind, ())))
-        ):
+        used_names = used.get(kind, set())
+        if not is_label or name in used_names:
+            continue
+        if correction := _find_typo_correction(name, used_names):
             message, fix = f"nothing asks for the {kind} `{name}`", f"did you mean `{correction}`?"
             source.add_fault(path, message, fix, at_key=path[-1] == name, severity="warning")
 
@@ -180,10 +193,11 @@ def _find_reference_problem(kind: str, name: str, declared: set[str], may_be_new
         return None
     message = _MESSAGES[kind].format(name)
     if any(can_overlap(name, other) for other in declared):
-        # A draft ends with an action for `job.NAME.*`, which would hide every mistyped tool.
-        correction = (
-            None if "*" in name else _find_typo_correction(name, [other for other in declared if "*" not in other])
-        )
+        # `policy draft` writes an action for `job.NAME.*`, which also matches every mistyped name of a tool.
+        # So a name that matches a pattern is still compared with the exact names.
+        if "*" in name:
+            return None
+        correction = _find_typo_correction(name, [other for other in declared if "*" not in other])
         return None if correction is None else (message, f"did you mean `{correction}`?")
     if find_nearest(name, declared) is not None:
         return message, suggest(name, declared)
@@ -196,6 +210,7 @@ def _find_typo_correction(name: str, declared: Iterable[str]) -> str | None:
     """Return a declared name one edit away (Damerau, 1964), ignoring case. A differing digit is not a typo."""
     for other in sorted(declared) if len(name) > 2 else ():
         pair = [name.lower(), other.lower()]
+        # Each round removes the common start and reverses both texts, so only the parts that differ remain.
         for _ in ("the common start", "the common end"):
             common_length = [*map(str.__eq__, *pair), False].index(False)
             pair = [text[common_length:][::-1] for text in pair]

@@ -1,6 +1,8 @@
-"""Read workflows without the rest of a bundle, to draw or simulate them. Pure: the texts are given.
+"""Load workflow files without the rest of their policy folder, to draw or simulate them. Pure.
 
-Subworkflows and the constraint types of `bundle.yaml` are looked up in other files of the same folder.
+The caller passes the texts of the workflows, and those of the other files in the same folder. Of those other files,
+only subworkflows and the constraint types in `bundle.yaml` are used. A mistake in an unrelated file, such as
+`reviewers.yaml`, therefore does not keep a workflow from being drawn.
 """
 
 from __future__ import annotations
@@ -58,7 +60,7 @@ def read_workflows(texts: Mapping[str, str], sibling_texts: Mapping[str, str]) -
 def _add_subworkflows(
     sources: dict[str, Source], models: dict[str, BaseModel | None], sibling_texts: Mapping[str, str]
 ) -> None:
-    """Add the files with missing subworkflows until nothing is missing or nothing can be found."""
+    """Add the sibling files that define subworkflows of the loaded workflows, then their subworkflows, and so on."""
     available: dict[str, tuple[str, Source]] | None = None
     while True:
         workflows = [model for model in models.values() if isinstance(model, WorkflowDocument)]
@@ -79,15 +81,17 @@ def _index_workflows(sibling_texts: Mapping[str, str]) -> dict[str, tuple[str, S
     """Return the workflows in these texts by name; if two have the same name, the first by file."""
     by_name: dict[str, tuple[str, Source]] = {}
     for file, text in sorted(sibling_texts.items()):
-        source = read_source(file, text) if "trigger" in text else None
-        name = None if source is None or source.root is None else source.root.get_child("name")
-        if source is not None and name is not None and detect_source_kind(source) is WorkflowDocument:
+        if "trigger" not in text:  # every workflow has this key
+            continue
+        source = read_source(file, text)
+        name = None if source.root is None else source.root.get_child("name")
+        if name is not None and detect_source_kind(source) is WorkflowDocument:
             by_name.setdefault(str(name[1].value), (file, source))
     return by_name
 
 
 def _read_vocabulary(texts: Mapping[str, str]) -> Vocabulary:
-    """Return the constraint types; unknown when `bundle.yaml` has faults."""
+    """Return a vocabulary that has only the constraint types. They are None if `bundle.yaml` is invalid."""
     file = next((file for file in texts if docs.get_file_stem(file) == "bundle"), None)
     settings = docs.BundleDocument() if file is None else parse_model(read_source(file, texts[file]))
     types = collect_constraint_types(settings) if isinstance(settings, docs.BundleDocument) else None
