@@ -1,4 +1,10 @@
-"""Models of what a policy says about the content of calls: effects of arguments, named lists, and programs."""
+"""Models for what a policy says about the arguments of tool calls. `docs/calls.md` explains how to use them.
+
+- `EffectEntry` and `TargetEntry` tell the gate how to read an argument. For example, `effects: { command: shell }` in
+  `actions.yaml` says that the argument `command` is a shell command.
+- `ListsDocument` has named lists, such as the domains to which an agent may send mail.
+- `ProgramsDocument` says what programs do, and which files and environment variables are sensitive.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The criteria for promotions and the triggers for demotions in an autonomy document."""
+"""Models for `promotion_criteria` and `demotion_triggers`, which say when an agent's autonomy level changes.
+
+Both are keys of the autonomy document. `policies.trust.autonomy` applies them.
+"""
 
 from __future__ import annotations
 

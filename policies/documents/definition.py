@@ -1,7 +1,9 @@
 """The compiled form of a workflow: its steps and their dependencies.
 
-`workflows.run` and `workflows.steps` run it, `workflows.compile` makes it from a document. A step of a subworkflow has
-the name of the step that contains it before its own: ``fraud.score``.
+`workflows.compile` builds a `Definition` from a workflow document, and `workflows.run` and `workflows.steps` run it.
+
+The steps of subworkflows are part of the same definition. If the step `fraud` runs a subworkflow that has a step
+`score`, that step is named `fraud.score`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,10 @@
-"""The documents of the desk: the reviewers' contract, people and queues, and the approvers that a rule asks for."""
+"""Models for the documents about reviewers, which the desk uses to handle approval requests.
+
+- `ReviewersDocument` is `reviewers.yaml`, with the people and their queues.
+- `ContractDocument` is the reviewer contract, with limits, targets for waiting times, and routing.
+- `ThresholdEntry`, `PermitEntry` and `PermitDefaults` are parts of rules and of `bundle.yaml`. They say how many people
+  must approve, and what an approval may permit for later jobs.
+"""
 
 from __future__ import annotations
 

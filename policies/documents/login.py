@@ -1,4 +1,8 @@
-"""The login settings in `reviewers.yaml`: the enrolled web UIs, the OIDC provider, and the rights of its groups."""
+"""Models for the login settings of reviewers and agents.
+
+`reviewers.yaml` lists the enrolled web UIs and ticket systems, the OIDC provider, and the rights of the provider's
+groups. `agents.yaml` can name a provider whose access tokens the agent API accepts.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,14 @@
-"""Strict models of the documents that people write: unknown keys, wrong types and wrong ranges are errors.
+"""Models for the main policy files: rules, autonomy levels, audits, actions, agents and `bundle.yaml`.
 
-The name of a document or its top-level keys decide its kind (``detect_kind``). `sluicegate.policies.snapshot.semantics`
-checks what involves several fields.
+The models are strict, so an unknown key, a wrong type and a number out of range are errors. Further checks are in
+`sluicegate.policies.snapshot.semantics`.
+
+Some files are recognised by their name, and all others by their top-level keys:
+
+    >>> detect_kind("agents.yaml", {"agents"}).__name__
+    'AgentsDocument'
+    >>> detect_kind("refunds.yaml", {"version", "rules"}).__name__
+    'RulesDocument'
 """
 
 from __future__ import annotations

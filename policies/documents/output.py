@@ -1,6 +1,7 @@
-"""The model of `output-policy.yaml`: which parts of an output may be returned, by topic and audience.
+"""The model of `output-policy.yaml`, which says what parts of a job's output may be returned, by topic and audience.
 
-`sluicegate.policies.output.faults` has further checks, `sluicegate.policies.output.policy` compiles it.
+`sluicegate.policies.output.faults` has further checks of this file, and `sluicegate.policies.output.policy` compiles
+it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The model of workflows. `workflows.checks` checks which keys each type of step may have."""
+"""The model of a workflow file: its trigger, its steps and its timeouts.
+
+All types of step share the model `WorkflowStep`. `workflows.checks` checks which keys each type may have.
+"""
 
 from __future__ import annotations
 
