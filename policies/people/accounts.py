@@ -1,4 +1,13 @@
-"""Map OIDC accounts to reviewer ids, and their groups to roles, skills and queues. Pure."""
+"""Map OIDC accounts to reviewer ids, and their groups to roles, skills and queues. Pure.
+
+A person who is listed in `reviewers.yaml` keeps the id given there. Anybody else becomes a reviewer only as a member of
+a group under `oidc.groups`, and gets an id that is derived from their subject at the provider:
+
+    >>> derive_person_id("ann")
+    'ann'
+    >>> derive_person_id("auth0|5f7c8ec7")
+    'oidc-...'
+"""
 
 from __future__ import annotations
 
@@ -30,7 +39,7 @@ def derive_person_id(subject: str) -> str:
 
 
 def map_accounts_to_people(reviewers: ReviewersDocument, accounts: Iterable[Account]) -> dict[str, Account]:
-    """Return the accounts of those who are listed or in a group that the document maps, by person id."""
+    """Return the accounts that belong to reviewers, by person id. Other accounts are left out."""
     mapped_groups = {} if reviewers.oidc is None else reviewers.oidc.groups
     person_by_subject = {person.subject: person.id for person in reviewers.people if person.has_account}
     listed_ids = {person.id for person in reviewers.people}
@@ -38,11 +47,10 @@ def map_accounts_to_people(reviewers: ReviewersDocument, accounts: Iterable[Acco
     for account in accounts:
         if account.subject in person_by_subject:
             account_by_person[person_by_subject[account.subject]] = account
-        elif (
-            any(group in mapped_groups for group in account.groups)
-            and derive_person_id(account.subject) not in listed_ids
-        ):
-            account_by_person[derive_person_id(account.subject)] = account
+        elif any(group in mapped_groups for group in account.groups):
+            person_id = derive_person_id(account.subject)
+            if person_id not in listed_ids:  # otherwise the account would act as that listed person
+                account_by_person[person_id] = account
     return account_by_person
 
 

@@ -1,7 +1,11 @@
-"""Which open requests a person could take, and in which order. The web UI and `approvals next` use it.
+"""List the open requests that a reviewer could take, with the most urgent first. Pure.
 
-The search runs outside the desk, on all open requests. The desk checks each claim again, and refuses it if something
-has changed. Pure.
+The web UI and `approvals next` use this list. Urgency is the time that is left, divided by the weight of the request's
+risk tier. For example, a high-risk request with 30 minutes left (30 / 4) comes before a low-risk request with 10
+minutes left (10 / 1).
+
+The search runs outside the desk, on all open requests. A reviewer takes a request by *claiming* it. The desk checks
+each claim again, and refuses it if something has changed in the meantime.
 """
 
 from __future__ import annotations
@@ -19,8 +23,7 @@ if TYPE_CHECKING:
     from sluicegate.policies.people.terms import DeskTerms
 
 TIER_WEIGHTS: Final[Mapping[RiskTier, int]] = {"high": 4, "medium": 2, "low": 1}
-"""The weight of the remaining time by tier: a request of tier high comes first even with four times as much time left.
-"""
+"""The remaining time of a request is divided by these weights, so requests with a higher risk come earlier."""
 
 
 class HoldLike(Protocol):
@@ -116,7 +119,7 @@ def can_decide(
 
 
 def is_barred(request: RequestParties, person: str) -> bool:
-    """Return whether a request is a person's own, or about something that they took part in."""
+    """Return whether a person must not decide a request, because they own its agent or are otherwise involved."""
     return person in (request.agent_owner, request.on_behalf_of, *request.excluded, *request.approved_by)
 
 
@@ -133,7 +136,8 @@ def has_free_claim_slot(terms: DeskTerms, offer: Offer) -> bool:
     if not offer.claims:
         return True
     votes = [CountedVerdict(vote.acting_for or vote.person, vote.verdict) for vote in offer.votes]
-    return len(offer.claims) < max(1, sum(_build_thresholds(terms, offer).count_missing(votes).values()))
+    missing_approvals = sum(_build_thresholds(terms, offer).count_missing(votes).values())
+    return len(offer.claims) < max(1, missing_approvals)
 
 
 def list_claimable(

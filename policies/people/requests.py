@@ -1,8 +1,17 @@
-"""The settings of an approval request: queue, tier, deadline, approvers, and the limits of permits. Pure.
+"""Work out the settings of an approval request: queue, risk tier, deadline, approvers and limits of permits. Pure.
 
-If several rules that decide an intent set something, the strictest setting applies. Everything else follows from the
-action: its risk gives the tier, and the tier decides what happens without an answer (article, "No timeout handling":
-deny high risk, escalate medium risk, approve low risk and record it).
+If several rules hold one job, the strictest of their settings applies. Whatever the rules do not set follows from the
+action. The action's risk gives the tier, and the tier says what happens if nobody answers in time:
+
+    >>> from sluicegate.policies.rules.actions import Action
+    >>> def assess(tags, amount_usd):
+    ...     requested = RequestedAction("bot", "job.orders", frozenset(tags), {"amount_usd": amount_usd})
+    ...     tier = compute_tier(Action(reversible=True), requested)
+    ...     return tier, TIMEOUT_ACTION_BY_TIER[tier]
+    >>> assess({"read"}, 0), assess({"write"}, 50), assess({"write"}, 5_000)
+    (('low', 'approve'), ('medium', 'escalate'), ('high', 'deny'))
+
+These defaults follow the section "No timeout handling" of the article.
 """
 
 from __future__ import annotations
@@ -81,7 +90,8 @@ class RuleSettings(msgspec.Struct, frozen=True):
     def get_quorums(self, queue: str | None) -> tuple[Quorum, ...]:
         """Return the alternative quorums of the rule; empty if any one eligible person is enough.
 
-        ``queue`` is that of the request, or None if people from outside it may decide, too.
+        ``queue`` is the request's queue. Pass None if people from outside that queue may decide too. A rule with a
+        `route` then gets a quorum that only the people of that route can meet.
         """
         if self.any_of or self.route in (None, queue):
             return self.any_of
@@ -176,25 +186,25 @@ class RequestPolicy:
         the rule of another layer cannot weaken it. ``timeout_may_approve`` is False when a person must decide in any
         case. ``layer_settings`` are settings of rules that are in no document, by layer.
         """
-        rule_settings = [
-            (rule, (layer_settings or {}).get(rule.layer) or self.get_rule_settings(rule)) for rule in rules
-        ]
-        queue = next((settings.route for _, settings in rule_settings if settings.route), None) or self.choose_queue(
-            requested, action.category
-        )
+        by_layer = layer_settings or {}
+        rule_settings = [(rule, by_layer.get(rule.layer) or self.get_rule_settings(rule)) for rule in rules]
+        first_route = next((settings.route for _, settings in rule_settings if settings.route), None)
+        queue = first_route or self.choose_queue(requested, action.category)
         action_tier = compute_tier(action, requested)
         tier = max(
             (settings.tier or action_tier for _, settings in rule_settings), key=TIERS.index, default=action_tier
         )
-        # A rule that sets a low tier does not allow approval by timeout; this needs its own setting.
+        # `tier: low` in a rule is not enough for approval by timeout. The action itself must be low-risk, or the rule
+        # must say `on_timeout: approve`.
         implied = TIMEOUT_ACTION_BY_TIER[max(tier, action_tier, key=TIERS.index)]
         timeout_actions = [settings.resolve_on_timeout(implied) for _, settings in rule_settings]
         on_timeout: TimeoutAction = max(timeout_actions, key=TIMEOUT_ACTIONS.index, default="deny")
         if on_timeout == "approve" and (tier == "high" or not timeout_may_approve):
             on_timeout = "deny" if tier == "high" else "escalate"
         timeouts = [settings.timeout_sec for _, settings in rule_settings if settings.timeout_sec is not None]
-        # Otherwise a person whom another rule names would also meet the rule that has chosen the queue.
-        has_others = any(
+        # If one rule names people outside the queue, the rule that chose the queue needs an explicit quorum too.
+        # Otherwise an approval by one of those people would satisfy both rules.
+        names_outsiders = any(
             quorum.groups not in ("", queue) for _, settings in rule_settings for quorum in settings.get_quorums(queue)
         )
         return RequestSettings(
@@ -206,21 +216,22 @@ class RequestPolicy:
                 Threshold(
                     layer=rule.layer, rule=rule.id, approve=quorum.approve, deny=quorum.deny, groups=quorum.groups
                 )
-                for rule, layer_settings in rule_settings
-                for quorum in layer_settings.get_quorums(None if has_others else queue)
+                for rule, settings in rule_settings
+                for quorum in settings.get_quorums(None if names_outsiders else queue)
             ],
             extension_sec=min((settings.extension_sec for _, settings in rule_settings), default=0),
         )
 
     def get_rule_settings(self, rule: RuleRef) -> RuleSettings:
-        """Return what a rule sets; nothing for one that is in no document."""
+        """Return a rule's settings. A rule that is in no document, such as a built-in rule, has the defaults."""
         return self._rules.get((rule.layer, rule.id, rule.content_hash), RuleSettings())
 
 
 def make_ask_rule(layer: str, name: str, reason: str, content: str) -> RuleRef:
     """Return the rule with which a submitter or a workflow asks for approval.
 
-    It is in no document, so ``content`` identifies it. That must not be a sentence of ours, which may be reworded.
+    This rule is in no document, so its hash is derived from ``content``. Do not pass one of Sluicegate's own messages
+    as ``content``, because rewording the message would change the hash.
     """
     content_hash = derive_id("ask", content).removeprefix("ask-")
     return RuleRef(layer=layer, id=name, content_hash=content_hash, decision="REQUIRE_APPROVAL", reason=reason)
@@ -229,7 +240,8 @@ def make_ask_rule(layer: str, name: str, reason: str, content: str) -> RuleRef:
 def settings_from_ask(ask: Ask, *, by_policy: bool) -> RuleSettings:
     """Return the request settings that a submitter specified when it asked for approval.
 
-    Only workflows may set a deadline, or escalate a request that would be denied after it.
+    ``by_policy`` is true for a workflow. Only a workflow may set a deadline, or escalate a request that would otherwise
+    be denied at its deadline.
     """
     on_timeout: TimeoutAction | None = "escalate" if ask.on_timeout == "approve" else ask.on_timeout
     if not by_policy and on_timeout == "escalate":
@@ -302,6 +314,10 @@ def _settings_from_rule(rule: Rule) -> RuleSettings:
     elif rule.approvals is not None:
         any_of = (Quorum(approve=rule.approvals, groups=rule.route or ""),)
     permit = rule.permit
+    permit_limits = None
+    if permit:
+        lasts_sec = min(int(permit.lasts_sec), PERMIT_SEC_MAX)
+        permit_limits = Permit(uses_max=permit.uses_max, lasts_sec=lasts_sec, budget_usd=permit.budget_usd)
     return RuleSettings(
         route=rule.route,
         timeout_sec=None if rule.timeout_sec is None else max(1, int(rule.timeout_sec)),
@@ -309,11 +325,7 @@ def _settings_from_rule(rule: Rule) -> RuleSettings:
         tier=rule.tier,
         any_of=any_of,
         extension_sec=int(rule.extend_sec or 0),
-        permit=Permit(
-            uses_max=permit.uses_max, lasts_sec=min(int(permit.lasts_sec), PERMIT_SEC_MAX), budget_usd=permit.budget_usd
-        )
-        if permit
-        else None,
+        permit=permit_limits,
         forbids_permit=permit is False,
         permits_any_arguments=bool(permit and permit.any_arguments),
         user_confirms=rule.user_confirms or False,

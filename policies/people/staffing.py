@@ -1,7 +1,16 @@
 """Estimate how many reviewers a queue needs to meet its targets for waiting time. Pure.
 
-Uses Erlang C: requests arrive independently, decisions take varying times, and whoever is free takes the oldest request
-(A. K. Erlang, Solution of some problems in the theory of probabilities of significance in automatic telephone
+Sixty requests per hour of two minutes each keep two people busy all the time. More people are needed if 95 % of the
+requests must be taken within two minutes:
+
+    >>> work = QueueLoad(per_hour=60, handling_sec=120)
+    >>> work.load
+    2.0
+    >>> find_min_reviewers(work, WaitTargets(p95_sec=120))
+    4
+
+The model is Erlang C: requests arrive independently, decisions take varying times, and whoever is free takes the oldest
+request (A. K. Erlang, Solution of some problems in the theory of probabilities of significance in automatic telephone
 exchanges, 1917). Real waiting times are longer if people get tired or hold requests without deciding.
 """
 
@@ -78,17 +87,17 @@ def _erlang_c(people: int, load: float, blocked: float) -> float:
 
 
 def compute_late_share(people: int, work: QueueLoad, limit_sec: float) -> float:
-    """Return the share of requests that wait longer than this."""
+    """Return the share of requests that wait longer than ``limit_sec``."""
     return _compute_late_share(people, work, limit_sec, compute_wait_probability(people, work.load))
 
 
 def _compute_late_share(people: int, work: QueueLoad, limit_sec: float, wait_probability: float) -> float:
     if people <= work.load:
         return float(work.load > 0)
-    # One exponent, so that a very small chance is 0 and not an error.
-    return (
-        wait_probability * math.exp(-(people - work.load) * limit_sec / work.handling_sec) if wait_probability else 0.0
-    )
+    if not wait_probability:
+        return 0.0
+    # With a single negative exponent, a very small probability becomes 0 instead of raising an error.
+    return wait_probability * math.exp(-(people - work.load) * limit_sec / work.handling_sec)
 
 
 def compute_wait_quantile(people: int, work: QueueLoad, share: float) -> float | None:
@@ -111,7 +120,7 @@ def meets_targets(people: int, work: QueueLoad, targets: WaitTargets) -> bool:
 def _meets_targets(people: int, work: QueueLoad, targets: WaitTargets, wait_probability: float) -> bool:
     # Without targets people must still keep up, or the queue grows forever.
     keeps_up = work.load <= 0 or people > work.load
-    # A tiny difference is fine: `late` and the limits below are computed in different ways.
+    # The tolerance allows for rounding errors when a queue is exactly at its target.
     return keeps_up and all(
         _compute_late_share(people, work, sec, wait_probability) <= 1 - share + 1e-9 for share, sec in targets.quantiles
     )

@@ -1,8 +1,17 @@
-"""The compiled `reviewers.yaml` and reviewers' contract: who may decide what, and within which limits. Pure.
+"""Compile `reviewers.yaml` and the reviewer contract, which say who may decide what, and within which limits. Pure.
 
-The desk, the web UI and oversight use the same rules. Working hours do not matter here: a verdict counts at any time,
-and a step must not depend on a database of time zones (article, "Approve-everything gates", and its reviewer
-operations contract).
+    >>> from sluicegate.policies.documents.desk import ReviewersDocument
+    >>> people = [{"id": name, "name": name, "public_key": "A" * 43 + "="} for name in ("ken", "mei")]
+    >>> reviewers = ReviewersDocument.model_validate({"people": people, "queues": {"finance": {"members": ["ken"]}}})
+    >>> terms = DeskTerms(None, reviewers)
+    >>> terms.can_serve("ken", "finance"), terms.can_serve("mei", "finance")
+    (True, False)
+
+The desk, the web UI and oversight all use `DeskTerms`, so they apply the same rules. The limits follow
+"Approve-everything gates" and the reviewer operations contract in the article.
+
+Working hours are ignored here. A verdict counts at any time, and the desk's step must not depend on a database of time
+zones.
 """
 
 from __future__ import annotations
@@ -101,7 +110,7 @@ class DeskTerms:
         return person in self._people and self._people[person].has_account
 
     def list_ids(self, person: str) -> tuple[str, ...]:
-        """Return a person's id, and those that come from their subject at the provider."""
+        """Return all ids under which a person may appear: their own, their OIDC subject, and the id derived from it."""
         account = self.accounts.get(person)
         return (person, account.subject, derive_person_id(account.subject)) if account else (person,)
 
@@ -119,8 +128,8 @@ class DeskTerms:
     def can_serve(self, person: str, queue: str, skills_of: str | None = None) -> bool:
         """Return whether a person may decide requests in a queue, not counting deputies.
 
-        Everybody may decide in an undefined queue. ``skills_of`` names the queue whose skills are needed
-        when the request came from another one.
+        Everybody who has a key may decide in a queue that `reviewers.yaml` does not define. If a request has moved here
+        from another queue, ``skills_of`` names that original queue, whose skills are still required.
         """
         queue_entry, reviewer = self._queues.get(queue), self._people.get(person)
         if reviewer is None or reviewer.public_key is None:

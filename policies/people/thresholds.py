@@ -1,7 +1,14 @@
-"""How many people must approve or deny a request, and whether they have. Pure.
+"""Count the verdicts on a request, to tell whether enough people have approved or denied it. Pure.
 
-Each rule that created a request must be met by different people, but one person may count for several rules. A rule may
-have several thresholds, of which one is enough. A rule without thresholds needs one person.
+A *threshold* is a number of different people, optionally from certain queues or roles. Suppose that two rules hold a
+job:
+
+    large-refund:  thresholds: [{ approve: 2, from: [finance] }, { approve: 1, from: [cfo] }]
+    new-customer:  no thresholds
+
+Every rule must be met, and one threshold of a rule is enough. So `large-refund` needs two people from `finance`, or one
+person with the role `cfo`. A rule without thresholds needs one person. The same person may count for several rules, so
+the CFO's approval alone would meet both.
 """
 
 from __future__ import annotations
@@ -18,7 +25,7 @@ if TYPE_CHECKING:
 
 
 class CountedVerdict(msgspec.Struct, frozen=True):
-    """A verdict that counts. ``member`` is the person it counts for: the voter, or whom a deputy represents."""
+    """A verdict that counts. ``member`` is the voter or, if a deputy voted, the person whom the deputy represents."""
 
     member: str
     verdict: VerdictKind
@@ -72,13 +79,9 @@ class Thresholds:
         )
 
     def _count(self, groups: str, votes: Iterable[CountedVerdict], verdict: VerdictKind) -> int:
-        return len(
-            {
-                vote.member
-                for vote in votes
-                if vote.verdict == verdict and (not groups or self._is_in_groups(vote.member, groups))
-            }
-        )
+        """Count the different people in these groups who gave this verdict. Without groups, everybody counts."""
+        voters = (vote.member for vote in votes if vote.verdict == verdict)
+        return len({voter for voter in voters if not groups or self._is_in_groups(voter, groups)})
 
     def _is_in_groups(self, person: str, groups: str) -> bool:
         return any(self._terms.is_in_group(person, group) for group in groups.split(","))

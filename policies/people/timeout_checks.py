@@ -1,7 +1,10 @@
-"""Warn about rules whose requests may be approved by a timeout. Pure.
+"""Warn about `require_approval` rules whose jobs run if nobody answers in time. Pure.
 
-A reversible action with harmless tags and a small amount is tier low, and is approved by a timeout unless its rule says
-otherwise (see `requests`).
+A rule can ask for that with `on_timeout: approve`, but it can also happen by default. A reversible action with only
+harmless tags and a small amount has the tier `low`, and a timeout approves its requests (see `requests`). The author of
+such a rule may expect that a person always decides, so `policy check` warns:
+
+    if nobody answers in time, `job.orders.list` runs: it is reversible, so its tier is `low`
 """
 
 from __future__ import annotations
@@ -44,14 +47,8 @@ def _check_rules(
             message = "if nobody answers in time, the action runs without a decision by a person"
             source.add_fault((*path, index, "on_timeout"), message, _FIX, at_key=True, severity="warning")
         elif rule.on_timeout is None and rule.tier in (None, "low") and not (rule.approvals or rule.thresholds):
-            topic = next(
-                (
-                    matched
-                    for entry in low_tier_actions
-                    if (matched := _find_matching_topic(rule.match, entry)) is not None
-                ),
-                None,
-            )
+            matching_topics = (_find_matching_topic(rule.match, entry) for entry in low_tier_actions)
+            topic = next((matched for matched in matching_topics if matched is not None), None)
             if topic is not None:
                 message = f"if nobody answers in time, `{topic}` runs: it is reversible, so its tier is `low`"
                 source.add_fault((*path, index, "decision"), message, _FIX, at_key=True, severity="warning")
