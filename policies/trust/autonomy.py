@@ -1,12 +1,28 @@
-"""Compute autonomy levels from an agent's finished work. Pure: the same events give the same levels.
+"""Raise and lower an agent's autonomy level according to its results. Pure: the same events give the same levels.
 
-An event is a success (`succeeded`), an error (`failed`, `found_wrong`, `found_harmful`), a label (`found_correct`), a
-violation (`policy_violation`, `safety_incident`) or a decision by a person (`signed_off`, `sign_off_refused`,
-`level_set`). The error rate is errors over finished jobs in the review period. Counting starts again at every change of
-level and after a refused sign-off. A promotion needs the criteria of the article ("Pattern 3: Graduated autonomy"). If
-the document has `evidence`, it also needs a likelihood-ratio e-process over the labelled actions at the level (Wald,
-Sequential analysis, 1947; Ramdas et al., Game-theoretic statistics and safe anytime-valid inference, 2023), which may
-be checked after every action.
+`AutonomyTerms.apply_event` adds one event to an agent's `TrustScore`. Suppose that the autonomy document asks for 50
+successes and a sign-off, and has the demotion trigger `safety_incident`:
+
+    succeeded, 49 times     no change
+    succeeded               level 1 is requested
+    signed_off              promoted to level 1
+    safety_incident         demoted to level 0
+
+An event is one of these:
+
+- a success: `succeeded`
+- an error: `failed`, `found_wrong` or `found_harmful`
+- a *label*, which is a person's statement that a job was right: `found_correct`
+- a violation: `policy_violation` or `safety_incident`
+- a person's decision about the level: `signed_off`, `sign_off_refused` or `level_set`
+
+The error rate is the number of errors divided by the number of finished jobs in the review period. Counting starts
+again at every change of level, and after a refused sign-off.
+
+The criteria for a promotion are those of "Pattern 3: Graduated autonomy" in the article. If the document has
+`evidence`, the labelled jobs at the current level must also pass a statistical test, `EProcess`. That test stays valid
+although it is checked after every job (Wald, Sequential analysis, 1947; Ramdas et al., Game-theoretic statistics and
+safe anytime-valid inference, 2023).
 """
 
 from __future__ import annotations
@@ -114,10 +130,11 @@ class TrustScore(msgspec.Struct, omit_defaults=True):
 
 
 class EProcess:
-    """An e-process for the hypothesis that an agent's error rate is ``expected`` rather than ``ruled_out`` or more.
+    """A sequential test that an agent's error rate is ``expected`` rather than ``ruled_out`` or more.
 
-    The value is the product over labelled actions of the likelihood ratio of ``expected`` to ``ruled_out``. If the true
-    rate is at least ``ruled_out``, the chance that the value ever reaches 1/a is at most a (Ville, 1939).
+    The *e-value* is the product, over all labelled jobs, of the likelihood ratio of ``expected`` to ``ruled_out``. The
+    evidence is sufficient once the e-value reaches 1 / (1 - ``confidence``). If the true rate is at least
+    ``ruled_out``, the probability that this ever happens is at most 1 - ``confidence`` (Ville, 1939).
     """
 
     def __init__(self, ruled_out: Decimal, expected: Decimal, confidence: Decimal) -> None:
@@ -193,7 +210,10 @@ class AutonomyTerms:
         return next((name for name, globs in self._domains if any(glob.matches(topic) for glob in globs)), "")
 
     def is_counted(self, topic: str) -> bool:
-        """Return whether jobs of a topic count towards a level: a thousand reads say nothing about writing."""
+        """Return whether jobs of a topic count towards a level.
+
+        A policy can limit the topics, because a thousand successful reads say nothing about how well an agent writes.
+        """
         return self._counted_globs is None or any(glob.matches(topic) for glob in self._counted_globs)
 
     def find_unmet_criterion(self, score: TrustScore) -> str | None:
@@ -288,9 +308,12 @@ class AutonomyTerms:
             if _is_rate_above(score.errors, finished, max_rate):
                 reason = f"{score.errors} errors of {finished} finished, above {float(max_rate)}"
                 return [_change_level(score, "demoted", max(0, score.level - levels_down), reason)]
-        if score.level and self.drift is not None and score.drift >= self.drift[0].threshold:
-            reason = f"drift: {score.errors} errors of {finished} finished, {score.drift / MICRONATS_PER_NAT:.2f} nats"
-            return [_change_level(score, "demoted", max(0, score.level - self.drift[1]), reason)]
+        if score.level and self.drift is not None:
+            drift_test, levels_down = self.drift
+            if score.drift >= drift_test.threshold:
+                nats = score.drift / MICRONATS_PER_NAT
+                reason = f"drift: {score.errors} errors of {finished} finished, {nats:.2f} nats"
+                return [_change_level(score, "demoted", max(0, score.level - levels_down), reason)]
         if score.requested_level is None and self.find_unmet_criterion(score) is None:
             reason = f"{score.successes} successes, {score.errors} errors of {finished} finished"
             if not self.requires_sign_off:
@@ -307,18 +330,19 @@ class AutonomyTerms:
         """Drop slices that are older than the review period. Without criteria there is no period."""
         if self.period is None:
             return
-        begin, old = at_us - self.period, 0
-        for first, successes, errors in score.slices:
-            if first + slice_micros - 1 >= begin:
+        period_start = at_us - self.period
+        expired_count = 0
+        for slice_start, successes, errors in score.slices:
+            if slice_start + slice_micros - 1 >= period_start:
                 break
-            old += 1
+            expired_count += 1
             score.successes -= successes
             score.errors -= errors
-        del score.slices[:old]
+        del score.slices[:expired_count]
 
 
 def _to_fraction(number: float) -> Fraction:
-    """Return a number exactly as the document has it."""
+    """Return a number as its author wrote it, so that 0.1 is exactly 1/10 and not the nearest float."""
     return Fraction(repr(number))
 
 
@@ -348,6 +372,7 @@ def _count_job(score: TrustScore, at_us: int, slice_micros: int, *, succeeded: i
 
 
 def _record_correct(score: TrustScore, job: ScoredJob) -> None:
+    """Count a job as labelled correct, unless it was an error or was already counted at this level."""
     if job.status != "erred" and job.labelled_at_change != score.level_changes:
         job.labelled_at_change = score.level_changes
         score.labelled_correct += 1
@@ -385,7 +410,9 @@ def set_score_level(score: TrustScore, level: int) -> TrustCounts:
     """Set the level and reset all counts. Returns the old counts."""
     before = get_counts(score)
     _reset_counts(score)
-    score.level, score.requested_level, score.labelled_correct, score.level_errors = level, None, 0, 0
+    score.level = level
+    score.requested_level = None
+    score.labelled_correct = score.level_errors = 0
     score.level_changes += 1
     return before
 

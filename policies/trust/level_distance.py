@@ -1,6 +1,9 @@
-"""Compute how far an agent is from promotion and from demotion. Pure.
+"""Compute how far an agent is from promotion and from demotion, for its page in the web UI. Pure.
 
-No criterion is repeated here: each figure is found by asking `AutonomyTerms` what it would do.
+For example, if a promotion needs 50 successes and the agent has 38 without an error, `LevelDistance.successes` is 12.
+
+This module does not repeat the criteria. It finds each number by a binary search, in which it asks `AutonomyTerms` what
+would happen with a changed copy of the score.
 """
 
 from __future__ import annotations
@@ -39,29 +42,21 @@ def compute_distance(terms: AutonomyTerms, score: TrustScore) -> LevelDistance:
     """Return the distances of an agent with this score."""
 
     def has_enough_successes(successes: int) -> bool:
-        return (
-            terms.find_unmet_criterion(replace(score, successes=score.successes + successes, labelled_correct=JOBS_MAX))
-            is None
-        )
+        assumed_score = replace(score, successes=score.successes + successes, labelled_correct=JOBS_MAX)
+        return terms.find_unmet_criterion(assumed_score) is None
 
     def has_enough_labels(labels: int) -> bool:
-        return (
-            terms.find_unmet_criterion(
-                replace(score, successes=JOBS_MAX, errors=0, labelled_correct=score.labelled_correct + labels)
-            )
-            is None
-        )
+        assumed_score = replace(score, successes=JOBS_MAX, errors=0, labelled_correct=score.labelled_correct + labels)
+        return terms.find_unmet_criterion(assumed_score) is None
 
     def level_after_errors(errors: int) -> int | None:
+        # All errors but the last are added directly. The last error is applied as an event, which can demote.
         drift = score.drift + (errors - 1) * (0 if terms.drift is None else terms.drift[0].error_increment)
-        return _simulate_demotion(
-            terms, replace(score, errors=score.errors + errors - 1, drift=drift, slices=[]), "failed"
-        )
+        assumed_score = replace(score, errors=score.errors + errors - 1, drift=drift, slices=[])
+        return _simulate_demotion(terms, assumed_score, "failed")
 
-    labels, errors = (
-        _find_min_count(has_enough_labels),
-        _find_min_count(lambda count: count > 0 and level_after_errors(count) is not None),
-    )
+    labels = _find_min_count(has_enough_labels)
+    errors = _find_min_count(lambda count: count > 0 and level_after_errors(count) is not None)
     return LevelDistance(
         next_level=None if labels is None else score.level + 1,
         successes=_find_min_count(has_enough_successes),
@@ -79,6 +74,6 @@ def _find_min_count(is_enough: Callable[[int], bool]) -> int | None:
 
 
 def _simulate_demotion(terms: AutonomyTerms, score: TrustScore, kind: TrustEventKind) -> int | None:
-    return next(
-        (change.level for change in terms.apply_event(score, TrustEvent(0, kind)) if change.change == "demoted"), None
-    )
+    """Apply an event to ``score`` in place, and return the new level if the event demotes the agent."""
+    transitions = terms.apply_event(score, TrustEvent(0, kind))
+    return next((transition.level for transition in transitions if transition.change == "demoted"), None)

@@ -1,10 +1,22 @@
-"""Choose finished jobs for review by people, with a known probability. Pure.
+"""Choose finished jobs for an audit by people, each with a known probability. Pure.
 
-The probability of a job is the rate times the largest weight among its tags. A job is drawn when the HMAC-SHA256 of its
-agent and id is below its probability: independent draws (Poisson sampling; Hájek, Sampling from a finite population,
-1981) that nobody can predict without the key of the epoch, and everybody can check with it. Mandatory reviews have
-probability 1. `uniform` uses the same rate for all jobs. It does not take every Nth job, because that could be
-predicted (article, "Pattern 4: Sampled audit at scale").
+The probability of a job is the audit's rate times the largest weight among the job's tags. A job that matches a
+`mandatory` entry has the probability 1. A *stratum* is the group of jobs that get their weight from the same tag.
+
+    >>> from sluicegate.policies.documents.models import AuditDocument
+    >>> sampling = {"rate": 0.05, "strategy": "stratified", "weights": {"risk_tags": {"money": 4}}}
+    >>> terms = AuditTerms(AuditDocument.model_validate({"audit": {"sampling": sampling}}))
+    >>> inclusion = terms.inclusion("job.refund", frozenset({"money", "write"}), facts={})
+    >>> inclusion.stratum, format_probability(inclusion.probability)
+    ('money', '0.2')
+
+An agent must not know which of its jobs will be audited. A job is therefore drawn if the HMAC-SHA256 of its agent and
+id, read as a fraction, is below its probability. Nobody can predict a draw without the secret key of the epoch, and
+everybody can check the draw once that key is published. The draws are independent (Poisson sampling; Hájek, Sampling
+from a finite population, 1981).
+
+The strategy `uniform` uses the same rate for all jobs. It does not take every Nth job, because that could be predicted
+(see "Pattern 4: Sampled audit at scale" in the article).
 """
 
 from __future__ import annotations
@@ -34,10 +46,10 @@ OTHER_STRATUM: Final = "other"
 UNIFORM_STRATUM: Final = "all"
 """The only stratum of a uniform sample."""
 PERMIT_STRATUM: Final = "under_permit"
-"""The stratum of jobs under a permit, if their own rate is the higher one."""
+"""The stratum of jobs that ran under a permit, if `permits.audit_rate` is higher than their usual probability."""
 FIRST_USE_STRATUM: Final = "first_use_of_permit"
 SCALE_DIGITS: Final = 6
-"""The decimal places of a scale."""
+"""The decimal places of the factor that `AuditTerms.compute_scale` returns."""
 _ONE: Final = Decimal(1)
 _HASH_SPACE: Final = 2**64
 
@@ -96,12 +108,13 @@ class AuditTerms:
         for stratum, count in mix.items():
             weight = Fraction(self.rate * self.weights.get(stratum, _ONE))
             counts[weight] = counts.get(weight, 0) + count
-        saturated_count, target_count = 0, Fraction(self.rate) * sum(counts.values())
+        target_count = Fraction(self.rate) * sum(counts.values())
+        saturated_count = 0
         for weight in sorted(counts, reverse=True):
             slope = sum(other_weight * count for other_weight, count in counts.items() if other_weight <= weight)
             if slope and (target_count - saturated_count) / slope * weight <= 1:
                 return _round_up((target_count - saturated_count) / slope)
-            saturated_count += counts[weight]  # all of these are reviewed
+            saturated_count += counts[weight]  # these jobs reach probability 1, so all of them are reviewed
         return _ONE
 
     def _find_stratum(self, tags: frozenset[str]) -> tuple[str, Decimal]:

@@ -1,12 +1,19 @@
-"""Exact confidence bounds for small counts. Pure, with integers and decimals, so every machine gives the same digits.
+"""Compute exact confidence bounds for error rates from small counts. Pure.
 
-A normal approximation is useless for zero, one or two errors, which are the usual counts in audits.
+Audits usually find zero, one or two errors, and a normal approximation is useless for such counts. For example, it
+would conclude from 59 jobs without an error that the error rate is 0. The exact bound at 95 % confidence is about 5 %:
 
-- Binomial: Clopper and Pearson (The use of confidence or fiducial limits, 1934), by bisection on the tail.
-- Hypergeometric: the drawn jobs of one probability are a simple random sample, given their number. The bounds invert
-  both tails (Wright, Exact confidence bounds when sampling from small finite universes, 1991).
-- Combined: the totals of k sets are added, each with a confidence of 1 - (1 - c) / k (Bonferroni).
-- Drift: a CUSUM of log-likelihood ratios (Page, Continuous inspection schemes, 1954).
+    >>> compute_upper_bound(errors=0, count=59, confidence=Fraction(95, 100))
+    Decimal('0.049508')
+
+Only integers, fractions and decimals are used, so every machine gives the same digits. The methods are:
+
+- `compute_interval` and its two bounds: binomial, by bisection on the tail (Clopper and Pearson, The use of confidence
+  or fiducial limits, 1934).
+- `bound_wrong_jobs`: hypergeometric. Given their number, the drawn jobs of one probability are a simple random sample.
+  The bounds invert both tails (Wright, Exact confidence bounds when sampling from small finite universes, 1991).
+- `estimate_error_rate`: the bounds of k strata are added, each with a confidence of 1 - (1 - c) / k (Bonferroni).
+- `Cusum`: a cumulative sum of log-likelihood ratios, which detects drift (Page, Continuous inspection schemes, 1954).
 """
 
 from __future__ import annotations
@@ -63,7 +70,10 @@ def _to_decimal(number: Fraction) -> Decimal:
 
 
 def _bisect_min_rate(predicate: Callable[[Decimal], bool]) -> Decimal:
-    """Return the smallest rate on the grid for which this is true. It must be true from there on, and at 1."""
+    """Return the smallest rate with `DIGITS` decimal places for which ``predicate`` is true.
+
+    The predicate must be true for all higher rates too, and for the rate 1.
+    """
     low, high = 0, _UNIT
     while low < high:
         middle = (low + high) // 2
@@ -155,11 +165,11 @@ class Estimate(msgspec.Struct, frozen=True):
 
 
 def estimate_error_rate(strata: Sequence[tuple[Decimal, StratumCounts]], confidence: Fraction) -> Estimate:
-    """Return the error rate of all jobs in these sets, each with its probability.
+    """Estimate the error rate of all jobs in these strata. Each stratum comes with its sampling probability p.
 
-    Horvitz and Thompson (A generalization of sampling without replacement from a finite universe, 1952): each wrong job
-    counts for 1/p jobs. Jobs without a review do not change the rate, but widen the bounds. The rate leaves out sets
-    without any reviews.
+    Each wrong job stands for 1/p jobs (Horvitz and Thompson, A generalization of sampling without replacement from a
+    finite universe, 1952). Jobs that still wait for their review do not change the rate, but they widen the bounds. A
+    stratum whose drawn jobs are all still waiting is left out of the rate.
     """
     population = sum(stratum.population for _, stratum in strata)
     judged = sum(stratum.judged for _, stratum in strata)
@@ -169,7 +179,8 @@ def estimate_error_rate(strata: Sequence[tuple[Decimal, StratumCounts]], confide
         stratum_confidence = 1 - (1 - confidence) / len(strata)
         min_wrong, max_wrong = bound_wrong_jobs(stratum, stratum_confidence)
         low, high = low + min_wrong, high + max_wrong
-        covered_population += stratum.population if stratum.judged or not stratum.waiting else 0
+        if stratum.judged or not stratum.waiting:
+            covered_population += stratum.population
         if stratum.judged:
             response_rate = Fraction(stratum.judged, stratum.judged + stratum.waiting)
             estimated_wrong += Fraction(stratum.wrong) / (Fraction(probability) * response_rate)
