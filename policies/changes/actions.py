@@ -1,4 +1,12 @@
-"""The changes in `actions.yaml`, and what they mean for the rules that use its tags and facts."""
+"""Compare two versions of `actions.yaml`, and mark the changes that may allow more.
+
+Removing a risk tag is wider, because the rules for that tag no longer match:
+
+    wider: action `job.db.drop`: `risk_tags` loses `delete`
+
+Adding a tag or a fact can be wider too. Another rule may then match first, and that rule may be less strict. The
+comparison therefore also looks at which tags and facts the rules use.
+"""
 
 from __future__ import annotations
 
@@ -83,7 +91,8 @@ def diff_actions(section: int, old: Json, new: Json, rules: Iterable[Json]) -> I
 def _format_label(entry: Json) -> str:
     topics = entry["topics"]
     omitted = len(topics) - TOPICS_NAMED_MAX
-    return f"action {', '.join(map(quote_value, topics[:TOPICS_NAMED_MAX]))}" + f" and {omitted} more" * (omitted > 0)
+    label = f"action {', '.join(map(quote_value, topics[:TOPICS_NAMED_MAX]))}"
+    return f"{label} and {omitted} more" if omitted > 0 else label
 
 
 def _is_only_title(entry: Json) -> bool:
@@ -115,24 +124,26 @@ def _diff_entry(section: int, old: Json, new: Json, usage: _RuleUsage) -> Iterat
     if _is_only_title(old) != _is_only_title(new):
         change_text = "no longer" if _is_only_title(new) else "now"
         yield Change(section, f"{subject}: its topics {change_text} have their own count of jobs", wider=True)
-    tags = [entry.get("risk_tags", []) for entry in (old, new)]
-    if canonicalize(tags[0]) != canonicalize(tags[1]):
-        wider = not {*tags[0]} <= {*tags[1]} or any(map(usage.can_tag_widen, {*tags[1]} - {*tags[0]}))
-        yield Change(section, f"{subject}: `risk_tags` {describe_list_change(*tags)}", wider)
-    facts = [entry.get("facts", {}) for entry in (old, new)]
-    for name in sorted({*facts[0], *facts[1]}):
-        if name not in facts[0]:
-            text = f"the fact {quote_value(name)} is new, read from {quote_value(facts[1][name])}"
+    old_tags, new_tags = old.get("risk_tags", []), new.get("risk_tags", [])
+    if canonicalize(old_tags) != canonicalize(new_tags):
+        has_lost_tags = not {*old_tags} <= {*new_tags}
+        wider = has_lost_tags or any(map(usage.can_tag_widen, {*new_tags} - {*old_tags}))
+        yield Change(section, f"{subject}: `risk_tags` {describe_list_change(old_tags, new_tags)}", wider)
+    old_facts, new_facts = old.get("facts", {}), new.get("facts", {})
+    for name in sorted({*old_facts, *new_facts}):
+        if name not in old_facts:
+            text = f"the fact {quote_value(name)} is new, read from {quote_value(new_facts[name])}"
             yield Change(section, f"{subject}: {text}", usage.can_fact_widen(name))
-        elif name not in facts[1]:
-            text = f"the fact {quote_value(name)} was removed; it was read from {quote_value(facts[0][name])}"
+        elif name not in new_facts:
+            text = f"the fact {quote_value(name)} was removed; it was read from {quote_value(old_facts[name])}"
             yield Change(section, f"{subject}: {text}", wider=True)
-        elif facts[0][name] != facts[1][name]:
+        elif old_facts[name] != new_facts[name]:
             text = (
-                f"the fact {quote_value(name)} is read from {quote_value(facts[1][name])}, no longer "
-                f"{quote_value(facts[0][name])}"
+                f"the fact {quote_value(name)} is read from {quote_value(new_facts[name])}, no longer "
+                f"{quote_value(old_facts[name])}"
             )
             yield Change(section, f"{subject}: {text}", wider=True)
+    # Keys that get their own wording below are removed from `rest`. What remains is compared key by key.
     rest = [{key: value for key, value in entry.items() if key not in _ADDITIVE_KEYS} for entry in (old, new)]
     for key in _ADDITIVE_KEYS[1:]:
         if (key in old) != (key in new) and not old.get(key) and not new.get(key):

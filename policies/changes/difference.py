@@ -1,8 +1,18 @@
 """Describe the changes between two bundles for the person who signs them off.
 
-All documents are covered: rules, levels, actions, agents, people and settings in words, everything else by key. Lines
-that may allow more than before begin with `wider: ` and come first. Changes to the whole bundle come before changes to
-single rules or people.
+A diff of the files does not show whether a change weakens the policy. Here, each line that may allow more than before
+begins with `wider: `, and those lines come first:
+
+    >>> from sluicegate.policies.snapshot.load import parse_bundle
+    >>> before = parse_bundle({"bundle.yaml": "{ version: v1, default: deny }"})
+    >>> after = parse_bundle({"bundle.yaml": "{ version: v2, default: allow }"})
+    >>> for line in diff_bundles(before, after):
+    ...     print(line)
+    wider: the default is now to allow; before, it was to deny
+    bundle: `version` from `v1` to `v2`
+
+All documents are covered. Rules, levels, actions, agents, people and settings are described in words, and everything
+else key by key. Changes to the whole bundle come before changes to single rules or people.
 """
 
 from __future__ import annotations
@@ -31,10 +41,12 @@ LINE_CHARS_MAX: Final = 400
 """The longest line, in characters."""
 WIDER_PREFIX: Final = "wider: "
 
+# The sections of a diff, in the order in which they are shown.
 SETTINGS, LAYERS, RULES, LEVELS, ACTIONS, AGENTS, PEOPLE, AUDIT, CONTRACT, WORKFLOWS, REST = range(11)
 
 Json = Mapping[str, Any]
 
+# For each kind of document or entry, these tables say which change of a key allows more. See `keys.Widening`.
 _LEVELS: Final = build_widenings(
     none=["version", "mode"],
     lower=["*.min_successful_actions", "*.review_period_days", "*.requires_human_sign_off"],
@@ -88,11 +100,10 @@ def diff_bundles(before: Bundle, after: Bundle) -> tuple[str, ...]:
     omitted = changes[LINES_MAX:]
     if omitted:
         wider_count = sum(change.wider for change in omitted)
-        lines[LINES_MAX:] = [
-            WIDER_PREFIX * bool(wider_count)
-            + f"and {len(omitted)} more changes"
-            + f", {wider_count} wider" * bool(wider_count)
-        ]
+        summary = f"and {len(omitted)} more changes"
+        if wider_count:
+            summary = f"{WIDER_PREFIX}{summary}, {wider_count} wider"
+        lines[LINES_MAX:] = [summary]
     return tuple(lines)
 
 
@@ -142,46 +153,51 @@ def _make_document_key(kind: type[BaseModel] | None, file: str) -> tuple[str, st
 
 
 _Side = tuple[Json, Bundle]
+"""One side of a comparison: a document, which is empty if it does not exist on that side, and its bundle."""
 
 
-def _diff_document(kind: str, name: str, old: _Side, new: _Side) -> Iterator[Change]:
+def _diff_document(kind: str, name: str, old_side: _Side, new_side: _Side) -> Iterator[Change]:
+    """Yield the changes of a document that is neither a layer of rules nor the autonomy document."""
+    old, old_bundle = old_side
+    new, new_bundle = new_side
     if kind == "bundle":
-        yield from diff_settings(SETTINGS, old[0], new[0], new[1].constraint_types)
+        yield from diff_settings(SETTINGS, old, new, new_bundle.constraint_types)
     elif kind == "actions":
-        yield from diff_actions(ACTIONS, old[0], new[0], _iter_all_rules(new[1]))
-        yield from diff_values(DiffContext("actions", REST, _HARMLESS), *_omit_keys("actions", old[0], new[0]))
+        yield from diff_actions(ACTIONS, old, new, _iter_all_rules(new_bundle))
+        yield from diff_values(DiffContext("actions", REST, _HARMLESS), *_omit_keys("actions", old, new))
     elif kind == "lists":
-        yield from diff_lists(ACTIONS, old[0].get("lists", {}), new[0].get("lists", {}), old[1], new[1])
-        yield from diff_values(DiffContext(quote_value(name), REST, _HARMLESS), *_omit_keys("lists", old[0], new[0]))
+        yield from diff_lists(ACTIONS, old.get("lists", {}), new.get("lists", {}), old_bundle, new_bundle)
+        yield from diff_values(DiffContext(quote_value(name), REST, _HARMLESS), *_omit_keys("lists", old, new))
     elif kind == "programs":
-        yield from diff_values(
-            DiffContext(quote_value(name), ACTIONS, _PROGRAMS), *map(_index_programs, (old[0], new[0]))
-        )
+        yield from diff_values(DiffContext(quote_value(name), ACTIONS, _PROGRAMS), *map(_index_programs, (old, new)))
     elif kind == "agents":
         yield from _diff_entries(
-            "agent", AGENTS, _AGENT, _index_by_id(old[0].get("agents")), _index_by_id(new[0].get("agents"))
+            "agent", AGENTS, _AGENT, _index_by_id(old.get("agents")), _index_by_id(new.get("agents"))
         )
-        yield from diff_values(DiffContext("agents' oidc", AGENTS), old[0].get("oidc") or {}, new[0].get("oidc") or {})
-        yield from diff_values(DiffContext("agents", REST, _HARMLESS), *_omit_keys(("agents", "oidc"), old[0], new[0]))
-        yield from _diff_order("agents", old[0].get("agents"), new[0].get("agents"))
+        yield from diff_values(DiffContext("agents' oidc", AGENTS), old.get("oidc") or {}, new.get("oidc") or {})
+        yield from diff_values(DiffContext("agents", REST, _HARMLESS), *_omit_keys(("agents", "oidc"), old, new))
+        yield from _diff_order("agents", old.get("agents"), new.get("agents"))
     elif kind == "reviewers":
         yield from _diff_entries(
-            "person", PEOPLE, _PERSON, _index_by_id(old[0].get("people")), _index_by_id(new[0].get("people"))
+            "person", PEOPLE, _PERSON, _index_by_id(old.get("people")), _index_by_id(new.get("people"))
         )
-        yield from _diff_entries("queue", PEOPLE, _QUEUE, old[0].get("queues") or {}, new[0].get("queues") or {})
+        yield from _diff_entries("queue", PEOPLE, _QUEUE, old.get("queues") or {}, new.get("queues") or {})
         for label, key in (("page", "pages"), ("ticket system", "ticket_systems")):
-            yield from _diff_entries(label, PEOPLE, _WEB_ENTRY, old[0].get(key) or {}, new[0].get(key) or {})
-        yield from _diff_oidc(old[0].get("oidc") or {}, new[0].get("oidc") or {})
-        rest = _omit_keys(("people", "queues", "pages", "ticket_systems", "oidc"), old[0], new[0])
+            yield from _diff_entries(label, PEOPLE, _WEB_ENTRY, old.get(key) or {}, new.get(key) or {})
+        yield from _diff_oidc(old.get("oidc") or {}, new.get("oidc") or {})
+        rest = _omit_keys(("people", "queues", "pages", "ticket_systems", "oidc"), old, new)
         yield from diff_values(DiffContext("reviewers", REST, _HARMLESS), *rest)
-        yield from _diff_order("people", old[0].get("people"), new[0].get("people"))
+        yield from _diff_order("people", old.get("people"), new.get("people"))
     else:
         sections = {"audit": (AUDIT, _AUDIT), "contract": (CONTRACT, _CONTRACT), "workflow": (WORKFLOWS, _WORKFLOW)}
         section, table = sections.get(kind, (REST, build_widenings(none=["version"])))
-        subject = (
-            f"workflow {quote_value(name)}" if kind == "workflow" else quote_value(name) if kind == "other" else kind
-        )
-        yield from diff_values(DiffContext(subject, section, table), old[0], new[0])
+        if kind == "workflow":
+            subject = f"workflow {quote_value(name)}"
+        elif kind == "other":
+            subject = quote_value(name)
+        else:
+            subject = kind
+        yield from diff_values(DiffContext(subject, section, table), old, new)
 
 
 def _index_programs(document: Json) -> Json:
@@ -271,10 +287,8 @@ def _diff_whole_layer(
     """
     modes = [document.get("mode", "enforce") for document in (old, new) if document]
     is_enforced = "enforce" in modes
-    adding_widens, removing_widens = (
-        any(can_list_widen(rules, is_added=is_added) for rules in (*rule_lists, *implicit))
-        for is_added, rule_lists in ((True, new_lists), (False, old_lists))
-    )
+    adding_widens = any(can_list_widen(rules, is_added=True) for rules in (*new_lists, *implicit))
+    removing_widens = any(can_list_widen(rules, is_added=False) for rules in (*old_lists, *implicit))
     if not old:
         count = sum(len(rules.rules) for rules in new_lists)
         text = f"{count} rule{'s' * (count != 1)}, {'enforced' if is_enforced else 'only observed'}"

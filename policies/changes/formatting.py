@@ -1,4 +1,13 @@
-"""Format rules and values for a policy diff, each on one line of limited length and without hidden characters."""
+"""Format rules and values for a policy diff.
+
+    >>> describe_rule({"match": {"topics": ["job.refund"], "amount_usd_above": 100}, "decision": "require_approval"})
+    'ask a person on `job.refund` when `amount_usd` above `100`'
+    >>> describe_list_change(["read", "write"], ["read", "delete"])
+    'gains `delete` and loses `write`'
+
+Long values are truncated, and line breaks and other hidden characters are escaped. A value in a proposed policy
+therefore cannot pose as another line of the diff.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +59,9 @@ def format_values(values: Iterable[Any], conjunction: str = "and") -> str:
     parts = [quote_value(value) for value in values]
     if len(parts) > ITEMS_SHOWN_MAX:
         parts[ITEMS_SHOWN_MAX:] = [f"{len(parts) - ITEMS_SHOWN_MAX} more"]
-    return f" {conjunction} ".join(filter(None, (", ".join(parts[:-1]), parts[-1] if parts else "")))
+    if len(parts) <= 1:
+        return "".join(parts)
+    return f"{', '.join(parts[:-1])} {conjunction} {parts[-1]}"
 
 
 def describe_value_change(old: Any, new: Any) -> str:
@@ -88,11 +99,7 @@ def _describe_fact_test(key: str, value: Any) -> str:
     if (condition := parse_condition(key, value)) is not None:
         return f"`{_escape_unprintable(condition.name)}`"
     fact, operator = split_key(key)
-    return (
-        f"{quote_value(fact)} is {quote_value(value)}"
-        if operator == "is"
-        else f"{quote_value(fact)} {operator} {quote_value(value)}"
-    )
+    return f"{quote_value(fact)} {operator} {quote_value(value)}"
 
 
 def describe_rule(rule: Mapping[str, Any]) -> str:

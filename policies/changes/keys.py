@@ -1,7 +1,12 @@
 """Compare two plain documents key by key, and decide whether a change may allow more.
 
-A change counts as wider unless the key is known to be harmless in that direction, because a false positive is better
-than a missed change.
+A table says for each key which direction of change allows more. Here, a lower audit rate does:
+
+    >>> context = DiffContext("audit", section=0, widenings=build_widenings(lower=["rate"]))
+    >>> list(diff_values(context, {"rate": 0.1}, {"rate": 0.05}))
+    [Change(section=0, text='audit: `rate` from `0.1` to `0.05`', wider=True)]
+
+Every change of a key that the table lacks counts as wider, because a false alarm is better than a missed change.
 """
 
 from __future__ import annotations
@@ -32,7 +37,7 @@ Widenings = Sequence[tuple[Glob, Widening]]
 E = TypeVar("E")
 
 ABSENT: Final = object()
-"""A key that one of the documents does not have."""
+"""Stands for the value of a key that a document does not have."""
 
 
 class Change(msgspec.Struct, frozen=True):
@@ -57,22 +62,23 @@ def build_widenings(**by_kind: Sequence[str]) -> Widenings:
 
 
 def pair_entries(old: Sequence[E], new: Sequence[E], keys: Sequence[Callable[[int, E], Any]]) -> list[tuple[int, int]]:
-    """Return (old index, new index) for each entry in both lists, matching by each of ``keys`` in turn.
+    """Find out which entry of ``new`` corresponds to which entry of ``old``, and return (old index, new index) pairs.
 
-    A key is a function of index and entry; None matches nothing.
+    Each function in ``keys`` computes a key from an entry's index and the entry. Entries with equal keys are paired,
+    and the next function is tried on the entries that remain. The key None matches nothing.
     """
     pairs: list[tuple[int, int]] = []
-    unpaired = [dict(enumerate(entries)) for entries in (old, new)]
+    unpaired_old, unpaired_new = dict(enumerate(old)), dict(enumerate(new))
     for get_key in keys:
         old_by_key: dict[Any, list[int]] = {}
-        for index, entry in unpaired[0].items():
+        for index, entry in unpaired_old.items():
             old_by_key.setdefault(get_key(index, entry), []).append(index)
-        for index, entry in list(unpaired[1].items()):
+        for index, entry in list(unpaired_new.items()):
             key = get_key(index, entry)
             if key is not None and old_by_key.get(key):
                 old_index = old_by_key[key].pop(0)
                 pairs.append((old_index, index))
-                del unpaired[0][old_index], unpaired[1][index]
+                del unpaired_old[old_index], unpaired_new[index]
     return sorted(pairs, key=lambda pair: pair[1])
 
 
@@ -105,16 +111,16 @@ def _have_ids(items: Sequence[Any]) -> bool:
 
 def _make_change(context: DiffContext, path: tuple[str, ...], text: str, old: Any, new: Any) -> Change:
     name = f"{quote_value('.'.join(path))} " if path else ""
-    return Change(context.section, f"{context.subject}: {name}{text}", _permits_more(context.widenings, path, old, new))
+    return Change(context.section, f"{context.subject}: {name}{text}", _allows_more(context.widenings, path, old, new))
 
 
-def _permits_more(table: Widenings, path: tuple[str, ...], old: Any, new: Any) -> bool:
+def _allows_more(table: Widenings, path: tuple[str, ...], old: Any, new: Any) -> bool:
     if isinstance(old, Mapping) or isinstance(new, Mapping):
         # A whole mapping was added or removed. If it replaced a plain value, it counts as both.
         sides = [side if isinstance(side, Mapping) else {} for side in (old, new)]
         inner = {*sides[0], *sides[1]}
         if inner:
-            return any(_permits_more(table, (*path, key), *(side.get(key, ABSENT) for side in sides)) for key in inner)
+            return any(_allows_more(table, (*path, key), *(side.get(key, ABSENT) for side in sides)) for key in inner)
     name = ".".join(path)
     kind: Widening = next((kind for pattern, kind in table if pattern.matches(name)), "any")
     return is_widening(kind, old, new)
@@ -127,13 +133,16 @@ def is_widening(kind: Widening, old: Any, new: Any) -> bool:
     if kind == "allowed":
         return isinstance(old, list) and (not isinstance(new, list) or is_widening("gained", old, new))
     if kind in ("gained", "lost"):
-        new_items, old_items = (
-            value if isinstance(value, list) else [value] * (value is not ABSENT) for value in (new, old)
-        )
-        gained, lost = diff_items(old_items, new_items)
+        gained, lost = diff_items(_as_list(old), _as_list(new))
         return bool(gained if kind == "gained" else lost)
     if old is ABSENT:
         return kind == "shorter"
     if isinstance(old, int | float) and isinstance(new, int | float):
         return bool(new > old) if kind == "higher" else bool(new < old)
     return True
+
+
+def _as_list(value: Any) -> list[Any]:
+    if isinstance(value, list):
+        return value
+    return [] if value is ABSENT else [value]

@@ -1,4 +1,8 @@
-"""The changes in named lists, and whether the rules and actions that use them may then allow more."""
+"""Compare the named lists of two policies, and mark the changes that may allow more.
+
+That depends on how the policy uses a list. Adding a domain to `partners` is wider if a rule allows mail with
+`in_domain: partners`. The same change is harmless if the list's only use is a rule that denies such mail.
+"""
 
 from __future__ import annotations
 
@@ -30,12 +34,15 @@ def diff_lists(
 
 
 def _iter_uses(name: str, bundle: Bundle) -> Iterator[str]:
-    """Yield for each use of a list which change of it surely allows no more, or `neither`."""
+    """Yield, for each use of a list, which change certainly allows no more.
+
+    The answer is `gain tightens` for added entries, `loss tightens` for removed entries, or `neither`.
+    """
     if any(name in entry.known_targets for entry in bundle.actions.actions):
         yield "loss tightens"
     for match, decision in bundle.iter_matches():
         for is_negated in _list_negations(name, match):
-            # Only a denial can safely match more, and only a plain `allow` less.
+            # Only a `deny` rule can safely match more jobs, and only a plain `allow` rule can safely match fewer.
             tightens_by_matching_more = {"deny": True, "allow": False}.get(decision or "")
             if tightens_by_matching_more is None:
                 yield "neither"

@@ -1,8 +1,12 @@
-"""Compare two lists of rules: added, removed, changed and moved rules, and whether a change may allow more.
+"""Compare two lists of rules, describe the added, removed, changed and moved rules, and mark what may allow more.
 
-A rule that matches more takes actions from later rules and from the default; a rule that matches less leaves actions to
-them. A change is harmless only if the new decision is as strict as every possible decision before. Otherwise its line
-is marked as wider.
+For example, raising the threshold of a `require_approval` rule gives this line:
+
+    wider: layer `refunds`: rule `large`: `amount_usd_above` from `100` to `500`, so it matches less
+
+The first rule that matches decides. A rule that matches more therefore takes jobs away from later rules and from the
+default, and a rule that matches less leaves jobs to them. A change is harmless only if the new decision about those
+jobs is at least as strict as every decision that they could have got before. Otherwise its line is marked as wider.
 """
 
 from __future__ import annotations
@@ -84,9 +88,10 @@ class _Strictness(msgspec.Struct, frozen=True):
 
 
 def _is_tighter(candidate: Constraints, baseline: Constraints, types: Mapping[str, ConstraintType]) -> bool:
-    return set(baseline) <= set(candidate) and not find_loosened_constraints(
-        {name: candidate[name] for name in baseline}, baseline, types
-    )
+    """Return whether ``candidate`` has every constraint of ``baseline``, with a value that is at least as strict."""
+    if not set(baseline) <= set(candidate):
+        return False
+    return not find_loosened_constraints({name: candidate[name] for name in baseline}, baseline, types)
 
 
 def _compute_strictness(rule: Rule, terms: RuleDefaults) -> _Strictness:
@@ -97,7 +102,7 @@ def _compute_strictness(rule: Rule, terms: RuleDefaults) -> _Strictness:
 
 
 class _WideningCheck:
-    """Decides whether a rule in its list may allow more if it matches more or less."""
+    """Decides whether a list of rules may allow more when one of its rules matches more jobs, or fewer."""
 
     def __init__(self, rules: RuleList) -> None:
         self.defaults = rules.defaults
@@ -179,15 +184,20 @@ def _by_position(index: int, rule: Rule) -> Any:
 def _describe_moves(
     new: RuleList, pairs: Sequence[tuple[int, int]], check: _WideningCheck
 ) -> Iterator[tuple[str, bool]]:
-    """Yield the rules that have changed their order. The longest sequence in the same order did not move."""
+    """Yield (description, whether it may allow more) for each rule that has moved.
+
+    The longest sequence of rules that kept their relative order counts as not moved.
+    """
     moved = _find_out_of_order([pair[0] for pair in pairs])
     if len(moved) > MOVES_SHOWN_MAX:
         yield f"{len(moved)} rules are in a different order", True
         return
     for position in moved:
         old_index, new_index = pairs[position]
-        moved_rule, types = check.strictness_by_rule[new_index], check.defaults.types
-        wider, passed = False, 0
+        moved_rule = check.strictness_by_rule[new_index]
+        types = check.defaults.types
+        wider = False
+        passed = 0
         for other_old, other_new in pairs:
             other = check.strictness_by_rule[other_new]
             if other_old < old_index and other_new > new_index:
@@ -226,10 +236,11 @@ def _diff_fields(before: _Side, after: _Side) -> Iterator[tuple[str, bool]]:
     old, new = old_rules.rules[old_index], new_rules.rules[new_index]
     if old["decision"] != new["decision"]:
         description = " to ".join(f"`{DECISION_PHRASES[rule['decision']]}`" for rule in (old, new))
-        ranks = [RANKS[DECISIONS[rule["decision"]]] for rule in (old, new)]
-        # If a fact is missing, an approval rule counts and weaker rules do not. This replaces a default to deny.
-        overrides_default_deny = ranks[0] < _APPROVE == ranks[1] and new_rules.defaults.default == "deny"
-        yield f"the decision from {description}", ranks[1] < ranks[0] or overrides_default_deny
+        old_rank, new_rank = (RANKS[DECISIONS[rule["decision"]]] for rule in (old, new))
+        # If a fact is missing, an approval rule counts but a weaker rule does not. With `default: deny`, such a job
+        # was denied before the change, and can be approved after it.
+        overrides_default_deny = old_rank < _APPROVE == new_rank and new_rules.defaults.default == "deny"
+        yield f"the decision from {description}", new_rank < old_rank or overrides_default_deny
     for name in sorted({*old["match"], *new["match"]}):
         yield from _diff_match_key(name, before, after)
     yield from _diff_rule_constraints(old, new, old_rules.defaults, new_rules.defaults)
@@ -246,11 +257,10 @@ def _diff_fields(before: _Side, after: _Side) -> Iterator[tuple[str, bool]]:
                 _is_request_widening(key, old_value, new_value),
             )
         elif canonicalize(old_value) != canonicalize(new_value):
-            description = (
-                describe_list_change(old_value, new_value)
-                if isinstance(old_value, list)
-                else describe_value_change(old_value, new_value)
-            )
+            if isinstance(old_value, list):
+                description = describe_list_change(old_value, new_value)
+            else:
+                description = describe_value_change(old_value, new_value)
             yield (
                 f"{quote_value(key)} {description}",
                 _is_request_widening(key, old_value, new_value)
@@ -259,7 +269,7 @@ def _diff_fields(before: _Side, after: _Side) -> Iterator[tuple[str, bool]]:
 
 
 def _is_deadline_relevant(rule: Rule) -> bool:
-    """Return whether the deadline matters. Without `on_timeout`, the action decides what happens after it."""
+    """Return whether a changed deadline may allow more. Without `on_timeout`, that depends on the action's tier."""
     on_timeout = rule.get("on_timeout")
     return rule.get("tier", "low") == "low" if on_timeout is None else bool(on_timeout != "deny")
 
@@ -273,8 +283,11 @@ def _diff_match_key(name: str, before: _Side, after: _Side) -> Iterator[tuple[st
     changed = {key: value for key, value in match.items() if key != name}
     if new_value is not ABSENT:
         changed[name] = new_value
-    pair = [{"match": match}, {"match": changed or {"topics": ["*"]}}]
-    matches_less, matches_more = not any(find_shadowed_rules(pair[::-1])), not any(find_shadowed_rules(pair))
+    # Compare the old match with a copy in which only this key has changed. If the copy does not cover the old match,
+    # the rule has lost some jobs. If the old match does not cover the copy, the rule has gained some.
+    old_rule, changed_rule = {"match": match}, {"match": changed or {"topics": ["*"]}}
+    matches_less = not any(find_shadowed_rules([changed_rule, old_rule]))
+    matches_more = not any(find_shadowed_rules([old_rule, changed_rule]))
     if old_value is ABSENT:
         description = f"now also requires {quote_value(name)} {quote_value(new_value)}"
     elif new_value is ABSENT:
@@ -368,7 +381,7 @@ def _is_threshold_as_strict(new: Rule, old: Rule) -> bool:
 
 def _permits_more(old_value: Rule, new_value: Rule) -> bool:
     """Return whether a permit allows more: more uses, a longer time, more money or any arguments."""
-    budgets = [permit.get("budget_usd") for permit in (old_value, new_value)]
-    has_larger_budget = budgets[0] is not None and (budgets[1] is None or budgets[1] > budgets[0])
+    old_budget, new_budget = old_value.get("budget_usd"), new_value.get("budget_usd")
+    has_larger_budget = old_budget is not None and (new_budget is None or new_budget > old_budget)
     names = ("uses_max", "lasts_sec", "any_arguments")
     return has_larger_budget or any(new_value.get(name, 0) > old_value.get(name, 0) for name in names)

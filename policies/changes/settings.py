@@ -1,4 +1,10 @@
-"""The changes in `bundle.yaml`: default, modes, default constraints, sign-off and emergency access."""
+"""Compare two versions of `bundle.yaml`, and mark the changes that may allow more.
+
+The default decision, the modes, the default constraints, the sign-off and emergency access have their own wording, and
+all other settings are compared key by key. For example:
+
+    wider: the whole bundle is now only observed; before, it was enforced
+"""
 
 from __future__ import annotations
 
@@ -29,7 +35,7 @@ _OPTIONAL_SECTIONS: Final = (
 
 
 def make_mode_change(subject: str, mode: str, section: int, *, wider: bool) -> Change:
-    """Return the change of a mode."""
+    """Describe that ``subject``, such as a layer, has switched to ``mode``, which is `enforce` or `observe`."""
     descriptions = {
         "enforce": "is now enforced; before, it was only observed",
         "observe": "is now only observed; before, it was enforced",
@@ -81,7 +87,6 @@ def _diff_classes(section: int, old: Json, new: Json) -> Iterator[Change]:
             verb = "is" if new_value["confidence"] else "is not"
             text = f"class {quote_value(name)}: confidence {verb} expected from its agents now"
             yield Change(section, text, wider=True)
-        if canonicalize(old_value) == canonicalize(new_value) and canonicalize(old.get(name)) != canonicalize(
-            new.get(name)
-        ):
+        means_the_same = canonicalize(old_value) == canonicalize(new_value)
+        if means_the_same and canonicalize(old.get(name)) != canonicalize(new.get(name)):
             yield Change(section, f"class {quote_value(name)} is written differently but means the same")
