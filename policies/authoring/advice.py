@@ -1,9 +1,11 @@
-"""Five questions about an agent, and the policies that fit the answers. Pure.
+"""The five questions of `sluicegate policy new`, and the rendering of a first policy folder from the answers. Pure.
 
-The questions are here; the documents are Jinja templates in the folder `advice` beside this module. They are YAML files
-in which lines with `#:` are Jinja statements, so that parts can be left out. Empty documents are not written.
+Each yes adds one pattern of oversight. For example, an agent that does things that cannot be undone gets a file
+`irreversible.yaml`, whose rules always require approval. If all answers are no, harmless work runs without approval,
+because people who are asked all the time soon approve without reading.
 
-If all answers are no, harmless work runs without approval: people who are always asked soon approve without reading.
+The documents are Jinja templates in the folder `policies/advice`. They are YAML files in which a line that begins with
+`#:` is a Jinja statement, so that parts can be left out. A document that ends up empty is not written.
 """
 
 from __future__ import annotations
@@ -17,9 +19,9 @@ from jinja2 import Environment, StrictUndefined
 
 
 class Question(msgspec.Struct, frozen=True):
-    """One question, and the pattern of oversight for a yes, with its number in the article.
+    """One question, and the pattern of oversight that the answer yes calls for.
 
-    ``name`` is the name of the answer in options and templates.
+    ``number`` is the pattern's number in the article. ``name`` is the name of the answer in options and templates.
     """
 
     number: int

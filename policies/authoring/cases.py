@@ -1,11 +1,13 @@
-"""Test cases for a bundle: each has an intent and the judgement that its author expects. Pure.
+"""Read and run the test cases of a policy, which `policy check` finds in the folder `cases`. Pure.
+
+Each case has an intent and the judgement that its author expects:
 
     cases:
       - name: a large refund waits
         intent: { topic: job.support.refund, payload: { amount_usd: 1400 } }
         expect: { decision: REQUIRE_APPROVAL, rules: [escalation-policy/0] }
 
-The decision is always compared; other fields only if ``expect`` has them.
+The decision is always compared. Other fields are compared only if ``expect`` has them.
 """
 
 from __future__ import annotations
@@ -103,7 +105,9 @@ def run_case(bundle: Bundle, policy: CompiledPolicy, case: Case) -> str | None:
         return f"there is no level {case.level}; the levels are {', '.join(map(str, policy.levels))}"
     explanation = explain(bundle, policy, case.intent, case.facts, case.level)
     differences = list(_find_mismatches(case.expect, explanation))
-    return "; ".join(differences) + f"; {_describe_causes(explanation)}" if differences else None
+    if not differences:
+        return None
+    return "; ".join([*differences, _describe_causes(explanation)])
 
 
 def _find_mismatches(expect: Expected, explanation: Explanation) -> Iterator[str]:

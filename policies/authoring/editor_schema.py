@@ -1,4 +1,9 @@
-"""One JSON Schema for all policy files, for editors. `policy check` finds more than a schema can say. Pure."""
+"""Build one JSON Schema for all policy files, with which editors can complete and check them. Pure.
+
+`sluicegate policy schema` prints it. The schema is generated from the pydantic models. This module adds what the models
+do not declare: shorthands, and the keys of `match` that name facts. A file that fits the schema can still be invalid,
+because `policy check` finds more mistakes than a schema can describe.
+"""
 
 from __future__ import annotations
 

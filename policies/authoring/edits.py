@@ -1,4 +1,13 @@
-"""Small edits of policy files, made as a person would: comments and layout stay. Pure."""
+"""Make small edits to policy files as a person would, so that comments and layout are kept. Pure.
+
+    >>> files = {"lists.yaml": "lists: { partners: [example.com] }  # ask Ann first"}
+    >>> edit = Edit("lists.yaml", "append", ("lists", "partners"), "example.org")
+    >>> print(edit_texts(files, [edit])["lists.yaml"])
+    lists: { partners: [example.com, "example.org"] }  # ask Ann first
+
+`edit_documents` applies the same edits to parsed documents. `edit_texts` uses it to check its own work, and refuses an
+edit if the new text would mean anything else than intended.
+"""
 
 from __future__ import annotations
 
@@ -45,8 +54,10 @@ def edit_documents(documents: Mapping[str, Any], edits: Iterable[Edit]) -> dict[
             old = parent[edit.path[-1]]
             if edit.kind == "append":
                 new = old if edit.value in old else [*old, copy.deepcopy(edit.value)]
+            elif edit.kind == "replace":
+                new = edit.value
             else:
-                new = edit.value if edit.kind == "replace" else [item for item in old if item != edit.value]
+                new = [item for item in old if item != edit.value]
             parent[edit.path[-1]] = new
         except (LookupError, TypeError):
             raise _build_error(edit) from None
@@ -54,7 +65,7 @@ def edit_documents(documents: Mapping[str, Any], edits: Iterable[Edit]) -> dict[
 
 
 def edit_texts(texts: Mapping[str, str], edits: Iterable[Edit]) -> dict[str, str]:
-    """Return files by name with the edits made. Raises BadInput if one cannot be made without changing more."""
+    """Apply the edits to texts by file name. Raises BadInput if an edit cannot be made without changing more."""
     edited = dict(texts)
     for edit in edits:
         if edit.file not in edited and edit.kind == "append":
@@ -64,7 +75,8 @@ def edit_texts(texts: Mapping[str, str], edits: Iterable[Edit]) -> dict[str, str
         expected = edit_documents({edit.file: before}, [edit])[edit.file]
         if expected != before:
             edited[edit.file] = _edit_text(edited[edit.file], edit)
-            if _parse(edit.file, edited[edit.file]) != expected:  # such as a value that an alias repeats
+            # The edit can change more than intended, for example if a YAML alias repeats the edited value.
+            if _parse(edit.file, edited[edit.file]) != expected:
                 raise _build_error(edit)
     return edited
 
@@ -135,7 +147,8 @@ def _edit_text(text: str, edit: Edit) -> str:
     if not node.flow_style:
         return _append_block(text, node, format_item(edit.value))
     end = node.value[-1].end_mark.index if node.value else node.start_mark.index + 1
-    return text[:end] + ", " * bool(node.value) + json.dumps(edit.value) + text[end:]
+    separator = ", " if node.value else ""
+    return text[:end] + separator + json.dumps(edit.value) + text[end:]
 
 
 def _remove_item(text: str, sequence: yaml.SequenceNode, value: str) -> str:
@@ -146,8 +159,10 @@ def _remove_item(text: str, sequence: yaml.SequenceNode, value: str) -> str:
         end = items[1].start_mark.index if index == 0 and len(items) > 1 else items[index].end_mark.index
         return text[:start] + text[end:]
     lines = text.splitlines(keepends=True)
-    rest = [f"{' ' * (sequence.start_mark.column + 1)}[]\n"] * (len(items) == 1)
-    lines[items[index].start_mark.line : _find_last_line(items[index]) + 1] = rest
+    replacement = []
+    if len(items) == 1:  # without any item, YAML would read the value as null
+        replacement = [f"{' ' * (sequence.start_mark.column + 1)}[]\n"]
+    lines[items[index].start_mark.line : _find_last_line(items[index]) + 1] = replacement
     return "".join(lines)
 
 

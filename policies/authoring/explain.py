@@ -1,7 +1,14 @@
-"""Explain a judgement rule by rule. Pure.
+"""Explain a judgement rule by rule, for `policy explain` and the playground of the web UI. Pure.
 
-The judgement comes from the compiled policy. The steps are computed from the documents again, because they show what
-compiling leaves out: patterns and comparisons that do not match. A test makes sure that both agree.
+For a refund of 20 USD, the steps of one layer could be:
+
+    large    failed     amount_usd 20 is not above 100
+    small    matched    topic `job.refund` matches `job.*`
+
+The judgement itself comes from the compiled policy. The steps are computed again from the documents, because they must
+show what compiling leaves out: the patterns and comparisons that do not match. A test makes sure that both agree.
+
+The docstrings of `Explanation` and its parts are published in the OpenAPI document of the web UI.
 """
 
 from __future__ import annotations
@@ -195,7 +202,7 @@ def _to_view(judgement: Judgement) -> JudgementView:
     refs = sorted(judgement.rules, key=lambda ref: ref.layer)
     return JudgementView(
         decision=judgement.decision,
-        # The reason of the default comes from us and not from an author; it is in ``reason``.
+        # No author wrote a reason for the default rule, so Sluicegate's own text appears only in `reason` below.
         rules=tuple(
             DecidingRule(ref.layer, ref.id, None if ref.layer == DEFAULT_LAYER else ref.reason) for ref in refs
         ),
@@ -224,13 +231,8 @@ def _list_layers(bundle: Bundle, level: int) -> list[tuple[str, Literal["enforce
     if bundle.autonomy is not None:
         name = f"level_{level}"
         level_entry = bundle.autonomy.document.autonomy_levels.get(name)
-        layers.append(
-            (
-                AUTONOMY,
-                bundle.autonomy.document.mode,
-                [] if level_entry is None else _attach_ids(name, level_entry.rules),
-            )
-        )
+        level_rules = [] if level_entry is None else _attach_ids(name, level_entry.rules)
+        layers.append((AUTONOMY, bundle.autonomy.document.mode, level_rules))
     return sorted(layers, key=lambda entry: entry[0])
 
 
@@ -243,15 +245,15 @@ def _trace_layer(
     layer: str, mode: Literal["enforce", "observe"], rules: Sequence[tuple[str, Rule]], subject: Subject
 ) -> LayerSteps:
     steps: list[RuleStep] = []
-    floor = -1
+    matched_rank = -1
     for name, rule in rules:
         outcome, reason = _trace_rule(rule, subject)
         steps.append(RuleStep(name, DECISIONS[rule.decision], outcome, reason))
         if outcome == "matched":
-            floor = RANKS[DECISIONS[rule.decision]]
+            matched_rank = RANKS[DECISIONS[rule.decision]]
             break
     steps = [
-        msgspec.structs.replace(step, effect=_describe_effect(step, floor)) if step.outcome == "open" else step
+        msgspec.structs.replace(step, effect=_describe_effect(step, matched_rank)) if step.outcome == "open" else step
         for step in steps
     ]
     counted = [step.decision for step in steps if step.outcome == "matched" or step.effect == _EFFECT_STRICTER]
@@ -272,11 +274,13 @@ _EFFECT_ADDS: Final = "adds its constraints"
 _EFFECT_NONE: Final = "has no effect"
 
 
-def _describe_effect(step: RuleStep, floor: int) -> str:
-    """Return the effect of an open rule. ``floor`` is the strictness of the rule that matched, or -1."""
+def _describe_effect(step: RuleStep, matched_rank: int) -> str:
+    """Return the effect of an open rule. ``matched_rank`` is the strictness of the rule that matched, or -1."""
     rank = RANKS[step.decision]
     if rank >= _APPROVE:
-        return _EFFECT_STRICTER if rank > floor else _EFFECT_ADDS if rank == floor else _EFFECT_NONE
+        if rank > matched_rank:
+            return _EFFECT_STRICTER
+        return _EFFECT_ADDS if rank == matched_rank else _EFFECT_NONE
     return _EFFECT_ADDS if rank == _CONSTRAIN else _EFFECT_NONE
 
 
@@ -345,17 +349,15 @@ def _trace_fact_test(test: FactTest, facts: Mapping[str, Any]) -> tuple[Literal[
     if test.operator == "is":
         if not isinstance(value, bool):
             return "unknown", f"{name} is {format_fact(value)}, not true or false"
-        holds = value is test.threshold
-        return ("holds" if holds else "failed"), f"{name} is {format_fact(value)}" + (
-            "" if holds else f", not {format_fact(test.threshold)}"
-        )
+        if value is test.threshold:
+            return "holds", f"{name} is {format_fact(value)}"
+        return "failed", f"{name} is {format_fact(value)}, not {format_fact(test.threshold)}"
     if isinstance(value, bool) or not math.isfinite(value):
         return "unknown", f"{name} is {format_fact(value)}, which is not a number"
     holds = value > test.threshold if test.operator == "above" else value < test.threshold
     is_or_not = "is" if holds else "is not"
-    return (
-        "holds" if holds else "failed"
-    ), f"{name} {format_fact(value)} {is_or_not} {test.operator} {format_fact(test.threshold)}"
+    text = f"{name} {format_fact(value)} {is_or_not} {test.operator} {format_fact(test.threshold)}"
+    return ("holds" if holds else "failed"), text
 
 
 def _format_names(names: Sequence[str], separator: str = ", ") -> str:

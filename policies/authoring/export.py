@@ -1,4 +1,9 @@
-"""Export a published policy as files. The log has its content, but neither comments nor the order of keys. Pure."""
+"""Turn a published policy back into files, so that people can edit or download it. Pure.
+
+The log has the content of each document, but neither its comments nor the order of its keys. If the caller has an
+original file with the same content, `export_document` returns that file's text. Otherwise it generates a text, with
+keys such as `id` and `match` first.
+"""
 
 from __future__ import annotations
 
@@ -34,11 +39,9 @@ def export_document(bundle: Bundle, name: str, *originals: Mapping[str, str]) ->
 @lru_cache(maxsize=FILES_MAX + 1)
 def _parse_content(name: str, text: str) -> bytes | None:
     source = read_source(name, text)
-    return (
-        None
-        if source.root is None or source.faults
-        else encode_content(json.loads(canonicalize(source.root.to_plain())))
-    )
+    if source.root is None or source.faults:
+        return None
+    return encode_content(json.loads(canonicalize(source.root.to_plain())))
 
 
 @lru_cache(maxsize=FILES_MAX + 1)
@@ -53,9 +56,9 @@ def _dump_document(name: str, content: bytes) -> str:
 
 
 def _order_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    return dict(
-        sorted(pairs, key=lambda pair: _LEADING_KEYS.index(pair[0]) if pair[0] in _LEADING_KEYS else len(_LEADING_KEYS))
-    )
+    """Return a mapping with the `_LEADING_KEYS` first. The other keys keep their order."""
+    positions = {key: position for position, key in enumerate(_LEADING_KEYS)}
+    return dict(sorted(pairs, key=lambda pair: positions.get(pair[0], len(positions))))
 
 
 class _PlainDumper(yaml.SafeDumper):
@@ -75,5 +78,6 @@ def build_zip(folder: str, texts: Mapping[str, str]) -> bytes:
     content = io.BytesIO()
     with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as zip_file:
         for name, text in sorted(texts.items()):
-            zip_file.writestr(f"{folder}/{name}".replace("\\", "_"), text)  # on Windows it would leave the folder
+            # On Windows, a name with a backslash could be extracted outside the folder.
+            zip_file.writestr(f"{folder}/{name}".replace("\\", "_"), text)
     return content.getvalue()

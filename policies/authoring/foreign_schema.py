@@ -1,7 +1,17 @@
-"""Convert a third-party JSON Schema to a payload schema that accepts at least the same payloads. Pure.
+"""Convert the JSON Schema of a third-party tool to a `payload_schema` for `actions.yaml`. Pure.
 
-Local references are inlined. Annotations are left out, and so is what we cannot check, or might read more strictly than
-its author: patterns (another dialect), `multipleOf` (rounding), and `not` and `if`, where a wider part can refuse more.
+The gate denies a payload that breaks its schema, so the result must accept every payload that the original accepts.
+Whatever cannot be converted safely is left out:
+
+    >>> to_payload_schema({"properties": {"id": {"type": "string", "pattern": "^o-", "title": "Order"}}})
+    {'properties': {'id': {'type': 'string'}}}
+
+Local references are inlined. Annotations and unsupported keywords are left out, and so are the keywords that we might
+read more strictly than their author:
+
+- `pattern`, because our regular expressions have another dialect.
+- `multipleOf`, because of rounding.
+- `not` and `if`, because the whole schema can refuse more when a part of them accepts more.
 """
 
 from __future__ import annotations
@@ -27,6 +37,11 @@ def to_payload_schema(schema: Any) -> dict[str, Any]:
 
 
 def _widen(schema: Any, root: Any, depth: int, budget: Iterator[int]) -> Any:
+    """Convert one part of the schema ``root``. Each part uses up an item of ``budget``.
+
+    A part that is too deep or beyond the budget becomes `{}`, which accepts everything.
+    """
+
     def widen_child(part: Any) -> Any:
         return _widen(part, root, depth + 1, budget)
 
@@ -41,13 +56,15 @@ def _widen(schema: Any, root: Any, depth: int, budget: Iterator[int]) -> Any:
     if isinstance(properties, dict) and _is_loadable({"properties": dict.fromkeys(properties, True)}):
         if properties:
             widened["properties"] = {name: widen_child(part) for name, part in properties.items()}
-        if "required" in widened:  # servers that use zod list an argument with a default as required, but do without it
+        # Servers that use zod list an argument with a default as required, although they accept calls without it.
+        if "required" in widened:
             defaults = {name for name, part in properties.items() if isinstance(part, dict) and "default" in part}
             widened["required"] = [name for name in widened["required"] if name not in defaults]
         if "additionalProperties" in schema and "patternProperties" not in schema:
             widened["additionalProperties"] = widen_child(schema["additionalProperties"])
     if "items" in schema and "prefixItems" not in schema:
         widened["items"] = widen_child(schema["items"])
+    # `oneOf` becomes `anyOf`, because a payload may fit more than one alternative after they have been widened.
     for key, output_key in (("allOf", "allOf"), ("oneOf", "anyOf"), ("anyOf", "anyOf")):
         if isinstance(parts := schema.get(key), list) and 0 < len(parts) <= PARTS_MAX:
             widened[output_key] = [widen_child(part) for part in parts]

@@ -1,7 +1,14 @@
-"""List a bundle's rules under the ids that decisions use, and find those that can never decide. Pure.
+"""List a bundle's rules under the ids that decisions use, and mark the rules that can never decide. Pure.
 
-A rule that contradicts itself, or that an earlier rule of its layer covers, is an error and so in no bundle. What is
-found here needs several documents. Each finding is certain, but not every useless rule is found.
+The web UI shows this list. A rule is marked for one of three causes:
+
+- It compares a fact, such as `amount_usd`, that `actions.yaml` declares for none of the rule's topics.
+- It has `risk_tags_only: [read]`, for example, but `actions.yaml` gives its topics another tag.
+- A stricter rule in another layer matches every job that it matches.
+
+Each marked rule is certainly useless, but not every useless rule is found. A rule that contradicts itself, or that an
+earlier rule of the same layer covers, is an error when the policy is loaded (see `rules.shadow`), so it never gets
+here.
 """
 
 from __future__ import annotations
@@ -100,7 +107,12 @@ def _get_topics(rule: ListedRule) -> list[str]:
 def _find_undeclared_fact(rule: ListedRule, bundle: Bundle) -> DeadRuleCause | None:
     for test in rule.tests:
         window = parse_window(test.fact)
-        fact = test.condition.fact if test.condition else test.fact if window is None else window.fact
+        if test.condition:
+            fact = test.condition.fact
+        elif window is not None:
+            fact = window.fact
+        else:
+            fact = test.fact
         if test.condition is not None and fact in AGENT_FACTS:
             continue
         if fact in _ALWAYS_DECLARED or fact in bundle.settings.between or test.fact in bundle.settings.between:
@@ -113,10 +125,13 @@ def _find_undeclared_fact(rule: ListedRule, bundle: Bundle) -> DeadRuleCause | N
 
 def _has_overlap(pattern: str, other: str) -> bool:
     """Return whether a topic fits both patterns. If both have a `*`, only their beginnings and ends can disagree."""
-    a, b = pattern.split("*"), other.split("*")
-    if not (a[0].startswith(b[0]) or b[0].startswith(a[0])) or not (a[-1].endswith(b[-1]) or b[-1].endswith(a[-1])):
+    parts, other_parts = pattern.split("*"), other.split("*")
+    if not (parts[0].startswith(other_parts[0]) or other_parts[0].startswith(parts[0])):
         return False
-    return min(len(a), len(b)) > 1 or Glob(pattern).matches(other) or Glob(other).matches(pattern)
+    if not (parts[-1].endswith(other_parts[-1]) or other_parts[-1].endswith(parts[-1])):
+        return False
+    both_have_wildcards = min(len(parts), len(other_parts)) > 1
+    return both_have_wildcards or Glob(pattern).matches(other) or Glob(other).matches(pattern)
 
 
 def _find_excluding_tag(rule: ListedRule, actions: Sequence[ActionEntry]) -> DeadRuleCause | None:
@@ -139,7 +154,11 @@ def _find_excluding_tag(rule: ListedRule, actions: Sequence[ActionEntry]) -> Dea
 
 
 def _mark_overruled(layers: list[list[ListedRule]], rank: int) -> None:
-    """Mark the rules of this rank that a stricter rule covers. Only a layer's leading rules are sure to apply."""
+    """Mark the rules of this rank that a stricter rule covers.
+
+    Only the stricter rules at the start of an enforced layer count. Any later rule might not be reached, because a less
+    strict rule before it could match first.
+    """
     leading = (rule for layer in layers for rule in takewhile(lambda candidate: candidate.rank > rank, layer))
     stricter = [rule for rule in leading if rule.level is None and not rule.observed]
     combined = [

@@ -1,4 +1,9 @@
-"""Read recorded intents from a file, to see what policies would decide: JSON Lines, or a list in YAML or JSON."""
+"""Read recorded intents from a file, so that `policy impact` can show what a policy would decide about them.
+
+The file has a list in YAML or JSON, or one intent on each line (JSON Lines):
+
+    {"job_id": "j-1", "agent_id": "support-bot", "topic": "job.refund", "payload": {"amount": 20}}
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Describe the approval request that an intent would create: queue, people and deadline. Pure."""
+"""Preview the approval request that an intent would create, as part of an explanation. Pure.
+
+The preview tells a policy's author who would be asked, how much time they would have, and what happens if nobody
+answers. It uses the same functions as the gate, but it creates no request.
+"""
 
 from __future__ import annotations
 
@@ -80,7 +84,9 @@ def _describe_approvers(rules: Iterable[RuleRef], settings: RequestSettings) -> 
         ]
         texts = [
             f"{threshold.approve} of {_format_groups(threshold.groups, settings.queue)}" for threshold in thresholds
-        ] or [f"1 of {_format_groups('', settings.queue)}"]
+        ]
+        if not texts:  # a rule without thresholds needs one person
+            texts = [f"1 of {_format_groups('', settings.queue)}"]
         yield f"`{rule.layer}/{rule.id}`: {' or '.join(texts)}"
 
 
