@@ -1,6 +1,16 @@
-"""Guess what tools do from their definitions, as in MCP's `tools/list`. Pure.
+"""Guess what tools do from their definitions, which have the format of MCP's `tools/list`. Pure.
 
-A server's claims are untrusted: a reason quotes only words from the tables here.
+    >>> tools = [{"name": "list_issues"}, {"name": "delete_repo", "annotations": {"readOnlyHint": True}}]
+    >>> for guess in guess_effects("github", tools):
+    ...     print(guess.topic, guess.effect, "-", guess.reason)
+    job.github.list_issues read - Guess: its name says `list`
+    job.github.delete_repo delete - The server calls it read-only, but its name says `delete`
+
+A first guess comes from the words in the tool's name and from the server's hints. A tool that nothing speaks for counts
+as writing, so its calls wait for a person. The names of the arguments then refine the guess. For example, a tool `run`
+with an argument `command` seems to be a shell, so the gate can read each command and allow the harmless ones.
+
+A server's claims are untrusted. The reason of a guess therefore quotes only words from the tables in this module.
 """
 
 from __future__ import annotations
@@ -17,6 +27,7 @@ REASON_UNREVIEWED: Final = "Its output reaches the model without a full review"
 EVERYDAY_TAGS: Final = ("read", "write", "fetch", "clean_up", "run_code")
 STRICT_TAGS: Final = ("read", "write", "fetch")
 
+# The words to look for in the names of tools and their arguments, in lower case.
 _DELETES: Final = frozenset(
     "clean clear del delete destroy drop erase kill prune purge remove reset revoke rm rmdir terminate truncate unlink "
     "wipe".split()
@@ -75,7 +86,7 @@ _RECIPIENT_ARGUMENTS: Final = frozenset("to recipient recipients channel channel
 _MESSAGE_TEXT_ARGUMENTS: Final = frozenset(
     "subject body html_body text content message html markdown summary title description location caption".split()
 )
-"""What a recipient reads. An address in there sends nothing."""
+"""Arguments with text that the recipient reads. An address in such a text does not add a recipient."""
 _SENDS: Final = frozenset("send post reply forward message mail email event".split())
 _PAYMENTS: Final = frozenset("amount price total iban payee".split())
 _LOOKS_AT_PAGE: Final = frozenset("close emulate_media hover navigate_back resize tabs".split())
@@ -96,12 +107,12 @@ class Guess(NamedTuple):
     reason: str
     tool: Mapping[str, Any]
     allowed_tags: Sequence[str] | None = None
-    """It runs only while the call has no other tags than these."""
+    """If set, a call runs without approval only if it has no other tags than these."""
     effects: Mapping[str, Any] = {}
     targets: Mapping[str, Any] = {}
-    """Both as in `actions.yaml`."""
+    """``effects`` and ``targets`` have the same form as in `actions.yaml`."""
     allowed_values: Mapping[str, Sequence[str]] = {}
-    """The values that some arguments may have; without any, the argument must be absent."""
+    """The values that some arguments may have in an allowed call. An argument without any must be absent."""
 
     @property
     def can_run(self) -> bool:
@@ -110,12 +121,15 @@ class Guess(NamedTuple):
 
     @property
     def may_be_remembered(self) -> bool:
-        """Whether a reviewer may let the same call run again: not what destroys, is secret, or is not parsed."""
+        """Whether a reviewer may give a permit for a call.
+
+        That is not offered for a tool that deletes, touches secrets, or runs a command that the gate does not parse.
+        """
         return self.effect != "delete" and "secrets" not in self.tags and self.reason != REASON_RUNS_COMMAND
 
     @property
     def tags(self) -> Sequence[str]:
-        """The tags of every call. Those of a command or of SQL come from its text alone."""
+        """The tags that every call gets. A shell or SQL tool has none, because the gate derives them from each call."""
         kinds = {kind if isinstance(kind, str) else kind["kind"] for kind in self.effects.values()}
         return () if self.can_run and not kinds.isdisjoint(("shell", "sql")) else _TAGS[self.effect]
 
@@ -159,7 +173,10 @@ def _iter_text_arguments(schema: Mapping[str, Any], prefix: str = "", depth: int
 
 
 class _ToolGuesser:
-    """Guesses about one tool: first from its name and hints, then from the names of its arguments."""
+    """Guesses what one tool does: first from its name and hints, then from the names of its arguments.
+
+    Each `_as_` method tries one kind of tool. It returns a refined guess, or None if the tool is not of that kind.
+    """
 
     def __init__(self, server: str, topic: str, tool: Mapping[str, Any]) -> None:
         self._topic, self._tool, self._hints = topic, tool, get_hints(tool)
@@ -173,6 +190,7 @@ class _ToolGuesser:
         self._endings = dict(_iter_text_arguments(schema))
 
     def _find(self, names: Iterable[str]) -> list[str]:
+        """Return the tool's arguments whose names, converted to snake case, are among ``names``."""
         return [name for name, spelled in self._spelled.items() if spelled in names]
 
     def _find_by_ending(self, endings: Iterable[str]) -> list[str]:
@@ -180,8 +198,12 @@ class _ToolGuesser:
         return [path for path, ending in self._endings.items() if ending in endings]
 
     def _declare(self, names: Iterable[str], kind: str, **more: str) -> dict[str, Any]:
-        optional = {name: {} if name in self._required else {"optional": True} for name in names}
-        return {name: {"kind": kind, **more, **flag} if more or flag else kind for name, flag in optional.items()}
+        """Return entries of `effects` or `targets` for these arguments, in the short form where that is enough."""
+        entries: dict[str, Any] = {}
+        for name in names:
+            optional = {} if name in self._required else {"optional": True}
+            entries[name] = {"kind": kind, **more, **optional} if more or optional else kind
+        return entries
 
     def guess(self) -> Guess:
         guess = Guess(self._topic, *self._guess_by_name(), self._tool)
@@ -267,10 +289,10 @@ class _ToolGuesser:
 
     def _as_file_change(self, guess: Guess) -> Guess | None:
         paths = self._find(_PATHS)
-        is_file_tool = _WRITES_FILES.intersection(self._words) and len(
-            paths + self._find(_HARMLESS_FILE_ARGUMENTS)
-        ) == len(self._properties)
-        if not paths or not (is_file_tool or (self._words in _LOCAL_GIT and paths == ["repo_path"])):
+        has_only_known_arguments = len(paths + self._find(_HARMLESS_FILE_ARGUMENTS)) == len(self._properties)
+        is_file_tool = _WRITES_FILES.intersection(self._words) and has_only_known_arguments
+        is_local_git = self._words in _LOCAL_GIT and paths == ["repo_path"]
+        if not paths or not (is_file_tool or is_local_git):
             return None
         effects = self._declare(paths, "write_path")
         effects |= self._declare(self._find(("source",)), "search_path" if "copy" in self._words else "move_path")
@@ -293,16 +315,14 @@ class _ToolGuesser:
         return {name: self._declare([name], kind)[name] for name, kind in named.items()}
 
     def _as_message(self, guess: Guess) -> Guess | None:
-        targets, verbs = self._list_targets(), _WRITES.intersection(self._words) - {"send", "create"}
-        if (
-            guess.effect != "write"
-            or not targets
-            or verbs
-            or _SENDS.isdisjoint(self._words)
-            or self._find(_PAYMENTS | _CODE_ARGUMENTS)
-            or not all(name in targets or self._may_hold_text(name) for name in self._required)  # such as an amount
-        ):
+        targets = self._list_targets()
+        other_write_verbs = _WRITES.intersection(self._words) - {"send", "create"}
+        if guess.effect != "write" or not targets or other_write_verbs or _SENDS.isdisjoint(self._words):
             return None
+        if self._find(_PAYMENTS | _CODE_ARGUMENTS):
+            return None
+        if not all(name in targets or self._may_hold_text(name) for name in self._required):
+            return None  # a required argument that is not text could be an amount
         is_addressed = "event" in self._words or not targets.keys().isdisjoint(self._required)
         if not is_addressed or not {"reply", "forward"}.isdisjoint(self._words) or not _SECRETS.isdisjoint(self._words):
             return None  # its real recipients may come from an earlier message
@@ -322,16 +342,17 @@ class _ToolGuesser:
         return _get_object(self._properties, name).get("type") not in _NO_TEXT
 
     def _as_reading(self, guess: Guess) -> Guess | None:
-        urls, words = self._find_by_ending(_URLS), self._words
-        only_fetches = not self._find(_REQUEST_BODY_ARGUMENTS | _CODE_ARGUMENTS) and (_WRITES | _SECRETS).isdisjoint(
-            words
-        )
-        if words[:1] == ["browser"] and "_".join(words[1:]) in _LOOKS_AT_PAGE:
+        urls = self._find_by_ending(_URLS)
+        words = self._words
+        is_browser = words[:1] == ["browser"]
+        can_send_content = bool(self._find(_REQUEST_BODY_ARGUMENTS | _CODE_ARGUMENTS))
+        only_fetches = not can_send_content and (_WRITES | _SECRETS).isdisjoint(words)
+        if is_browser and "_".join(words[1:]) in _LOOKS_AT_PAGE:
             guess = guess._replace(effect="read", reason="Guess: it changes only what the browser shows")
         elif (
             urls
             and only_fetches
-            and (guess.effect != "delete" or words[:1] == ["browser"])
+            and (guess.effect != "delete" or is_browser)
             and (guess.effect == "read" or _FETCHES.intersection(words[:2]))
         ):
             guess = guess._replace(effect="read", reason="Guess: it reads from a known host")
@@ -342,20 +363,24 @@ class _ToolGuesser:
         searches = not {"search", "grep"}.isdisjoint(words)
         effects = self._declare(self._find_by_ending(_PATH_ENDINGS), "search_path" if searches else "read_path")
         effects |= self._declare(urls, "fetch_url")
-        effects |= self._declare(self._find(("filename",)) if words[:1] == ["browser"] else (), "write_path")
+        effects |= self._declare(self._find(("filename",)) if is_browser else (), "write_path")
         # A tool that reaches the outside could be sent anywhere by an argument of any name.
         others = [name for name in self._properties if name not in (*effects, *self._find(("q", "query", "text")))]
-        reaches_out = self._hints.get("openWorldHint") is not False and words[:1] != ["browser"]
+        reaches_out = self._hints.get("openWorldHint") is not False and not is_browser
         if "openWorldHint" not in self._hints:  # a repository may be called `socket.io`
             others = [name for name in others if self._endings.get(name) in _LOCATION_ENDINGS]
         targets = {name: "links" for name in others if reaches_out and self._may_hold_text(name)}
         targets |= self._declare(self._find(("host", "hostname", "domain")), "url")
-        allowed = ("read", "fetch", "write") if words[:1] == ["browser"] else ("read", "fetch")
+        allowed = ("read", "fetch", "write") if is_browser else ("read", "fetch")
         return guess._replace(allowed_tags=allowed if effects or targets else None, effects=effects, targets=targets)
 
 
 def can_fail_by_input(guess: Guess) -> bool:
-    """Check whether a tool runs code or seems to read. The answer allows no call, so a guess is safe."""
+    """Return whether a tool runs code or seems to read, so that a failure need not be the agent's error.
+
+    A failing test and a missing file are such failures. The answer only sets `failures_count: false` and allows no
+    call, so a rough guess is safe.
+    """
     if guess.reason in (REASON_SENDS_OUT, REASON_RUNS_COMMAND, REASON_UNREVIEWED) or not guess.tags:
         return True
     words = _split_name(guess.tool.get("name", ""))

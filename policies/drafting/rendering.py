@@ -1,7 +1,17 @@
-"""Draft the texts of a first policy from guesses about tools. Pure.
+"""Write the YAML texts of a first policy from guesses about tools. Pure.
 
-A server's claims are untrusted. Its text appears only as quoted values, never in a comment or a reason, which people
-would trust as Sluicegate's own. `sluicegate/admin/draft_folder.py` puts these texts into a folder.
+Each tool gets an entry for `actions.yaml` and one rule. For a tool `list_issues` of the server `github`, the rule is:
+
+    - id: "list_issues"
+      match: { topics: ["job.github.list_issues"] }
+      decision: allow
+      reason: "Guess: its name says `list`"
+
+In all functions, ``server`` is the server's name as `to_topic_segment` returns it. `sluicegate/admin/draft_folder.py`
+puts the texts into a folder.
+
+A server's claims are untrusted. Its text appears only in quoted values. It never appears in a comment or a reason,
+which people would trust as Sluicegate's own words.
 """
 
 from __future__ import annotations
@@ -17,7 +27,7 @@ from sluicegate.schemas.tool_definitions import definition_text
 
 QUOTED_CHARS_MAX: Final = 300
 OWN_FILES: Final = "own-files.yaml"
-"""The name of the document of `render_own_files`."""
+"""The file name for the document that `render_own_files` returns."""
 _REASONS_BY_TAGS: Final = (
     ("gate_settings", "It changes the gate's own settings"),
     ("delete", "It deletes or overwrites what may not come back"),
@@ -34,7 +44,7 @@ _REASONS_BY_TAGS: Final = (
     ("run_code", "It runs the project's code"),
     ("clean_up", "It deletes files"),
 )
-"""Why a call waits whose tool could run with other arguments. The first tag that it has decides."""
+"""The reason to show if a call waits because of its arguments. The first of these tags that the call has applies."""
 _LIMITS_OF_READING: Final = """\
 #
 # Reading a call stops accidents and plain attacks. It does not stop an agent that writes a script and then runs it, or
@@ -91,6 +101,7 @@ def _format_flow(value: Any) -> str:
         return f"{{ {', '.join(f'{_format_flow(key)}: {_format_flow(part)}' for key, part in value.items())} }}"
     if isinstance(value, list | tuple):
         return f"[{', '.join(map(_format_flow, value))}]"
+    # YAML would read a word such as `no` or `null` as a boolean or as null, so such words need quotes.
     is_plain = isinstance(value, str) and re.fullmatch(
         r"(?i)(?!(?:true|false|null|yes|no|on|off|y|n)\Z)[a-z]\w*", value, re.ASCII
     )
@@ -106,7 +117,7 @@ def _declare_facts(guess: Guess) -> dict[str, Any]:
 
 
 def render_server_action(server: str, *, by_worker: bool = False) -> str:
-    """Render the `actions.yaml` entry for all tools of a server. Here and below, ``server`` is a `to_topic_segment`."""
+    """Render the entry of `actions.yaml` that has the defaults for all tools of a server."""
     if by_worker:
         return f"""\
 # All tools of `{server}`, also future ones. An entry above this one can say otherwise for its tool.
@@ -155,7 +166,7 @@ def _render_rule(guess: Guess, number: int, confirming: str) -> str:
         match["risk_tags_only"] = guess.allowed_tags
     for name, values in guess.allowed_values.items():
         match[_to_fact_name(name)] = {"every": {"one_of": values}} if values else {"absent": True}
-    # Only the very same call, or the same targets. `any_arguments: true` would offer the whole tool.
+    # This permit covers only the same call or the same targets. `any_arguments: true` would cover the whole tool.
     permit = "    permit: { uses_max: 100, lasts_sec: 604800 }\n" * guess.may_be_remembered
     return f"""\
   - id: "{_make_rule_id(guess.topic, number)}"
@@ -185,10 +196,11 @@ def _render_reasons(server: str, guessed: Sequence[Guess], confirming: str) -> s
 def render_rules(
     server: str, guessed: Sequence[Guess], *, lets_run: bool, is_alone: bool = False, is_enforced: bool = False
 ) -> str:
-    """Render a layer with one rule per tool, in observe mode unless ``is_enforced``. Rules name topics, not tags.
+    """Render a layer with one rule per tool, in observe mode unless ``is_enforced``.
 
-    Without ``lets_run``, the tools get the folder's default decision while the layer is in observe mode. If the
-    folder has one reviewer (``is_alone``), the agent's user confirms: it is the same person.
+    ``lets_run`` lists the tools under `observed_topics`. Without it, they get the folder's default decision while the
+    layer is in observe mode. ``is_alone`` means that the folder has only one reviewer. The agent's user is then the
+    same person, so the rules let the user confirm calls.
     """
     confirming = "    user_confirms: also_high_risk\n" * is_alone
     ordered = sorted(guessed, key=lambda guess: not guess.can_run)
