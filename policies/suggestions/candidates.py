@@ -1,7 +1,14 @@
-"""Find changes that history speaks for: a target for a list, a program for the table, a threshold, or a stricter rule.
+"""Find the policy changes that past jobs speak for. `evaluate` then tries each of these candidates. Pure.
 
-Each is as narrow as its evidence, and repetition adds none: one page that was approved a hundred times gives that page,
-not its host. `evaluate` then tries each on all of history. Pure.
+    what happened                                          candidate
+    a target was approved in two conversations             add it to a list of known targets
+    an unknown program was approved in two conversations   add it to the table of programs
+    jobs above a threshold were approved                   raise the threshold
+    similar jobs were denied in three conversations        add a rule that denies them
+    a job ran without approval and was found wrong         remove a target, lower a threshold, or add a rule that asks
+
+Each candidate is only as broad as its evidence, and repetition does not broaden it. If one web page was approved a
+hundred times, the candidate is that page and not its host.
 """
 
 from __future__ import annotations
@@ -35,26 +42,30 @@ DENIALS_MIN: Final = 3
 RULE_FILES: Final = {"ask": "found-wrong.yaml", "deny": "always-denied.yaml"}
 PROGRAMS_FILE: Final = "programs.yaml"
 _FIXED_FACTS: Final = ("confidence", "anomaly_score", "retry_count")
-"""They say something about the agent, which approvals of its jobs cannot show."""
+"""Facts whose thresholds are never moved. They describe the agent's behaviour, which an approval does not vouch for."""
 _COMMAND_END: Final = re.compile(r"[;&|\n)]|\d?[<>]")
 _OPTION: Final = re.compile(r"(-[A-Za-z]|-[a-z]{2,3}|--[a-z]+(?:-[a-z]+)*)(=.*)?")
-"""Anything longer after one dash may be an option with a password."""
+"""Matches an option of a command. A longer word after one dash is left out, because it may contain a password."""
 _UNCLEAR_ARGUMENT: Final = r".*[,:@\s].*|(.*=)?\d+(\.\d+){3}.*|.*\.(com|net|org|io)(/.*)?"
-"""A list could hide a path, a sentence could be code, and the rest look like addresses."""
+"""Matches arguments that stay unknown: lists, which could hide a path; sentences, which could be code; addresses."""
 _NOT_ONE_FILE: Final = r"[^-.][^.]*|.*/[^.]*|(.*/)?\.+|.*[*?].*"
-"""A bare word could be a subcommand, and the rest name folders or many files."""
+"""Matches arguments that may not be a single file: a bare word, which could be a subcommand; folders; wildcards."""
 _PROGRAM_NAME: Final = re.compile(r"[\w.-]+(?: [a-z]+(?:[:_-][a-z]+)*)*")
 _PRIVATE_HOST: Final = re.compile(r"\A[^.]*\Z|\A[\d.]+\Z|\A\[|\.(?:localhost|local|internal)\Z|hooks?\.")
-"""Local services often trust whoever reaches them, and the URL of a webhook is its password."""
+"""Matches local hosts and hosts of webhooks, which are never suggested.
+
+Local services often trust whoever reaches them, and the URL of a webhook is its password.
+"""
 _SHARED_HOST: Final = re.compile(r"[^/]*\.(?:amazonaws\.com|googleapis\.com|google\.com|windows\.net)")
-"""Anybody can rent a folder there, and read the requests for it."""
+"""Matches hosts on which anybody can rent a folder and read the requests for it. No such host is suggested whole."""
 _PRIVATE_PATH: Final = re.compile(r"[@?%]|hook|(?=[A-Za-z]*\d)(?=\d*[A-Za-z])[A-Za-z\d]{12}")
+"""Matches the path of a URL that may contain a secret or personal data, such as a query or a long token."""
 
 SuggestionKind = Literal["target", "program", "command", "threshold", "lower_threshold", "remove_target", "ask", "deny"]
 
 
 class Candidate(NamedTuple):
-    """A change with the jobs that it was found on, oldest first. ``subject`` quotes what it is about."""
+    """A possible change. ``evidence`` are the jobs that led to it, oldest first; ``subject`` says what it is about."""
 
     kind: SuggestionKind
     subject: str
@@ -63,12 +74,12 @@ class Candidate(NamedTuple):
 
     @property
     def is_stricter(self) -> bool:
-        """Whether it stops more."""
+        """Whether the change stops more jobs, rather than letting more jobs run."""
         return self.kind not in ("target", "program", "command", "threshold")
 
 
 class Threshold(NamedTuple):
-    """A number in a rule, which lets more run the higher it is."""
+    """A number in a rule's match, such as `amount_usd_above: 100`. The higher it is, the more jobs run."""
 
     file: str
     path: tuple[str | int, ...]
@@ -81,18 +92,19 @@ class Threshold(NamedTuple):
 
     def read(self, job: PastJob) -> float:
         """Return a job's value of the fact; -1 if it has none, or if the rule is not about its topic."""
-        value, is_matched = job.subject.facts.get(self.fact), self.match.matches_topic(job.subject.topic)
+        value = job.subject.facts.get(self.fact)
+        is_matched = self.match.matches_topic(job.subject.topic)
         return float(value) if is_matched and value is not None and not isinstance(value, bool) else -1
 
     def move(self, kind: SuggestionKind, value: float, evidence: Sequence[PastJob]) -> Candidate:
-        """Return the change of this number."""
+        """Return the candidate that changes this threshold to ``value``."""
         number = int(value) if value == int(value) else value
         subject = f"{self.path[-1]} of {self.rule}: {self.value:.10g} → {number:.10g}"
         return Candidate(kind, subject, (Edit(self.file, "replace", self.path, number),), evidence)
 
 
 def _take_first_evidence(jobs: Sequence[PastJob]) -> Sequence[PastJob]:
-    """Return the jobs up to the one that completes the evidence; none if there are too few."""
+    """Return the shortest run of first jobs that spans `OCCASIONS_MIN` conversations; empty if there are too few."""
     occasions = set()
     for index, job in enumerate(jobs):
         occasions.add(job.occasion)
@@ -126,6 +138,7 @@ class CandidateFinder:
     # --- targets
 
     def _iter_targets(self) -> Iterator[Candidate]:
+        """Yield the targets that people agreed to, and the folders or hosts in which they agreed to several pages."""
         jobs: defaultdict[tuple[str, str], list[PastJob]] = defaultdict(list)
         pages: defaultdict[tuple[str, str], dict[str, PastJob]] = defaultdict(dict)
         for job, effect in self._iter_effects("unknown_target", "target"):
@@ -140,15 +153,19 @@ class CandidateFinder:
                     pages[job.subject.topic, folder].setdefault(part, job)
         found = {key: _take_first_evidence(approved) for key, approved in jobs.items()}
         for key, by_part in pages.items():
-            firsts = [*by_part.values()]
-            enough = (firsts[:count] for count in range(PAGES_MIN, len(firsts) + 1))
-            found[key] = found.get(key) or next((some for some in enough if count_occasions(some) >= PAGES_MIN), ())
+            first_jobs = [*by_part.values()]  # one job for each different part of the folder
+            prefixes = (first_jobs[:count] for count in range(PAGES_MIN, len(first_jobs) + 1))
+            sufficient = (prefix for prefix in prefixes if count_occasions(prefix) >= PAGES_MIN)
+            found[key] = found.get(key) or next(sufficient, ())
         for (topic, entry), evidence in found.items():
             if evidence and not ("://" in entry and _PRIVATE_PATH.search(entry.split("/", 3)[-1])):
                 yield Candidate("target", entry, self._add_target(topic, entry), evidence)
 
     def _add_target(self, topic: str, entry: str) -> tuple[Edit, ...]:
-        """Return the edits that make a target known for a tool, and for no tool that does more with it."""
+        """Return the edits that make a target known for a tool.
+
+        If the tool's lists also serve tools that could do more with the target, the tool gets a new list of its own.
+        """
         names = [name for name in self._policy.get_action(topic).known_targets if self._is_as_narrow(name, topic)]
 
         def count_alike(name: str) -> int:
@@ -172,7 +189,7 @@ class CandidateFinder:
         return not (others and any(action.targets for action in (*others, self._policy.get_action(topic))))
 
     def _find_file(self, key: str, name: str | None = None) -> str:
-        """Return the file that has a key at its top, and below it a name; empty if none has."""
+        """Return the file that has this top-level key and, if given, ``name`` below it. Return "" if there is none."""
         files = (
             file
             for file, document in self._bundle.documents.items()
@@ -183,12 +200,14 @@ class CandidateFinder:
     # --- programs
 
     def _iter_programs(self) -> Iterator[Candidate]:
+        """Yield entries for the table of programs, for unknown programs that people agreed to run."""
         uses: defaultdict[str, list[tuple[PastJob, Effect]]] = defaultdict(list)
         for kind in ("program", "command"):
             for job, effect in self._iter_effects("unknown_program", kind):
                 name = re.split(" [-+]" if kind == "program" else " ", effect.scope)[0]
                 uses[name].append((job, effect))
-        file, knowledge = self._find_file("programs") or PROGRAMS_FILE, self._policy.knowledge
+        file = self._find_file("programs") or PROGRAMS_FILE
+        knowledge = self._policy.knowledge
         for name, found in uses.items():
             evidence = _take_first_evidence([job for job, _ in found])
             is_risky = not knowledge.risky_words.isdisjoint(re.findall("[a-z]+", name.lower()))
@@ -213,7 +232,8 @@ class CandidateFinder:
                 # Only the usage that a permit for this program would cover. `run_code` keeps it in the workspace.
                 plain = match.entry.list_plain_options()
                 entry["options"] = " ".join(option + "/(?s).*/" * option.endswith("=") for option in plain)
-                entry["arguments"] = text if (text := entry.get("arguments", "")).startswith("/") else r"/\d+/..."
+                arguments = entry.get("arguments", "")
+                entry["arguments"] = arguments if arguments.startswith("/") else r"/\d+/..."
                 for variant in entry.get("variants", ()):
                     if variant.keys() & {"if_any", "with"}:
                         variant.setdefault("effect", "publish")
@@ -223,6 +243,7 @@ class CandidateFinder:
     # --- thresholds
 
     def _iter_thresholds(self) -> Iterator[Threshold]:
+        """Yield the `_above` thresholds of rules that ask, and the `_below` thresholds of rules that allow."""
         for name, layer in self._bundle.layers.items():
             document: Any = self._bundle.documents[layer.file]
             for index, rule in enumerate(document["rules"]):
@@ -235,7 +256,12 @@ class CandidateFinder:
                         yield Threshold(layer.file, path, rule_name, fact, value, suffix == "_above", match)
 
     def _iter_higher_thresholds(self) -> Iterator[Candidate]:
-        """Yield the highest value that two conversations reached in the first half, below all that was objected to."""
+        """Yield higher thresholds that stay below every value that people objected to.
+
+        The new threshold is the highest value that two conversations reached, but at most `THRESHOLD_FACTOR_MAX` times
+        the old threshold. Only the earlier half of the agreed jobs is used if that is enough evidence, so that later
+        jobs can test the change.
+        """
         for threshold in self._iter_thresholds():
             values = {job: value for job in self._held if (value := threshold.read(job)) >= threshold.value}
             objected = min((value for job, value in values.items() if job.opinion in OBJECTING), default=float("inf"))
@@ -282,7 +308,8 @@ class CandidateFinder:
             "decision": "deny" if kind == "deny" else "require_approval",
             "reason": "People have denied this again and again" if kind == "deny" else "Such a job was found wrong",
         }
-        # A layer of its own, because the strictest layer wins. Within one, the first rule would.
+        # The rule goes into a layer of its own, because the strictest layer wins. In an existing layer, an earlier
+        # rule could match first.
         edit = Edit(RULE_FILES[kind], "append", ("rules",), rule)
         return Candidate(kind, " with ".join(words), (edit,), jobs)
 
@@ -294,11 +321,13 @@ def _build_match(job: PastJob) -> dict[str, list[str]]:
 
 
 def _classify_entry(entry: str) -> str:
-    return "address" if "@" in entry else "site" if "." in entry else "name"
+    if "@" in entry:
+        return "address"
+    return "site" if "." in entry else "name"
 
 
 def _is_exact_entry(entry: str, url: Url | None) -> bool:
-    """Return whether a list reads an entry as this one target. A host's front page would stand for all of it."""
+    """Return whether a list entry would mean only this target. A host's front page would cover the whole host."""
     if url is not None:
         return bool(url.rest or url.path.strip("/"))
     return not entry.startswith(("@", "*.")) and ("@" in entry or " " in entry or not {".", ":"} & {*entry})
@@ -314,7 +343,8 @@ def _list_folders(url: Url) -> Iterator[tuple[str, str]]:
 
 def _list_arguments(job: PastJob, effect: Effect, name: str) -> list[str]:
     """Return the words after a program and its subcommand. They are all plain, or it would have no scope."""
-    command, last = str(read_path(job.payload, parse_json_path(effect.argument) or ())), name.rpartition(" ")[2]
+    command = str(read_path(job.payload, parse_json_path(effect.argument) or ()))
+    last = name.rpartition(" ")[2]
     words = _COMMAND_END.split(command[effect.start :], maxsplit=1)[0].split()
     return [word.strip("'\"") for word in words[words.index(last) + 1 :]] if last in words else []
 
@@ -332,6 +362,7 @@ def _build_program_entry(name: str, words: Sequence[str]) -> dict[str, Any]:
     if (has_subcommand and arguments) or len(files) > 1:
         unclear = _UNCLEAR_ARGUMENT if has_subcommand else f"{_NOT_ONE_FILE}|{_UNCLEAR_ARGUMENT}"
         return entry | {"arguments": "write...", "variants": [{"if_any": unclear, "effect": "unknown"}]}
-    # One file, however often, earns only that file. A bare word is left out, because it could be a password.
+    # If only one file was seen, however often, only that file is allowed. A bare word is left out, because it could
+    # be a password.
     variants = [{"arguments": f"/{re.escape(file)}/"} for file in files]
     return entry | {"arguments": ""} | ({"variants": variants} if variants else {})

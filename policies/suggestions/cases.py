@@ -1,6 +1,11 @@
-"""Test cases for a suggestion: a call that it decides differently, and one close to it that it does not. Pure.
+"""Write the test cases that come with a suggestion. Pure.
 
-Policy files are kept and shared, and cannot be erased. So a case has only the argument that matters.
+The first case is a call that the suggestion decides differently. A looser suggestion also gets a similar call that must
+still wait. For example, raising a threshold to 200 USD gives a case with a past amount that now runs, and a case with
+201 USD.
+
+Policy files are kept and shared, and cannot be erased like a job. A case therefore keeps as little text of the real
+payload as possible. Other texts are replaced with `x`.
 """
 
 from __future__ import annotations
@@ -25,7 +30,7 @@ _OTHER_TEXT: Final = "x"
 def build_cases(
     before: CompiledPolicy, after: CompiledPolicy, candidate: Candidate, changed: Iterable[PastJob]
 ) -> list[dict[str, Any]]:
-    """Return cases as a file has them; none if no reduced job shows the change."""
+    """Return cases in the format of a cases file; empty if no job shows the change once its texts are replaced."""
     for job in [*changed][:TRIED_MAX]:
         for payload in _iter_payloads(before, job, candidate):
             case = _build_case(job, payload, candidate)
@@ -43,7 +48,7 @@ def build_cases(
 
 
 def _iter_payloads(policy: CompiledPolicy, job: PastJob, candidate: Candidate) -> Iterator[Any]:
-    """Yield a job's payload with less and less left out."""
+    """Yield reduced versions of a job's payload, beginning with the version that reveals the least."""
     action = policy.get_action(job.subject.topic)
     named = {effect.argument: effect.scope for effect in job.serious_effects if effect.scope}
     if candidate.kind in ("target", "program", "command"):
@@ -59,7 +64,11 @@ def _iter_payloads(policy: CompiledPolicy, job: PastJob, candidate: Candidate) -
 
 
 def _reduce(value: Any, path: tuple[Any, ...], kept: Iterable[object], replaced: dict[str, str]) -> Any:
-    """Replace the texts of a payload: some by those in ``replaced``, and the others unless their argument is kept."""
+    """Return a copy of a payload with most texts replaced.
+
+    A text whose path is in ``replaced`` gets the text given there. A text under a top-level key in ``kept`` stays as it
+    is. All other texts become `_OTHER_TEXT`.
+    """
     if isinstance(value, dict):
         return {key: _reduce(inner, (*path, key), kept, replaced) for key, inner in value.items()}
     if isinstance(value, list):
@@ -75,7 +84,8 @@ def _build_case(job: PastJob, payload: Any, candidate: Candidate) -> dict[str, A
         intent["risk_tags"] = [*job.claimed_tags]
     session = {"workspace": WORKSPACE} if job.session.workspace else {}
     if candidate.kind in ("threshold", "lower_threshold", "ask") and job.session.request:
-        # What the user named is known. The case names it again, without their other words.
+        # A target that the user's request names counts as known. So the case's request repeats the payload's
+        # remaining texts, but none of the user's other words.
         session["request"] = " ".join(value for value in _iter_texts(payload) if value != _OTHER_TEXT)
     case: dict[str, Any] = {"intent": intent | ({"session": session} if session else {})}
     if candidate.kind in ("threshold", "lower_threshold"):
@@ -87,19 +97,21 @@ def _build_case(job: PastJob, payload: Any, candidate: Candidate) -> dict[str, A
 def _iter_texts(value: Any) -> Iterator[str]:
     if isinstance(value, str):
         yield value
-    for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
-        yield from _iter_texts(inner)
+    elif isinstance(value, dict | list):
+        for inner in value.values() if isinstance(value, dict) else value:
+            yield from _iter_texts(inner)
 
 
 def _build_neighbour(case: dict[str, Any], candidate: Candidate) -> dict[str, Any] | None:
     """Return a case just beyond a looser change: a higher value, another option, or a target that begins alike."""
     if candidate.kind == "threshold":
         return case | {"facts": dict.fromkeys(case["facts"], candidate.edits[0].value + 1)}
-    other = candidate.subject + {"program": " --another-option", "command": " --force --another-option"}.get(
-        candidate.kind, "x"
-    )
+    suffixes = {"program": " --another-option", "command": " --force --another-option"}
+    other = candidate.subject + suffixes.get(candidate.kind, "x")
     intent = json.dumps(case["intent"], ensure_ascii=False)
-    changed = intent.replace(*(json.dumps(text, ensure_ascii=False)[1:-1] for text in (candidate.subject, other)))  # type: ignore[arg-type]
+    # The replacement is made in the JSON text, so both texts are escaped as JSON, without the surrounding quotes.
+    old_text, new_text = (json.dumps(text, ensure_ascii=False)[1:-1] for text in (candidate.subject, other))
+    changed = intent.replace(old_text, new_text)
     return None if changed == intent else case | {"intent": json.loads(changed)}
 
 

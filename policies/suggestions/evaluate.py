@@ -1,8 +1,13 @@
-"""Try each candidate on all of history, and keep those that help and let nothing through that people objected to. Pure.
+"""Try each candidate change on all past jobs, and suggest the changes that help and are safe. Pure.
 
-A change is found on its first evidence. Only questions that came later give the bound on how often people would have
-denied what it lets through: one-sided, exact (Clopper and Pearson, 1934), and valid if those questions are like future
-ones.
+A *question* is a job that waits for a person. An *objection* is a job that people denied or found wrong. A looser
+change is suggested only if it saves questions and weakens nothing that stops an objection. A stricter change is
+suggested only if it stops an objection without adding too many questions.
+
+A looser change is found from its first few jobs, and then tested on the jobs that came later. Suppose that people
+approved the same address 12 times, in different conversations. The first 2 approvals lead to the candidate. The other
+10 show, with 95 % confidence, that people would deny at most 26 % of such calls. This bound is one-sided and exact
+(Clopper and Pearson, 1934). It is valid only if future calls are like those 10.
 """
 
 from __future__ import annotations
@@ -43,10 +48,10 @@ class Suggestion(msgspec.Struct, frozen=True, kw_only=True):
     """One change, and what it would have done on its own."""
 
     id: str
-    """The same for the same edits."""
+    """A hash of the edits, so the same change always has the same id."""
     kind: SuggestionKind
     subject: str
-    """What it is about. It may quote an agent."""
+    """What the change is about, such as a target or a program. It may quote text from an agent."""
     topics: list[str]
     """The topics of the jobs that it decides differently."""
     edits: list[Edit]
@@ -54,14 +59,15 @@ class Suggestion(msgspec.Struct, frozen=True, kw_only=True):
     questions_saved: int
     """Negative if it asks more."""
     objections_met: int = 0
-    """For a stricter one: jobs that people denied or found wrong, and that it decides more strictly."""
+    """For a stricter change: how many jobs that people denied or found wrong it decides more strictly."""
     found_on: int = 0
+    """How many jobs led to the change."""
     checked_on: int = 0
-    """Later questions that it would have spared and that were answered. A repetition in a conversation is one."""
+    """How many later, answered questions the change would have saved. Repeats in one conversation count once."""
     checked_by: str = ""
-    """Whose answers those are: `approved`, `confirmed` or `assumed`, as in `Opinion`."""
+    """The `Opinion` of those later questions: `approved`, `confirmed` or `assumed`."""
     denied_share_max: float | None = None
-    """For a looser one: the upper bound at `CONFIDENCE`."""
+    """For a looser change: the upper bound, at `CONFIDENCE`, on the share of such calls that people would deny."""
 
 
 class SuggestionReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -71,7 +77,7 @@ class SuggestionReport(msgspec.Struct, frozen=True, kw_only=True):
     jobs: int
     questions: int
     questions_after: int
-    """With all suggestions."""
+    """How many questions remain if all suggestions are applied."""
     opinions: dict[str, int]
     """The questions, by `Opinion`."""
     suggestions: list[Suggestion]
@@ -84,6 +90,8 @@ class SuggestionReport(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _Trial(NamedTuple):
+    """A candidate, the policy with its edits, and the new outcomes of the jobs whose outcome has changed."""
+
     candidate: Candidate
     policy: CompiledPolicy
     changed: Mapping[PastJob, Outcome]
@@ -99,6 +107,8 @@ def _is_question(job: PastJob, outcome: Outcome) -> bool:
 
 
 class _Evaluation:
+    """One search for suggestions. ``jobs`` must be sorted by time."""
+
     def __init__(self, bundle: Bundle, jobs: Sequence[PastJob]) -> None:
         self._bundle, self._policy = bundle, compile_bundle(bundle)
         self._outcomes = {job: find_outcome(self._policy, job, is_changed=False) for job in jobs}
@@ -146,7 +156,8 @@ class _Evaluation:
             _is_question(job, self._outcomes[job]) - _is_question(job, new) for job, new in trial.changed.items()
         )
 
-    def _list_met(self, trial: _Trial) -> list[PastJob]:
+    def _list_met_objections(self, trial: _Trial) -> list[PastJob]:
+        """Return the jobs that people objected to and whose decision the trial changes."""
         changed = (job for job, new in trial.changed.items() if new.decision != self._outcomes[job].decision)
         return [job for job in changed if job.opinion in OBJECTING]
 
@@ -156,19 +167,20 @@ class _Evaluation:
         chosen: list[_Trial] = []
         met: set[PastJob] = set()
         for trial in sorted(trials, key=lambda trial: (len(trial.changed), trial.candidate.kind == "ask")):
-            # Nobody can get past a denial, so it must hit nothing but what people objected to.
+            # Nobody can approve a denied job, so a new denial must apply only to jobs that people objected to.
             denies_more = any(
                 new.decision == "DENY" and job.opinion not in OBJECTING for job, new in trial.changed.items()
             )
             loosens = any(new.runs for new in trial.changed.values())
-            asks_too_much = -self._count_saved(trial) > QUESTIONS_PER_OBJECTION_MAX * len(self._list_met(trial))
-            if not (denies_more or loosens or asks_too_much or met.issuperset(self._list_met(trial))):
+            objections = self._list_met_objections(trial)
+            asks_too_much = -self._count_saved(trial) > QUESTIONS_PER_OBJECTION_MAX * len(objections)
+            if not (denies_more or loosens or asks_too_much or met.issuperset(objections)):
                 chosen.append(trial)
-                met.update(self._list_met(trial))
+                met.update(objections)
         return chosen
 
     def _weakens(self, policy: CompiledPolicy) -> bool:
-        """Return whether a policy drops any ground against a job that people objected to, or against a denied one."""
+        """Return whether a policy stops denying a past job, or loses a reason to hold a job that people objected to."""
         kept = (job for job in self._stopped if job.opinion in OBJECTING or self._outcomes[job].decision == "DENY")
         pairs = ((self._outcomes[job], new) for job, new in self._find_changes(policy, kept).items())
         return any(
@@ -176,7 +188,10 @@ class _Evaluation:
         )
 
     def _eases_other_agents(self, trial: _Trial) -> bool:
-        """Return whether a change lifts a rule that only another agent has, which no approval of these jobs met."""
+        """Return whether a change also lifts a rule that holds the same job only for another agent.
+
+        The past approvals were not given under that rule, so they are no evidence for lifting it.
+        """
 
         def list_rules(policy: CompiledPolicy, job: PastJob) -> set[tuple[str, str]]:
             judgement = policy.judge(job.rebuild_subject(policy))
@@ -192,7 +207,11 @@ class _Evaluation:
         return False
 
     def _choose_looser(self, candidates: Sequence[Candidate], stricter: Sequence[_Trial]) -> list[_Trial]:
-        """Return the changes that are safe alone and together, and of which each spares a later question of its own."""
+        """Return the looser changes that are safe alone and together.
+
+        Each of them must save a question that came after its evidence, and change a job that no change chosen before it
+        has changed.
+        """
         mentions = Counter(effect.scope for job in self._stopped for effect in job.serious_effects)
 
         def estimate(candidate: Candidate) -> int:
@@ -211,12 +230,12 @@ class _Evaluation:
         replaced = {
             (edit.file, edit.path) for one in stricter for edit in one.candidate.edits if edit.kind == "replace"
         }
-        # Of two changes that spare the same, the longer name is the narrower one.
+        # If two changes save equally many questions, prefer the longer subject, which is the narrower one.
         for trial in sorted(trials, key=lambda trial: (-self._count_saved(trial), -len(trial.candidate.subject))):
-            if spared.issuperset(trial.changed) or any(
-                (one.file, one.path) in replaced for one in trial.candidate.edits
-            ):
+            if spared.issuperset(trial.changed):
                 continue
+            if any((edit.file, edit.path) in replaced for edit in trial.candidate.edits):
+                continue  # a stricter suggestion changes the same value
             together = self._compile(edit for one in (*chosen, trial) for edit in one.candidate.edits)
             if together is not None and not self._weakens(together):
                 chosen.append(trial)
@@ -224,7 +243,10 @@ class _Evaluation:
         return chosen
 
     def _list_later(self, trial: _Trial) -> list[PastJob]:
-        """Return the spared questions that came after the evidence, with the best kind of answer that any has."""
+        """Return the saved questions that came after the candidate's evidence.
+
+        Only those with the strongest opinion among them are returned: `approved`, else `confirmed`, else `assumed`.
+        """
         last = max(self._order[job] for job in trial.candidate.evidence)
         spared = iter_distinct(job for job, new in trial.changed.items() if new.runs)
         later = [job for job in spared if self._order[job] > last]
@@ -242,10 +264,10 @@ class _Evaluation:
             edits=[*candidate.edits],
             cases=build_cases(self._policy, trial.policy, candidate, trial.changed),
             questions_saved=self._count_saved(trial),
-            objections_met=len(self._list_met(trial)),
+            objections_met=len(self._list_met_objections(trial)),
             found_on=len(candidate.evidence),
             checked_on=len(later),
             checked_by=later[0].opinion if later else "",
-            # A change under which people denied any is not suggested at all.
+            # The count of denials is 0, because a change that lets a denied job run is never suggested.
             denied_share_max=float(compute_upper_bound(0, len(later), CONFIDENCE)) if later else None,
         )

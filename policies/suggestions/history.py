@@ -1,4 +1,8 @@
-"""Past jobs with what people said about them, and what a changed policy would have decided. Pure."""
+"""Describe past jobs with people's opinions of them, and judge those jobs again under a changed policy. Pure.
+
+Evidence is counted in *occasions* rather than in jobs. An occasion is one conversation of an agent or, for jobs without
+a conversation, one day. If an agent repeats a call fifty times in one conversation, that is still only one occasion.
+"""
 
 from __future__ import annotations
 
@@ -18,10 +22,15 @@ from sluicegate.schemas.events import Intent
 from sluicegate.schemas.session import Session
 
 Opinion = Literal["approved", "confirmed", "assumed", "denied", "wrong", "permitted", "none"]
-"""What is known about a job.
+"""What people thought of a job.
 
-`approved`: a reviewer saw all of it and approved it as it was. `confirmed`: its user said yes. `assumed`: it is in a
-recorded run, which went on. `wrong`: an audit, a second review or an incident says so. `permitted`: it asked nobody.
+- `approved`: a reviewer saw the whole request and approved it unchanged.
+- `confirmed`: the agent's user said yes.
+- `assumed`: the job is part of a recorded run that continued, so it is assumed to be approved.
+- `denied`: a person said no.
+- `wrong`: an audit, a second review or an incident found the job wrong.
+- `permitted`: the job ran under a permit, so nobody was asked.
+- `none`: nothing is known.
 """
 AGREEING: Final = ("approved", "confirmed", "assumed")
 OBJECTING: Final = ("denied", "wrong")
@@ -61,7 +70,10 @@ class PastJob:
         )
 
     def rebuild_subject(self, policy: CompiledPolicy) -> Subject:
-        """Return it as a changed policy sees it. Facts about its past stay as they were."""
+        """Return the job's subject under a changed policy.
+
+        Tags, effects and conditions on text are computed again. All other facts keep their values.
+        """
         subject = self.subject
         rebuilt = build_subject(
             policy,
@@ -90,7 +102,10 @@ class Outcome(NamedTuple):
 
 
 def find_outcome(policy: CompiledPolicy, job: PastJob, *, is_changed: bool = True) -> Outcome:
-    """Return what a policy decides about a past job. Only one that people objected to gets its grounds."""
+    """Return what a policy decides about a past job. Pass ``is_changed=False`` for the job's present policy.
+
+    `Outcome.grounds` is filled only for a job that people objected to and that requires approval.
+    """
     subject = job.rebuild_subject(policy) if is_changed else job.subject
     judgement = policy.judge(subject)
     judgement = judgement.observed or judgement

@@ -1,4 +1,13 @@
-"""Suggestions as people read them, and as changes of their files. Pure. Each text is a template to be translated."""
+"""Describe suggestions to people, and apply them to the texts of policy files. Pure.
+
+`describe_suggestion` returns a title and a few sentences, for example:
+
+    Add “ann@example.com” to the known targets
+    Questions saved: 12, or about 6 min.
+    Found on 2 questions. Reviewers approved all 10 later ones.
+
+Each entry of `TEXTS` is a template that is translated before its values are filled in.
+"""
 
 from __future__ import annotations
 
@@ -40,13 +49,22 @@ def describe_suggestion(
     suggestion: Suggestion, handling_sec: float, translate: Callable[[str], str] = str
 ) -> tuple[str, list[str]]:
     """Return a title and some sentences. ``handling_sec`` is how long a person needs for one question."""
-    count, subject = abs(suggestion.questions_saved), suggestion.subject
+    count = abs(suggestion.questions_saved)
+    subject = suggestion.subject
     keys = ["met"] if suggestion.objections_met else []
     keys += ["saved" if suggestion.questions_saved >= 0 else "added"]
-    keys += [suggestion.checked_by, "bound"] if suggestion.checked_by else []
-    keys += ["url"] * (suggestion.kind == "target" and "." in subject and not {"@", " "} & {*subject})
-    keys += {"program": ["check"], "command": ["publish"]}.get(suggestion.kind, [])
-    keys += ["reason"] * suggestion.kind.endswith("threshold")
+    if suggestion.checked_by:
+        keys += [suggestion.checked_by, "bound"]
+    # Some kinds of change come with a warning.
+    looks_like_url = "." in subject and not {"@", " "} & {*subject}
+    if suggestion.kind == "target" and looks_like_url:
+        keys.append("url")
+    elif suggestion.kind == "program":
+        keys.append("check")
+    elif suggestion.kind == "command":
+        keys.append("publish")
+    elif suggestion.kind.endswith("threshold"):
+        keys.append("reason")
     values = {
         "questions": count,
         "minutes": round(count * handling_sec / 60),
