@@ -88,6 +88,7 @@ _PROGRAMS: Final = build_widenings(
     ],
     gained=["files.*", "variables.*"],
 )
+_LAYER: Final = build_widenings(gained=["observed_topics"], none=["*"])
 _HARMLESS: Final = build_widenings(none=["*"])
 
 
@@ -178,10 +179,10 @@ def _diff_document(kind: str, name: str, old_side: _Side, new_side: _Side) -> It
         yield from diff_values(DiffContext("agents", REST, _HARMLESS), *_omit_keys(("agents", "oidc"), old, new))
         yield from _diff_order("agents", old.get("agents"), new.get("agents"))
     elif kind == "reviewers":
-        yield from _diff_entries(
-            "person", PEOPLE, _PERSON, _index_by_id(old.get("people")), _index_by_id(new.get("people"))
-        )
-        yield from _diff_entries("queue", PEOPLE, _QUEUE, old.get("queues") or {}, new.get("queues") or {})
+        yield from _diff_people(_index_by_id(old.get("people")), _index_by_id(new.get("people")))
+        # Everybody may decide the requests of a queue that is not defined, and `default` needs no definition.
+        old_queues, new_queues = old.get("queues") or {}, new.get("queues") or {}
+        yield from _diff_entries("queue", PEOPLE, _QUEUE, old_queues, new_queues, removal_widens=True)
         for label, key in (("page", "pages"), ("ticket system", "ticket_systems")):
             yield from _diff_entries(label, PEOPLE, _WEB_ENTRY, old.get(key) or {}, new.get(key) or {})
         yield from _diff_oidc(old.get("oidc") or {}, new.get("oidc") or {})
@@ -204,6 +205,13 @@ def _index_programs(document: Json) -> Json:
     """Return a table of programs with an id for each entry, so that entries are compared one by one."""
     entries = [{**entry, "id": ", ".join(entry["commands"])} for entry in document.get("programs", ())]
     return {**document, "programs": entries} if document else document
+
+
+def _diff_people(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iterator[Change]:
+    yield from _diff_entries("person", PEOPLE, _PERSON, old, new)
+    for name in sorted(old.keys() & new.keys()):
+        if AUDITOR in old[name].get("roles", ()) and AUDITOR not in new[name].get("roles", ()):
+            yield Change(PEOPLE, f"person {quote_value(name)} is no longer an auditor, and may decide", wider=True)
 
 
 def _diff_oidc(old: Json, new: Json) -> Iterator[Change]:
@@ -233,15 +241,21 @@ def _diff_order(name: str, old: Any, new: Any) -> Iterator[Change]:
 
 
 def _diff_entries(
-    noun: str, section: int, table: Widenings, old: Mapping[str, Json], new: Mapping[str, Json]
+    noun: str,
+    section: int,
+    table: Widenings,
+    old: Mapping[str, Json],
+    new: Mapping[str, Json],
+    *,
+    removal_widens: bool = False,
 ) -> Iterator[Change]:
-    """Yield the changes of agents, people and queues: an added one allows more, a removed one does not."""
+    """Yield the changes of agents, people and queues. An added one always allows more."""
     for name in sorted({*old, *new}):
         if name not in old:
             rest = format_mapping({key: value for key, value in new[name].items() if key != "id"})
             yield Change(section, f"{noun} {quote_value(name)} is new" + f": {rest}" * bool(rest), wider=True)
         elif name not in new:
-            yield Change(section, f"{noun} {quote_value(name)} was removed")
+            yield Change(section, f"{noun} {quote_value(name)} was removed", removal_widens)
         else:
             yield from diff_values(DiffContext(f"{noun} {quote_value(name)}", section, table), old[name], new[name])
 
@@ -270,7 +284,7 @@ def _diff_layer(name: str, old: _Side, new: _Side) -> Iterator[Change]:
     lists = [RuleList(name, document.get("rules") or (), _get_rule_defaults(bundle)) for document, bundle in (old, new)]
     is_enforced = yield from _diff_whole_layer(label, old[0], new[0], [lists[0]], [lists[1]])
     yield from diff_rules(label, RULES, *lists, is_enforced=is_enforced)
-    yield from _diff_other_layer_keys(label, ("rules",), _HARMLESS, old[0], new[0])
+    yield from _diff_other_layer_keys(label, ("rules",), _LAYER, old[0], new[0])
 
 
 def _diff_whole_layer(

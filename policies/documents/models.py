@@ -441,7 +441,7 @@ class BaselineEntry(StrictModel):
 
 
 class BaselineDocument(StrictModel):
-    """The common baseline of the anomaly score. `policy baseline` makes it from the log."""
+    """The common baseline of the anomaly score. `policy impact --baseline` makes it from the log."""
 
     version: Version | None = None
     baseline_format: Positive

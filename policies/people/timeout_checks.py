@@ -58,6 +58,8 @@ def _find_matching_topic(match: Match, entry: docs.ActionEntry) -> str | None:
     """Return a topic of a low-tier action that this match may apply to, or None."""
     tags = {*(match.risk_tags or LOW_TAGS)} & LOW_TAGS
     above = match.get_fact_tests().get(f"{AMOUNT}_above", 0)
+    if not isinstance(above, int | float):  # another check reports this mistake
+        return None
     if not tags or not {*(match.risk_tags_all or ())} <= LOW_TAGS or above >= LOW_USD:
         return None
     patterns = match.topics or ["*"]

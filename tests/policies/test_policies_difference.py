@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from sluicegate.policies.changes.difference import LINE_CHARS_MAX, LINES_MAX, WIDER_PREFIX, diff_bundles
+from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents, read_folder
 from tests.support.project_sources import CORPUS, ROOT
 
@@ -453,3 +454,33 @@ def test_another_issuer_of_agents_tokens_is_marked_as_wider() -> None:
     )
     (line,) = diff_bundles(old, new)
     assert line.startswith(WIDER_PREFIX), line
+
+
+OBSERVED_LAYER = "mode: observe\nrules: [{ id: r, match: { topics: [job.a] }, decision: deny }]\n"
+TWO_PEOPLE = "people: [{ id: ann, name: Ann, roles: [%s] }, { id: bo, name: Bo }]\n"
+
+
+@pytest.mark.parametrize(
+    ("file", "narrow", "wide"),
+    [
+        ("layer.yaml", OBSERVED_LAYER, OBSERVED_LAYER + "observed_topics: ['*']"),
+        ("layer.yaml", OBSERVED_LAYER + "observed_topics: [job.a]", OBSERVED_LAYER + "observed_topics: [job.a, job.b]"),
+        ("reviewers.yaml", TWO_PEOPLE % "auditor", TWO_PEOPLE % ""),
+        ("reviewers.yaml", TWO_PEOPLE % "" + "queues: { default: { members: [ann] } }", TWO_PEOPLE % ""),
+    ],
+    ids=["observed topics", "one more observed topic", "an auditor may decide", "everybody serves the queue"],
+)
+def test_a_lifted_restriction_is_wider(file: str, narrow: str, wide: str) -> None:
+    """These changes add no rule, person or role, but let more jobs run or more people decide."""
+    changes = diff_bundles(parse_bundle({file: narrow}), parse_bundle({file: wide}))
+    assert changes[0].startswith("wider: ")
+
+
+def test_a_threshold_in_quotes_is_a_fault_also_beside_a_reversible_action() -> None:
+    """The check for approvals by timeout compared it with a number, and crashed."""
+    files = {
+        "actions.yaml": "actions: [{ topics: [job.a], risk_tags: [read], reversible: true }]",
+        "layer.yaml": "rules: [{ match: { topics: [job.a], amount_usd_above: '100' }, decision: require_approval }]",
+    }
+    with pytest.raises(PolicyFaults, match="amount_usd_above"):
+        parse_bundle(files)
