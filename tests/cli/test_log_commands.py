@@ -14,9 +14,10 @@ from sluicegate.cli.log.since import read_topics
 from sluicegate.cli.log.tail import EventFilter
 from sluicegate.cli.main import run
 from sluicegate.cli.output import Output
+from sluicegate.schemas.catalogue import list_all_versions
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Decision
-from sluicegate.streams.contract.registry import FileRegistry, list_all_versions
+from sluicegate.streams.contract.registry import FileRegistry
 from sluicegate.streams.contract.topics import DECISIONS
 from sluicegate.streams.log.copy import write_copy
 from tests.support.worlds.world import CODEC, World

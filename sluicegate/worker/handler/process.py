@@ -269,7 +269,7 @@ class HandlerProcess:
                 data, descriptors = receive_message(status, REPORT_BYTES_MAX, 1)
             if not data:
                 return Ended(reason="sandbox", detail="the process that supervises it was killed")
-            report = decode_report(data)
+            report: Listening | Ended = decode_report(data)
         except (OSError, msgspec.MsgspecError) as error:
             return Ended(reason="sandbox", detail=f"the process that supervises it sent an invalid message: {error}")
         if not isinstance(report, Listening):
