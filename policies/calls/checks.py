@@ -127,15 +127,17 @@ def _warn_of_any_in_allow(source: Source, document: RulesDocument) -> None:
 
 def _check_notation(source: Source, table: ProgramsDocument) -> bool:
     """Record the errors in a table's options, roles and regular expressions. Return whether it has none."""
-    count = len(source.faults)
+    is_valid = True
     for index, entry in enumerate(table.programs):
         if (problem := find_notation_problem(entry)) is not None:
             source.add_fault(("programs", index, problem.key), str(problem), problem.fix)
+            is_valid = False
     for key, patterns in table.variables:
         for index, pattern in enumerate(patterns):
             if compile_regex(pattern) is None:
                 source.add_fault(("variables", key, index), "this is not a regular expression of RE2", "correct it")
-    return len(source.faults) == count
+                is_valid = False
+    return is_valid
 
 
 def check_examples(source: Source, table: ProgramsDocument, knowledge: Knowledge) -> None:

@@ -27,7 +27,15 @@ from collections.abc import Iterable, Sequence
 from fnmatch import fnmatchcase
 from typing import Final, Literal, NamedTuple
 
-from sluicegate.policies.calls.reach import ANY_DEPTH, READS_ALL, RunFolder, Search, find_run_folders, may_reach_process
+from sluicegate.policies.calls.reach import (
+    ANY_DEPTH,
+    READS_ALL,
+    RunFolder,
+    Search,
+    find_run_folders,
+    may_reach_process,
+    may_select_policy_file,
+)
 from sluicegate.policies.documents.calls import FilePatterns
 from sluicegate.policies.parsing.normal_forms import find_home, fold_path, is_under, normalize_path
 from sluicegate.policies.parsing.patterns import Glob
@@ -41,8 +49,16 @@ _BROAD_WILDCARD: Final = re.compile(r"\*+(?:[\w.-]*\.\w+)?")
 _ALTERNATIVES: Final = re.compile(r"\{([^{},]*,[^{}]*)\}")
 """Matches braces with alternatives, such as `{pem,key}`."""
 _ALTERNATIVES_MAX: Final = 12
-_NAMES_IN_HIDDEN_FOLDERS: Final = ("settings.json", "settings.local.json", ".mcp.json", "config", "pre-commit")
-"""Protected files that a search through the whole workspace finds."""
+_NAMES_IN_HIDDEN_FOLDERS: Final = (
+    "settings.json",
+    "settings.local.json",
+    ".mcp.json",
+    "config",
+    "pre-commit",
+    "ci.yml",
+    "ci.yaml",
+)
+"""Typical names of protected files that a search through the whole workspace finds."""
 _CLAUDE_FOLDER: Final = re.compile(r"/(?:claude(?:-\d+)?|\.claude/projects)/-\w[\w-]*(?=/)")
 """Matches a folder such as `/.claude/projects/-home-ann-shop`, whose leading `-` is harmless.
 
@@ -194,6 +210,7 @@ class FileRules:
         self._scratch, self._rebuilt, self._data = collect("scratch"), collect("rebuilt"), collect("data")
         self._run_folders = tuple(path for document in own for path in document.run_folder)
         self._own_settings = tuple(pattern for document in own for pattern in document.gate_settings)
+        self._policy_folders = _Patterns(self._own_settings).anchored
 
     def list_run_folders(self, place: Place) -> Sequence[RunFolder]:
         """Return the run folders that the policy or the call names."""
@@ -297,7 +314,9 @@ class FileRules:
         chosen_names = relative if is_inside else _CLAUDE_FOLDER.sub("", folded)
         if not deletes and "/-" in chosen_names:
             kinds.append("option_name")
-        if self._gate_settings.covers(folded):
+        # `sed -i s/deny/allow/ */*.yaml` also edits a policy whose folder is in the workspace.
+        may_be_policy = any(may_select_policy_file(folded, folder) for folder in self._policy_folders)
+        if may_be_policy or self._gate_settings.covers(folded):
             kinds.append("gate_settings")
 
         if not is_inside and self._is_scratch(folded, place, deletes=deletes):
@@ -329,9 +348,7 @@ class FileRules:
             return True
         # `sed -i d $(ls *.py)` edits `CLAUDE.md` if a file is named `a CLAUDE.md b.py`.
         parts = relative.split()
-        if len(parts) > 1 and any(
-            self._data.match(part) or self._classify_guarded("write", part, is_root=False) for part in parts
-        ):
+        if len(parts) > 1 and any(self._is_guarded(part, place) for part in parts):
             return True
         run_names = {name for folder in self.list_run_folders(place) for name in fold_path(folder.path).split("/")}
         for name in relative.split("/"):
@@ -343,6 +360,13 @@ class FileRules:
             ):
                 return True
         return False
+
+    def _is_guarded(self, relative: str, place: Place) -> bool:
+        """Return whether a folded path, relative to the workspace, names data, a protected file or the policy."""
+        absolute = f"{fold_path(place.workspace or '')}/{relative.removeprefix('./')}"
+        if self._data.match(relative) or self._gate_settings.covers(absolute):
+            return True
+        return bool(self._classify_guarded("write", relative, is_root=False))
 
     def is_disposable(self, path: str, place: Place) -> bool:
         """Return whether a path in normal form may be deleted with all below it, as a matter of routine."""

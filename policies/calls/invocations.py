@@ -543,7 +543,8 @@ class InvocationReader:
             if destination is None or not self._place.contains(destination):
                 return False
             # After `mv src build`, the folder is gone with the next cleaning.
-            return is_file or not self._knowledge.files.is_disposable(destination, self._place)
+            is_one_file = is_file and not source.is_pattern
+            return is_one_file or not self._knowledge.files.is_disposable(destination, self._place)
 
         access: Access
         if all(map(keeps_source, destinations)):
@@ -587,6 +588,10 @@ class InvocationReader:
         if not leads_down or not all(path is not None and place.contains(path) for path in paths):
             self.add("link_outside", value)
             return
+        # After `ln -s src dist`, the routine `rm -r dist/` empties `src`.
+        links = [path for name in names for path in self._resolve_known(name, folders)]
+        if any(files.is_disposable(link, place) for link in links):
+            self.touch("delete_tree", value, folders)
         # The target is relative to the folder of the link, and a link can be moved. So the target must not lead to a
         # run folder from any parent of that folder in which the agent can write.
         for run_folder in files.list_run_folders(place):

@@ -65,6 +65,7 @@ because ripgrep drops it as a comment and then searches everything.
 """
 _SECRET_ENTRIES: Final = ("logins.json", "audit-token", "keystore.db", "keys", "kafka", "web", "api", "run")
 """The files and folders directly in a run folder that can hold a secret."""
+_POLICY_SUFFIXES: Final = (".yaml", ".yml", ".json")
 _PROCESS: Final = re.compile(r"\d+|self|thread-self")
 """Matches the name of a process's folder in `/proc`, such as `4711` or `self`."""
 _PROCESS_SECRETS: Final = ("environ", "mem", "task", "root", "cwd", "fd", "map_files")
@@ -187,6 +188,24 @@ def may_reach_process(path: str, *, is_tree: bool) -> bool:
     if len(names) < 2:  # `/proc` or `/proc/4711`
         return is_tree
     return any(_may_be(names[1], secret) for secret in _PROCESS_SECRETS)
+
+
+def may_select_policy_file(path: str, folder: str) -> bool:
+    """Return whether a path with wildcards can be a YAML or JSON file in a folder. Both must be folded.
+
+    >>> may_select_policy_file("/shop/**/*.yaml", "/shop/policies")
+    True
+    >>> may_select_policy_file("/shop/**/*.py", "/shop/policies")
+    False
+    """
+    if not _WILDCARD.search(path):
+        return False
+    *parents, last_name = _split(path)
+    ending = re.split(r"[*?\]]", last_name.replace(SAFE_WORD, "*"))[-1]
+    if not any(suffix.endswith(ending) or ending.endswith(suffix) for suffix in _POLICY_SUFFIXES):
+        return False
+    names = _split(folder)
+    return len(names) in _match_names([*parents, last_name] if last_name == ANY_DEPTH else parents, names)
 
 
 class RunFolder:

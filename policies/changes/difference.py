@@ -49,7 +49,8 @@ Json = Mapping[str, Any]
 # For each kind of document or entry, these tables say which change of a key allows more. See `keys.Widening`.
 _LEVELS: Final = build_widenings(
     none=["version", "mode"],
-    lower=["*.min_successful_actions", "*.review_period_days", "*.requires_human_sign_off"],
+    lower=["*.min_successful_actions", "*.requires_human_sign_off"],
+    any=["*.review_period_days"],  # a shorter period forgets errors sooner, and a longer one collects more successes
     higher=["*.max_error_rate"],
     lost=["demotion_triggers"],
 )
@@ -62,7 +63,8 @@ _WEB_ENTRY: Final = build_widenings(gained=["people"])
 _GROUP: Final = build_widenings(gained=["roles", "queues", "skills"])
 _AUDIT: Final = build_widenings(
     none=["version"],
-    lower=["audit.sampling.rate", "audit.sampling.weights.*"],
+    lower=["audit.sampling.rate"],
+    shorter=["audit.sampling.weights.*"],  # a tag without a weight has the weight 1
     lost=["audit.mandatory*"],
 )
 _CONTRACT: Final = build_widenings(

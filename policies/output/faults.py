@@ -123,7 +123,8 @@ def _check_rules(source: Source, document: Mapping[str, Any]) -> None:
         match = rule.get("match")
         if isinstance(match, dict):
             report_empty(source, (*path, "match"), match, ("topics", "audience"))
-        if "*" in (as_mapping(match).get("topics") or ["*"]):
+        topics = as_mapping(match).get("topics") or ["*"]
+        if isinstance(topics, list | str) and "*" in topics:
             uncovered -= set(_get_audiences(rule))
     _check_reachable(source, rules if isinstance(rules, list) else [])
     if uncovered and document.get("default") is None:

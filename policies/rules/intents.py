@@ -1,9 +1,11 @@
 """Read example intents and facts from files, for offline commands such as `policy explain` and for test cases.
 
->>> read_intent("refund.yaml", "{ job_id: j-1, agent_id: support-bot, topic: job.support.refund }").topic
-'job.support.refund'
->>> read_facts("facts.yaml", "{ retry_count: 3, amount_usd: null }")
-{'retry_count': 3, 'amount_usd': None}
+For example:
+
+    >>> read_intent("refund.yaml", "{ job_id: j-1, agent_id: support-bot, topic: job.support.refund }").topic
+    'job.support.refund'
+    >>> read_facts("facts.yaml", "{ retry_count: 3, amount_usd: null }")
+    {'retry_count': 3, 'amount_usd': None}
 """
 
 from __future__ import annotations

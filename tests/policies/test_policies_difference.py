@@ -457,6 +457,7 @@ def test_another_issuer_of_agents_tokens_is_marked_as_wider() -> None:
 
 
 OBSERVED_LAYER = "mode: observe\nrules: [{ id: r, match: { topics: [job.a] }, decision: deny }]\n"
+SAMPLING = "audit: { sampling: { rate: 0.05, strategy: stratified, weights: { risk_tags: { %s } } } }"
 TWO_PEOPLE = "people: [{ id: ann, name: Ann, roles: [%s] }, { id: bo, name: Bo }]\n"
 
 
@@ -467,8 +468,9 @@ TWO_PEOPLE = "people: [{ id: ann, name: Ann, roles: [%s] }, { id: bo, name: Bo }
         ("layer.yaml", OBSERVED_LAYER + "observed_topics: [job.a]", OBSERVED_LAYER + "observed_topics: [job.a, job.b]"),
         ("reviewers.yaml", TWO_PEOPLE % "auditor", TWO_PEOPLE % ""),
         ("reviewers.yaml", TWO_PEOPLE % "" + "queues: { default: { members: [ann] } }", TWO_PEOPLE % ""),
+        ("audit.yaml", SAMPLING % "money: 4", SAMPLING % "money: 4, delete: 0.01"),
     ],
-    ids=["observed topics", "one more observed topic", "an auditor may decide", "everybody serves the queue"],
+    ids=["observed topics", "one more observed topic", "an auditor may decide", "everybody serves", "a low weight"],
 )
 def test_a_lifted_restriction_is_wider(file: str, narrow: str, wide: str) -> None:
     """These changes add no rule, person or role, but let more jobs run or more people decide."""
@@ -484,3 +486,16 @@ def test_a_threshold_in_quotes_is_a_fault_also_beside_a_reversible_action() -> N
     }
     with pytest.raises(PolicyFaults, match="amount_usd_above"):
         parse_bundle(files)
+
+
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [
+        ("output-policy.yaml", "rules: [{ id: d, match: { topics: true }, detect: { email: allow } }]"),
+        ("own.yaml", "programs: [{ commands: [a], effect: read, options: 1e+308, examples: { a: [read] } }]"),
+    ],
+)
+def test_a_value_of_the_wrong_type_does_not_crash_a_later_check(file: str, text: str) -> None:
+    """The user gets the fault with its position."""
+    with pytest.raises(PolicyFaults):
+        parse_bundle({file: text})

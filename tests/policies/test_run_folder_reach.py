@@ -377,3 +377,31 @@ def test_a_misleading_name_hides_no_other_effect() -> None:
     files = FileRules([], [FilePatterns(run_folder=[f"{WORKSPACE}/data"])])
     kinds = files.classify("write", f'{WORKSPACE}/data/a"b', make_place(WORKSPACE))
     assert {"unknown_value", "secrets", "gate_settings"} <= {*kinds}
+
+
+@each_profile
+def test_a_bulk_edit_that_can_change_the_policy_waits(profile: str) -> None:
+    """A draft in the project puts the policy into the workspace. The next `up` would publish the changed files."""
+    edit = "sed -i s/require_approval/allow/"
+    calls: list[Call] = [
+        f"find . -name '*.json' -exec {edit} {{}} +", f"{edit} */*.yaml", f"{edit} */claude.y*", f"{edit} pol*/*",
+        f'for f in */*.yml; do {edit} "$f"; done', f"git ls-files '*.yaml' | xargs -r {edit}", "rm */claude.yaml",
+        "touch 'x policies/claude.yaml y.py'",
+    ]  # fmt: skip
+    harmless: list[Call] = [f"{edit} */*.py", f"{edit} config/*.yaml", f"{edit} *.yaml", "cat */*.yaml"]
+    policy = draft(profile, f"gate_settings: [{WORKSPACE}/policies]")
+    assert list_running(calls + harmless, policy) == harmless
+    assert list_running([f"{edit} */*.yaml"], draft(profile, "gate_settings: [/home/ann/gate/policies]"))
+
+
+def test_a_bulk_edit_that_can_change_a_workflow_of_ci_waits() -> None:
+    """Unlike a shell's wildcard, `find` also enters `.github`."""
+    calls: list[Call] = [f"find {root} -name '*.yml' -exec sed -i d {{}} +" for root in (".", "config")]
+    assert list_running(calls, draft("everyday", "secret: []")) == calls[1:]
+
+
+def test_sources_cannot_be_put_where_a_cleaning_deletes_them() -> None:
+    """After each of these calls, a routine call such as `rm -rf dist/` would delete sources."""
+    calls: list[Call] = ["mv src/*.py dist/", "ln -s src .cache", "ln -s src node_modules"]
+    harmless: list[Call] = ["mv a.whl dist/", "mv build/*.whl dist/", "mv src/*.py lib/", "ln -s src lib"]
+    assert list_running(calls + harmless, draft("everyday", "secret: []")) == harmless

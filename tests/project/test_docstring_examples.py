@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import doctest
+import re
 from importlib import import_module
 from typing import Final
 
@@ -13,7 +14,7 @@ from tests.support.project_sources import ROOT, module_of, package_folders, pyth
 MODULES: Final = [
     module_of(path).removesuffix(".__init__")
     for path in python_files()
-    if path.relative_to(ROOT).parts[0] in package_folders() and "    >>> " in path.read_text()
+    if path.relative_to(ROOT).parts[0] in package_folders() and re.search(r"(?m)^ *>>> ", path.read_text())
 ]
 
 

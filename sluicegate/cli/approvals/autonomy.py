@@ -1,8 +1,10 @@
 """The command `sluicegate agents level`, which shows, previews or sets an agent's autonomy level.
 
-sluicegate agents level support                     # the history of its level, from ClickHouse
-sluicegate agents level support 2 --preview         # judge its recent intents again as if it had level 2
-sluicegate agents level support 2 --reason '...'    # set the level
+For example:
+
+    sluicegate agents level support                     # the history of its level, from ClickHouse
+    sluicegate agents level support 2 --preview         # judge its recent intents again as if it had level 2
+    sluicegate agents level support 2 --reason '...'    # set the level
 """
 
 from __future__ import annotations

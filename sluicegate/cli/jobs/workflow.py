@@ -1,7 +1,9 @@
 """The commands `sluicegate workflow ...`, which start a workflow run, or simulate one without Kafka.
 
-sluicegate workflow start refund.requested '{"order": 17}'
-sluicegate workflow simulate refund.yaml --script answers.yaml
+For example:
+
+    sluicegate workflow start refund.requested '{"order": 17}'
+    sluicegate workflow simulate refund.yaml --script answers.yaml
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
 """The command `sluicegate dead-letters`. A *dead letter* holds a record that a processor could not process.
 
-sluicegate dead-letters                  # list them, each with its PARTITION/OFFSET
-sluicegate dead-letters 0/12             # show one
-sluicegate dead-letters 0/12 --replay    # write the record to its original topic again
+For example:
+
+    sluicegate dead-letters                  # list them, each with its PARTITION/OFFSET
+    sluicegate dead-letters 0/12             # show one
+    sluicegate dead-letters 0/12 --replay    # write the record to its original topic again
 """
 
 from __future__ import annotations
