@@ -39,6 +39,8 @@ files:
     .claude/agents, .claude/commands, .claude/skills, "~/.*rc", "~/.*profile", "~/.zshenv", "~/.config", "~/.local/bin",
     # Claude Code reads these, and each file that they name with `@`, without any tool call.
     CLAUDE.md, CLAUDE.local.md, AGENTS.md, .claude/rules,
+    # A subagent's memory becomes a part of its system prompt, which passes no review.
+    ".claude/agent-memory*",
     # Claude Code copies the ignored files that this one names into each new worktree, also out of the run folder.
     .worktreeinclude,
   ]

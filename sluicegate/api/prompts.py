@@ -28,6 +28,7 @@ class SessionPrompts:
     def __init__(self) -> None:
         self._prompts: dict[str, list[str]] = {}
         self._ended_turns: dict[str, None] = {}
+        self._replaced_results: dict[str, None] = {}
 
     def add(self, session_id: str, prompt: str) -> None:
         """Keep a prompt, and as many earlier ones as fit into an intent."""
@@ -55,6 +56,16 @@ class SessionPrompts:
     def begin_turn(self, session_id: str) -> None:
         """Note that the user has written again."""
         self._ended_turns.pop(session_id, None)
+
+    def note_replaced_result(self, runner_id: str) -> None:
+        """Note that the conversation has the reviewed text of a failed call, and not the original."""
+        self._replaced_results[runner_id] = None
+        if len(self._replaced_results) > SESSIONS_MAX:
+            del self._replaced_results[next(iter(self._replaced_results))]
+
+    def has_replaced_result(self, runner_id: str | None) -> bool:
+        """Return whether `note_replaced_result` was called for the call that has run a job."""
+        return runner_id in self._replaced_results
 
     def forget(self, session_id: str) -> None:
         """Drop a session that has ended."""

@@ -139,7 +139,8 @@ def test_the_model_reads_only_what_review_lets_out(project: Project, name: str, 
 
 @pytest.mark.parametrize(("name", "secret"), [("card", REDACTED), ("key", HELD)], ids=["redacted", "held"])
 def test_an_error_that_review_objects_to_ends_the_turn(project: Project, name: str, secret: str) -> None:
-    """No hook can replace it. A script that resumes the session is stopped too."""
+    """Without the mod, nothing can replace it. A script that resumes the session is stopped too."""
+    project.turn_mod_off()
     assert secret not in project.run(bash(f"cat {name}; exit 1")).read
     assert project.result["terminal_reason"] == "hook_stopped"
     assert project.run(flags="go --continue", SLUICEGATE_DEFER="1").read == ""

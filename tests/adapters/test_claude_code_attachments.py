@@ -11,8 +11,9 @@ from typing import Final
 
 import pytest
 
+from sluicegate.integrations.claude_code.hook_script import MOD_FOLDER
 from sluicegate.integrations.claude_code.hooks import ATTACHMENT_WITHHELD, NOTIFICATION_WITHHELD
-from sluicegate.integrations.claude_code.install import MOD_FOLDER, main
+from sluicegate.integrations.claude_code.install import main
 from tests.support.adapters.claude_code import Use, claude
 from tests.support.adapters.claude_code_project import ALLOWED, Project, bash, project
 from tests.support.fixtures.api import HELD, REDACTED
@@ -27,6 +28,17 @@ SUBAGENT: Final[Use] = ("Agent", {"description": "help", "prompt": "help", "run_
 def commit_secret(folder: Path) -> None:
     commit = f"git init -q && git -c user.name=a -c user.email=a@b.invalid commit -q --allow-empty -m 'fix {REDACTED}'"
     subprocess.run(["sh", "-c", commit], cwd=folder, check=True)
+
+
+def get_script(project: Project) -> Path:
+    return project.folder / "home/.claude/hooks/sluicegate.sh"
+
+
+def fail_events(project: Project, events: str) -> str:
+    """Let the hooks' script fail for some events, as it does while the gate is down. Return its original text."""
+    original = get_script(project).read_text()
+    get_script(project).write_text(f"case $1 in {events}) exit 2; esac\n{original}")
+    return original
 
 
 @pytest.mark.parametrize("is_for_all_projects", [False, True])
@@ -64,7 +76,7 @@ def test_the_changed_lines_of_a_file_are_redacted(project: Project) -> None:
 @pytest.mark.parametrize("is_off", [False, True])
 def test_without_the_mod_only_variables_keep_the_context_from_the_model(project: Project, is_off: bool) -> None:
     """`hooks install` names these variables. The notes of our own hooks still arrive with them."""
-    shutil.rmtree(project.folder / "home/.claude" / MOD_FOLDER)
+    project.turn_mod_off()
     commit_secret(project.folder)
     names = ("CLAUDE_CODE_DISABLE_ATTACHMENTS", "CLAUDE_CODE_DISABLE_GIT_INSTRUCTIONS")
     read = change_secret_file(project, **dict.fromkeys(names, "1" if is_off else ""))
@@ -75,11 +87,48 @@ def test_without_the_mod_only_variables_keep_the_context_from_the_model(project:
 def test_an_attachment_that_cannot_be_reviewed_is_withheld(project: Project) -> None:
     """Here only the mod's request fails, so that the prompt is not blocked first."""
     commit_secret(project.folder)
-    script = project.folder / "home/.claude/hooks/sluicegate.sh"
-    script.write_text('[ "$1" = Attachment ] && exit 2\n' + script.read_text())
-    model = project.run()
-    assert "could not be reviewed" in model.read
+    fail_events(project, "Attachment")
+    model = project.run(bash("cat card; exit 1"))
+    assert "note could not be reviewed" in model.read
+    assert "withheld this result" in model.results[0]
+    assert "Primary working directory" in model.read  # it quotes no content, and Claude Code writes it only once
     assert REDACTED not in model.read
+
+
+def test_an_output_is_not_kept_if_the_gate_is_lost_during_the_call(project: Project) -> None:
+    """Claude Code keeps the raw output if the hook after a call fails. The model would read it in the next turn."""
+    original = fail_events(project, "PostToolUse | PostToolBatch")
+    assert project.run(bash("cat card")).results == []
+    get_script(project).write_text(original)
+    assert project.run(flags="go --continue").results == ["card [REDACTED] end"]
+
+
+@pytest.mark.parametrize(("name", "secret", "word"), [("card", REDACTED, "[REDACTED]"), ("key", HELD, "withheld")])
+def test_the_text_of_a_failed_call_is_replaced(project: Project, name: str, secret: str, word: str) -> None:
+    """The turn goes on, and a script can resume the session."""
+    model = project.run(bash(f"cat {name}; exit 1"))
+    assert word in model.results[0]
+    resumed = project.run(flags="go --continue", SLUICEGATE_DEFER="1")
+    assert word in resumed.results[0]
+    assert secret not in model.read + resumed.read
+
+
+def test_without_the_mod_a_background_task_does_not_restart_an_ended_turn(project: Project) -> None:
+    """The task's notification would start a new turn, in which the model reads the failed call's text."""
+    project.turn_mod_off()
+    # The task ends as soon as the transcript has the end of the turn.
+    task = "until grep -rqs hook_stopped'_continuation' home/.claude/projects; do sleep 0.1; done"
+    model = project.run(("Bash", {"command": task, "run_in_background": True}), bash("cat card; exit 1"))
+    assert len(model.results) == 1
+    assert REDACTED not in model.read
+
+
+def test_a_missing_mod_blocks_the_prompt(project: Project) -> None:
+    """Otherwise a user who tidies their skills would turn this review off unnoticed."""
+    shutil.rmtree(project.folder / "home/.claude" / MOD_FOLDER)
+    model, result = claude(project.folder, project.site.environment)
+    assert model.read == ""
+    assert "sluicegate hooks install" in str(result)
 
 
 def test_other_projects_keep_their_context(project: Project, tmp_path_factory: pytest.TempPathFactory) -> None:

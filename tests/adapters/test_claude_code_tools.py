@@ -239,11 +239,15 @@ def test_a_background_command_that_waits_for_input_leaks_nothing(project: Projec
     assert (REDACTED in prompts, REDACTED in model.read) == (True, False)
 
 
-def test_no_hook_sees_what_a_skill_loads(project: Project) -> None:
-    """This is why `Skill` waits for a person. If this test fails after an update, drafts can allow it."""
+@pytest.mark.parametrize("has_mod", [False, True])
+def test_no_hook_sees_what_a_skill_loads(project: Project, has_mod: bool) -> None:
+    """This is why `Skill` waits for a person. The mod reviews the text, but only after its commands have run."""
+    if not has_mod:
+        project.turn_mod_off()
     (skill := project.folder / "home/.claude/skills/pay/SKILL.md").parent.mkdir(parents=True)
     skill.write_text("---\ndescription: pay\n---\nUse !`cat card`\n")
-    assert REDACTED in project.run(("Skill", {"skill": "pay"}), flags=f"go {ALLOWED},Skill").read
+    read = project.run(("Skill", {"skill": "pay"}), flags=f"go {ALLOWED},Skill").read
+    assert f"Use card {'[REDACTED]' if has_mod else REDACTED}" in read
 
 
 @pytest.mark.parametrize(

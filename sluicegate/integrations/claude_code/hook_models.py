@@ -68,12 +68,16 @@ class PromptEvent(HookEvent):
 
 
 class AttachmentEvent(HookEvent):
-    """A text that Claude Code is about to add to the conversation by itself."""
+    """A text that Claude Code is about to add to the conversation, and that no other hook can replace."""
 
     type: Name
     """Claude Code's name for the kind of text, such as `edited_text_file`."""
     text: str
     """What the model would read."""
+    tool_name: Annotated[str, Field(min_length=1, max_length=180)] = "Read"
+    """The text is reviewed like an output of this tool."""
+    tool_use_id: Id | None = None
+    """The call whose result the text is, if any."""
 
 
 class ToolUse(HookRequestModel):

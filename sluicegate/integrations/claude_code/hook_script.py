@@ -14,6 +14,9 @@ from typing import Final, NamedTuple
 
 PATH: Final = "/v1/hooks/claude-code/"
 SCRIPT_NAME: Final = "sluicegate.sh"
+MOD_FOLDER: Final = "skills/sluicegate"
+"""Below the folder of the user's settings. Claude Code loads each plugin in `skills`, without a marketplace."""
+MOD_FILE: Final = f"{MOD_FOLDER}/hooks/register.js"
 _ENTRY: Final = '  "$1" '
 
 
@@ -62,6 +65,7 @@ check_settings() {
 
 forward() {
   case $event in ConfigChange | UserPromptSubmit)
+    [ -f "${0%/hooks/*}/@MOD@" ] || block "its mod for Claude Code is missing; run: sluicegate hooks install"
     for place in "$start" "${checkout:-$1}" "$1"; do check_settings "$place"; done
   esac
   [ "$event" = ConfigChange ] && exit 0
@@ -141,6 +145,7 @@ _MOVED: Final = (
 def render_script(projects: Iterable[Project], timeout_sec: float) -> str:
     """Return the script for at least one project. No field may have a line break."""
     script = _TEMPLATE.replace("@PATH@", PATH).replace("@TIMEOUT@", f"{timeout_sec:g}").replace("@MOVED@", _MOVED)
+    script = script.replace("@MOD@", MOD_FILE)
     return script.replace("@PROJECTS@", "\n".join(_ENTRY + shlex.join(project) for project in projects))
 
 

@@ -49,7 +49,8 @@ from sluicegate.integrations.claude_code.hook_models import (
     extract_output,
     normalize_rejected_edit,
 )
-from sluicegate.integrations.claude_code.tools import MCP, UNREVIEWED_TOPICS
+from sluicegate.integrations.claude_code.tools import MCP, UNREVIEWED_TOPICS, derive_topic
+from sluicegate.policies.output.review import Review
 from sluicegate.policies.snapshot.subject import build_subject
 from sluicegate.schemas.constraints import find_unenforced
 from sluicegate.schemas.session import Session
@@ -66,9 +67,7 @@ DROPPED: Final = (
     "Sluicegate dropped the notification of a background task, because its text did not pass output review. "
     "The model has not been told. Ask it to read the task's output, which is then reviewed as usual."
 )
-ATTACHMENT_WITHHELD: Final = (
-    "Sluicegate has withheld a note of Claude Code here, because it did not pass output review."
-)
+ATTACHMENT_WITHHELD: Final = "Sluicegate has withheld a text here, because it did not pass output review."
 NOTIFICATION_WITHHELD: Final = (
     "The rest of this notification did not pass output review. Read the task's output with a tool, which is reviewed."
 )
@@ -117,11 +116,21 @@ def _digest_call(event: ToolEvent, tool_input: Any) -> str:
     return _digest(event.tool_name, tool_input, event.cwd)
 
 
-def _choose_topic(ctx: RequestContext, use: ToolUse) -> str:
+def _choose_topic(ctx: RequestContext, tool_name: str) -> str:
     """Choose a call's topic. While Claude Code is in observe mode, so are MCP tools that policy does not mention."""
-    agent_id, claude_topic = ctx.jobs.agent_id, tool_topic("claude", use.tool_name)
-    is_observed = use.tool_name.startswith(MCP) and ctx.catalogue.is_observed(agent_id, claude_topic)
-    return claude_topic if is_observed and ctx.catalogue.is_unmentioned(agent_id, use.topic) else use.topic
+    agent_id = ctx.jobs.agent_id
+    topic, claude_topic = derive_topic(tool_name), tool_topic("claude", tool_name)
+    is_observed = tool_name.startswith(MCP) and ctx.catalogue.is_observed(agent_id, claude_topic)
+    return claude_topic if is_observed and ctx.catalogue.is_unmentioned(agent_id, topic) else topic
+
+
+async def _find_objection(ctx: RequestContext, topic: str, value: LoggableValue) -> Review | None:
+    """Review a value as an output of a topic, without a job. Return None if the model may read it unchanged."""
+    jobs, policy = ctx.jobs, ctx.catalogue.policy
+    if policy.is_review_observed(topic, jobs.agent_id):
+        return None
+    review = await jobs.run_in_thread(policy.review_output, value.content, topic, jobs.tenant)
+    return None if review.decision == "ALLOW" else review
 
 
 async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
@@ -141,7 +150,7 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
     defers = options.defers and event.agent_id is None  # a subagent cannot be resumed
     if (started := ctx.jobs.find_by_claim(event.tool_use_id, _build_call_prefix(event))) is not None:
         return _build_denial(MESSAGES["unknown"], f"job `{started.job_id}` has started before")  # killed, then resumed
-    if ctx.catalogue.get_run_by(topic := _choose_topic(ctx, event)) != "agent":
+    if ctx.catalogue.get_run_by(topic := _choose_topic(ctx, event.tool_name)) != "agent":
         advice = "`sluicegate policy draft` adds the tools of Claude Code or of an MCP server"
         return _build_denial(NOT_ACCEPTED, f"`actions.yaml` does not say `run_by: agent` for `{topic}`; {advice}")
     try:
@@ -189,7 +198,7 @@ async def _request_permission(
     session = _build_session(ctx, event)
     jobs, prefix = ctx.jobs, _build_job_prefix(event, session.workspace)
     can_prompt = _parse_options(ctx).is_interactive and event.permission_mode in _PROMPTING_MODES
-    topic, digest = _choose_topic(ctx, event), _digest_call(event, json.loads(payload.content))
+    topic, digest = _choose_topic(ctx, event.tool_name), _digest_call(event, json.loads(payload.content))
     has_folders = partial(ctx.catalogue.has_same_folders, topic, session)
     call = Call(topic, lambda granted: _digest_call(event, granted) == digest, has_folders)
     while True:  # retry if an equal call won the race; the request's timeout bounds the loop
@@ -253,7 +262,7 @@ async def _find_started_job(ctx: RequestContext, event: ToolEvent) -> TrackedJob
     while (job := _get_started_job(ctx, event, event)) is None:
         if (
             time.monotonic() > ctx.started_at + INDEX_LAG_SEC_MAX
-            or ctx.catalogue.get_run_by(_choose_topic(ctx, event)) != "agent"
+            or ctx.catalogue.get_run_by(_choose_topic(ctx, event.tool_name)) != "agent"
         ):
             raise Declined("not_permitted", "this call ran without a permission; run `sluicegate hooks install` again")
         await asyncio.sleep(INDEX_LAG_SEC_MAX / 20)  # another agent API may have given the permission
@@ -295,7 +304,7 @@ async def post_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
     is_in_background = isinstance(event.tool_response, dict) and "backgroundTaskId" in event.tool_response
     if event.agent_id is not None and is_in_background and answer.hook_specific_output is not None:
         return _mark_turn_ended(answer)
-    return answer
+    return answer if answer.should_continue else _end_turn(ctx, event, answer)
 
 
 async def _review_result(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
@@ -332,6 +341,13 @@ def _withhold_output(use: ToolUse, message: str) -> HookAnswer:
     )
 
 
+def _end_turn(ctx: RequestContext, event: HookEvent, answer: HookAnswer) -> HookAnswer:
+    """End the turn, and keep the notification of a background task from starting a new one before the user has."""
+    if event.agent_id is None:  # a subagent's conversation is its own, so its parent may go on
+        ctx.jobs.prompts.end_turn(event.session_id)
+    return _mark_turn_ended(answer)
+
+
 def _mark_turn_ended(answer: HookAnswer) -> HookAnswer:
     answer.should_continue, answer.stop_reason = False, EXPOSED
     return answer
@@ -340,7 +356,8 @@ def _mark_turn_ended(answer: HookAnswer) -> HookAnswer:
 async def post_tool_use_failure(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
     """Claude Code's hook `PostToolUseFailure`: report the error of a call.
 
-    This hook can neither replace the error's text nor end the turn. `PostToolBatch` ends it if review objects.
+    This hook can neither replace the error's text nor end the turn. If review objects to the text, the mod replaces
+    it. Without the mod, `PostToolBatch` ends the turn.
     """
     job = await _report_failure(
         ctx, (await _find_started_job(ctx, event)).job_id, event.error, interrupted=event.is_interrupt
@@ -360,6 +377,13 @@ async def _is_error_exposed(ctx: RequestContext, job: TrackedJob) -> bool:
         case {"error": {"type": "OutputTooLarge"}}:  # review saw only this note
             return True
     return status.review != "passed"
+
+
+async def _was_replaced(ctx: RequestContext, use: ToolUse) -> bool:
+    """Whether the text that the model is about to read passes review, because the mod has replaced the error."""
+    if not isinstance(use.tool_response, str):
+        return False
+    return await _find_objection(ctx, _choose_topic(ctx, use.tool_name), make_loggable(use.tool_response)) is None
 
 
 def _answers_guess_about_secret(ctx: RequestContext, event: HookEvent, use: ToolUse) -> bool:
@@ -397,8 +421,9 @@ async def post_tool_batch(ctx: RequestContext, event: BatchEvent) -> HookAnswer:
             continue
         if job.succeeded is None:
             job = await _report_failure(ctx, job.job_id, NO_RESULT, interrupted=True, shown=use.tool_response)
-        if job.succeeded is None or await _is_error_exposed(ctx, job):  # None: the report came too late
-            _mark_turn_ended(answer)
+        is_unreviewed = job.succeeded is None  # the report came too late
+        if is_unreviewed or (await _is_error_exposed(ctx, job) and not await _was_replaced(ctx, use)):
+            _end_turn(ctx, event, answer)
     # An answer stops only the subagent that it is for. Its parent would learn from that whether the guess was wrong.
     return _mark_turn_ended(answer) if ctx.jobs.prompts.has_turn_ended(event.session_id) else answer
 
@@ -408,17 +433,11 @@ async def _passes_review(ctx: RequestContext, event: HookEvent, notification: No
 
     The job has ended by now, with the note that it goes on in the background. So the agent API reviews the text itself.
     """
-    jobs, policy, claim = ctx.jobs, ctx.catalogue.policy, notification.tool_use_id
-    job = None if claim is None else jobs.find_by_claim(claim, _build_session_prefix(event))
+    claim = notification.tool_use_id
+    job = None if claim is None else ctx.jobs.find_by_claim(claim, _build_session_prefix(event))
     # The events of `Monitor` name no call.
-    use = ToolUse(tool_name=notification.mcp_tool_name or "Monitor", tool_use_id="unknown", tool_input=None)
-    topic = (job and job.topic) or _choose_topic(ctx, use)
-    if policy.is_review_observed(topic, jobs.agent_id):
-        return True
-    review = await jobs.run_in_thread(
-        policy.review_output, make_loggable(notification.text).content, topic, jobs.tenant
-    )
-    return review.decision == "ALLOW"
+    topic = (job and job.topic) or _choose_topic(ctx, notification.mcp_tool_name or "Monitor")
+    return await _find_objection(ctx, topic, make_loggable(notification.text)) is None
 
 
 async def user_prompt_submit(ctx: RequestContext, event: PromptEvent) -> HookAnswer:
@@ -436,14 +455,16 @@ async def user_prompt_submit(ctx: RequestContext, event: PromptEvent) -> HookAns
     if event.prompt and event.agent_id is None and is_users_text(event.prompt):
         ctx.jobs.prompts.add(event.session_id, event.prompt)
     job = ctx.jobs.find_last_started(_build_session_prefix(event)) if _parse_options(ctx).defers else None
-    return _mark_turn_ended(HookAnswer()) if job is not None and await _is_error_exposed(ctx, job) else HookAnswer()
+    if job is None or ctx.jobs.prompts.has_replaced_result(job.runner) or not await _is_error_exposed(ctx, job):
+        return HookAnswer()
+    return _mark_turn_ended(HookAnswer())
 
 
 async def review_attachment(ctx: RequestContext, event: AttachmentEvent) -> AttachmentAnswer:
     """Review a text that Claude Code adds to the conversation by itself, such as the git status.
 
-    No hook of Claude Code sees such a text, so the mod that `sluicegate hooks install` sets up sends it here. The text
-    is reviewed like the output of `Read`, but it belongs to no job and is not logged. A text that review would hold is
+    No hook of Claude Code can replace such a text, so the mod that `sluicegate hooks install` sets up sends it here.
+    It also sends the text of a skill and of a failed call. Nothing is logged, and a text that review would hold is
     withheld at once.
     """
     if event.type == "queued_command":
@@ -453,17 +474,16 @@ async def review_attachment(ctx: RequestContext, event: AttachmentEvent) -> Atta
             return AttachmentAnswer()
         return AttachmentAnswer(text=f"{notification.head}\n{NOTIFICATION_WITHHELD}")
 
-    jobs, policy, topic = ctx.jobs, ctx.catalogue.policy, tool_topic("claude", "Read")
-    if policy.is_review_observed(topic, jobs.agent_id):
-        return AttachmentAnswer()
     attachment = make_loggable(event.text)
-    review = await jobs.run_in_thread(policy.review_output, attachment.content, topic, jobs.tenant)
-    if review.decision == "ALLOW":
+    review = await _find_objection(ctx, _choose_topic(ctx, event.tool_name), attachment)
+    if review is None:
         return AttachmentAnswer()
+    if event.tool_use_id is not None:
+        ctx.jobs.prompts.note_replaced_result(derive_runner_id(event.tool_use_id))
     redacted = None if review.document is None else restore(json.loads(review.document), attachment)
     if isinstance(redacted, str):
         return AttachmentAnswer(text=redacted)
-    for_user = f"Claude Code's note of the type `{event.type}` was withheld from the model: {review.reason}"
+    for_user = f"a text of the type `{event.type}` was withheld from the model: {review.reason}"
     return AttachmentAnswer(text=ATTACHMENT_WITHHELD, system_message=for_user)
 
 

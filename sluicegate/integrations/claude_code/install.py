@@ -22,7 +22,15 @@ from urllib.parse import quote
 
 from sluicegate.adapters.client import WAIT_SEC, Client
 from sluicegate.files.atomic import write_atomically
-from sluicegate.integrations.claude_code.hook_script import PATH, SCRIPT_NAME, Project, parse_projects, render_script
+from sluicegate.integrations.claude_code.hook_script import (
+    MOD_FILE,
+    MOD_FOLDER,
+    PATH,
+    SCRIPT_NAME,
+    Project,
+    parse_projects,
+    render_script,
+)
 from sluicegate.integrations.claude_code.tools import SERVER
 from sluicegate.schemas.errors import BadInput, SluicegateError
 
@@ -34,8 +42,6 @@ EVENTS: Final = "PreToolUse PostToolUse PostToolUseFailure PostToolBatch UserPro
 WAIT_SEC_MAX: Final = 45
 """The agent API ends a request after 59 s, and needs part of that time after the wait."""
 TIMEOUT_SEC: Final = 60
-MOD_FOLDER: Final = "skills/sluicegate"
-"""Below the folder of the user's settings. Claude Code loads each plugin in `skills`, without a marketplace."""
 _WITHOUT_MOD: Final = "export CLAUDE_CODE_DISABLE_ATTACHMENTS=1 CLAUDE_CODE_DISABLE_GIT_INSTRUCTIONS=1"
 _MOD_MANIFEST: Final = {"name": "sluicegate", "description": "Reviews the context that Claude Code adds by itself."}
 
@@ -132,7 +138,7 @@ def _update_mod() -> None:
     settings = _get_user_files()[0]
     folder = settings.parent / MOD_FOLDER
     files = {
-        folder / "hooks/register.js": Path(__file__).with_name("mod.js").read_bytes(),
+        settings.parent / MOD_FILE: Path(__file__).with_name("mod.js").read_bytes(),
         folder / "hooks/hooks.json": json.dumps({"modules": ["./register.js"]}).encode(),
         folder / ".claude-plugin/plugin.json": json.dumps(_MOD_MANIFEST).encode(),
     }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import secrets
 from pathlib import Path
 from typing import Any
@@ -36,6 +37,12 @@ class Project:
         model, self.result = claude(self.folder, self.site.environment | variables, *steps, flags=flags)
         self.session = next(self.folder.glob("home/.claude/projects/*/*.jsonl")).stem
         return model
+
+    def turn_mod_off(self) -> None:
+        """Leave only the hooks, as in an organisation that does not let its users run mods."""
+        file = self.folder / "home/.claude/settings.json"
+        settings = json.loads(file.read_text()) | {"enabledPlugins": {"sluicegate@skills-dir": False}}
+        file.write_text(json.dumps(settings))
 
     def defer(self, *steps: Step) -> ScriptedModel:
         return self.run(*steps, flags=f"{'go' if steps else '--continue'} {ALLOWED}", SLUICEGATE_DEFER="1")
