@@ -24,6 +24,7 @@ import re2
 
 from sluicegate.policies.output.literals import CONTEXT_BYTES, is_appended_variable, is_source_code
 from sluicegate.policies.output.naming import choose_assignment_validator
+from sluicegate.policies.output.public_values import NAMED_DIGEST, is_public_value
 from sluicegate.policies.output.secret_validators import (
     GENERATED_CHARS_MAX,
     GENERATED_CHARS_MIN,
@@ -41,6 +42,8 @@ MENTION_BYTES: Final = 80
 """How far after the word "password" a value in the same line may start."""
 UNCUT_BYTES: Final = 8
 """A value is not cut within this many bytes of its start, even at text that looks like the next field."""
+WORDPRESS_SALT_CHARS: Final = 64
+WORDPRESS_SPACES_MAX: Final = 6
 
 _RUN: Final = re.compile(rb"[!-~]*")
 """Matches printable ASCII up to the next space: `q7#<Vb$x(2;k`."""
@@ -117,18 +120,18 @@ _OTHER_LABEL: Final = re.compile(rb"(?i)(?:id|\b(?:by|at|in|commit|version|reque
 _OTHER_VALUE: Final = re.compile(
     rb"[0-9]{2}:[0-9]{2}:[0-9]{2}|[0-9]{4}-[0-9]{2}-[0-9]{2}|[0-9a-f]{8}-[0-9a-f]{4}-|"  # a time, a UUID
     rb"\A\W?(?:[0-9a-f]{0,4}[:.]){3}|\A[(<]?[\w.+-]+@[\w.-]+\.[a-z]{2,6}\W{0,2}\Z|"  # an IP or email address
-    rb"[a-z]{2}://|\A\W?(?:/[a-z_.-]{3,}){2}|\A(?i:sha|md)[0-9]+[:-]|"  # a URL, a path, a hash
+    rb"[a-z]{2}://|\A\W?(?:/[a-z_.-]{3,}){2}|"  # a URL, a path
     rb"</\w+>|\[-\w\||\A\[\w*\][a-z]{3}|\\n\\n|\A\(?[a-z_]{2,}[0-9]?=\w?\(?\\?[\"']"  # markup and code
 )
 """Matches other values that mix kinds of characters in a line about a password: `12:30:45`, `ann@shop.de`."""
-NAMED_DIGEST: Final = re.compile(rb"\b(?i:sha[0-9]+|md5|h1)[=:-][\w+/-]{22}")
-"""Finds a digest after the name of its algorithm, as lock files list them: `auth.py,sha256=L4_CDCQ7...`."""
-_DIGEST_OR_REDIRECTION: Final = re.compile(rb"\\?\"?sha[0-9]{3}-[\w+/]{43}|>>?[a-z_/-]+\.[a-z]{3}\Z")
-"""Matches what can stand in a password's place and is none: `"sha256-..."` after `Password.dll`, or `>output.txt`."""
+_REDIRECTION: Final = re.compile(rb">>?[a-z_/-]+\.[a-z]{3}\Z")
+"""Matches a redirection of the shell, which can stand in a password's place: `>output.txt`."""
 _FIELD: Final = re.compile(rb"([A-Za-z_.-]{2,})=[\w./:-]*\W?")
 """Matches a field of a log line: `status=ok`. Group 1 is its name."""
 _IN_LINE: Final = rb"\b[^\n\x00\x01]*? [\"']?"
 """Matches the arguments between a program's name and one of its options, which may be in quotes, within one line."""
+_IN_COMMAND: Final = rb"(?:[^\n\x00\x01]|\\\r?\n)*?"
+"""Matches the arguments between two options of a command, whose lines may end in a backslash."""
 _BEFORE_VALUE: Final = tuple(
     re2.compile(b"(?i)" + pattern)  # one by one: together, each match could read to the end of a long line again
     for pattern in (
@@ -162,7 +165,10 @@ _BEFORE_VALUE: Final = tuple(
         rb"\bnet user (?:[\w.@-]+|\"[\w .@-]+\") |\b(?:set)?user [\w.@-]+ on >",  # Windows, and Redis's access lists
         rb"\bwifi:(?:[tsh]:[^;\n\x00]*;)*p:",  # the text of a QR code
         rb"\b(?:secret|password) 0 |\bchpasswd:\s[^|\x00]{0,60}\|\s+[\w.-]+:",  # Cisco, and cloud-init
-        rb"(?m:^)\"[\w.@-]+\" ",  # PgBouncer's list of users
+        rb"(?:\bsecurestring|\bsecret set)\b%b --(?:value|body)[ =]" % _IN_COMMAND,  # AWS, Azure and GitHub
+        rb"\bmc (?:alias set|config host add) \S+ http\S+ \S+ |\bopenssl (?:enc|aes)%b(?-i:-k) " % _IN_LINE,
+        rb"(?:\bcat [\w./~-]*(?:auth|creds|credentials)\.txt|<auth-user-pass>)\r?\n[\w.@-]+\r?\n",  # OpenVPN
+        rb"(?:(?m:^)|[\x00\x01]|\": ?\")\"[\w.@-]+\" ",  # PgBouncer's list of users
         rb"(?m:^)[\w.@\"-]+[ \t]+(?:l2tpd|pptpd)[ \t]+",  # `chap-secrets`
     )
 )
@@ -175,6 +181,8 @@ _LOGIN_BEFORE_HOST: Final = re2.compile(
     rb"(?i)://[\w.%@+~$-]*:|(?:jdbc:oracle:\w+:|\b(?:sqlplus|sqlldr|expdp|impdp) (?:-\w+ )*[\"']?)\w+/"
 )
 """Matches a user name that a password and a host follow: `://shop:`, `sqlplus scott/`."""
+_LOGIN_OF_PROXY: Final = re2.compile(rb"(?:(?i:proxy)[\"']?(?: ?= ?|: |\x01)| -x | --proxy )[\"']?[\w.%@+-]+:")
+"""The same for a proxy without a scheme: `HTTPS_PROXY=ann:`, ` -x ann:`."""
 _PIPED_TO_LOGIN: Final = re2.compile(rb"\becho (?:-n )?()[!-~]+ \| (?:[\w .@:/=-]*--password-stdin|sudo -S )")
 """Matches a password that is piped into a command: `echo hunter2 | docker login --password-stdin`.
 
@@ -182,13 +190,19 @@ The empty group marks where the password starts.
 """
 _PIPED_TO_CHPASSWD: Final = re2.compile(rb"\becho [\"']?[\w.-]+:()[!-~]+ \| (?:sudo )?chpasswd")
 """The same for a user and a password: `echo root:hunter2 | chpasswd`."""
+_VALUE_BEFORE_TYPE: Final = re2.compile(rb" --value[ =]()%b --type[ =][\"']?SecureString" % _IN_COMMAND)
+"""The same for a value that a later option declares secret: ` --value hunter2 --type SecureString`."""
+_WORDPRESS_SALT: Final = re2.compile(
+    rb"(?:AUTH|LOGGED_IN|NONCE)_(?:KEY|SALT)(?:[\"'], *|=)(?:'((?:[^'\\\n\x00]|\\.|'')+)'|\"([^\"\n\x00]+)\")"
+)
+"""Matches a key or a salt of WordPress, which may contain spaces: `NONCE_SALT', 'q7# <Vb$x'`. A group holds it."""
 _ANNOUNCED_ABOVE: Final = re2.compile(rb"(?:Password|following password) (?:for|to) [^\n\x00]{1,120}:\s*\n\s*")
 """Matches a sentence that announces a password in a later line, as Elasticsearch and Jenkins print it."""
 _EXPORT_HEADER: Final = b"url,username,password"
 _BEFORE_EXPORTED_VALUE: Final = re2.compile(rb"https?://[^\s,]+,[\w.@+-]*,")
 """Matches the address and the user in a row of the passwords that a browser has exported as CSV."""
-_GO_HOST: Final = re2.compile(rb"@(?:tcp[46]?|unix)\(")
-"""Matches the start of the host in a connection string of Go's MySQL driver: `@tcp(`."""
+_GO_HOST: Final = re2.compile(rb"@(?:(?:tcp[46]?|unix)\(|[\w.-]+\.snowflakecomputing\.|[\w./-]+\?warehouse=)")
+"""Matches the host in a connection string of Go's drivers for MySQL and Snowflake: `@tcp(`."""
 _GO_USER: Final = re.compile(rb"(?:\A|[\"'=:])[A-Za-z_][\w-]*+:")
 """Matches the user name in such a connection string: `"shop:`."""
 
@@ -200,12 +214,13 @@ def find_generated(data: bytes) -> Iterator[Span]:
             for match in pattern.finditer(data):
                 if span := read_generated(data, match.end(), is_expected=True):
                     yield span
-    for match in _LOGIN_BEFORE_HOST.finditer(data):
+    for match in chain(_LOGIN_BEFORE_HOST.finditer(data), _LOGIN_OF_PROXY.finditer(data)):
         if span := _read_before_host(data, match.end()):
             yield span
-    for match in chain(_PIPED_TO_LOGIN.finditer(data), _PIPED_TO_CHPASSWD.finditer(data)):
+    for match in chain(*(form.finditer(data) for form in (_PIPED_TO_LOGIN, _PIPED_TO_CHPASSWD, _VALUE_BEFORE_TYPE))):
         if span := read_generated(data, match.end(1), is_expected=True):
             yield span
+    yield from _find_wordpress_salts(data)
     yield from _find_below_headings(data)
     for match in _GO_HOST.finditer(data):
         if span := _read_go_login(data, match.start()):
@@ -217,6 +232,16 @@ def find_generated(data: bytes) -> Iterator[Span]:
         if span is not None and not is_qualified_name and _is_name_of_secret(data, match.end(1)):
             yield span
     yield from _find_after_mentions(data)
+
+
+def _find_wordpress_salts(data: bytes) -> Iterator[Span]:
+    """Find the keys and salts of WordPress. A short value with spaces, or one with many, is a sentence or a command."""
+    for match in _WORDPRESS_SALT.finditer(data):
+        start, end = max(match.span(1), match.span(2))  # The group that did not match has the span (-1, -1).
+        value = data[start:end]
+        may_have_spaces = len(value) >= WORDPRESS_SALT_CHARS and value.count(b" ") <= WORDPRESS_SPACES_MAX
+        if is_generated(value.replace(b" ", b"") if may_have_spaces else value, is_expected=True):
+            yield start, end
 
 
 def _find_below_headings(data: bytes) -> Iterator[Span]:
@@ -297,7 +322,7 @@ def read_generated(data: bytes, start: int, *, is_expected: bool = False) -> Spa
     run = _read_run(data, start)
     if len(run) < GENERATED_CHARS_MIN:  # this only saves time, since source code is full of `token=None`
         return None
-    if _DIGEST_OR_REDIRECTION.match(run):
+    if NAMED_DIGEST.match(run) or _REDIRECTION.match(run):
         return None
     opening = _OPENING.match(run)
     if opening and is_appended_variable(data, start + opening.end()):
@@ -313,7 +338,8 @@ def read_generated(data: bytes, start: int, *, is_expected: bool = False) -> Spa
         value_start, value_end = 0, _find_unquoted_end(run)
     if not is_generated(run[value_start:value_end], is_expected=is_expected):
         return None
-    return start + value_start, start + value_end
+    span = start + value_start, start + value_end
+    return None if is_public_value(data, *span) else span
 
 
 def _find_unquoted_end(run: bytes) -> int:
@@ -349,6 +375,8 @@ def _read_before_host(data: bytes, start: int) -> Span | None:
     run = _read_run(data, start)
     if b"@" not in run or _PORT.match(run):
         return None
+    if run.startswith(b"//") and data.endswith((b"http:", b"https:", b"socks5:", b"socks5h:"), 0, start):
+        return None  # The supposed user name is the scheme of a proxy.
     next_address = _NEXT_ADDRESS.search(run, UNCUT_BYTES)
     address_end = next_address.start() if next_address else len(run)
     at_signs = [host.start() for host in _HOST.finditer(run, 0, address_end)]
@@ -367,4 +395,4 @@ def _read_go_login(data: bytes, end: int) -> Span | None:
     if user is None:
         return None
     password = run[user.end() :]
-    return (end - len(password), end) if is_generated(password) else None
+    return (end - len(password), end) if is_generated(password, is_expected=True) else None

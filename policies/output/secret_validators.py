@@ -23,6 +23,8 @@ import re
 from collections import Counter
 from typing import Final
 
+from sluicegate.policies.output.public_values import is_public_value
+
 Span = tuple[int, int]
 
 _UUID: Final = re.compile(rb"(?i)[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
@@ -50,13 +52,16 @@ _REFERENCE: Final = re.compile(
     rb"(?:workspace:)?(?:[<>]=?|~[>=]|[~^]) ?(?:[0-9]{1,3}|[0-9]{1,4}\.[0-9.x*]{1,12})"  # a range of versions
     rb"(?:[ ,|]+[<>=!~^][<>=!~^ ,|0-9.x*]*)?|"
     rb"workspace:[*^~]|"
+    rb"[0-9]{1,7} bytes|"  # the size that `kubectl describe` prints in place of a secret
     rb"(?:required|nullable|sometimes|string|bail)(?:\|[a-z_]+(?::[^|]*)?)+|"  # rules of validation, as in Laravel
-    rb"[\w./-]+\.(?:json|ya?ml|txt|pem|key|crt|[cm]?js|ts|py|go|html|md)|"  # a file
+    rb"[\w./-]+\.(?:json|ya?ml|txt|pem|key|crt|[cm]?js|ts|py|go|html|css|md)|"  # a file
     rb"[~^<>=v ]*[0-9]+\.[0-9x]+\.[0-9x]+(?:[ -].*)?|sha[0-9]+[-:].*|"  # a version, a hash
     rb"(?:https?://|urn:)[^@]*|"  # an address
     rb".*(?:\$\{[A-Za-z_{]|\{\{[ .-]|\{% |%\(\w+\)s|\$\([a-z]+ |\{[a-z_.]{3,}\}|[ :=]%[sv]\b|=\{\}).*"  # a template
 )
 """Matches a value that refers to something else: `/run/secrets/db`, `^1.2.0`, `{{ vault_password }}`."""
+_DEPENDENCY: Final = re.compile(rb"npm:(?:@?[a-z0-9/._-]+@)?[~^]?[0-9]+\.[0-9x]+\.[0-9x]+(?:[ -].*)?")
+"""Matches a dependency as Yarn writes it: `npm:^4.0.0`."""
 _REGULAR_EXPRESSION: Final = re.compile(
     rb"\[[^\[\]]{0,40}(?:a-[fz]|A-[FZ]|0-9)[^\[\]]{0,40}\](?![A-Za-z0-9])|\A\^?\(\?[:=!i]|"
     rb"\A\^\\+[dws][+*{]|\\\(\w+\\+\||\\\.\w+\\+\."
@@ -173,7 +178,7 @@ def is_reference(value: bytes) -> bool:
     """Whether a value stands for something else: a path, an address, a version, a hash, a template or a pattern."""
     if _REGULAR_EXPRESSION.search(value[:256].partition(b" ")[0]) or _LOOKUP_SOURCES.fullmatch(value):
         return True
-    if _REFERENCE.fullmatch(value) is None:
+    if _REFERENCE.fullmatch(value) is None and _DEPENDENCY.fullmatch(value) is None:
         return False
     # A key in base64 may start with a slash, and then it looks like a path.
     return not (value.startswith(b"/") and is_random(value))
@@ -213,7 +218,7 @@ def is_generated(value: bytes, *, is_expected: bool = False) -> bool:
     length = len(value) - value.count(b"\\")  # escapes make a short piece of code look long
     if not GENERATED_CHARS_MIN <= length <= GENERATED_CHARS_MAX or not _GENERATED_CHARS.fullmatch(value):
         return False
-    if len(set(value)) < GENERATED_DISTINCT_MIN:
+    if len(set(value)) < GENERATED_DISTINCT_MIN or _DEPENDENCY.fullmatch(value):
         return False
     if _EXPRESSION.fullmatch(value) and _has_balanced_brackets(value):
         return False
@@ -256,8 +261,10 @@ def own_token(text: bytes, start: int, end: int) -> Span | None:
 
 
 def own_key(text: bytes, start: int, end: int) -> Span | None:
-    """Accept 32 random bytes in base64 that stand alone, but not the last line of a longer text in base64."""
-    return None if _BASE64_LINE_ABOVE.search(text, max(0, start - 300), start) else own_token(text, start, end)
+    """Accept 32 random bytes in base64 that stand alone, but not a digest or the last line of a longer text."""
+    if _BASE64_LINE_ABOVE.search(text, max(0, start - 300), start) or is_public_value(text, start, end):
+        return None
+    return own_token(text, start, end)
 
 
 def raw_key(text: bytes, start: int, end: int) -> Span | None:
@@ -392,7 +399,9 @@ def secret(text: bytes, start: int, end: int) -> Span | None:
         return None
     if _LEDGER_ADDRESS.fullmatch(value):
         return None
-    return (start, end) if password(text, start, end) is not None and _may_be_random(value) else None
+    if password(text, start, end) is None or not _may_be_random(value):
+        return None
+    return None if is_public_value(text, start, end) else (start, end)
 
 
 def _may_be_random(value: bytes) -> bool:
@@ -419,7 +428,7 @@ def secret_by_key(text: bytes, start: int, end: int) -> Span | None:
     """Like `secret`, for a key that always means a secret. UUIDs and short hex count too, single words do not."""
     value = text[start:end]
     if _UUID.fullmatch(value) or (_HEX.fullmatch(value) and len(value) >= 16 and _may_be_random(value)):
-        return start, end
+        return None if is_public_value(text, start, end) else (start, end)
     return (start, end) if _LEDGER_ADDRESS.fullmatch(value) else secret(text, start, end)
 
 

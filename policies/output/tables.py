@@ -7,19 +7,23 @@ module rewrites such cells as keys and values, so the detectors that need a key 
     >>> cells.data
     b'ssn\x01078051121\x00ssn\x01219099998\x00'
 
-Cells may be separated by commas, semicolons, tabs or bars. Only columns whose names suggest sensitive data are read.
+Cells may be separated by commas, semicolons, tabs or bars. The names come from a header line, or from the SQL statement
+above the rows: `SELECT`, `COPY` or `INSERT`. Only columns whose names suggest sensitive data are read. In tables that
+are aligned with spaces or written in HTML, only generated passwords are read. Each kind of table takes one pass over
+the text, so the work is linear.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from itertools import chain
 from typing import Final
 
 import re2
 
 from sluicegate.policies.output.decodings import ENTRY_SEPARATOR, KEY_SEPARATOR, Layer
-from sluicegate.policies.output.secret_validators import Span
+from sluicegate.policies.output.secret_validators import GENERATED_CHARS_MAX, Span, is_generated
 
 HEADER_BYTES_MAX: Final = 2000
 """A longer line is not treated as a header."""
@@ -27,6 +31,8 @@ HEADER_BYTES_MAX: Final = 2000
 NAME_BYTES_MAX: Final = 24
 """How much of the end of a column's name is repeated for each cell. The limit keeps large tables scannable."""
 CELL_BYTES_MIN: Final = 5
+ODD_ROWS_MAX: Final = 2
+"""A table continues after this many consecutive rows with too many cells, because a cell may contain the delimiter."""
 
 _SENSITIVE_SUFFIX: Final = (
     r"(?:ssn|social[ _]?security|tax[ _]?id|phone|mobile?|telefon|tel|fax|passw(?:or)?d|pwd|secret|token|api[ _]?key)"
@@ -39,21 +45,57 @@ _SENSITIVE_NAME: Final = re.compile(rb"(?:.*[^A-Za-z])?" + _SENSITIVE_SUFFIX.enc
 """Matches the whole name of a sensitive column, such as `customer_phone`, but not `token_count` or `hotel`."""
 _NAME: Final = re.compile(rb"[A-Za-z_\x80-\xff][\w.\x80-\xff-]{0,40}(?: [\w.\x80-\xff-]{1,20}){0,2}")
 """Matches a column name of up to three words: `Date of birth`."""
+_JSON_KEY: Final = re.compile(rb'.*": ?"')
+"""Matches a line up to the start of its last JSON string after a key: `{"content": "`."""
 _PADDING: Final = b" \r\"'"
 _LINE_END: Final = re.compile(rb"[\n\x00\x01]")
-_CELL_TEMPLATE: Final = rb'(?:\A|%s)("(?:[^"]|"")*"|[^%s]*)'
+_CELL_TEMPLATE: Final = rb'(?:\A|%s)("(?:[^"]|"")*"(?=[ \r]*(?:%s|\Z))|[^%s]*)'
 """A pattern for one cell, with or without quotes, after the delimiter that replaces `%s`."""
 _CELLS: Final = {
-    delimiter: re.compile(_CELL_TEMPLATE % (re.escape(delimiter), re.escape(delimiter)))
-    for delimiter in (b",", b";", b"\t", b"|")
+    delimiter: re.compile(_CELL_TEMPLATE % ((re.escape(delimiter),) * 3)) for delimiter in (b",", b";", b"\t", b"|")
 }
 """The pattern for the cells of a line, by delimiter."""
+_SELECT: Final = re2.compile(rb"(?i)\bselect (?:distinct )?([\w .,\"`]+?) from ")
+"""Matches a query for plain columns, whose names are group 1: `select id, password from `."""
+_SQL_CLIENT: Final = re.compile(rb"sqlite|psql|mysql")
+_COPY: Final = re2.compile(rb"\bCOPY [\w.\"]+ \(([\w ,\"]+)\) FROM (?i:stdin)")
+"""Matches the statement above the rows in the output of pg_dump: `COPY users (id, password) FROM stdin`."""
+_INSERT: Final = re2.compile(rb"(?i)\binto\s+[\w.\"`\[\]]+\s*\(([\w\s,\"`\[\]]+)\)\s*values")
+"""Matches an INSERT up to its first row: `INTO users (id, password) VALUES`."""
+_SQL_NAME: Final = re.compile(rb"\b(\w++)[\s\"`\]]*+(?:,|\Z)")
+"""Matches the last word (group 1) of an item in a list of columns, which is the name in `u.password,` or `a AS b`."""
+_ROW_START: Final = re.compile(rb"[^()';\x00]{0,200}\(")
+"""Matches the text up to the next row of an INSERT, which may include a line number: `, (`."""
+_SQL_TOKENS: Final = (
+    re.compile(rb"'(?>[^'\x00]|'')*+'(?=\s*[,):|])|[(),'\x00]"),
+    re.compile(rb"'(?>[^'\\\x00]|''|\\[^\x00])*+'(?=\s*[,):|])|[(),'\x00]"),
+)
+"""Patterns for a string or a delimiter in a row: for standard SQL, and for MySQL, which has backslash escapes."""
+_NOT_DATA: Final = re.compile(rb"[a-z_]+|\" ?[+.&].*[+.&] ?\"")
+"""Matches a string that programs and their tests insert in place of a value: `hashed_password`, `" + digest + "`."""
+_ALIGNED_NAME: Final = re2.compile(rb"(?im)(?:^|[\x00\x01\"]|  )(passw(?:or)?d)(?:  | ?\r?$)")
+"""Finds the name of a password's column (group 1) in a header that is aligned with spaces: `  PASSWORD  `."""
+_GAP: Final = re.compile(rb"  +")
+_WORD: Final = re.compile(rb"\S+")
+_HTML_NAME: Final = re2.compile(rb"(?i)>\s*passw(?:or)?d\s*</th>")
+_HTML_TAG: Final = re.compile(rb"(?i)<(tr|th|td|/table)\b[^<>]*>(?:\s*<(?:code|b|p)>)?\s*([^<\s\x00]*)|\x00")
+"""Matches a tag of a table (group 1) with the first word of its text (group 2), or the end of the entry."""
+
+_Cells = Iterator[tuple[Span, Span]]
+"""For each cell, the span of its column's name and its own span."""
 
 
 def extract_table_layer(layer: Layer) -> Iterator[Layer]:
     """Yield a layer with one entry for each cell in a sensitive column, if there are any."""
     data, child = layer.data, Layer(b"", layer, "cells")
-    for (name_start, name_end), (cell_start, cell_end) in _find_sensitive_cells(data):
+    cells = chain(
+        _find_below_headers(data),
+        _find_below_statements(data),
+        _find_in_inserts(data),
+        _find_in_aligned_tables(data),
+        _find_in_html(data),
+    )
+    for (name_start, name_end), (cell_start, cell_end) in cells:
         if cell_end - cell_start < CELL_BYTES_MIN:
             continue
         key_start = max(name_start, name_end - NAME_BYTES_MAX)
@@ -64,26 +106,166 @@ def extract_table_layer(layer: Layer) -> Iterator[Layer]:
     return child.finish()
 
 
-def _find_sensitive_cells(data: bytes) -> Iterator[tuple[Span, Span]]:
-    """Yield the spans (column name, cell) for each cell in a sensitive column."""
+def _find_below_headers(data: bytes) -> _Cells:
+    """Find the sensitive cells of tables whose first line has the names of the columns."""
     position = 0
     while (match := _HEADER.search(data, position)) is not None:
         start, position = _find_line(data, match.start())
         if position - start > HEADER_BYTES_MAX:
             continue
+        start = _skip_json_key(data, start, match.start())
         delimiter = max(_CELLS, key=data[start:position].count)  # the most frequent delimiter in the header
-        names = _split_cells(data, start, position, delimiter)
-        if len(names) < 2 or not all(_NAME.fullmatch(data, *name) for name in names):
+        has_border = delimiter == b"|" and data[start:position].lstrip().startswith(b"|")
+        names = _split_cells(data, start, position, delimiter, has_border=has_border)
+        if len(names) >= 2 and all(_NAME.fullmatch(data, *name) for name in names):
+            cells, position = _read_rows(data, position, names, delimiter, has_border=has_border)
+            yield from cells
+
+
+def _skip_json_key(data: bytes, start: int, name_start: int) -> int:
+    """Return where a header begins in its line. If the table is a decoded string of JSON, a key precedes the header."""
+    key = _JSON_KEY.match(data, start, name_start)
+    return key.end() if key else start
+
+
+def _find_below_statements(data: bytes) -> _Cells:
+    """Find the sensitive cells in the rows that follow a SELECT or a COPY, which have no header line."""
+    for statement, delimiter in ((_SELECT, b"|"), (_COPY, b"\t")):
+        position = 0
+        while (match := statement.search(data, position)) is not None:
+            start, position = _find_line(data, match.end())
+            names = _read_sql_names(data, *match.span(1))
+            # Any line could be a row with one cell, so the statement must have been given to a client.
+            may_have_rows = len(names) > 1 or _SQL_CLIENT.search(data, start, match.start())
+            if may_have_rows and _find_sensitive_columns(data, names):
+                cells, position = _read_rows(data, position, names, delimiter, has_border=False)
+                yield from cells
+
+
+def _read_sql_names(data: bytes, start: int, end: int) -> list[Span]:
+    """Return the spans of the names in a statement's list of columns, or none if the list is too long."""
+    if end - start > HEADER_BYTES_MAX:
+        return []
+    return [name.span(1) for name in _SQL_NAME.finditer(data, start, end)]
+
+
+def _find_sensitive_columns(data: bytes, names: list[Span]) -> list[int]:
+    return [column for column, name in enumerate(names) if _SENSITIVE_NAME.fullmatch(data, *name)]
+
+
+def _read_rows(
+    data: bytes, position: int, names: list[Span], delimiter: bytes, *, has_border: bool
+) -> tuple[list[tuple[Span, Span]], int]:
+    """Return the sensitive cells in the lines after this position, and the end of the table's last row."""
+    columns = _find_sensitive_columns(data, names)
+    cells: list[tuple[Span, Span]] = []
+    end, odd_rows = position, 0
+    while data[end : end + 1] == b"\n" and odd_rows <= ODD_ROWS_MAX:
+        start, end = end + 1, _find_line_end(data, end + 1)
+        row = _split_cells(data, start, end, delimiter, has_border=has_border)
+        if len(row) > len(names):
+            row = _join_split_password(data, row, columns, len(row) - len(names))
+        if len(names) == 1 and (start == end or b" " in data[start:end].strip()):
+            break  # Only an empty line or other text shows where a table with one column ends.
+        if len(row) == len(names):
+            cells += ((names[column], row[column]) for column in columns)
+            position, odd_rows = end, 0
+        elif not data[start:end].strip(b" -+=:|\r"):
+            continue  # A rule under the header has only punctuation.
+        elif len(row) < len(names) or (not cells and delimiter in b",;") or _HEADER.search(data, start, end + 1):
+            break  # The line is other text, or the header of the next table.
+        else:
+            odd_rows += 1
+    return cells, position
+
+
+def _join_split_password(data: bytes, row: list[Span], columns: list[int], surplus: int) -> list[Span]:
+    """Join the parts of a generated password that contains the delimiter. Return the row as it is if it has none."""
+    for column in columns:
+        start, end = row[column][0], row[column + surplus][1]
+        if end - start > 2 * GENERATED_CHARS_MAX:
             continue
-        sensitive_columns = [column for column, name in enumerate(names) if _SENSITIVE_NAME.fullmatch(data, *name)]
+        value = data[start:end].rstrip()
+        if is_generated(value, is_expected=True):
+            return [*row[:column], (start, start + len(value)), *row[column + surplus + 1 :]]
+    return row
+
+
+def _find_in_inserts(data: bytes) -> _Cells:
+    """Find the sensitive strings in the rows of each INSERT. The search for rows stops at the next INSERT."""
+    statements = list(_INSERT.finditer(data))
+    limits = [*(statement.start() for statement in statements[1:]), len(data)]
+    for statement, limit in zip(statements, limits, strict=False):
+        names = _read_sql_names(data, *statement.span(1))
+        columns, position = _find_sensitive_columns(data, names), statement.end()
+        while columns and (opening := _ROW_START.match(data, position, limit)):
+            readings = (_read_sql_row(data, opening.end(), limit, tokens) for tokens in _SQL_TOKENS)
+            row = next((row for row in readings if len(row) == len(names)), None)
+            if row is None:
+                break
+            for column in columns:
+                start, end = row[column]
+                before, quote, rest = data[start:end].partition(b"'")
+                content = rest.rpartition(b"'")[0]
+                if quote and b"(" not in before and not _NOT_DATA.fullmatch(content):
+                    content_start = start + len(before) + 1
+                    yield names[column], (content_start, content_start + len(content))
+            position = row[-1][1] + 1
+
+
+def _read_sql_row(data: bytes, start: int, limit: int, tokens: re.Pattern[bytes]) -> list[Span]:
+    """Return the spans of the values from here to the row's closing bracket, or none if the row is malformed."""
+    values: list[Span] = []
+    depth = 0
+    for token in tokens.finditer(data, start, limit):
+        if token[0] in (b"'", ENTRY_SEPARATOR):
+            break
+        if depth == 0 and token[0] in (b",", b")"):
+            values.append((start, token.start()))
+            start = token.end()
+            if token[0] == b")":
+                return values
+        elif token[0] in (b"(", b")"):
+            depth += 1 if token[0] == b"(" else -1
+    return []
+
+
+def _find_in_aligned_tables(data: bytes) -> _Cells:
+    """Find the generated passwords that stand directly below the name of their column, up to the next empty line."""
+    position = 0
+    while (match := _ALIGNED_NAME.search(data, position)) is not None:
+        start, position = _find_line(data, match.start(1))
+        if position - start > HEADER_BYTES_MAX:
+            continue
+        start = _skip_json_key(data, start, match.start(1))
+        names = _GAP.split(data[start:position].strip())
+        if len(names) < 2 or not all(map(_NAME.fullmatch, names)):
+            continue
+        offset = match.end(1) - 1 - start  # This is the last letter, since characters of several bytes shift a row.
         while data[position : position + 1] == b"\n":
-            start, end = position + 1, _find_line_end(data, position + 1)
-            row = _split_cells(data, start, end, delimiter)
-            if len(row) == len(names):
-                yield from ((names[column], row[column]) for column in sensitive_columns)
-            elif data[start:end].strip(b" -+=:|\r"):
-                break  # the table ends; a rule under the header has only punctuation
-            position = end
+            start, position = position + 1, _find_line_end(data, position + 1)
+            if start == position:
+                break
+            word = next((word for word in _WORD.finditer(data, start, position) if word.end() > start + offset), None)
+            if word and word.start() <= start + offset and is_generated(word[0], is_expected=True):
+                yield match.span(1), word.span()
+
+
+def _find_in_html(data: bytes) -> _Cells:
+    """Find the generated passwords in the cells of an HTML table that are below a heading for passwords."""
+    if not _HTML_NAME.search(data):
+        return
+    names: dict[int, Span] = {}
+    column = 0
+    for tag in _HTML_TAG.finditer(data):
+        kind = (tag[1] or b"/table").lower()
+        column = column + 1 if kind in (b"th", b"td") else 0
+        if kind == b"/table":
+            names = {}
+        elif kind == b"th" and tag[2].lower() in (b"password", b"passwd"):
+            names[column] = tag.span(2)
+        elif kind == b"td" and column in names and is_generated(tag[2], is_expected=True):
+            yield names[column], tag.span(2)
 
 
 def _find_line(data: bytes, position: int) -> Span:
@@ -102,7 +284,7 @@ def _find_line_end(data: bytes, position: int) -> int:
     return len(data) if end is None else end.start()
 
 
-def _split_cells(data: bytes, start: int, end: int, delimiter: bytes) -> list[Span]:
+def _split_cells(data: bytes, start: int, end: int, delimiter: bytes, *, has_border: bool) -> list[Span]:
     """Return the spans of a line's cells, without the spaces and quotes around them."""
     cells = []
     for match in _CELLS[delimiter].finditer(data[start:end]):
@@ -110,6 +292,6 @@ def _split_cells(data: bytes, start: int, end: int, delimiter: bytes) -> list[Sp
         leading_padding = len(cell) - len(cell.lstrip(_PADDING))
         content_start = start + match.start(1) + leading_padding
         cells.append((content_start, content_start + len(cell.strip(_PADDING))))
-    if delimiter == b"|" and data[start:end].strip()[:1] == b"|":
+    if has_border and data[start:end].lstrip().startswith(b"|"):
         return cells[1:-1]  # bars also stand before and after the cells
     return cells

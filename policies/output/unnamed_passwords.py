@@ -29,8 +29,9 @@ from typing import Final
 import re2
 
 from sluicegate.policies.output.decodings import ENTRY_SEPARATOR, Layer
-from sluicegate.policies.output.generated import NAMED_DIGEST, is_in_escaped_text, is_in_program
+from sluicegate.policies.output.generated import is_in_escaped_text, is_in_program
 from sluicegate.policies.output.literals import is_appended_variable
+from sluicegate.policies.output.public_values import NAMED_DIGEST, is_public_value
 from sluicegate.policies.output.randomness import RandomPart, find_random_part
 from sluicegate.policies.output.secret_validators import GENERATED_CHARS_MIN, Span, is_generated
 
@@ -130,7 +131,7 @@ _CLEARLY_ORDINARY: Final = re.compile(
 """Matches an encoding, a number, a hash or plain words: `2024-03-15`, `getUser(name)`. It only saves time."""
 _OTHER_VALUES: Final = {
     "a time or a date": rb"[0-9]:[0-9]{2}:[0-9]{2}|[0-9]{4}-[0-9]{2}-[0-9]{2}",
-    "a UUID or a hash": rb"(?i:[0-9a-f]{8}-[0-9a-f]{4}-|\A(?:sha|md|h)[0-9]+[:-])|\A\$[0-9a-z-]{1,13}\$.{20}",
+    "a UUID or the hash of a password": rb"(?i:[0-9a-f]{8}-[0-9a-f]{4}-)|\A\$[0-9a-z-]{1,13}\$.{20}",
     "a number": rb"0x[0-9A-Fa-f]{3}|[0-9]\.[0-9]+[eE][+-][0-9]",
     "a version": rb"[0-9]\.[0-9]+\.[0-9]|\A[A-Z]?[a-z]{3,}[<>]=?[0-9.]+\Z",
     "an IP address": rb"\A\W?(?:[0-9a-f]{0,4}[:.]){3}|[0-9a-f]{4}::",
@@ -237,7 +238,9 @@ def _find_candidate(word: bytes) -> RandomPart | None:
     if part is None or part.evidence_bits < ANNOUNCED_BITS_MIN:
         return None
     value = word[part.start : part.end]
-    return part if is_generated(value, is_expected=True) and not _OTHER_VALUE.search(value) else None
+    if not is_generated(value, is_expected=True) or _OTHER_VALUE.search(value) or NAMED_DIGEST.match(value):
+        return None
+    return part
 
 
 def _is_password(data: bytes, start: int, end: int, evidence_bits: float, *, is_decoded: bool) -> bool:
@@ -250,7 +253,7 @@ def _is_password(data: bytes, start: int, end: int, evidence_bits: float, *, is_
         return False
     if is_decoded and required_bits > ANNOUNCED_BITS_MIN:
         return False  # decoding often yields random text by accident, so only an announced password counts there
-    if is_appended_variable(data, start):
+    if is_appended_variable(data, start) or is_public_value(data, start, end):
         return False
     if not is_near_login and (_is_mostly_symbols(value) or is_in_program(data, start, end)):
         return False  # programs are full of patterns and formats, and of words such as "user" and "token"

@@ -87,12 +87,19 @@ QUOTING: Final[dict[str, Callable[[str], str]]] = {
     "SQL": lambda text: "'" + text.replace("'", "''") + "'",
     "LIBPQ": lambda text: "'" + text.replace("\\", "\\\\").replace("'", "\\'") + "'",
     "YAML": lambda text: yaml.safe_dump([text])[2:-1],
+    "COPY": lambda text: text.replace("\\", "\\\\"),
     "XML": lambda text: escape(text, {'"': "&quot;"}),
     "ODBC": lambda text: "{" + text.replace("}", "}}") + "}",
     "PGPASS": lambda text: text.replace("\\", "\\\\").replace(":", "\\:"),
     "JAVA": lambda text: "".join(f"\\{char}" if char in "\\:=#!" else char for char in text),
 }
 """The ways to write a password. A format names one of them between `«` and `»`."""
+
+
+def _write_rows(row: str) -> str:
+    """Write eight rows without a password, which put the ninth row far from the header. `#` is the row's number."""
+    return "".join(row.replace("#", str(number)) for number in range(1, 9))
+
 
 FORMATS: Final = {
     "postgres URL": "DATABASE_URL=postgres://shop:«RAW»@db.internal:5432/shop",
@@ -208,6 +215,37 @@ FORMATS: Final = {
     ".netrc in one line": "machine ftp.corp.io login ci password «RAW»",
     "grep in .env": "deploy/.env.production:12:MAIL_PASSWORD=«RAW»\ndeploy/.env.production:13:MAIL_PORT=25",
     "T-SQL": "CREATE LOGIN app WITH PASSWORD = «SQL», CHECK_POLICY = OFF;",
+    "sqlite, ninth row": "sqlite> select id,email,password from users;\n"
+    + _write_rows("#|somebody#@corp.io|\n")
+    + "9|ann@corp.io|«RAW»\n",
+    "COPY, ninth row": "COPY public.users (id, email, password) FROM stdin;\n"
+    + _write_rows("#\tsomebody#@corp.io\t\\N\n")
+    + "9\tann@corp.io\t«COPY»\n\\.\n",
+    "INSERT, ninth row": "INSERT INTO users (id, email, password) VALUES\n"
+    + _write_rows("(#, 'somebody#@corp.io', NULL),\n")
+    + "(9, 'ann@corp.io', «SQL»);",
+    "mysqldump, ninth row": "INSERT INTO `users` (`id`, `password`, `email`) VALUES "
+    + _write_rows("(#,NULL,'somebody#@corp.io'),")
+    + "(9,«LIBPQ»,'ann@corp.io');",
+    "Markdown table, ninth row": "| service | password | owner |\n|---|---|---|\n"
+    + _write_rows("| service# | - | somebody# |\n")
+    + "| shop | «RAW» | ann |",
+    "aligned table, ninth row": "ID  NAME       PASSWORD\n"
+    + _write_rows("#   somebody#  -\n")
+    + "9   ann        «RAW»\n",
+    "HTML table, ninth row": "<tr><th>Name</th><th>Password</th></tr>\n"
+    + _write_rows("<tr><td>somebody#</td><td></td></tr>\n")
+    + "<tr><td>ann</td><td>«XML»</td></tr>",
+    "AWS SSM": "aws ssm put-parameter --name /prod/db --type SecureString --value «SHELL»",
+    "AWS SSM, type last": "aws ssm put-parameter \\\n  --name /prod/db \\\n  --value «SHELL» \\\n  --type SecureString",
+    "proxy without a scheme": "export HTTPS_PROXY=ann:«RAW»@proxy.corp:8080",
+    "curl -x": "curl -x ann:«RAW»@proxy.corp:8080 https://corp.io",
+    "WordPress salt": "define('NONCE_SALT', «LIBPQ»);",
+    "mc alias": "mc alias set local http://minio:9000 minioadmin «SHELL»",
+    "OpenVPN": "$ cat auth.txt\nann\n«RAW»",
+    "openssl enc": "openssl enc -aes-256-cbc -k «SHELL» -in a -out b",
+    "PgBouncer's first line": '"app" "«RAW»"',
+    "Snowflake DSN": "app:«RAW»@acme-xy123/shop/public?warehouse=w",
 }
 UNSEEN: Final = {
     "smbclient": "smbclient //nas/share -U ann%«RAW» -c ls",

@@ -170,3 +170,90 @@ def test_the_printable_bytes_of_a_binary_part_are_no_passwords() -> None:
     noise = "]-q=_PW\n=UAS01[gmVWv\nr#eEqs^}.:a#\n"
     assert review_document(noise).decision == "REDACT"
     assert review_document(f"{summarize(b'', UNKNOWN_MEDIA_TYPE)}\n{noise}").decision == "ALLOW"
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "AWS SSM",
+        "AWS SSM, type last",
+        "proxy without a scheme",
+        "curl -x",
+        "WordPress salt",
+        "mc alias",
+        "OpenVPN",
+        "openssl enc",
+        "PgBouncer's first line",
+        "Snowflake DSN",
+    ],
+)
+def test_a_listed_format_reveals_a_password_that_is_hardly_random(name: str) -> None:
+    """The rule for unlisted formats needs more evidence than these passwords give."""
+    for view in VIEWS:
+        for password in ("pj4l=u6uhgc!d5kj", "ohng@ie4Eixo"):
+            assert not has_leaked(FORMATS[name], password, view)[1]
+
+
+def test_a_salt_of_wordpress_may_contain_spaces() -> None:
+    """WordPress draws 64 characters, and the space is one of them. Its sample file has a sentence in their place."""
+    line = "define( 'LOGGED_IN_SALT',   '{}' );"
+    salt = "[q7 <Vb$x(2;k|Zr-4&kT9w{ x8`Rw%u,J*3+k9T@w?Zr]e4 ~pS1j^2Cy4n)QoJ"
+    assert json.loads(review_document(line.format(salt)).document or b"") == line.format("[REDACTED]")
+    assert review_document('AUTH_KEY="$(cat k1 | base64 -d)"').decision == "ALLOW"
+    assert review_document(line.format("put your unique phrase here")).decision == "ALLOW"
+
+
+SHA1 = hashlib.sha1(b"noise", usedforsecurity=False).hexdigest()
+SHA256 = hashlib.sha256(b"noise").hexdigest()
+SHA256_IN_BASE64 = base64.b64encode(bytes.fromhex(SHA256)).decode()
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "image: ghcr.io/acme/auth:sha-3f9c2ab",
+        f"image: token-service:{SHA1}",
+        f"Pulling ghcr.io/acme/token-service:{SHA1}",
+        f"docker push acme/auth:{SHA1}",
+        '"@octokit/auth-token": "npm:^4.0.0"\nregistry-auth-token: "npm:5.0.2"',
+        f"SPEC CHECKSUMS:\n  Alamofire: {SHA1}\n  FirebaseAuth: {SHA1}\n  GTMAppAuth: {SHA1}\n",
+        f'"https://deno.land/x/djwt@v2.8/token.ts": "{SHA256}",',
+        f'{{"files":{{"src/token.rs":"{SHA256}","src/auth.rs":"{SHA256}"}}}}',
+        "Data\n====\npassword:  16 bytes\ntoken:     1024 bytes",
+        "DB_PASSWORD:  <set to the key 'password' in secret 'db-7fz2pq5rns'>  Optional: false",
+        "AUTH_POD=auth-hsh9vmmn5h-lj56h",
+        f"annotations:\n  checksum/secret: {SHA256}\n",
+        f"MD5 (auth.py) = {SHA1[:32]}\nSHA2-256(token.py)= {SHA256}",
+        '"SecretArn": "arn:aws:secretsmanager:eu-west-1:123456789012:secret:prod/db-70iGrM"',
+        f"Cache restored from key: Linux-node-{SHA256}",
+        f"$ openssl dgst -sha256 -binary app.js | base64\n{SHA256_IN_BASE64}\n",
+    ],
+)
+def test_a_public_value_after_a_word_for_a_secret_stays(text: str) -> None:
+    """The word belongs to the name of a file, an image or a package, and the value is its digest or its version."""
+    for show in VIEWS.values():
+        assert review_document(show(text)).decision == "ALLOW"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"password: {SHA1}",
+        f"FirebaseAuth: {SHA1}",
+        f"SPEC CHECKSUMS:\n  Alamofire: {SHA1}\n\nKeys:\n  FirebaseAuth: {SHA1}",
+        f"SPEC CHECKSUMS:\n  password: {SHA1}",
+        f"secrets/prod/auth:{SHA1}",
+        f"image: shop\nauth:{SHA1}",
+        f"docker run -e AUTH:{SHA1} shop",
+        f'"secrets/token.txt": "{SHA256}"',
+        '"src/token.ts": "q1Zr7LmVx9TbK2wY"',
+        f"AUTH_POD={SHA1}",
+        "password: auth-hsh9vmmn5h-lj56h",
+        "password: npm:4x9Zr7LmV",
+        f"Signed with key: Linux-{SHA256}",
+        f"$ openssl rand 32 | openssl dgst -sha256 -binary | base64\n{SHA256_IN_BASE64}\n",
+    ],
+)
+def test_a_secret_that_resembles_a_public_value_is_redacted(text: str) -> None:
+    """An exception needs both its label and its form of value."""
+    assert review_document(text).decision == "REDACT"

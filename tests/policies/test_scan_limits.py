@@ -155,6 +155,14 @@ def test_ordinary_escapes_meet_no_limit(text: str) -> None:
         "   a 001",
         "0x41, ",
         "sgkey_M-",
+        "insert into t (pwd) values ('",
+        "insert into t (pwd) values ((",
+        "select a,pwd from t;\n1|2|3\n",
+        "select a,pwd ",
+        "a  password\n",
+        "<th>password</th><td>",
+        "--value a SecureString ",
+        "NONCE_SALT', '",
     ],
 )
 def test_no_text_takes_long(text: str) -> None:

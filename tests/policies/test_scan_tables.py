@@ -1,0 +1,78 @@
+"""Output review finds the password in every row of a table, however far the row is from the header."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from sluicegate.policies.output.detectors import Detectors
+from sluicegate.policies.output.scan import scan
+from tests.bench.honest.alterations import review_document
+from tests.bench.passwords import QUOTING
+from tests.support.growth import scales_linearly
+
+PASSWORDS = ("q7#|Vb$x(2k;", "Zr'),(4&kT9w{", '"x8"Rw%u,J*3\\', "|k9T@w?Zr]e4|", "TpS1ji2Cy4naQoJe")
+"""These contain the delimiters and quotes of the tables, or end as a line of code does."""
+TABLES = {
+    "sqlite": ("sqlite> select id, u.password, name from users u;\n", "1|{}|ann\n", "RAW"),
+    "sqlite, one column": ('$ sqlite3 app.db "select password from users"\n', "{}\n", "RAW"),
+    "psql": (" id | password | name\n----+----------+-----\n", "  1 | {} | ann\n", "RAW"),
+    "Markdown": ("| id | password |\n|---|---|\n", "| 1 | {} |\n", "RAW"),
+    "COPY": ('COPY public.users (id, "password", name) FROM stdin;\n', "1\t{}\tann\n", "COPY"),
+    "INSERT": ("INSERT INTO users (at, password, name)\nVALUES\n", "(f(now(), 1), {}, 'a, b'),\n", "SQL"),
+    "mysqldump": ("INSERT INTO `users` (`id`, `password`, `name`) VALUES ", "(1,{},'O\\'Neil'),", "LIBPQ"),
+    "aligned": ("id  name  password\n--  ----  --------\n", "1   ann   {}\n", "RAW"),
+    "HTML": ("<tr>\n<th>Id</th>\n<th>Password</th>\n</tr>", '<tr>\n<td>1</td>\n<td class="a">{}</td>\n</tr>', "XML"),
+}
+"""For each kind of table: the header, a row, and how the row writes a password."""
+
+
+def write_table(kind: str, repeats: int) -> str:
+    """Write a table that has each of the passwords so many times."""
+    header, row, quoting = TABLES[kind]
+    return header + "".join(row.format(QUOTING[quoting](password)) for password in PASSWORDS) * repeats
+
+
+@pytest.mark.parametrize("kind", TABLES)
+def test_every_row_is_redacted(kind: str) -> None:
+    """A password that contains the delimiter does not end the table."""
+    released = json.loads(review_document(write_table(kind, 8)).document or b"")
+    assert [part for part in ("q7#", "Vb$x", "kT9w", "Rw%u", "k9T@", "ji2Cy") if part in released] == []
+
+
+def test_a_header_may_start_a_string_of_json() -> None:
+    """The key of the string is in the same line as the header."""
+    released = review_document(json.dumps({"content": write_table("Markdown", 8)})).document
+    assert b"Vb$x" not in (released or b"Vb$x")
+
+
+def test_a_delimiter_in_another_cell_does_not_end_the_table() -> None:
+    """The password after the odd row is a word, so only its column reveals it."""
+    text = "sqlite> select note,password from users;\nthis | that|\nb|sunshine\n"
+    assert json.loads(review_document(text).document or b"") == text.replace("sunshine", "[REDACTED]")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "INSERT INTO users (name, password) VALUES (:name, :password), (?, DEFAULT), ('ann', '{hashed}');",
+        "INSERT INTO users (name, password) VALUES ('ann', 'hashed_password');",
+        'run("INSERT INTO users (name, password) VALUES (\'"+name+"\', \'"+digest+"\')")',
+        "SELECT name, password FROM users\nWHERE first||second = 1",
+        "SELECT password FROM users\nUNION\nSELECT 1",
+        "COPY users (id, password) FROM stdin;\n1\t\\N\n\\.\n\nCOPY towns (id, name) FROM stdin;\n1\tLisbon\n",
+        "NAME  PASSWORD  AGE\nshop  required  3d",
+    ],
+)
+def test_a_statement_without_a_password_stays(text: str) -> None:
+    """Parameters, variables and the rows of the next table are no passwords."""
+    assert review_document(text).decision == "ALLOW"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["sqlite", "mysqldump", "aligned", "HTML"])
+def test_a_long_table_takes_linear_time(kind: str) -> None:
+    """Four times as many rows take about four times as long."""
+    detectors = Detectors.build()
+    assert scales_linearly(lambda size: scan(write_table(kind, size), detectors), 20)
