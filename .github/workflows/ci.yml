@@ -1,4 +1,4 @@
-# Calls the same make targets as `.ci/run`.
+# Runs the same checks and tests as `.ci/run`, on several machines.
 name: CI
 
 on:
