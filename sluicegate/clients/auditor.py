@@ -27,8 +27,12 @@ from sluicegate.streams.keys.tls import create_client_context, create_connection
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-RESPONSE_TIMEOUT_SEC: Final = 45.0
-"""How long a response may take. The service runs queries one after another, and each may take up to 10 s."""
+RESPONSE_TIMEOUT_SEC: Final = 165.0
+"""How long a response may take by default.
+
+The service may first have to start ClickHouse, for which it allows 120 s. It then runs queries one after another, and
+each may take up to 10 s.
+"""
 _START_HINT: Final = "start `sluicegate up`, or `sluicegate run projector`; if it runs, read the projector's log"
 
 
@@ -80,6 +84,7 @@ class Auditor:
 
     Args:
         settings: Where the service is: `audit_url`, or else the run folder.
+        timeout_sec: How long to wait for each response.
 
     Raises:
         BadInput: `audit_url` is set, but this machine has no token or certificate for it. Or this machine is
@@ -91,11 +96,12 @@ class Auditor:
         ```
     """
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, *, timeout_sec: float = RESPONSE_TIMEOUT_SEC) -> None:
         if settings.is_auditor:
             raise BadInput(
                 "an enrolled auditor cannot ask the audit service; run `sluicegate verify`, or ask the operator"
             )
+        self._timeout_sec = timeout_sec
         self._run_dir = Path(settings.run_dir)
         self._remote = (settings.audit_url, read_audit_token(settings)) if settings.audit_url else None
         self._tls = create_client_context(settings, "audit") if settings.audit_url else None
@@ -220,7 +226,7 @@ class Auditor:
         endpoint, token = self._remote or (self._read_run_file("audit-endpoint"), self._read_run_file("audit-token"))
         headers = {"Authorization": f"Bearer {token}", "Content-Type": "text/plain"}
         try:
-            with closing(create_connection(endpoint, self._tls, RESPONSE_TIMEOUT_SEC + wait_sec)) as connection:
+            with closing(create_connection(endpoint, self._tls, self._timeout_sec + wait_sec)) as connection:
                 connection.request("GET" if body is None else "POST", path, body, headers)
                 response = connection.getresponse()
                 if response.status != http.HTTPStatus.OK:

@@ -61,6 +61,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 NAME: Final = "web"
 REVIEWER_CLIENTS_MAX: Final = 1_000
+AUDIT_WAIT_SEC: Final = 45.0
+"""A page does not wait for a slow start of ClickHouse, because an operator may need that page to pause the agents."""
 ACK_TIMEOUT_SEC: Final = 10.0
 """How long a web UI waits for the gates to confirm a command."""
 
@@ -117,7 +119,7 @@ def _serve(
         ),
         control=KafkaControlClient(settings, control),
         commands=commands,
-        auditor=Auditor(settings),
+        auditor=Auditor(settings, timeout_sec=AUDIT_WAIT_SEC),
         sessions=sessions,
         devices=Devices(settings.run_dir / NAME / "devices", sessions),
         index=live_index.store,

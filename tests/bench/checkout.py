@@ -91,7 +91,7 @@ class Checkout:
         """Run a `sluicegate` command in ``folder``, and return what it printed."""
         command, environment = [str(self.bin_dir / "sluicegate"), *args], build_clean_environment()
         return subprocess.run(
-            command, cwd=folder, env=environment, capture_output=True, text=True, check=True, timeout=60
+            command, cwd=folder, env=environment, capture_output=True, text=True, check=True, timeout=180
         ).stdout
 
     @contextmanager

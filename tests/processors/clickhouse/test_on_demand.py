@@ -12,11 +12,11 @@ from typing import Any, cast
 import psutil
 import pytest
 
-from sluicegate.clients.auditor import Auditor
+from sluicegate.clients.auditor import RESPONSE_TIMEOUT_SEC, Auditor
 from sluicegate.processors.clickhouse import embedded as clickhouse_embedded
 from sluicegate.processors.clickhouse import on_demand, process
 from sluicegate.processors.clickhouse import store as clickhouse
-from sluicegate.processors.clickhouse.on_demand import OnDemandStore, serve_on_demand
+from sluicegate.processors.clickhouse.on_demand import CATCH_UP_SEC_MAX, START_SEC_MAX, OnDemandStore, serve_on_demand
 from sluicegate.processors.clickhouse.service import AuditService
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.kafka.client import Publisher
@@ -175,3 +175,8 @@ def test_queries_during_a_rebuild_wait_or_say_so(tenant: TenantFactory, *, is_on
         assert until(read_keys, wait_sec=300) == [["key"]]
     assert (settings.run_dir / "clickhouse.damaged" / settings.tenant).exists()
     assert [error for error in errors if "is being rebuilt" not in error] == []
+
+
+def test_a_client_waits_as_long_as_clickhouse_may_take_to_start() -> None:
+    """On a busy machine, the first query gave up after 45 s although the start was going well."""
+    assert RESPONSE_TIMEOUT_SEC > START_SEC_MAX + CATCH_UP_SEC_MAX
