@@ -13,7 +13,7 @@ unexport PYTHONDONTWRITEBYTECODE
 SHA256SUM = $(if $(shell sha256sum --version 2>/dev/null | grep GNU),sha256sum,shasum -a 256)
 
 .DEFAULT_GOAL := help
-.PHONY: docs help install install-dev demo play browser node test test-core test-slow test-system test-adapters coverage test-page test-platform test-long tools check bench campaign lock
+.PHONY: docs help install install-dev demo play browser node test test-core test-slow test-system test-adapters coverage test-page test-platform tools check bench campaign lock
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -174,11 +174,6 @@ $(TOOLS)/actionlint/bin/actionlint: | $(STAMP)
 KUBERNETES := k8s.io/kubernetes@v1.34.3
 $(TOOLS)/kubernetes.json: | $(STAMP)
 	@go mod download $(KUBERNETES) && mkdir -p $(@D) && install -m 644 "$$(go env GOMODCACHE)/$(KUBERNETES)/api/openapi-spec/swagger.json" $@
-
-# In one run, these tests share a Kafka and a ClickHouse, and no process idles while another finishes a target's last
-# file. They wait for servers much of the time, so three processes keep two cores busy.
-test-long: $(DEV_STAMP) browser tools ## test-slow, test-system, test-adapters and test-platform in one run, as CI does
-	$(TESTS) --numprocesses=3 tests --ignore=tests/web/browser -m long $(TEST_FLAGS)
 
 check: $(DEV_STAMP) ## lint, format, conventions, layers, types, and that an editor resolves every import
 	$(BIN)/ruff check .

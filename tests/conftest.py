@@ -36,7 +36,6 @@ __all__ = [
 CAMPAIGN_TEST_SEC_MAX = 4 * 3_600
 SLOW_FIXTURES = frozenset({"broker", "clickhouse_dsn", "any_isolation", "sandboxed", "unsandboxed"})
 """The fixtures that start Kafka, ClickHouse or a handler's sandbox."""
-FOLDERS_WITH_OWN_TARGET = ("tests/adapters/", "tests/web/browser/", "tests/infra/platform/")
 OBJECTS_BETWEEN_COLLECTIONS = 50_000
 """With Python's 700, the garbage collector takes a quarter of a test process's time."""
 
@@ -76,8 +75,6 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         )
         if starts_server and not item.get_closest_marker("quick"):
             item.add_marker(pytest.mark.slow)
-        if is_long(item):
-            item.add_marker(pytest.mark.long)
     if config.getoption("--clickhouse"):
         items[:] = [item for item in items if "clickhouse_dsn" in getattr(item, "fixturenames", ())]
     if config.getoption("--campaign"):
@@ -91,30 +88,16 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     items[:] = interleave_by_file(items)
 
 
-def is_long(item: pytest.Item) -> bool:
-    """Return whether `make test` leaves a test out, because of a marker or because its folder has its own target."""
-    has_marker = bool(item.get_closest_marker("slow") or item.get_closest_marker("system"))
-    return has_marker or item.nodeid.startswith(FOLDERS_WITH_OWN_TARGET)
-
-
-def rank_file(file: list[pytest.Item]) -> tuple[bool, bool]:
-    """Return the key by which the files that need Kafka are sorted.
-
-    Files that use `api_tenant` come last: it runs until the end, and costs a tenth of a core even when idle. The files
-    that take longest come first, so that all processes end together.
-    """
-    uses_api = any("api_tenant" in getattr(item, "fixturenames", ()) for item in file)
-    takes_long = any(item.get_closest_marker("system") or "/platform/" in item.nodeid for item in file)
-    return uses_api, not takes_long
-
-
 def interleave_by_file(items: list[pytest.Item]) -> list[pytest.Item]:
-    """Keep the tests of a file together, and put some files that need no Kafka after each file that does."""
+    """All tests of a file together; after each file that needs Kafka some that do not.
+
+    Files that use `api_tenant` come late: it runs until the end, and costs a tenth of a core even when idle.
+    """
     files: dict[bool, list[list[pytest.Item]]] = {True: [], False: []}
     for _, group in itertools.groupby(items, lambda item: item.path):
         file = list(group)
         files[file[0].get_closest_marker("kafka") is not None].append(file)
-    files[True].sort(key=rank_file)
+    files[True].sort(key=lambda file: any("api_tenant" in getattr(item, "fixturenames", ()) for item in file))
     between = len(files[False]) // (len(files[True]) + 2)  # short files are left over, so all processes end together
     rest = iter(files[False])
     mixed = [file for file_items in files[True] for file in (file_items, *itertools.islice(rest, between))]

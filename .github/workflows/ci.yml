@@ -1,4 +1,4 @@
-# Runs the same checks and tests as `.ci/run`, on several machines.
+# Calls the same make targets as `.ci/run`.
 name: CI
 
 on:

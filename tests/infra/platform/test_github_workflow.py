@@ -33,9 +33,8 @@ def test_the_workflow_runs_what_ci_runs_on_each_python_that_we_name() -> None:
     jobs = yaml.safe_load(WORKFLOW.read_text())["jobs"]
     linux, debian = (jobs[name]["strategy"]["matrix"] for name in ("linux", "debian"))
     targets = " ".join([*linux["targets"], *(row["targets"] for row in linux["include"]), *debian["targets"]])
-    in_script = " ".join(re.findall(r"^make ([a-z -]+)", (ROOT / ".ci/run").read_text(), re.MULTILINE))
-    # On GitHub, each part of `test-long` has a machine of its own.
-    in_script = in_script.replace("test-long", "test-slow test-system test-adapters test-platform")
-    assert set(targets.split()) == set(in_script.split()) - {"install-dev", "browser", "tools"}
+    assert {"install", *targets.split()} == set(
+        re.findall(r"^make (\S+)", (ROOT / ".ci/run").read_text(), re.MULTILINE)
+    )
     assert linux["python"] == re.findall(r":: (3\.\d+)", " ".join(pyproject()["project"]["classifiers"]))
     assert jobs["macos"]["runs-on"].startswith("macos")
