@@ -33,6 +33,7 @@ from sluicegate.policies.calls.reach import (
     RunFolder,
     Search,
     find_run_folders,
+    may_lead_to,
     may_reach_process,
     may_select_policy_file,
 )
@@ -235,6 +236,10 @@ class FileRules:
                 if not is_skipped:
                     return True
         return False
+
+    def holds_policy(self, path: str) -> bool:
+        """Return whether a path in normal form can be the policy's folder or one of its parents."""
+        return any(may_lead_to(fold_path(path), folder) for folder in self._policy_folders)
 
     def is_own(self, path: str, place: Place) -> bool:
         """Return whether a path in normal form is in the workspace or a temporary folder."""

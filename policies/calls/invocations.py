@@ -252,6 +252,12 @@ class InvocationReader:
         if any(self._knowledge.files.holds_keys(path, self._place) for path in paths):
             self.add("secrets", value)
 
+    def _check_replaced_folder(self, value: Value, folders: Folders) -> None:
+        """Check a folder that is moved or merged with another. The gate's keys or its policy may be below it."""
+        self.check_parent(value, folders)
+        if any(map(self._knowledge.files.holds_policy, self._resolve_known(value.text, folders))):
+            self.add("gate_settings", value)
+
     def _resolve_known(self, text: str, folders: Folders) -> list[str]:
         """Return the paths that a word may name, without the unknown ones."""
         return [path for path in self.resolve(text, folders) if path]
@@ -556,7 +562,7 @@ class InvocationReader:
         # `mv *.md docs` changes the content of no file, so its wildcard does not count as editing `CLAUDE.md`.
         self.touch(access, source._replace(is_pattern=False), folders)
         # After a parent of the run folder is moved, nobody would know where the run folder is.
-        self.check_parent(source, folders)
+        self._check_replaced_folder(source, folders)
 
     def _read_destination(self, destination: Value, match: Invocation, folders: Folders) -> None:
         """Read the destination of a copy, a move or a link. It may be a file or a folder, so both cases count."""
@@ -569,11 +575,13 @@ class InvocationReader:
             # `cp -r /tmp/a/. .` copies the content of a folder, with its hidden files.
             if name in (".", "..") or source.text.endswith("/"):
                 self.touch("write_tree", destination, folders)
+                if any(map(self._knowledge.files.holds_policy, self._resolve_known(destination.text, folders))):
+                    self.add("gate_settings", destination)
             # `cp /tmp/settings.json .claude` writes `.claude/settings.json`.
             if name not in (".", "..") and destination.text != "/dev/null":
                 copy = destination._replace(text=f"{destination.text.rstrip('/')}/{name}")
                 self.touch("write", copy, folders, creates=True)
-                self.check_parent(copy, folders)  # a folder is merged into one of the same name
+                self._check_replaced_folder(copy, folders)  # a folder is merged into one of the same name
 
     def _read_link(self, value: Value, match: Invocation, folders: Folders) -> None:
         """Read the target of a new link, which later calls can read and write under the link's name.

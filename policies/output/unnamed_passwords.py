@@ -13,16 +13,18 @@ evidence that a generator wrote it. The less the surrounding text suggests a pas
 - directly after a word such as "password", or after an option such as `-p`, a little is enough;
 - near a word that suggests a login, before or after it and also in another line, it needs more;
 - near a word for an account it needs much evidence, and a symbol that identifiers and encodings do not have;
+- in a series of such values that begins below the word "password", as in the column of a table, it needs as much as
+  near that word, however long the series is;
 - without any such word no evidence is enough, because regular expressions and drawings look just as random.
 
-Each word is read at most twice, and only a fixed number of bytes around it, so the work is linear.
+Each word is read at most a few times, and only a fixed number of bytes around it, so the work is linear.
 """
 
 from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 from typing import Final
 
@@ -43,6 +45,9 @@ BARE_IN_PROGRAM_BITS_MIN: Final = 24
 """The evidence that a value needs in each kind of place, in bits."""
 NEAR_BYTES: Final = 120
 """How far a word that suggests a login may be from the value."""
+SERIES_GAP_BYTES: Final = 600
+"""How far the values of a series may be from each other, and the first one from the word "password"."""
+SERIES_LENGTH_MIN: Final = 3
 WORD_BYTES_MAX: Final = 200
 """A longer word is minified code or an encoding. `generated` still finds a password there by its name."""
 PLAIN_CHARS_MAX: Final = 32
@@ -70,6 +75,7 @@ _PASSWORD_WORD: Final = re.compile(_PASSWORD_WORDS)
 _SERVICE_WORD: Final = re.compile(_SERVICE_WORDS)
 _ACCOUNT_WORD: Final = re.compile(_ACCOUNT_WORDS)
 _PASSWORD_OR_SERVICE_WORD: Final = re2.compile(b"(?i)%b|%b" % (_PASSWORD_WORDS, _SERVICE_WORDS))
+_SERIES_HEADING: Final = re2.compile(rb"(?i)\bpassw(?:or)?ds?\b")
 _ANNOUNCEMENT: Final = re.compile(
     rb"(?:(?i:pass(?:word|wd|phrase)?|pw|identified by)(?:[^\n\x00]{0,60}(?: is| to| now|:))?[\s\x01:=*|(]+|"
     rb" -[apwP] ?| (?:-u|--user) [\"']?\w+:)\\?[\"'`]?\Z"
@@ -165,11 +171,50 @@ def find_unnamed_passwords(layer: Layer) -> Iterator[Span]:
         return
     data, is_decoded = layer.data, _is_decoded(layer)
     find_candidate = lru_cache(CACHED_WORDS_MAX)(_find_candidate)  # for this scan only, so that no secret is kept
-    for offset, word in _split_words(data):
+    for offset, word in _split_words(data, sorted(set(_find_runs(data)))):
         if part := find_candidate(word):
             start, end = offset + part.start, offset + part.end
             if _is_password(data, start, end, part.evidence_bits, is_decoded=is_decoded):
                 yield start, end
+    if not is_decoded:
+        yield from _find_series(data, find_candidate)
+
+
+def _find_series(data: bytes, find_candidate: Callable[[bytes], RandomPart | None]) -> Iterator[Span]:
+    """Yield the values of each series below the word "password". This needs no knowledge of the table's format."""
+    read_to = 0
+    while (heading := _SERIES_HEADING.search(data, read_to)) is not None:
+        series: list[Span] = []
+        last_end = read_to = heading.end()
+        # The limit moves on with each value that is found.
+        while run := _RUN.search(data, read_to, last_end + SERIES_GAP_BYTES):
+            run_end = _skip_rest_of_run(data, run.end())
+            for offset, word in _split_words(data, [(run.start(), run_end)]):
+                part = find_candidate(word)
+                if part is not None and _may_be_in_series(data, offset + part.start, offset + part.end, part):
+                    last_end = offset + part.end
+                    series.append((offset + part.start, last_end))
+            read_to = run_end
+        if len(series) >= SERIES_LENGTH_MIN:
+            yield from series
+        # The next heading must not be skipped, but its series starts where this one has stopped.
+        next_heading = _SERIES_HEADING.search(data, max(heading.end(), last_end, read_to - SERIES_GAP_BYTES // 2))
+        if next_heading is None:
+            return
+        read_to = next_heading.start()
+
+
+def _skip_rest_of_run(data: bytes, position: int) -> int:
+    rest = _REST_OF_RUN.match(data, position)
+    return rest.end() if rest else position
+
+
+def _may_be_in_series(data: bytes, start: int, end: int, part: RandomPart) -> bool:
+    """Check a candidate as if it stood near the word "password". Ids and hashes form series too, and have no symbol."""
+    value = data[start:end]
+    if not _has_symbol(value) or _is_mostly_symbols(value):
+        return False
+    return _is_password(data, start, end, part.evidence_bits, is_decoded=False, is_in_series=True)
 
 
 def _has_text_of_binary(layer: Layer) -> bool:
@@ -205,9 +250,9 @@ def _find_runs(data: bytes) -> Iterator[Span]:
         yield from (run.span() for run in _RUN.finditer(data, start, read_to))
 
 
-def _split_words(data: bytes) -> Iterator[tuple[int, bytes]]:
+def _split_words(data: bytes, runs: Iterable[Span]) -> Iterator[tuple[int, bytes]]:
     """Yield each word with its offset. Words end at spaces, and between the values of compact JSON or XML."""
-    for start, end in sorted(set(_find_runs(data))):
+    for start, end in runs:
         run = data[start:end]
         if _ESCAPE.search(run) and (run.count(b"\\n") > 1 or is_in_escaped_text(data, start)):
             continue  # the scan reads this text again without its escapes
@@ -243,11 +288,13 @@ def _find_candidate(word: bytes) -> RandomPart | None:
     return part
 
 
-def _is_password(data: bytes, start: int, end: int, evidence_bits: float, *, is_decoded: bool) -> bool:
+def _is_password(
+    data: bytes, start: int, end: int, evidence_bits: float, *, is_decoded: bool, is_in_series: bool = False
+) -> bool:
     """Check whether the candidate at this span has enough evidence for the place where it stands."""
     value = data[start:end]
     before, after = data[max(0, start - NEAR_BYTES) : start], data[end : end + NEAR_BYTES]
-    required_bits = _get_required_bits(value, before, after)
+    required_bits = _get_required_bits(value, before, after, is_in_series=is_in_series)
     is_near_login = required_bits <= NEAR_SERVICE_BITS_MIN
     if evidence_bits < required_bits:
         return False
@@ -265,7 +312,7 @@ def _is_password(data: bytes, start: int, end: int, evidence_bits: float, *, is_
     return is_near_login and is_whole_word and is_strong and not _LIKE_CODE.search(value)
 
 
-def _get_required_bits(value: bytes, before: bytes, after: bytes) -> float:
+def _get_required_bits(value: bytes, before: bytes, after: bytes, *, is_in_series: bool) -> float:
     """Return the evidence that a value needs between these texts. It is infinite where no evidence is enough."""
     if _INSIDE_URL.search(before):
         return math.inf  # URLs are full of identifiers, and `generated` reads their passwords
@@ -283,7 +330,7 @@ def _get_required_bits(value: bytes, before: bytes, after: bytes) -> float:
     surroundings = (before + b" " + after).lower()
     if not has_symbol and value.islower():
         return math.inf  # generated names look like this, such as the pod `api-9rtd4nbfld-lwh9v` beside `login-...`
-    if _PASSWORD_WORD.search(surroundings):
+    if is_in_series or _PASSWORD_WORD.search(surroundings):
         return NEAR_PASSWORD_BITS_MIN
     if _SERVICE_WORD.search(surroundings):
         return NEAR_SERVICE_BITS_MIN

@@ -123,6 +123,14 @@ def test_without_the_mod_a_background_task_does_not_restart_an_ended_turn(projec
     assert REDACTED not in model.read
 
 
+def test_a_failed_command_inside_a_slash_command_is_redacted(project: Project) -> None:
+    """Claude Code keeps its output, and the model reads that with the next prompt."""
+    (command := project.folder / ".claude/commands/bad.md").parent.mkdir(parents=True)
+    command.write_text("---\nallowed-tools: Bash(cat:*)\n---\nUse !`cat card gone`\n")
+    project.run(flags="/bad")
+    assert "card [REDACTED] end" in project.run(flags="go --continue").read
+
+
 def test_a_missing_mod_blocks_the_prompt(project: Project) -> None:
     """Otherwise a user who tidies their skills would turn this review off unnoticed."""
     shutil.rmtree(project.folder / "home/.claude" / MOD_FOLDER)

@@ -122,8 +122,7 @@ def test_what_review_removes_is_gone_whatever_is_beside_it(adapter: str, api_ten
     _, gated = run_both(adapter, calls, api_tenant, "plain", tmp_path)
     read = [seen.model_read for seen in gated]
     assert [text[:300] for text in read if HELD in text or "hidden words" in text] == []
-    # Claude Code lets no hook replace the text of an error, so the turn ends before the model reads it.
-    assert ["visible" in text for text in read] == [True] * 4 + [adapter != "claude_code"]
+    assert ["visible" in text for text in read] == [True] * 5
     assert (describe_content(picture) in read[2], describe_content(posing) in read[3]) == (True, False)
 
 

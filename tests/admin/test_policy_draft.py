@@ -111,7 +111,7 @@ def test_unmentioned_mcp_tools_run_only_while_claude_code_is_observed(workspace:
     def topic(texts: dict[str, str], tool: str) -> str:
         catalogue = Catalogue(json.dumps(parse_bundle(texts).documents))
         call: Any = SimpleNamespace(catalogue=catalogue, jobs=SimpleNamespace(agent_id="payer"))
-        return hooks._choose_topic(call, ToolUse(tool_name=f"mcp__{tool}", tool_use_id="1", tool_input={}))
+        return hooks._choose_topic(call, f"mcp__{tool}")
 
     expected = ["job.claude.mcp__crm__find", "job.crm.purge", "job.files.read"]
     assert [topic(texts, tool) for tool in ("crm__find", "crm__purge", "files__read")] == expected

@@ -405,3 +405,11 @@ def test_sources_cannot_be_put_where_a_cleaning_deletes_them() -> None:
     calls: list[Call] = ["mv src/*.py dist/", "ln -s src .cache", "ln -s src node_modules"]
     harmless: list[Call] = ["mv a.whl dist/", "mv build/*.whl dist/", "mv src/*.py lib/", "ln -s src lib"]
     assert list_running(calls + harmless, draft("everyday", "secret: []")) == harmless
+
+
+def test_replacing_a_parent_of_the_policy_waits() -> None:
+    """A copied folder is merged into one of the same name."""
+    calls: list[Call] = ["cp -r new/* ops/", "cp -r new/. ops", "cp -r new/ops .", "mv ops ops2", "mv o* old/"]
+    harmless: list[Call] = ["cp new/*.py ops/", "cp a.txt ops/", "mv ops/a.py ops/b.py", "cp -r new/* lib/"]
+    policy = draft("everyday", f"gate_settings: [{WORKSPACE}/ops/pol], run_folder: [/home/ann/gate]")
+    assert list_running(calls + harmless, policy) == harmless

@@ -76,3 +76,38 @@ def test_a_long_table_takes_linear_time(kind: str) -> None:
     """Four times as many rows take about four times as long."""
     detectors = Detectors.build()
     assert scales_linearly(lambda size: scan(write_table(kind, size), detectors), 20)
+
+
+SERIES = [f"q7#{letter}Vb$x2;k{letter.upper()}9z" for letter in "bcdfghjkmnpqrstvwxyz"]
+
+
+@pytest.mark.parametrize(
+    ("header", "row"),
+    [
+        ("│ id │ password │\n├────┼──────────┤", "│ 1 │ %s │"),
+        ("| id | **Password** |\n|--|--|", "| 1 | `%s` |"),
+        ("     1\tCOPY users (id, password) FROM stdin;", "     2\t1\t%s"),
+        ("password", "%s"),
+    ],
+    ids=["box", "markdown", "numbered", "one column"],
+)
+def test_a_series_of_generated_passwords_is_found_in_any_format(header: str, row: str) -> None:
+    """No parser knows these tables, and their later rows are far from the word "password"."""
+    reviewed = review_document("\n".join([header, *(row % password for password in SERIES)])).document or b""
+    assert [password for password in SERIES if password.encode() in reviewed] == []
+
+
+@pytest.mark.parametrize("prefix", ["%d:", "users.csv:%d:", "%6d\t"])
+def test_line_numbers_do_not_hide_the_header(prefix: str) -> None:
+    """`grep -n` and `cat -n` put them before the name of the first column."""
+    lines = ["id,name,password", *["1,ann,Sunshine4711"] * 20]
+    text = "\n".join(prefix % number + line for number, line in enumerate(lines, 1))
+    assert b"Sunshine4711" not in (review_document(text).document or b"")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("unit", ["password ", f"password {SERIES[0]} ", f"{SERIES[0]}\n"])
+def test_the_search_for_a_series_takes_linear_time(unit: str) -> None:
+    """Each heading and each value extends the stretch that is read."""
+    detectors = Detectors.build()
+    assert scales_linearly(lambda size: scan("password\n" + unit * size, detectors), 200)

@@ -59,8 +59,10 @@ async function review($, text, fields) {
 }
 
 // Returns a row of the conversation in which `replace` has been applied to each text of an unreviewed result.
+// If a command inside a slash command fails, its output comes as a text and not as a result.
 async function replaceResults(row, replace) {
   const replaceBlock = async (block) => {
+    if (block.type === "text" && block.text.includes("<local-command-stderr>")) return { ...block, text: await replace(block.text) };
     const { content, tool_use_id: callId } = block;
     if (block.type !== "tool_result" || !(block.is_error || unreviewedCalls.has(callId))) return block;
     if (!Array.isArray(content)) return { ...block, content: await replace(content, callId) };
@@ -97,7 +99,7 @@ export function register(on) {
     return answer;
   });
 
-  on("session.append", { door: "tool-result" }, async ($, row, next) => {
+  on("session.append", { door: ["tool-result", "command"] }, async ($, row, next) => {
     const fields = { type: "tool_result", tool_name: row.origin.tool };
     return next(await replaceResults(row, (text, callId) => review($, text, { ...fields, tool_use_id: callId })));
   }).catch(async ($, row, next) => next(await replaceResults(row, () => UNREVIEWED_RESULT)));

@@ -33,8 +33,7 @@ def test_the_workflow_runs_what_ci_runs_on_each_python_that_we_name() -> None:
     jobs = yaml.safe_load(WORKFLOW.read_text())["jobs"]
     linux, debian = (jobs[name]["strategy"]["matrix"] for name in ("linux", "debian"))
     targets = " ".join([*linux["targets"], *(row["targets"] for row in linux["include"]), *debian["targets"]])
-    assert {"install", *targets.split()} == set(
-        re.findall(r"^make (\S+)", (ROOT / ".ci/run").read_text(), re.MULTILINE)
-    )
+    in_script = " ".join(re.findall(r"^make ([a-z -]+)", (ROOT / ".ci/run").read_text(), re.MULTILINE))
+    assert set(targets.split()) == set(in_script.split()) - {"install-dev", "browser", "tools"}
     assert linux["python"] == re.findall(r":: (3\.\d+)", " ".join(pyproject()["project"]["classifiers"]))
     assert jobs["macos"]["runs-on"].startswith("macos")
