@@ -45,8 +45,8 @@ _SENSITIVE_NAME: Final = re.compile(rb"(?:.*[^A-Za-z])?" + _SENSITIVE_SUFFIX.enc
 """Matches the whole name of a sensitive column, such as `customer_phone`, but not `token_count` or `hotel`."""
 _NAME: Final = re.compile(rb"[A-Za-z_\x80-\xff][\w.\x80-\xff-]{0,40}(?: [\w.\x80-\xff-]{1,20}){0,2}")
 """Matches a column name of up to three words: `Date of birth`."""
-_LINE_NUMBER: Final = re.compile(rb"(?:[\w./-]+:)? *[0-9]+(?:[:\t]|\Z)")
-"""Matches what grep or `cat -n` puts before a line: `users.csv:1:`."""
+_NUMBERED_HEADER: Final = re.compile(rb"(?:[\w./-]+:)? *[0-9]+[:\t](\w+(?:[,;]\w+)+)\r?")
+"""Matches `users.csv:1:id,password`, with the header as group 1. Source code has spaces, and does not match."""
 _JSON_KEY: Final = re.compile(rb'.*": ?"')
 """Matches a line up to the start of its last JSON string after a key: `{"content": "`."""
 _PADDING: Final = b" \r\"'"
@@ -115,24 +115,19 @@ def _find_below_headers(data: bytes) -> _Cells:
         start, position = _find_line(data, match.start())
         if position - start > HEADER_BYTES_MAX:
             continue
-        start = _skip_json_key(data, start, match.start())
+        start = _skip_line_number(data, _skip_json_key(data, start, match.start()), position)
         delimiter = max(_CELLS, key=data[start:position].count)  # the most frequent delimiter in the header
         has_border = delimiter == b"|" and data[start:position].lstrip().startswith(b"|")
         names = _split_cells(data, start, position, delimiter, has_border=has_border)
-        if (
-            len(names) >= 2
-            and _is_first_name(data, names[0])
-            and all(_NAME.fullmatch(data, *name) for name in names[1:])
-        ):
+        if len(names) >= 2 and all(_NAME.fullmatch(data, *name) for name in names):
             cells, position = _read_rows(data, position, names, delimiter, has_border=has_border)
             yield from cells
 
 
-def _is_first_name(data: bytes, name: Span) -> bool:
-    """Check the first cell of a header, which also holds the line number if grep or `cat -n` has printed it."""
-    number = _LINE_NUMBER.match(data, *name)
-    start = number.end() if number else name[0]
-    return start == name[1] > name[0] or _NAME.fullmatch(data, start, name[1]) is not None
+def _skip_line_number(data: bytes, start: int, end: int) -> int:
+    """Return where a header begins in its line, if grep or `cat -n` has put a number before a plain header of CSV."""
+    numbered = _NUMBERED_HEADER.fullmatch(data, start, end)
+    return numbered.start(1) if numbered else start
 
 
 def _skip_json_key(data: bytes, start: int, name_start: int) -> int:

@@ -111,3 +111,11 @@ def test_the_search_for_a_series_takes_linear_time(unit: str) -> None:
     """Each heading and each value extends the stretch that is read."""
     detectors = Detectors.build()
     assert scales_linearly(lambda size: scan("password\n" + unit * size, detectors), 200)
+
+
+@pytest.mark.parametrize("prefix", ["%d:", "%6d\t"])
+def test_numbered_source_code_is_no_table(prefix: str) -> None:
+    """With a tab after each number, the line `password` looks like the header of a second column."""
+    lines = ["password", "result = compute(total)", "user, password", "first, second_value"]
+    text = "\n".join(prefix % number + "    " + line for number, line in enumerate(lines, 1))
+    assert review_document(text).decision == "ALLOW"

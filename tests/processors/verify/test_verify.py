@@ -223,7 +223,7 @@ def test_another_meaning_of_a_rule_is_found(world: World, monkeypatch: pytest.Mo
     from sluicegate.processors.base import control
 
     control.compile_snapshot.cache_clear()
-    monkeypatch.setattr(evaluate, "_WORDS", ("ALLOW_WITH_CONSTRAINTS", "ALLOW", "REQUIRE_APPROVAL", "DENY"))
+    monkeypatch.setattr(evaluate, "_DECISIONS_BY_RANK", ("ALLOW_WITH_CONSTRAINTS", "ALLOW", "REQUIRE_APPROVAL", "DENY"))
     report = world.verify()
     monkeypatch.undo()
     control.compile_snapshot.cache_clear()
