@@ -64,6 +64,8 @@ class Thresholds:
             shortfalls = [
                 threshold.approve - self._count(threshold.groups, votes, "approve") for threshold in alternatives
             ]
+            # One alternative is enough to meet a rule. The result limits how many people may claim the request at
+            # once, so it leaves room for the alternative that needs the most.
             if min(shortfalls) > 0:
                 missing_by_rule[rule] = max(shortfalls)
         if self._needs_any_one and not any(vote.verdict == "approve" for vote in votes):

@@ -177,7 +177,7 @@ class _Simulation:
         self._answer_counts: Counter[str] = Counter()
         self._last_answers: dict[str, Answer] = {}
         self._events: list[SimulatedEvent] = []
-        self._scheduled: list[tuple[float, int, Callable[[], None], bool]] = []
+        self._scheduled: list[tuple[float, int, Callable[[], object], bool]] = []
         """A heap of future events: time, sequence number, callback, and whether it is the whole run's timer."""
         self._sequence = itertools.count()
         self._now = 0.0
@@ -214,7 +214,7 @@ class _Simulation:
         return self._results[name]
 
     def _schedule(self, sec: float, callback: Callable[[], object], *, of_run: bool = False) -> None:
-        heapq.heappush(self._scheduled, (self._now + sec, next(self._sequence), lambda: (callback(), None)[1], of_run))
+        heapq.heappush(self._scheduled, (self._now + sec, next(self._sequence), callback, of_run))
 
     def _apply_effects(self) -> None:
         """Carry out the effects of a run. The direct results of each effect come before the next effect."""

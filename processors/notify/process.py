@@ -7,6 +7,9 @@ the log before each attempt, and another notice with the outcome:
     intended, refused, intended, sent    the first attempt certainly failed, so notify tried again
     intended, (crash), unknown           the next start records that the outcome is unknown
 
+Two kinds of notice have the status `sent` although nothing was sent: `BEGIN` records where a channel starts to read,
+and `CHANNEL` records that a channel works again.
+
 A Slack message or a mail with an unknown outcome is never sent again. A webhook is, because it carries an id by which
 the receiver can recognise a repeat.
 
@@ -229,7 +232,7 @@ class NotifyService:
         self._inbox: asyncio.Queue[EventT[Any]] = asyncio.Queue(INBOX_MAX)
         self._assigned, self._revoked = asyncio.Event(), asyncio.Event()
         self._ticked_at = time.monotonic()
-        self._ends: Mapping[int, int] = {}
+        self._end_offsets: Mapping[int, int] = {}
         self._stopping = False
         self._notices = app.topic(to_kafka_name(tenant, NOTICES), key_serializer="raw", value_serializer="raw")
         self._connect()
@@ -328,12 +331,12 @@ class NotifyService:
             if notice.channel not in self._repeatable or notice.subject == WARNING:
                 detail += ", and it is not sent again"
             await self._write(msgspec.structs.replace(notice, status="unknown", detail=detail))
-        self._ends = end_offsets
+        self._end_offsets = end_offsets
         await self._write_positions()
 
     async def _write_positions(self) -> None:
         for outbox in self._outboxes.values():
-            for partition, end in self._ends.items():
+            for partition, end in self._end_offsets.items():
                 next_offset = self._deliveries.get_next_offset(outbox.name, partition)
                 cause = Cause(topic=EVENTS, partition=partition, offset=end if next_offset is None else next_offset)
                 await self._write(
@@ -368,10 +371,10 @@ class NotifyService:
 
     async def _record_dropped(self, outbox: ChannelOutbox, event: WaitingEvent) -> None:
         notification = event.notification
-        for delivery_id, _ in self._plan_notices(outbox, notification, event.subject):
-            if self._deliveries.count_attempts(outbox.name, notification.cause, delivery_id) is not None:
+        for notice_id, _ in self._plan_notices(outbox, notification, event.subject):
+            if self._deliveries.count_attempts(outbox.name, notification.cause, notice_id) is not None:
                 detail = f"the channel fails, and {WAITING_MAX} newer events wait for it"
-                await self._give_up(outbox, notification, delivery_id, 0, SendResult("refused", detail))
+                await self._give_up(outbox, notification, notice_id, 0, SendResult("refused", detail))
         if event.pending_ack is not None:
             event.pending_ack.count_down()
 
@@ -379,8 +382,8 @@ class NotifyService:
         """Send events in order, even if retries delay them: an outcome must not arrive before its request."""
         while True:
             notification, subject, pending_ack = await outbox.queue.get()
-            for delivery_id, ref in self._plan_notices(outbox, notification, subject):
-                await self._send_with_retries(outbox, notification, subject, delivery_id, ref)
+            for notice_id, ref in self._plan_notices(outbox, notification, subject):
+                await self._send_with_retries(outbox, notification, subject, notice_id, ref)
             if pending_ack is not None:
                 pending_ack.count_down()
 
@@ -406,11 +409,11 @@ class NotifyService:
         return [(default_id, None)] if outbox.is_subscribed(notification) else []
 
     async def _send_with_retries(
-        self, outbox: ChannelOutbox, notification: Notification, subject: str, delivery_id: str, ref: str | None
+        self, outbox: ChannelOutbox, notification: Notification, subject: str, notice_id: str, ref: str | None
     ) -> None:
         attempt: int | None = 0
         if subject != WARNING:  # a warning is not an event of the log, so no earlier attempts are recorded for it
-            attempt = self._deliveries.count_attempts(outbox.name, notification.cause, delivery_id)
+            attempt = self._deliveries.count_attempts(outbox.name, notification.cause, notice_id)
         if attempt is None:
             return
         is_repeatable = outbox.channel.is_repeatable
@@ -423,11 +426,11 @@ class NotifyService:
             await outbox.wait_for_backoff()
             outgoing = await self._titles.add_title(notification) if outbox.wants_titles else notification
             async with outbox.send_lock:
-                notice = self._build_notice(outbox, delivery_id, subject, "intended", attempt, notification.cause)
+                notice = self._build_notice(outbox, notice_id, subject, "intended", attempt, notification.cause)
                 notice = msgspec.structs.replace(notice, request_id=notification.request_id, ref=ref)
                 await self._write(notice)
                 self._check_not_suspended()  # after a suspension, another instance may be sending it, too
-                result = await outbox.channel.send(outgoing, delivery_id, ref)
+                result = await outbox.channel.send(outgoing, notice_id, ref)
                 outcome = msgspec.structs.replace(
                     notice, status=result.status, detail=result.detail, ref=result.ref or notice.ref
                 )
@@ -438,28 +441,26 @@ class NotifyService:
                 return
             if not result.is_outage:
                 rejections += 1
-        await self._give_up(outbox, notification, delivery_id, attempt, result)
+        await self._give_up(outbox, notification, notice_id, attempt, result)
 
     async def _give_up(
-        self, outbox: ChannelOutbox, notification: Notification, delivery_id: str, attempts: int, last: SendResult
+        self, outbox: ChannelOutbox, notification: Notification, notice_id: str, attempts: int, last: SendResult
     ) -> None:
         """Record that a message is not tried again: in the log, in the process's own log, and in its metrics."""
         log.error(
             "channel `%s` gave up the message `%s` about request `%s` after %d attempts: %s",
-            *(outbox.name, delivery_id, notification.request_id or "none", attempts, last.detail),
+            *(outbox.name, notice_id, notification.request_id or "none", attempts, last.detail),
         )
-        notice = self._build_notice(
-            outbox, delivery_id, GIVEN_UP, last.status, attempts, notification.cause, last.detail
-        )
+        notice = self._build_notice(outbox, notice_id, GIVEN_UP, last.status, attempts, notification.cause, last.detail)
         await self._write(msgspec.structs.replace(notice, request_id=notification.request_id))
 
     async def _update_channel_health(self, outbox: ChannelOutbox, result: SendResult, cause: Cause) -> None:
         """Raise an alarm if a channel fails: in the log, on the health endpoint, and through the other channels."""
-        delivery_id = derive_notice_id(outbox.name, cause, CHANNEL)
+        notice_id = derive_notice_id(outbox.name, cause, CHANNEL)
         if result.status == "sent" and outbox.trouble:
             outbox.trouble = ""
             log.warning("channel `%s` works again", outbox.name)
-            await self._write(self._build_notice(outbox, delivery_id, CHANNEL, "sent", 0, cause))
+            await self._write(self._build_notice(outbox, notice_id, CHANNEL, "sent", 0, cause))
         elif outbox.failures >= FAILURES_MAX:
             is_new_failure = not outbox.trouble
             outbox.trouble = f"channel `{outbox.name}` fails: {result.detail}"
@@ -467,7 +468,7 @@ class NotifyService:
                 return
             log.error("%s; its people get no notifications about requests", outbox.trouble)
             await self._write(
-                self._build_notice(outbox, delivery_id, CHANNEL, "refused", outbox.failures, cause, result.detail)
+                self._build_notice(outbox, notice_id, CHANNEL, "refused", outbox.failures, cause, result.detail)
             )
             title = f"Channel {outbox.name} fails"
             reason = f"Its people get no notifications about requests: {result.detail}"
@@ -479,7 +480,7 @@ class NotifyService:
     @staticmethod
     def _build_notice(
         outbox: ChannelOutbox,
-        delivery_id: str,
+        notice_id: str,
         subject: str,
         status: NoticeStatus,
         attempt: int,
@@ -487,7 +488,7 @@ class NotifyService:
         detail: str | None = None,
     ) -> Notice:
         return Notice(
-            notice_id=delivery_id,
+            notice_id=notice_id,
             channel=outbox.name,
             subject=subject,
             status=status,

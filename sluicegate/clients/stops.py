@@ -67,7 +67,7 @@ class StopReport(msgspec.Struct):
 
 
 class StopFold:
-    """Tracks running attempts and their responses to stop commands, from the workers' records. Pure.
+    """Tracks running attempts and their answers to stop commands, from the workers' records. Pure.
 
     Only the worker that first reported an attempt can end it or answer for it. An output may be seen before its start,
     because they are in different topics.
@@ -133,7 +133,10 @@ class StopListener:
     def wait(
         self, command_id: str, scope: str, wait_sec: float, on_response: Callable[[StopAnswered], Any]
     ) -> StopReport:
-        """Wait until every job in the scope has answered or ended, at most ``wait_sec``. Raises as `Tail.read_to`."""
+        """Wait until every job in the scope has answered or ended. Raises as `Tail.read_to`.
+
+        This takes at most ``wait_sec``, plus the time to read the log to its end.
+        """
         started_at = time.monotonic()
         reported_count = 0
         settled_sec = min(wait_sec, self._settings.control_age_ms_max / 1000 + SETTLE_SEC)

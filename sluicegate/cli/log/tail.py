@@ -1,4 +1,10 @@
-"""The command `sluicegate tail`, which prints each event of the log as one sentence while it happens."""
+"""The command `sluicegate tail`, which prints the events of the log as sentences while they happen.
+
+It shows what is going on in a whole tenant, so it hides the internal events in `HIDDEN_EVENTS` unless `--all` is given:
+
+    sluicegate tail --agent deployer    # follow one agent
+    sluicegate tail --no-follow --all   # print the whole log, and exit
+"""
 
 from __future__ import annotations
 
@@ -63,7 +69,9 @@ def tail(
     agent: Annotated[str, Option(help="Only events about this agent.")] = "",
     queue: Annotated[str, Option(help="Only requests in this queue.")] = "",
     from_beginning: Annotated[bool, Option("--from-beginning", help="Start with the oldest record.")] = False,
-    follow: Annotated[bool, Option("--follow/--no-follow", help="Wait for new events, or stop at the end.")] = True,
+    follow: Annotated[
+        bool, Option("--follow/--no-follow", help="Wait for new events, or print the log and exit.")
+    ] = True,
     everything: Annotated[bool, Option("--all", help="Also show internal events, such as timers.")] = False,
     as_json: JsonOption = False,
 ) -> None:

@@ -137,7 +137,10 @@ def revoke(
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
-    """Revoke an enrolled host: within a second its key is accepted nowhere, and its Kafka login has no rights.
+    """Revoke an enrolled host: within a second its key is accepted nowhere.
+
+    Its Kafka login loses its rights too. If others administer your Kafka, or you run this on an enrolled host, the
+    login still works, and the command prints what remains to be done.
 
     Jobs that it submitted or granted before continue; `sluicegate control revoke` ends those.
     """

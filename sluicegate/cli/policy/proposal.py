@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from sluicegate.admin.sign_off import describe_sign_offs
 from sluicegate.cli.output import Output
@@ -12,11 +12,13 @@ from sluicegate.text.safe_text import escape_line
 if TYPE_CHECKING:
     from sluicegate.streams.control.state import ControlState, Proposal
 
+LINE_CHARS_MAX: Final = 400
+
 
 def print_difference(out: Output, lines: Sequence[str]) -> None:
     """Print the changes, one per line."""
     for line in lines:
-        out.say(f"    {escape_line(line, 400)}")
+        out.say(f"    {escape_line(line, LINE_CHARS_MAX)}")
 
 
 def print_proposal(out: Output, state: ControlState, proposed: Proposal, difference: Sequence[str]) -> None:

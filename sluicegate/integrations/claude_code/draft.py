@@ -1,4 +1,11 @@
-"""What each of Claude Code's tools does, for `sluicegate policy draft --claude-code`. Pure."""
+"""What each of Claude Code's tools does, for `sluicegate policy draft --claude-code`. Pure.
+
+For example, a draft lets `Read` run if its path is no secret, and always asks a person about `Skill`:
+
+    >>> tools = {guess.topic: guess for guess in list_claude_code_tools()}
+    >>> tools["job.claude.read"].can_run, tools["job.claude.skill"].can_run
+    (True, False)
+"""
 
 from __future__ import annotations
 
@@ -21,9 +28,11 @@ def list_claude_code_tools(*, is_strict: bool = False) -> list[Guess]:
     """Return Claude Code's own tools, also those of older versions. They have no schemas, which change often."""
     allowed = STRICT_TAGS if is_strict else EVERYDAY_TAGS
     routine = "It only reads, or writes in the workspace" + ("" if is_strict else ", or runs the project's code")
-    no_secret, inside = "It reads no secret", "It changes an ordinary file of the workspace"
+    no_secret = "It reads no secret"
+    ordinary_file = "It changes an ordinary file of the workspace"
     search = {name: {"kind": kind, "optional": True} for name, kind in (("path", "search_path"), ("glob", "read_path"))}
-    outside: Access = "write" if is_strict else "read"
+    web_access: Access = "write" if is_strict else "read"
+    # Each row has the names of some tools, their access, the reason that the draft gives, and other fields of `Guess`.
     rows: tuple[tuple[str, Access, str, dict[str, Any]], ...] = (
         ("Read", "read", no_secret, {"effects": {"file_path": "read_path"}}),
         ("NotebookRead", "read", no_secret, {"effects": {"notebook_path": "read_path"}}),
@@ -37,12 +46,13 @@ def list_claude_code_tools(*, is_strict: bool = False) -> list[Guess]:
             "It only talks to the user",
             {},
         ),
-        ("Edit MultiEdit Write", "write", inside, {"effects": {"file_path": "write_path"}}),
-        ("NotebookEdit", "write", inside, {"effects": {"notebook_path": "write_path"}}),
+        ("Edit MultiEdit Write", "write", ordinary_file, {"effects": {"file_path": "write_path"}}),
+        ("NotebookEdit", "write", ordinary_file, {"effects": {"notebook_path": "write_path"}}),
         ("Bash", "write", routine, {"effects": {"command": "shell"}}),
+        # No tag lets `Monitor` run, because its output comes as notifications. Its effects are for the reviewer.
         ("Monitor", "write", REASON_UNREVIEWED, {"effects": {"command": "shell"}, "allowed_tags": None}),
         ("WebFetch", "read", "It reads from a known host", {"effects": {"url": "fetch_url"}}),
-        ("WebSearch", outside, REASON_SENDS_OUT if is_strict else "Its words go only to the search engine", {}),
+        ("WebSearch", web_access, REASON_SENDS_OUT if is_strict else "Its words go only to the search engine", {}),
         (
             "Agent Task",
             "read",

@@ -1,6 +1,7 @@
 """Find out whether the gate and the desk are running, so that pages can warn when nothing is being processed.
 
-A service counts as running if its Kafka consumer group has a member. Pages never wait for this check.
+A service counts as running if its Kafka consumer group has a member. Pages never wait for this check. For example,
+`find_missing_services` returns `("desk",)` while nobody would receive a reviewer's verdict.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ CACHE_TTL_SEC: Final = 60.0
 
 
 def find_missing_services(settings: Settings) -> tuple[str, ...]:
-    """Return which of `gate` and `desk` have no process; `kafka` if Kafka does not answer."""
+    """Return which of `gate` and `desk` have no process; `kafka` if Kafka cannot be asked."""
     try:
         return tuple(name for name in ("gate", "desk") if not list_group_members(settings, WEB, application=name))
     except SluicegateError:
