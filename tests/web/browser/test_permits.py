@@ -10,7 +10,7 @@ from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
 from sluicegate.schemas.session import Session
 from sluicegate.streams.settings import Settings
-from tests.support.web.browsing import LogIn, address, expect_new_page, find_accessibility_faults
+from tests.support.web.browsing import LogIn, address, find_accessibility_faults
 
 LANDLORD = "DE89 landlord <b>"
 
@@ -44,7 +44,7 @@ def test_one_is_asked_remembers_is_not_asked_revokes_and_is_asked_again(
         page.locator("#answers button").first.click()
         expect(page.locator("#permit-sentence")).to_contain_text(f"no longer asked about reaching “{LANDLORD}”")
         expect(page.locator("#permit-sentence")).to_contain_text("at most 500 times within 7 days")
-        with expect_new_page(page):
+        with page.expect_navigation():
             page.locator("#answers button").first.click()
         open_jobs[0].result(60)
 
