@@ -40,7 +40,7 @@ x-all-volumes: &all-volumes
   - outputs:/hosts/outputs
   - desk:/hosts/desk
   - workflows:/hosts/workflows
-  - timers:/hosts/watch
+  - timers:/hosts/timers
   - oversight:/hosts/oversight
   - keys:/hosts/keys
   - projector:/hosts/projector

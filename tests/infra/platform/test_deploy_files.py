@@ -176,3 +176,11 @@ def test_the_archive_outlives_the_projector_and_verify_can_read_it(full: Objects
 def test_every_package_reaches_the_build_of_the_image() -> None:
     """Everything else stays out, because a checkout may hold keys."""
     assert {"*", *[f"!{room}" for room in package_folders()]} <= set((ROOT / ".dockerignore").read_text().split())
+
+
+def test_each_volume_of_compose_is_mounted_under_the_name_of_its_role() -> None:
+    """The first start enrols one role for each folder in `/hosts`. A folder with a former name made it fail."""
+    volumes = yaml.safe_load((ROOT / "infra/deploy/compose/compose.yaml").read_text())["x-all-volumes"]
+    mounts = [volume.split(":/hosts/") for volume in volumes if isinstance(volume, str) and ":/hosts/" in volume]
+    assert mounts
+    assert [volume for volume, folder in mounts if volume != folder] == []
