@@ -255,6 +255,10 @@ class InvocationReader:
     def _check_replaced_folder(self, value: Value, folders: Folders) -> None:
         """Check a folder that is moved or merged with another. The gate's keys or its policy may be below it."""
         self.check_parent(value, folders)
+        self._check_policy_below(value, folders)
+
+    def _check_policy_below(self, value: Value, folders: Folders) -> None:
+        """Record the effect `gate_settings` if a word can name the policy's folder or one of its parents."""
         if any(map(self._knowledge.files.holds_policy, self._resolve_known(value.text, folders))):
             self.add("gate_settings", value)
 
@@ -575,8 +579,7 @@ class InvocationReader:
             # `cp -r /tmp/a/. .` copies the content of a folder, with its hidden files.
             if name in (".", "..") or source.text.endswith("/"):
                 self.touch("write_tree", destination, folders)
-                if any(map(self._knowledge.files.holds_policy, self._resolve_known(destination.text, folders))):
-                    self.add("gate_settings", destination)
+                self._check_policy_below(destination, folders)
             # `cp /tmp/settings.json .claude` writes `.claude/settings.json`.
             if name not in (".", "..") and destination.text != "/dev/null":
                 copy = destination._replace(text=f"{destination.text.rstrip('/')}/{name}")

@@ -182,8 +182,8 @@ def find_unnamed_passwords(layer: Layer) -> Iterator[Span]:
 
 def _find_series(data: bytes, find_candidate: Callable[[bytes], RandomPart | None]) -> Iterator[Span]:
     """Yield the values of each series below the word "password". This needs no knowledge of the table's format."""
-    read_to = 0
-    while (heading := _SERIES_HEADING.search(data, read_to)) is not None:
+    heading = _SERIES_HEADING.search(data)
+    while heading is not None:
         series: list[Span] = []
         last_end = read_to = heading.end()
         # The limit moves on with each value that is found.
@@ -197,11 +197,8 @@ def _find_series(data: bytes, find_candidate: Callable[[bytes], RandomPart | Non
             read_to = run_end
         if len(series) >= SERIES_LENGTH_MIN:
             yield from series
-        # The next heading must not be skipped, but its series starts where this one has stopped.
-        next_heading = _SERIES_HEADING.search(data, max(heading.end(), last_end, read_to - SERIES_GAP_BYTES // 2))
-        if next_heading is None:
-            return
-        read_to = next_heading.start()
+        # A heading near the end of the stretch that was read can start a series of its own.
+        heading = _SERIES_HEADING.search(data, max(last_end, read_to - SERIES_GAP_BYTES // 2))
 
 
 def _skip_rest_of_run(data: bytes, position: int) -> int:
@@ -244,9 +241,7 @@ def _find_runs(data: bytes) -> Iterator[Span]:
             break
         start = max(read_to, login.start() - reach)
         search_from = login.end() + NEAR_BYTES  # the stretch below also covers the logins up to here
-        stop = search_from + NEAR_BYTES
-        rest_of_word = _REST_OF_RUN.match(data, stop)
-        read_to = rest_of_word.end() if rest_of_word else stop
+        read_to = _skip_rest_of_run(data, search_from + NEAR_BYTES)
         yield from (run.span() for run in _RUN.finditer(data, start, read_to))
 
 
