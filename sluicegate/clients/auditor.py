@@ -84,7 +84,7 @@ class Auditor:
 
     Args:
         settings: Where the service is: `audit_url`, or else the run folder.
-        timeout_sec: How long to wait for each response.
+        timeout_sec: How long to wait for each response, in seconds.
 
     Raises:
         BadInput: `audit_url` is set, but this machine has no token or certificate for it. Or this machine is
