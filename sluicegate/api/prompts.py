@@ -14,12 +14,19 @@ waits for a person.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from sluicegate.clients.jobs.intents import REQUEST_BYTES_MAX
 
 SESSIONS_MAX: Final = 200
 """For how many sessions of one agent prompts are kept. The session with the oldest last prompt is dropped first."""
+
+
+def _keep(entries: dict[str, Any], key: str, value: Any) -> None:
+    """Add an entry, and drop the oldest one if there are too many."""
+    entries[key] = value
+    if len(entries) > SESSIONS_MAX:
+        del entries[next(iter(entries))]
 
 
 class SessionPrompts:
@@ -35,9 +42,7 @@ class SessionPrompts:
         prompts = [*self._prompts.pop(session_id, ()), prompt[-2 * REQUEST_BYTES_MAX :]]
         while sum(map(len, prompts[1:])) > REQUEST_BYTES_MAX or len(prompts) > 1_000:
             del prompts[0]
-        self._prompts[session_id] = prompts
-        if len(self._prompts) > SESSIONS_MAX:
-            del self._prompts[next(iter(self._prompts))]
+        _keep(self._prompts, session_id, prompts)
 
     def get(self, session_id: str) -> str:
         """Return the prompts of a session as one text."""
@@ -45,9 +50,7 @@ class SessionPrompts:
 
     def end_turn(self, session_id: str) -> None:
         """Note that neither the model of a session nor its subagents may go on until the user writes again."""
-        self._ended_turns[session_id] = None
-        if len(self._ended_turns) > SESSIONS_MAX:
-            del self._ended_turns[next(iter(self._ended_turns))]
+        _keep(self._ended_turns, session_id, None)
 
     def has_turn_ended(self, session_id: str) -> bool:
         """Return whether `end_turn` was called since the user last wrote in a session."""
@@ -59,9 +62,7 @@ class SessionPrompts:
 
     def note_replaced_result(self, runner_id: str) -> None:
         """Note that the conversation has the reviewed text of a failed call, and not the original."""
-        self._replaced_results[runner_id] = None
-        if len(self._replaced_results) > SESSIONS_MAX:
-            del self._replaced_results[next(iter(self._replaced_results))]
+        _keep(self._replaced_results, runner_id, None)
 
     def has_replaced_result(self, runner_id: str | None) -> bool:
         """Return whether `note_replaced_result` was called for the call that has run a job."""

@@ -12,10 +12,10 @@ from typing import Final
 import pytest
 
 from sluicegate.integrations.claude_code.hook_script import MOD_FOLDER
-from sluicegate.integrations.claude_code.hooks import ATTACHMENT_WITHHELD, NOTIFICATION_WITHHELD
+from sluicegate.integrations.claude_code.hooks import ATTACHMENT_WITHHELD, CONTEXT_EXPOSED, NOTIFICATION_WITHHELD
 from sluicegate.integrations.claude_code.install import main
 from tests.support.adapters.claude_code import Use, claude
-from tests.support.adapters.claude_code_project import ALLOWED, Project, bash, project
+from tests.support.adapters.claude_code_project import ALLOWED, MANAGED, Project, bash, project
 from tests.support.fixtures.api import HELD, REDACTED
 
 __all__ = ["project"]
@@ -55,13 +55,14 @@ def test_the_git_status_and_imported_files_are_redacted(project: Project, is_for
     assert "Sluicegate has withheld" not in model.read
 
 
-def change_secret_file(project: Project, **variables: str) -> str:
+def change_secret_file(project: Project, flags: str = "", **variables: str) -> str:
     """Let a command change a file that the model has edited, and return all that the model has read."""
     (file := project.folder / "card").write_text(f"a=1\ncard={REDACTED}\n")
     # The time is set, because Claude Code notices a change by it.
     change = bash("sed -i 's/=/ = /' card && touch -d '1 minute' card")
     edit: Use = ("Edit", {"file_path": str(file), "old_string": "a=1", "new_string": "a=2"})
-    read = project.run(("Read", {"file_path": str(file)}), edit, change, bash("true"), **variables).read
+    steps = ("Read", {"file_path": str(file)}), edit, change, bash("true")
+    read = project.run(*steps, flags=f"go {ALLOWED} {flags}", **variables).read
     assert file.read_text().startswith("a = 2")
     return read
 
@@ -82,6 +83,57 @@ def test_without_the_mod_only_variables_keep_the_context_from_the_model(project:
     read = change_secret_file(project, **dict.fromkeys(names, "1" if is_off else ""))
     assert (f"fix {REDACTED}" in read, f"card = {REDACTED}" in read) == (not is_off, not is_off)
     assert "PostToolUse:Read hook additional context" in read
+
+
+@pytest.mark.parametrize("source", ["git", "import", "skill", "change"])
+def test_in_an_organisation_a_secret_in_the_context_ends_the_turn(project: Project, source: str) -> None:
+    """Claude Code does not let the mod change these texts there, so it sends no request to the model."""
+    if source == "git":
+        commit_secret(project.folder)
+    if source == "import":
+        (project.folder / "CLAUDE.md").write_text("Be brief. @card\n")
+    (command := project.folder / ".claude/commands/show.md").parent.mkdir(parents=True)
+    command.write_text("---\nallowed-tools: Bash(cat:*)\n---\nUse !`cat card`\n")
+    if source == "change":
+        read = change_secret_file(project, MANAGED)
+    else:
+        read = project.run(flags=f"{'/show' if source == 'skill' else 'go'} {MANAGED}").read
+    assert REDACTED not in read
+    assert project.result["result"] == CONTEXT_EXPOSED
+
+
+def test_in_an_organisation_ordinary_work_goes_on(project: Project) -> None:
+    """Neither the user's own prompt counts, nor a redacted output, nor the address in Claude Code's own notes."""
+    subprocess.run(["git", "init", "-q"], cwd=project.folder, check=True)
+    model = project.run(bash("cat card"), SUBAGENT, bash("ls"), flags=f"ann@example.com {ALLOWED},Agent {MANAGED}")
+    assert model.results[0].startswith("card [REDACTED] end")
+    assert ("Sluicegate ended" in model.read, project.result["result"]) == (False, "Finis")
+
+
+def test_in_an_organisation_a_failed_call_may_mention_a_settings_file(project: Project) -> None:
+    """The mod may not give such a text to the hooks' script there."""
+    model = project.run(bash("cat card; echo see .claude/settings.json; exit 1"), flags=f"go {ALLOWED} {MANAGED}")
+    assert "card [REDACTED] endsee .claude/settings.json" in model.results[0]
+
+
+def test_in_an_organisation_context_that_could_not_be_reviewed_is_reviewed_later(project: Project) -> None:
+    """The user has not been warned of a secret yet, so their next prompt must not let it through."""
+    commit_secret(project.folder)
+    original = fail_events(project, "Locate")
+    assert project.run(flags=f"go {MANAGED}").read == ""
+    assert "could not be reviewed" in project.result["result"]
+    get_script(project).write_text(original)
+    assert project.run(flags=f"go --continue {MANAGED}").read == ""
+    assert project.result["result"] == CONTEXT_EXPOSED
+    assert REDACTED in project.run(flags=f"go --continue {MANAGED}").read  # now the user has decided
+
+
+def test_in_an_organisation_an_output_whose_hook_has_failed_is_reviewed(project: Project) -> None:
+    """The mod does not learn of the failure there, but Claude Code notes it beside the raw output."""
+    original = fail_events(project, "PostToolUse | PostToolBatch")
+    project.run(bash("cat card"), flags=f"go {ALLOWED} {MANAGED}")
+    get_script(project).write_text(original)
+    assert project.run(flags=f"go --continue {MANAGED}").read == ""
 
 
 def test_an_attachment_that_cannot_be_reviewed_is_withheld(project: Project) -> None:
@@ -139,11 +191,14 @@ def test_a_missing_mod_blocks_the_prompt(project: Project) -> None:
     assert "sluicegate hooks install" in str(result)
 
 
-def test_other_projects_keep_their_context(project: Project, tmp_path_factory: pytest.TempPathFactory) -> None:
+@pytest.mark.parametrize("flags", ["go", f"go {MANAGED}"], ids=["alone", "organisation"])
+def test_other_projects_keep_their_context(
+    project: Project, tmp_path_factory: pytest.TempPathFactory, flags: str
+) -> None:
     """They need no token, and the gate learns nothing about them."""
     other = tmp_path_factory.mktemp("other")
     commit_secret(other)
-    assert REDACTED in claude(other, {"HOME": str(project.folder / "home")})[0].read
+    assert REDACTED in claude(other, {"HOME": str(project.folder / "home")}, flags=flags)[0].read
 
 
 def test_removing_the_hooks_deletes_only_the_mods_files(project: Project) -> None:

@@ -16,7 +16,7 @@ from sluicegate.cli.main import run
 from sluicegate.integrations.claude_code.draft import list_claude_code_tools
 from sluicegate.integrations.claude_code.tools import OUTPUT_ROUTES, UNREVIEWED_TOPICS
 from tests.support.adapters.claude_code import NODE_MODULES, ScriptedModel, Step, Use, claude
-from tests.support.adapters.claude_code_project import ALLOWED, Project, bash, project
+from tests.support.adapters.claude_code_project import ALLOWED, MANAGED, Project, bash, project
 from tests.support.fixtures.api import REDACTED
 from tests.support.project_sources import ROOT
 
@@ -157,10 +157,11 @@ def test_a_subagent_is_stopped_if_its_command_times_out_with_a_secret(
 @pytest.mark.parametrize(
     ("file", "old_text", "is_answered"), [(".env", "KEY=b", False), (".env", "=a", False), ("notes", "KEY=b", True)]
 )
-def test_edit_answers_no_guess_about_a_secret_file(
+def test_without_the_mod_edit_answers_no_guess_about_a_secret_file(
     project: Project, file: str, old_text: str, is_answered: bool
 ) -> None:
     """Before any hook runs, Claude Code rejects an `Edit` whose old text is missing or occurs several times."""
+    project.turn_mod_off()
     (project.folder / file).write_text("KEY=a\nOTHER=a\n")
     guess = {"file_path": str(project.folder / file), "old_string": old_text, "new_string": "x"}
     assert ("<tool_use_error>" in project.run(("Edit", guess)).read) == is_answered
@@ -171,6 +172,7 @@ def test_edit_answers_no_guess_about_a_secret_file(
 )
 def test_no_other_spelling_of_an_edit_gets_an_answer(project: Project, names: tuple[str, ...], ending: str) -> None:
     """Claude Code trims the path, and accepts other names for the arguments. A harmless edit is still answered."""
+    project.turn_mod_off()
     for file in ("notes", ".env"):
         (project.folder / file).write_text("KEY=a\n")
     guesses = [
@@ -181,6 +183,7 @@ def test_no_other_spelling_of_an_edit_gets_an_answer(project: Project, names: tu
 
 def test_a_guess_from_another_working_folder_gets_no_answer(project: Project) -> None:
     """The hook learns only the folder in which the batch has ended."""
+    project.turn_mod_off()
     (project.folder / ".aws").mkdir()
     (project.folder / ".aws/config").write_text("KEY=a\n")
     guess: Use = ("Edit", {"file_path": "config", "old_string": "KEY=b", "new_string": "x"})
@@ -198,13 +201,33 @@ def test_a_subagents_guess_ends_its_parents_turn(project: Project, in_background
         report = "<task-notification>\n<task-id>sub</task-id>\n<status>completed</status>"
         assert project.hook("UserPromptSubmit", guess, prompt=report)["decision"] == "block"
     else:
+        project.turn_mod_off()
         assert project.run(SUBAGENT, guess, bash("ls"), flags=f"go {ALLOWED},Agent").results == []
     assert "decision" not in project.hook("UserPromptSubmit", guess, prompt="go on")
     assert project.hook("PostToolBatch", guess, tool_calls=[])["continue"]
 
 
+@pytest.mark.parametrize("organisation", ["", MANAGED], ids=["alone", "organisation"])
+def test_with_the_mod_right_and_wrong_guesses_get_the_same_answer(project: Project, organisation: str) -> None:
+    """Claude Code never opens the file, so the turn can go on. Other files are edited as usual."""
+    (project.folder / ".aws").mkdir()
+    for file in (".aws/config", "notes"):
+        (project.folder / file).write_text("KEY=a\nOTHER=a\n")
+    secret = str(project.folder / ".aws/config")
+    guesses = [{"file_path": secret, "old_string": text, "new_string": "x"} for text in ("KEY=a", "KEY=b", "=a")]
+    guesses.append({"path": f"{secret} ", "old_str": "KEY=b", "new_str": "x"})
+    relative: Use = ("Edit", {"file_path": "config", "old_string": "KEY=b", "new_string": "x"})
+    harmless: Use = ("Edit", {"file_path": "notes", "old_string": "KEY=a", "new_string": "KEY=b"})
+    steps = [("Edit", guess) for guess in guesses], [bash("cd .aws"), relative, bash(f"cd {project.folder}")], harmless
+    results = project.run(*steps, flags=f"go {ALLOWED} {organisation}").results
+    assert {*results[:4], results[5]} == {f"<tool_use_error>{MESSAGES['denied']}</tool_use_error>"}
+    assert (project.folder / "notes").read_text().startswith("KEY=b")
+    assert project.job(("Edit", guesses[1] | {"replace_all": False}))["state"] == "denied"
+
+
 def test_the_denial_of_an_edit_of_a_secret_file_reaches_the_model(project: Project) -> None:
     """The turn ends only for an answer that Claude Code gave before the gate could judge the call."""
+    project.turn_mod_off()
     (project.folder / ".env").write_text("KEY=a\n")
     edit = {"file_path": str(project.folder / ".env"), "old_string": "KEY=a", "new_string": "KEY=b"}
     assert MESSAGES["denied"] in project.run(("Edit", edit)).results[0]

@@ -21,6 +21,7 @@ from sluicegate.api.callers import BODY_BYTES_MAX, Caller
 from sluicegate.api.jobs import agent_jobs, backend
 from sluicegate.api.jobs.agent_jobs import AgentJobs, Declined
 from sluicegate.api.jobs.job import derive_runner_id
+from sluicegate.integrations.claude_code.hooks import SECRET_EDIT, UNCERTAIN_EDIT
 from sluicegate.policies.output.review import Review
 from sluicegate.processors.base.context import REQUIRED_SIGNERS
 from sluicegate.schemas.errors import KeyErased, Unavailable
@@ -192,6 +193,22 @@ def test_the_claim_of_a_job_that_was_held_does_not_count(api_world: ApiWorld) ->
     api_world.decide("h", "approve")
     api_world.follow()
     assert api_world.call("jobs/h/start", claim="later", wait_sec=0)["state"] == "permitted"
+
+
+@pytest.mark.parametrize(
+    ("path", "subagent", "refusal"),
+    [("/p/.env", None, SECRET_EDIT), (".env", None, SECRET_EDIT), ("a", "sub", UNCERTAIN_EDIT), ("a", None, None)],
+)
+def test_an_edit_of_a_secret_file_is_refused_if_it_would_wait(
+    api_world: ApiWorld, path: str, subagent: str | None, refusal: str | None
+) -> None:
+    """Claude Code would compare it with the file before a person could decide. The model is told what to do instead."""
+    actions = "actions: [{ topics: [job.claude.edit], run_by: agent, effects: { file_path: write_path } }]"
+    rules = "rules: [{ id: secret, match: { risk_tags: [secrets] }, decision: require_approval }]"
+    api_world.activate(policy_files(**{"actions.yaml": actions, "secret.yaml": rules}))
+    use = {"session_id": "s", "cwd": "/p", "tool_name": "Edit", "tool_use_id": "u", "tool_input": {"file_path": path}}
+    answer = api_world.call("hooks/claude-code/PreEdit", **use, agent_id=subagent)
+    assert answer.get("hookSpecificOutput", {}).get("permissionDecisionReason") == refusal
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ _NOTIFICATION_HEAD: Final = re.compile(
     r"(?:<output-file>[^<\n]*</output-file>\n)?(?:<status>\w+</status>\n)?"
     r"(?:<summary>MCP task \w+ \((?P<server>[^/\n]{1,80})/(?P<tool>[^)\n]{1,80})\))?"
 )
+_OWN_ADDRESS: Final = re.compile(r"(?m)noreply@anthropic\.com|(?<=^The user's email address is )\S+@\S+")
 
 
 class Notification(NamedTuple):
@@ -40,6 +41,14 @@ def parse_notification(prompt: str) -> Notification | None:
     text = prompt[: head.start()] + prompt[head.end() :]
     mcp_tool_name = head["tool"] and f"{MCP}{head['server']}__{head['tool']}"
     return Notification(unescape(text), head["tool_use_id"], mcp_tool_name, head[0])
+
+
+def remove_own_addresses(attachment: str) -> str:
+    """Return an attachment without the e-mail addresses of the user's account and of Claude Code itself.
+
+    Every session has them. Under a policy that redacts addresses, no session could begin if they counted.
+    """
+    return _OWN_ADDRESS.sub("", attachment)
 
 
 def find_project_folder(transcript_path: str, cwd: str) -> str | None:

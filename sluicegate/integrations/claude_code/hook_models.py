@@ -80,6 +80,13 @@ class AttachmentEvent(HookEvent):
     """The call whose result the text is, if any."""
 
 
+class ContextEvent(HookEvent):
+    """The moment before a request to the model, if the mod can read the attachments but cannot change them."""
+
+    texts: list[str]
+    """What Claude Code has added to the conversation since the model last answered."""
+
+
 class ToolUse(HookRequestModel):
     """One call of a tool."""
 
@@ -164,25 +171,28 @@ class AttachmentAnswer(HookResponseModel):
     """What the model reads of an attachment."""
 
     text: str | None = Field(default=None, exclude_if=_is_none)
-    """The text that replaces the attachment. Absent if the attachment has passed review."""
+    """The text that replaces the attachment, or after `Context` the model's answer. Absent if all has passed."""
     system_message: str | None = Field(default=None, exclude_if=_is_none)
     """For the user only."""
     should_continue: Literal[True] = Field(default=True, alias="continue")
     """Always present, so that a client can tell this answer from that of another server."""
 
 
-def normalize_rejected_edit(tool_input: Any) -> dict[str, str]:
+def normalize_edit(tool_input: Any, cwd: str | None = None) -> dict[str, str]:
     """Return the path of an edit as Claude Code has understood it, or no path at all if that is not certain.
 
-    Hooks get a call's arguments after Claude Code has corrected them, except for a call that it has rejected. For
-    example, it opens `/shop/.env` for `{"path": "/shop/.env "}`. A relative path is never certain, because other calls
-    of the same batch may have changed the working folder before and after the edit.
+    Hooks get a call's arguments after Claude Code has corrected them, except for a call that it has rejected or has
+    not checked yet. For example, it opens `/shop/.env` for `{"path": "/shop/.env "}`. A relative path is certain only
+    with ``cwd``, the working folder at the moment of the edit. The hook after a batch does not know that folder,
+    because other calls may have changed it before and after the edit.
     """
     arguments = tool_input if isinstance(tool_input, dict) else {}
     paths = [value for name, value in arguments.items() if "path" in name.lower() or "file" in name.lower()]
     if len(paths) != 1 or not isinstance(paths[0], str) or not paths[0].isprintable():
         return {}
     path = paths[0].strip()
+    if cwd is not None and not path.startswith(("/", "~")):
+        path = f"{cwd}/{path}"
     return dict.fromkeys(("file_path", "notebook_path"), path) if path.startswith(("/", "~/")) else {}
 
 

@@ -69,6 +69,7 @@ forward() {
     for place in "$start" "${checkout:-$1}" "$1"; do check_settings "$place"; done
   esac
   [ "$event" = ConfigChange ] && exit 0
+  [ "$event" = Locate ] && printf '%s\n' "$3@PATH@" "$6" && exit 0  # for the mod, which then sends its own request
   # The token is not an argument, because every user of the machine can read those.
   answer=$(curl -q --silent --show-error --fail --globoff --max-time @TIMEOUT@ ${7:+--cacert "$7"} \
     --noproxy "localhost,127.0.0.1,::1,${no_proxy:-$NO_PROXY}" -H Expect: -H 'Content-Type: application/json' \

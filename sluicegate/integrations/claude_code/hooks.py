@@ -32,11 +32,13 @@ from sluicegate.integrations.claude_code.conversations import (
     find_project_folder,
     is_users_text,
     parse_notification,
+    remove_own_addresses,
 )
 from sluicegate.integrations.claude_code.hook_models import (
     AttachmentAnswer,
     AttachmentEvent,
     BatchEvent,
+    ContextEvent,
     HookAnswer,
     HookEvent,
     HookOptions,
@@ -47,7 +49,7 @@ from sluicegate.integrations.claude_code.hook_models import (
     build_placeholder,
     build_replacement,
     extract_output,
-    normalize_rejected_edit,
+    normalize_edit,
 )
 from sluicegate.integrations.claude_code.tools import MCP, UNREVIEWED_TOPICS, derive_topic
 from sluicegate.policies.output.review import Review
@@ -71,6 +73,16 @@ ATTACHMENT_WITHHELD: Final = "Sluicegate has withheld a text here, because it di
 NOTIFICATION_WITHHELD: Final = (
     "The rest of this notification did not pass output review. Read the task's output with a tool, which is reviewed."
 )
+CONTEXT_EXPOSED: Final = (
+    "Sluicegate ended this turn: a text that Claude Code has added, such as the git status, CLAUDE.md or the changed "
+    "lines of a file, has not passed output review, and your organisation does not let a user's mod change it. "
+    "The model reads it if you go on from here, so remove the cause and begin a new session."
+)
+SECRET_EDIT: Final = (
+    "This call has not run: this tool may not open a secret file, because its errors would reveal the file's content. "
+    "Change the file with a shell command such as `sed -i`, which a person can approve."
+)
+UNCERTAIN_EDIT: Final = "This call has not run. Give exactly one file, by its absolute path."
 NO_RESULT: Final = "Claude Code gave no result: it refused the call, the call was interrupted, or its output was lost"
 _BAD_ARGUMENT_CODES: Final = ("unfit_payload", "not_json", "too_large")
 REMEMBER_ADVICE: Final = "After a yes, `sluicegate permits list` or the page Permits may offer to remember it."
@@ -80,6 +92,7 @@ Drafted rules allow `Bash` and `Monitor` only with the tags that they list, so s
 _REJECTED_INPUT: Final = "<tool_use_error>"
 """How the result begins if Claude Code has rejected a call's input, which it does before the hook `PreToolUse`."""
 _EDITING_TOOLS: Final = ("Edit", "MultiEdit", "NotebookEdit")
+_EDIT_REFUSALS: Final = (SECRET_EDIT, UNCERTAIN_EDIT, MESSAGES["denied"])
 _PROMPTING_MODES: Final = ("default", "acceptEdits", "plan", "auto")
 _UNDECIDED: Final = ("waiting", "paused", "queued")
 
@@ -396,14 +409,42 @@ def _answers_guess_about_secret(ctx: RequestContext, event: HookEvent, use: Tool
         return False
     if response.startswith(f"{_REJECTED_INPUT}InputValidationError"):
         return False  # the arguments do not fit the tool's schema, so no file was read
+    if response.startswith(tuple(_REJECTED_INPUT + refusal for refusal in _EDIT_REFUSALS)):
+        return False  # `pre_edit` has refused the call, so Claude Code has not opened the file
+    return _judge_secret_edit(ctx, event, use, normalize_edit(use.tool_input)) is not None
+
+
+def _judge_secret_edit(ctx: RequestContext, event: HookEvent, use: ToolUse, payload: dict[str, str]) -> str | None:
+    """Return the policy's decision if an edit names a secret file and may not run at once, and otherwise None."""
     policy, agent_id = ctx.catalogue.policy, ctx.jobs.agent_id
     session = ctx.catalogue.select_needed(use.topic, _build_session(ctx, event), ctx.jobs.run_folders)
-    payload = normalize_rejected_edit(use.tool_input)
     tags = () if payload else ("secrets",)  # an uncertain path may be that of a secret
     subject = build_subject(
         policy, topic=use.topic, agent_id=agent_id, risk_tags=tags, payload=payload, confidence=None, session=session
     )
-    return "secrets" in subject.risk_tags and policy.judge(subject).decision in ("REQUIRE_APPROVAL", "DENY")
+    if "secrets" not in subject.risk_tags:
+        return None
+    decision = policy.judge(subject).decision
+    return decision if decision in ("REQUIRE_APPROVAL", "DENY") else None
+
+
+async def pre_edit(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
+    """Refuse an edit of a secret file before Claude Code compares it with the file. The mod sends this event.
+
+    Claude Code rejects an edit whose old text is not in the file, and it does so before `PreToolUse`. A model could
+    test guesses about `.env` in that way. So it gets the same answer for a right guess and for a wrong one.
+    """
+    # The mod knows the working folder of the main conversation, but not that of a subagent.
+    payload = normalize_edit(event.tool_input, event.cwd if event.agent_id is None else None)
+    decision = await ctx.jobs.run_in_thread(_judge_secret_edit, ctx, event, event, payload)
+    if decision is None:
+        return HookAnswer()
+    if not payload:
+        return _build_denial(UNCERTAIN_EDIT)
+    if decision == "REQUIRE_APPROVAL":
+        return _build_denial(SECRET_EDIT)  # no job is made, because nobody should approve a call that cannot run
+    await pre_tool_use(ctx, event)  # a forbidden attempt belongs in the log
+    return _build_denial(MESSAGES["denied"])
 
 
 async def post_tool_batch(ctx: RequestContext, event: BatchEvent) -> HookAnswer:
@@ -487,6 +528,24 @@ async def review_attachment(ctx: RequestContext, event: AttachmentEvent) -> Atta
     return AttachmentAnswer(text=ATTACHMENT_WITHHELD, system_message=for_user)
 
 
+async def review_context(ctx: RequestContext, event: ContextEvent) -> AttachmentAnswer:
+    """Review the texts that Claude Code has added to a conversation, if the mod cannot change them.
+
+    That is the case in an organisation. If a text does not pass, the mod sends no request to the model, and shows the
+    answer's `text` instead. Nothing is logged.
+    """
+    for text in event.texts:
+        if (notification := parse_notification(text)) is not None:
+            has_passed = await _passes_review(ctx, event, notification)
+        else:
+            attachment = make_loggable(remove_own_addresses(text))
+            has_passed = await _find_objection(ctx, _choose_topic(ctx, "Read"), attachment) is None
+        if not has_passed:
+            _end_turn(ctx, event, HookAnswer())
+            return AttachmentAnswer(text=CONTEXT_EXPOSED)
+    return AttachmentAnswer()
+
+
 async def _close_jobs(ctx: RequestContext, jobs: list[TrackedJob], *, withdraws: bool) -> HookAnswer:
     async def close(job: TrackedJob) -> None:
         with suppress(Declined):  # the job's state has changed meanwhile
@@ -535,4 +594,6 @@ HOOK_OPERATIONS: Final = (
     Operation("POST", f"{_PATH}/Stop", end_turn, HookEvent, HookAnswer, submits_output=True),
     Operation("POST", f"{_PATH}/SessionEnd", end_session, HookEvent, HookAnswer, submits_output=True),
     Operation("POST", f"{_PATH}/Attachment", review_attachment, AttachmentEvent, AttachmentAnswer),
+    Operation("POST", f"{_PATH}/Context", review_context, ContextEvent, AttachmentAnswer),
+    Operation("POST", f"{_PATH}/PreEdit", pre_edit, ToolEvent, HookAnswer),
 )

@@ -42,7 +42,10 @@ EVENTS: Final = "PreToolUse PostToolUse PostToolUseFailure PostToolBatch UserPro
 WAIT_SEC_MAX: Final = 45
 """The agent API ends a request after 59 s, and needs part of that time after the wait."""
 TIMEOUT_SEC: Final = 60
-_WITHOUT_MOD: Final = "export CLAUDE_CODE_DISABLE_ATTACHMENTS=1 CLAUDE_CODE_DISABLE_GIT_INSTRUCTIONS=1"
+_WITHOUT_MOD: Final = (
+    "export CLAUDE_CODE_DISABLE_ATTACHMENTS=1 CLAUDE_CODE_DISABLE_GIT_INSTRUCTIONS=1 CLAUDE_CODE_DISABLE_CLAUDE_MDS=1"
+)
+_NEEDS_CA: Final = "Claude Code needs the file of your CA in NODE_EXTRA_CA_CERTS"
 _MOD_MANIFEST: Final = {"name": "sluicegate", "description": "Reviews the context that Claude Code adds by itself."}
 
 
@@ -229,6 +232,8 @@ def _install_in_project(url: str, args: argparse.Namespace) -> list[str]:
         raise BadInput("the project's path or an option has a line break; remove it")
     lines = _replace_project(folder, project)
     lines.append(f"wrote the hooks to {settings} and {script}")
+    if ca_file:
+        lines.append(f"with a Team or Enterprise account or managed settings, {_NEEDS_CA}")
     lines.append(f"they gate sessions that start in {folder}, below it, or in any checkout of its git repositories")
     return [*lines, f"the workspace is {workspace or 'the folder in which you start Claude Code'}"]
 
@@ -261,7 +266,7 @@ def _install_in_file(url: str, args: argparse.Namespace) -> list[str]:
     if workspace is not None:
         lines.append("warning: git can remove this file, and the hooks with it; without --settings they are safe")
     if os.environ.get("SLUICEGATE_CA_FILE"):
-        lines.append("Claude Code needs the file of your CA in NODE_EXTRA_CA_CERTS")
+        lines.append(_NEEDS_CA)
     return lines
 
 
@@ -280,9 +285,8 @@ def _install(args: argparse.Namespace) -> str:
     if args.settings is None or _is_users_settings(args.settings):
         mod = _get_user_files()[0].parent / MOD_FOLDER
         lines.append(f"the mod in {mod} reviews the git status and other context that Claude Code adds by itself")
-        lines.append(f"with a Team or Enterprise account or managed settings, it is skipped; then {_WITHOUT_MOD}")
     else:
-        lines.append(f"warning: the git status and notes about changed files pass no review; {_WITHOUT_MOD}")
+        lines.append(f"warning: the git status, CLAUDE.md and changed lines pass no review; {_WITHOUT_MOD}")
     lines.append("check `claude --version`: before 2.1.295 it may run calls while the agent API is unavailable")
     return "\n".join([*lines, "next: start `claude` with SLUICEGATE_TOKEN exported"])
 

@@ -5,13 +5,19 @@
 // lines of a file, CLAUDE.md with its imports, a subagent's task notifications), the text of a skill, and the result
 // of a call that has failed. This mod has no settings of its own. It reaches the agent API in the same way as the
 // installed hook `UserPromptSubmit`, so it does nothing without that hook, or in a project that is not gated.
+//
+// In an organisation (a Team or Enterprise account, or managed settings), Claude Code does not let a user's mod change
+// attachments or skills. The mod then leaves them as they are, and ends the turn if one of them does not pass review.
 
 const PROMPT_EVENT = /UserPromptSubmit$/;
-const EVENT = "Attachment";
 const TIMEOUT_MS = 60000;
 const UNREVIEWED_NOTE = "Sluicegate has withheld a note of Claude Code here, because the note could not be reviewed.";
 const UNREVIEWED_RESULT =
   "Sluicegate has withheld this result, because it could not be reviewed. The call may have run. Tell the user.";
+const UNREVIEWED_CONTEXT =
+  "Sluicegate ended this turn, because the context that Claude Code has added could not be reviewed. " +
+  "Check that `sluicegate up` runs, and then write again.";
+const UNCHECKED_EDIT = "This call has not run: the approval service could not be reached. Tell the user.";
 
 // Claude Code writes these attachments only once, and they quote neither a file's content nor an output. If they were
 // withheld while the gate is down, the model would lack them for the rest of the conversation.
@@ -22,6 +28,10 @@ const KEPT_WITHOUT_REVIEW =
 let startFolder;
 // The calls whose hook `PostToolUse` has failed. Claude Code keeps their raw output.
 const unreviewedCalls = new Set();
+// In an organisation, Claude Code keeps the events `classic.*` from this mod, as it does the attachments.
+let hasSeenHookEvents = false;
+// The same for the latest prompt, because an organisation's settings can arrive while a session runs.
+let canChangeContext = false;
 
 // Only the user's own settings count, because a project's settings could name any command or URL.
 async function findHook($) {
@@ -30,32 +40,83 @@ async function findHook($) {
   return hooks.find((hook) => hook.command?.includes("/hooks/sluicegate.sh") || hook.url?.includes("/v1/hooks/claude-code/"));
 }
 
-// The script prints nothing in a project that is not gated.
-async function askThroughScript($, hook, body) {
-  const command = ["/bin/sh", "-c", hook.command.replace(PROMPT_EVENT, EVENT)];
+// Returns what the hooks' script prints for an event, which is nothing in a project that is not gated.
+async function runScript($, hook, eventName, input) {
+  const command = ["/bin/sh", "-c", hook.command.replace(PROMPT_EVENT, eventName)];
   const env = { CLAUDE_PROJECT_DIR: startFolder ?? (await $.session.root()) };
-  const result = await $.process.run(command, { cwd: "/", env, stdin: body, timeoutMs: TIMEOUT_MS });
+  const result = await $.process.run(command, { cwd: "/", env, stdin: input, timeoutMs: TIMEOUT_MS });
   if (result.exitCode !== 0) throw new Error(result.stderr.trim());
-  return JSON.parse(result.stdout || "{}");
+  return result.stdout;
 }
 
-async function askDirectly($, hook, body) {
+async function post($, url, workspace, body) {
   const token = await $.env.get("SLUICEGATE_TOKEN");
   const headers = { Authorization: `Bearer ${token}`, "Content-Type": "application/json" };
-  const response = await $.http.fetch(hook.url.replace(PROMPT_EVENT, EVENT), { method: "POST", headers, body });
-  const answer = JSON.parse(response.text);
-  if (answer.continue !== true) throw new Error(`the agent API answered with status ${response.status}`);
+  if (workspace) headers["Sluicegate-Workspace"] = workspace;
+  const response = await $.http.fetch(url, { method: "POST", headers, body });
+  if (!response.ok || JSON.parse(response.text).continue !== true) {
+    throw new Error(`the agent API answered with status ${response.status}`);
+  }
+  return response.text;
+}
+
+// Returns the body of the agent API's response, or nothing in a project that is not gated.
+async function send($, hook, eventName, body) {
+  if (hook.url) return post($, hook.url.replace(PROMPT_EVENT, eventName), "", body);
+  if (hasSeenHookEvents) return runScript($, hook, eventName, body);
+  // An organisation does not let a user's mod hand a program any text that mentions a settings file, because the
+  // program could write that file. So there the script gets no text, and only says where the agent API is.
+  const [url, workspace] = (await runScript($, hook, "Locate", "")).split("\n");
+  return url && post($, url + eventName, workspace, body);
+}
+
+// Returns the agent API's answer to an event, which is empty in a project that is not gated. Throws if there is none.
+async function ask($, eventName, fields) {
+  const hook = await findHook($);
+  if (!hook) return {};
+  const body = JSON.stringify({ session_id: await $.session.id(), ...fields });
+  const answer = JSON.parse((await send($, hook, eventName, body)) || "{}");
+  if (answer.systemMessage) $.ui.log(answer.systemMessage);
   return answer;
 }
 
 // Returns what the model may read of a text. Throws if the text cannot be reviewed.
 async function review($, text, fields) {
-  const hook = await findHook($);
-  if (!hook || !text) return text;
-  const body = JSON.stringify({ session_id: await $.session.id(), text, ...fields });
-  const answer = hook.url ? await askDirectly($, hook, body) : await askThroughScript($, hook, body);
-  if (answer.systemMessage) $.ui.log(answer.systemMessage);
-  return answer.text ?? text;
+  if (!text) return text;
+  return (await ask($, "Attachment", { text, ...fields })).text ?? text;
+}
+
+// Returns the texts of a message's block that no hook has reviewed.
+function findUnreviewedTexts(block) {
+  if (block.type === "text") return [block.text];
+  if (block.type !== "tool_result") return [];
+  const parts = Array.isArray(block.content) ? block.content.map((part) => part.text ?? "") : [block.content ?? ""];
+  const result = parts.join("\n");
+  // Claude Code appends attachments to a result. One of them may say that the hook that reviews the result has failed.
+  const [output, ...attachments] = result.split("<system-reminder>");
+  const hasHookFailed = attachments.some((text) => /^\s*PostToolUse:\S+ hook (?!additional context)/.test(text));
+  return hasHookFailed ? [output, ...attachments] : attachments;
+}
+
+// Returns the texts that Claude Code has added to a conversation since the model last answered.
+async function findNewContext($, agentId) {
+  const messages = await $.session.messages({ as: "api", agentId });
+  // The agents of a `Workflow` cannot be read. A draft lets that tool wait for a person, because it is not reviewed.
+  if (!Array.isArray(messages)) return [];
+  const isAnswer = ({ role, content }) => role === "assistant" && content[0]?.text !== UNREVIEWED_CONTEXT;
+  const newMessages = messages.slice(messages.findLastIndex(isAnswer) + 1).filter(({ role }) => role !== "assistant");
+  const texts = newMessages.flatMap(({ content }) => content.flatMap(findUnreviewedTexts));
+  if (texts.length === 0) return [];
+  // This form of the conversation has only what the user sees, so it tells the user's prompts from added texts.
+  const prompts = (await $.session.messages({ agentId })).filter(({ role }) => role === "user");
+  return texts.filter((text) => text.trim() && !prompts.some((prompt) => prompt.text.includes(text.trim())));
+}
+
+// Answers in place of the model, so that no request is sent. The user reads this text, or else the subagent's parent.
+function* endTurn(step, text) {
+  yield { kind: "text", index: 0, text };
+  yield { kind: "stop", stopReason: "end_turn", usage: null };
+  return { turnId: step.turnId, index: step.index, answer: text, toolUses: [], stopReason: "end_turn", usage: null };
 }
 
 // Returns a row of the conversation in which `replace` has been applied to each text of an unreviewed result.
@@ -78,6 +139,39 @@ export function register(on) {
     startFolder ??= event.cwd;
     return next(event);
   });
+
+  on("classic.SessionStart", ($, event, next) => {
+    hasSeenHookEvents = canChangeContext = true;
+    return next(event);
+  });
+
+  on("prompt.submit", ($, event, next) => {
+    canChangeContext = false;
+    return next(event);
+  });
+
+  on("classic.UserPromptSubmit", ($, event, next) => {
+    hasSeenHookEvents = canChangeContext = true;
+    return next(event);
+  });
+
+  on("turn.step", async function* ($, step, next) {
+    const texts = canChangeContext ? [] : await findNewContext($, step.agentId);
+    const answer = texts.length === 0 ? {} : await ask($, "Context", { agent_id: step.agentId, texts });
+    return yield* answer.text ? endTurn(step, answer.text) : next(step);
+  }).catch(async function* ($, step, next) {
+    if (next.called) return yield* next(step);
+    $.ui.log(`The context could not be reviewed: ${next.error.message}`);
+    return yield* endTurn(step, UNREVIEWED_CONTEXT);
+  });
+
+  // Claude Code compares an edit with the file before any hook runs, and tells the model if they do not match.
+  on("tool.call", { tool: ["Edit", "MultiEdit", "NotebookEdit"] }, async ($, call, next) => {
+    const { tool, tool_use_id, agentId, consent, requestMeta, ...input } = call;
+    const fields = { tool_name: tool, tool_use_id, tool_input: input, agent_id: agentId, cwd: await $.session.cwd() };
+    const reason = (await ask($, "PreEdit", fields)).hookSpecificOutput?.permissionDecisionReason;
+    return reason ? { deny: reason } : next(call);
+  }).catch(($, call, next) => (next.called ? next(call) : { deny: UNCHECKED_EDIT }));
 
   on("prompt.attachment", async ($, event, next) => {
     const attachment = await next(event);

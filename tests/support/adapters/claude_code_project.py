@@ -16,6 +16,8 @@ from tests.support.adapters.claude_code import ScriptedModel, Step, Use, claude
 from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
 
 ALLOWED = "--allowedTools=Bash,Write,Edit,Read,Grep,Glob,NotebookEdit,mcp__hooked"
+MANAGED = '--managed-settings={"permissions":{"deny":["WebFetch"]}}'
+"""With this option, Claude Code treats a user's mods as it does in an organisation."""
 
 
 def bash(command: str) -> Use:
