@@ -178,11 +178,16 @@ Examples are `mysql -u shop -p`, `IDENTIFIED BY ` and `smtp.login(user, `.
 """
 _BEFORE_ANY_VALUE: Final = re2.compile(b"|".join(pattern.pattern for pattern in _BEFORE_VALUE))
 _LOGIN_BEFORE_HOST: Final = re2.compile(
-    rb"(?i)://[\w.%@+~$-]*:|(?:jdbc:oracle:\w+:|\b(?:sqlplus|sqlldr|expdp|impdp) (?:-\w+ )*[\"']?)\w+/"
+    rb"(?i)://[\w.%@+~$-]*:|(?:jdbc:oracle:\w+:|\b(?:sqlplus|sqlldr|expdp|impdp) (?:-\w+ )*[\"']?)\w+/|"
+    rb"\b(?:oauth2|x-access-token|gitlab-ci-token):"
 )
 """Matches a user name that a password and a host follow: `://shop:`, `sqlplus scott/`."""
 _LOGIN_OF_PROXY: Final = re2.compile(rb"(?:(?i:proxy)[\"']?(?: ?= ?|: |\x01)| -x | --proxy )[\"']?[\w.%@+-]+:")
 """The same for a proxy without a scheme: `HTTPS_PROXY=ann:`, ` -x ann:`."""
+_LISTED_LOGIN: Final = re2.compile(rb"(?:(?m:^)|[\x00\x01\t]|\": ?\"|[0-9]:)([\w.+-]+)@[\w.-]+\.[a-z]{2,}:")
+"""Matches a line of a list of logins up to its password: `ann@example.com:`. Group 1 is the user."""
+_REMOTE_PATH: Final = re.compile(rb"(?:~?/[a-z]{3,}|[\w.-]+/[\w./-]+\.[a-z]{2,4})(?:/|\Z)")
+"""Matches what scp and git put after a user and a host: `/var/www`, `acme/Shop2Go.git`."""
 _PIPED_TO_LOGIN: Final = re2.compile(rb"\becho (?:-n )?()[!-~]+ \| (?:[\w .@:/=-]*--password-stdin|sudo -S )")
 """Matches a password that is piped into a command: `echo hunter2 | docker login --password-stdin`.
 
@@ -220,6 +225,7 @@ def find_generated(data: bytes) -> Iterator[Span]:
     for match in chain(*(form.finditer(data) for form in (_PIPED_TO_LOGIN, _PIPED_TO_CHPASSWD, _VALUE_BEFORE_TYPE))):
         if span := read_generated(data, match.end(1), is_expected=True):
             yield span
+    yield from _find_listed_logins(data)
     yield from _find_wordpress_salts(data)
     yield from _find_below_headings(data)
     for match in _GO_HOST.finditer(data):
@@ -232,6 +238,14 @@ def find_generated(data: bytes) -> Iterator[Span]:
         if span is not None and not is_qualified_name and _is_name_of_secret(data, match.end(1)):
             yield span
     yield from _find_after_mentions(data)
+
+
+def _find_listed_logins(data: bytes) -> Iterator[Span]:
+    """Find the passwords in lines of the form `address:password`, in which scripts and leaks list accounts."""
+    for match in _LISTED_LOGIN.finditer(data):
+        span = read_generated(data, match.end(), is_expected=True)
+        if span is not None and match[1] != b"git" and not _REMOTE_PATH.match(data, *span):
+            yield span
 
 
 def _find_wordpress_salts(data: bytes) -> Iterator[Span]:

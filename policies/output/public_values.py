@@ -36,9 +36,11 @@ _IMAGE: Final = (
     rb"(?:[a-z0-9.-]+:[0-9]+/)?[a-z0-9_./-]+:" % _ASSIGN
 )
 """Matches an image up to its tag, if a label, a command or a registry shows that it is one: `image: acme/auth:`."""
+_SOURCE_FILE: Final = rb"/[\w.-]+\.(?:[cm]?[jt]sx?|rs|py|go|rb|java|[ch]|cpp)"
 _LABELS_AND_VALUES: Final = {
     "the tag of an image": (_IMAGE, rb"(?:[a-z0-9.]{1,12}-){0,2}[0-9a-f]{7,40}"),
-    "the digest of a source file": (rb"/[\w.-]+\.(?:[cm]?[jt]sx?|rs|py|go|rb|java|[ch]|cpp)" + _ASSIGN, _HEX_DIGEST),
+    # grep prints a file's content after a bare colon, as in `app/secret.py:3f9c...`, so that form does not count.
+    "the digest of a source file": (_SOURCE_FILE + rb"(?!:\s*\Z)" + _ASSIGN, _HEX_DIGEST),
     "the output of md5 or openssl": (rb"(?:MD5|SHA[0-9-]+) ?\([^()\n]+\) ?= ", _HEX_DIGEST),
     "an annotation of Helm": (rb"checksum/[\w.-]+" + _ASSIGN, _HEX_DIGEST),
     "a digest in base64": (

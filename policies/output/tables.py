@@ -7,10 +7,10 @@ module rewrites such cells as keys and values, so the detectors that need a key 
     >>> cells.data
     b'ssn\x01078051121\x00ssn\x01219099998\x00'
 
-Cells may be separated by commas, semicolons, tabs or bars. The names come from a header line, or from the SQL statement
-above the rows: `SELECT`, `COPY` or `INSERT`. Only columns whose names suggest sensitive data are read. In tables that
-are aligned with spaces or written in HTML, only generated passwords are read. Each kind of table takes one pass over
-the text, so the work is linear.
+Cells may be separated by commas, semicolons, tabs or bars, also those of Unicode's box drawings. The names come from a
+header line, or from the SQL statement above the rows: `SELECT`, `COPY` or `INSERT`. Only columns whose names suggest
+sensitive data are read. In tables that are aligned with spaces or written in HTML, only generated passwords are read.
+Each kind of table takes one pass over the text, so the work is linear.
 """
 
 from __future__ import annotations
@@ -39,8 +39,11 @@ _SENSITIVE_SUFFIX: Final = (
     r"(?:[ _]?(?:number|no|nr))?"
 )
 """Matches the end of a column name that suggests sensitive cells: `ssn`, `phone_number`, `api key`."""
-_HEADER: Final = re2.compile(rf"(?i){_SENSITIVE_SUFFIX}[\"']?[ ]?[,;\t|\r\n]".encode())
-"""Finds a possible header line, which is then checked in full, by a name and its delimiter: `phone,`."""
+_HEADER: Final = re2.compile(rf"(?i){_SENSITIVE_SUFFIX}[\"']?(?: ?[,;\t]| *[|\r\n])".encode())
+"""Finds a possible header line, which is then checked in full, by a name and its delimiter: `phone,`.
+
+Database clients pad a name to the width of its column, so any number of spaces may precede a bar.
+"""
 _SENSITIVE_NAME: Final = re.compile(rb"(?:.*[^A-Za-z])?" + _SENSITIVE_SUFFIX.encode(), re.IGNORECASE)
 """Matches the whole name of a sensitive column, such as `customer_phone`, but not `token_count` or `hotel`."""
 _NAME: Final = re.compile(rb"[A-Za-z_\x80-\xff][\w.\x80-\xff-]{0,40}(?: [\w.\x80-\xff-]{1,20}){0,2}")
@@ -62,17 +65,23 @@ _SELECT: Final = re2.compile(rb"(?i)\bselect (?:distinct )?([\w .,\"`]+?) from "
 _SQL_CLIENT: Final = re.compile(rb"sqlite|psql|mysql")
 _COPY: Final = re2.compile(rb"\bCOPY [\w.\"]+ \(([\w ,\"]+)\) FROM (?i:stdin)")
 """Matches the statement above the rows in the output of pg_dump: `COPY users (id, password) FROM stdin`."""
-_INSERT: Final = re2.compile(rb"(?i)\binto\s+[\w.\"`\[\]]+\s*\(([\w\s,\"`\[\]]+)\)\s*values")
-"""Matches an INSERT up to its first row: `INTO users (id, password) VALUES`."""
+_INSERT: Final = re2.compile(
+    rb"(?i)\b(?:into|insert)\s+[\w.\"`\[\]]+\s*\(([\w\s,\"`\[\]]+)\)\s*(?:overriding \w+ value\s+)?values"
+)
+"""Matches an INSERT up to its first row: `INTO users (id, password) VALUES`. SQL Server leaves out `INTO`."""
 _SQL_NAME: Final = re.compile(rb"\b(\w++)[\s\"`\]]*+(?:,|\Z)")
 """Matches the last word (group 1) of an item in a list of columns, which is the name in `u.password,` or `a AS b`."""
 _ROW_START: Final = re.compile(rb"[^()';\x00]{0,200}\(")
 """Matches the text up to the next row of an INSERT, which may include a line number: `, (`."""
 _SQL_TOKENS: Final = (
-    re.compile(rb"'(?>[^'\x00]|'')*+'(?=\s*[,):|])|[(),'\x00]"),
-    re.compile(rb"'(?>[^'\\\x00]|''|\\[^\x00])*+'(?=\s*[,):|])|[(),'\x00]"),
+    re.compile(rb"'(?>[^'\x00]|'')*+'(?=\s*[,):|\]])|[()\[\],'\x00]"),
+    re.compile(rb"'(?>[^'\\\x00]|''|\\[^\x00])*+'(?=\s*[,):|\]])|[()\[\],'\x00]"),
 )
 """Patterns for a string or a delimiter in a row: for standard SQL, and for MySQL, which has backslash escapes."""
+_PLAIN_STRING: Final = re.compile(rb"[^'(]*+'(.*)'", re.DOTALL)
+"""Matches a value that is a string, with its content as group 1: `N'tiger'`, `'tiger'::text`."""
+_HASHED_STRING: Final = re.compile(rb"(?i)\s*(?:crypt|md5|sha[12]?|password)\('((?:[^']|'')*+)'")
+"""Matches a value that the database is asked to hash, with the clear text as group 1: `crypt('tiger', salt)`."""
 _NOT_DATA: Final = re.compile(rb"[a-z_]+|\" ?[+.&].*[+.&] ?\"")
 """Matches a string that programs and their tests insert in place of a value: `hashed_password`, `" + digest + "`."""
 _ALIGNED_NAME: Final = re2.compile(rb"(?im)(?:^|[\x00\x01\"]|  )(passw(?:or)?d)(?:  | ?\r?$)")
@@ -83,6 +92,14 @@ _HTML_NAME: Final = re2.compile(rb"(?i)>\s*passw(?:or)?d\s*</th>")
 _HTML_TAG: Final = re.compile(rb"(?i)<(tr|th|td|/table)\b[^<>]*>(?:\s*<(?:code|b|p)>)?\s*([^<\s\x00]*)|\x00")
 """Matches a tag of a table (group 1) with the first word of its text (group 2), or the end of the entry."""
 
+_BOX_BAR: Final = re.compile("│|┃|║".encode())
+_BOX_LINE: Final = re.compile(rb"\xe2[\x94\x95][\x80-\xbf]")
+"""Matches any character of Unicode's block "Box Drawing", such as `─` or `┼`. Each has three bytes in UTF-8."""
+_BOLD_NAME: Final = re.compile(rb"(?<=\| )\*\*([A-Za-z_ ]{1,40})\*\*(?= +\|)")
+"""Matches a column's name (group 1) that is bold in Markdown: `| **Password** |`."""
+_RULE: Final = re.compile(rb"\n[ |+]*-{3}[ |+-]*\r?\n")
+"""Matches the line of dashes under a header, with the line breaks around it."""
+
 _Cells = Iterator[tuple[Span, Span]]
 """For each cell, the span of its column's name and its own span."""
 
@@ -91,7 +108,7 @@ def extract_table_layer(layer: Layer) -> Iterator[Layer]:
     """Yield a layer with one entry for each cell in a sensitive column, if there are any."""
     data, child = layer.data, Layer(b"", layer, "cells")
     cells = chain(
-        _find_below_headers(data),
+        _find_below_headers(_simplify_drawing(data)),
         _find_below_statements(data),
         _find_in_inserts(data),
         _find_in_aligned_tables(data),
@@ -108,6 +125,11 @@ def extract_table_layer(layer: Layer) -> Iterator[Layer]:
     return child.finish()
 
 
+def _simplify_drawing(data: bytes) -> bytes:
+    """Return a text in which tables are drawn with plain bars and dashes. Every other byte keeps its position."""
+    return _BOLD_NAME.sub(rb"  \1  ", _BOX_LINE.sub(b"---", _BOX_BAR.sub(b" | ", data)))
+
+
 def _find_below_headers(data: bytes) -> _Cells:
     """Find the sensitive cells of tables whose first line has the names of the columns."""
     position = 0
@@ -119,7 +141,9 @@ def _find_below_headers(data: bytes) -> _Cells:
         delimiter = max(_CELLS, key=data[start:position].count)  # the most frequent delimiter in the header
         has_border = delimiter == b"|" and data[start:position].lstrip().startswith(b"|")
         names = _split_cells(data, start, position, delimiter, has_border=has_border)
-        if len(names) >= 2 and all(_NAME.fullmatch(data, *name) for name in names):
+        # A single word is a header only above a rule, and only with the padding that a database client gives it.
+        is_table = len(names) >= 2 or (data[start : start + 1] in b" |" and _RULE.match(data, position))
+        if is_table and all(_NAME.fullmatch(data, *name) for name in names):
             cells, position = _read_rows(data, position, names, delimiter, has_border=has_border)
             yield from cells
 
@@ -171,15 +195,15 @@ def _read_rows(
     while data[end : end + 1] == b"\n" and odd_rows <= ODD_ROWS_MAX:
         start, end = end + 1, _find_line_end(data, end + 1)
         row = _split_cells(data, start, end, delimiter, has_border=has_border)
+        if not data[start:end].strip(b" -+=:|\r") and (len(names) > 1 or start < end):
+            continue  # A rule under the header has only punctuation.
         if len(row) > len(names):
             row = _join_split_password(data, row, columns, len(row) - len(names))
-        if len(names) == 1 and (start == end or b" " in data[start:end].strip()):
+        if len(names) == 1 and (start == end or b" " in data[start:end].strip(b" |\t\r")):
             break  # Only an empty line or other text shows where a table with one column ends.
         if len(row) == len(names):
             cells += ((names[column], row[column]) for column in columns)
             position, odd_rows = end, 0
-        elif not data[start:end].strip(b" -+=:|\r"):
-            continue  # A rule under the header has only punctuation.
         elif len(row) < len(names) or (not cells and delimiter in b",;") or _HEADER.search(data, start, end + 1):
             break  # The line is other text, or the header of the next table.
         else:
@@ -212,12 +236,9 @@ def _find_in_inserts(data: bytes) -> _Cells:
             if row is None:
                 break
             for column in columns:
-                start, end = row[column]
-                before, quote, rest = data[start:end].partition(b"'")
-                content = rest.rpartition(b"'")[0]
-                if quote and b"(" not in before and not _NOT_DATA.fullmatch(content):
-                    content_start = start + len(before) + 1
-                    yield names[column], (content_start, content_start + len(content))
+                string = _HASHED_STRING.match(data, *row[column]) or _PLAIN_STRING.match(data, *row[column])
+                if string and not _NOT_DATA.fullmatch(string[1]):
+                    yield names[column], string.span(1)
             position = row[-1][1] + 1
 
 
@@ -233,8 +254,10 @@ def _read_sql_row(data: bytes, start: int, limit: int, tokens: re.Pattern[bytes]
             start = token.end()
             if token[0] == b")":
                 return values
-        elif token[0] in (b"(", b")"):
-            depth += 1 if token[0] == b"(" else -1
+        elif token[0] in (b"(", b"["):
+            depth += 1
+        elif token[0] in (b")", b"]"):
+            depth -= 1
     return []
 
 

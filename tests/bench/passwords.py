@@ -246,6 +246,9 @@ FORMATS: Final = {
     "openssl enc": "openssl enc -aes-256-cbc -k «SHELL» -in a -out b",
     "PgBouncer's first line": '"app" "«RAW»"',
     "Snowflake DSN": "app:«RAW»@acme-xy123/shop/public?warehouse=w",
+    "SQL Server's INSERT": "INSERT [dbo].[Users] ([Id], [Name], [Password]) VALUES (1, N'ann', N«SQL»)",
+    "list of logins": "ann@corp.io:«RAW»\n",
+    "token before a host": "oauth2:«RAW»@git.corp.io/shop/api",
 }
 UNSEEN: Final = {
     "smbclient": "smbclient //nas/share -U ann%«RAW» -c ls",

@@ -21,6 +21,7 @@ TABLES = {
     "Markdown": ("| id | password |\n|---|---|\n", "| 1 | {} |\n", "RAW"),
     "COPY": ('COPY public.users (id, "password", name) FROM stdin;\n', "1\t{}\tann\n", "COPY"),
     "INSERT": ("INSERT INTO users (at, password, name)\nVALUES\n", "(f(now(), 1), {}, 'a, b'),\n", "SQL"),
+    "SQL Server": ("INSERT [dbo].[Users] ([Id], [Password]) VALUES ", "(1, N{}),", "SQL"),
     "mysqldump": ("INSERT INTO `users` (`id`, `password`, `name`) VALUES ", "(1,{},'O\\'Neil'),", "LIBPQ"),
     "aligned": ("id  name  password\n--  ----  --------\n", "1   ann   {}\n", "RAW"),
     "HTML": ("<tr>\n<th>Id</th>\n<th>Password</th>\n</tr>", '<tr>\n<td>1</td>\n<td class="a">{}</td>\n</tr>', "XML"),
@@ -39,6 +40,39 @@ def test_every_row_is_redacted(kind: str) -> None:
     """A password that contains the delimiter does not end the table."""
     released = json.loads(review_document(write_table(kind, 8)).document or b"")
     assert [part for part in ("q7#", "Vb$x", "kT9w", "Rw%u", "k9T@", "ji2Cy") if part in released] == []
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        " id | password        | name\n----+-----------------+-----\n  1 | Sunshine2024    | ann",
+        " password\n--------------\n Sunshine2024\n(1 row)",
+        "+--------------+\n| password     |\n+--------------+\n| Sunshine2024 |\n+--------------+",
+        "┃ id ┃ password ┃\n┡━━━━╇━━━━━━━━━━┩\n│ 1 │ Sunshine2024 │\n└────┴──────────┘",
+        "| id | **Password** |\n|---|---|\n| 1 | Sunshine2024 |",
+        "INSERT [dbo].[Users] ([Id], [Password]) VALUES (1, N'Sunshine2024')",
+        "INSERT INTO users (roles, password) OVERRIDING SYSTEM VALUE VALUES (ARRAY['a', 'b'], 'Sunshine2024')",
+        "INSERT INTO users (id, password) VALUES (1, crypt('Sunshine2024', gen_salt('bf')))",
+    ],
+)
+def test_a_password_that_a_person_has_chosen_is_found_by_its_column(text: str) -> None:
+    """It does not look random, so the table must be understood."""
+    assert json.loads(review_document(text).document or b"") == text.replace("Sunshine2024", "[REDACTED]")
+
+
+@pytest.mark.parametrize(
+    ("text", "is_redacted"),
+    [
+        ("ann@corp.io:q7#Vb$x(2;kT", True),
+        ("     3\tann@corp.io:TpS1ji2Cy4naQoJe", True),
+        ("app/secret.py:9e107d9d372bb6826bd81d3542a419d6", True),
+        ("git@github.com:x7Qk2/Zr9Vb4.git", False),
+        ("deploy@web1.corp.io:/srv/x7Qk2Zr9Vb4", False),
+    ],
+)
+def test_a_value_after_a_bare_colon(text: str, is_redacted: bool) -> None:
+    """Lists of logins and the output of grep have this form, and so do the addresses of scp and git."""
+    assert (review_document(text).decision != "ALLOW") == is_redacted
 
 
 def test_a_header_may_start_a_string_of_json() -> None:
