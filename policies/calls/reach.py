@@ -211,7 +211,11 @@ def may_select_policy_file(path: str, folder: str) -> bool:
 def may_lead_to(path: str, folder: str) -> bool:
     """Return whether a path can be a folder or one of its parents. Both must be folded."""
     patterns, names = _split(path), _split(folder)
-    return len(patterns) <= len(names) and ANY_DEPTH not in path and bool(_match_names(patterns, names))
+    if ANY_DEPTH not in path:
+        return len(patterns) <= len(names) and bool(_match_names(patterns, names))
+    # `find . -name infra` gives `./**/infra`. Only its last name can tell a parent from a file inside the folder.
+    depths = _match_names(patterns[:-1], names) - {len(names)}
+    return any(_may_be(patterns[-1], names[depth], finds_hidden=True) for depth in depths)
 
 
 class RunFolder:

@@ -184,10 +184,10 @@ _LOGIN_BEFORE_HOST: Final = re2.compile(
 """Matches a user name that a password and a host follow: `://shop:`, `sqlplus scott/`."""
 _LOGIN_OF_PROXY: Final = re2.compile(rb"(?:(?i:proxy)[\"']?(?: ?= ?|: |\x01)| -x | --proxy )[\"']?[\w.%@+-]+:")
 """The same for a proxy without a scheme: `HTTPS_PROXY=ann:`, ` -x ann:`."""
-_LISTED_LOGIN: Final = re2.compile(rb"(?:(?m:^)|[\x00\x01\t]|\": ?\"|[0-9]:)([\w.+-]+)@[\w.-]+\.[a-z]{2,}:")
+_LISTED_LOGIN: Final = re2.compile(rb"(?:(?m:^)|[\x00\x01\t\"']|[0-9]:)([\w.+-]+)@[\w.-]+\.[a-z]{2,}:")
 """Matches a line of a list of logins up to its password: `ann@example.com:`. Group 1 is the user."""
-_REMOTE_PATH: Final = re.compile(rb"(?:~?/[a-z]{3,}|[\w.-]+/[\w./-]+\.[a-z]{2,4})(?:/|\Z)")
-"""Matches what scp and git put after a user and a host: `/var/www`, `acme/Shop2Go.git`."""
+_REMOTE_PATH: Final = re.compile(rb"(?:~?/[a-z]{3,}|[\w./-]+\.[a-z]{2,4})(?:/|\Z)")
+"""Matches what scp and git put after a user and a host: `/var/www`, `acme/Shop2Go.git`, `dumpV2.sql`."""
 _PIPED_TO_LOGIN: Final = re2.compile(rb"\becho (?:-n )?()[!-~]+ \| (?:[\w .@:/=-]*--password-stdin|sudo -S )")
 """Matches a password that is piped into a command: `echo hunter2 | docker login --password-stdin`.
 
@@ -244,7 +244,10 @@ def _find_listed_logins(data: bytes) -> Iterator[Span]:
     """Find the passwords in lines of the form `address:password`, in which scripts and leaks list accounts."""
     for match in _LISTED_LOGIN.finditer(data):
         span = read_generated(data, match.end(), is_expected=True)
-        if span is not None and match[1] != b"git" and not _REMOTE_PATH.match(data, *span):
+        if span is None or match[1] == b"git":
+            continue
+        value = data[span[0] : span[1]]
+        if not _REMOTE_PATH.match(value) and not _OTHER_VALUE.search(value):
             yield span
 
 

@@ -23,6 +23,7 @@ from typing import Final
 import re2
 
 from sluicegate.policies.output.decodings import ENTRY_SEPARATOR, KEY_SEPARATOR, Layer
+from sluicegate.policies.output.drawings import simplify_drawings
 from sluicegate.policies.output.secret_validators import GENERATED_CHARS_MAX, Span, is_generated
 
 HEADER_BYTES_MAX: Final = 2000
@@ -44,10 +45,10 @@ _HEADER: Final = re2.compile(rf"(?i){_SENSITIVE_SUFFIX}[\"']?(?: ?[,;\t]| *[|\r\
 
 Database clients pad a name to the width of its column, so any number of spaces may precede a bar.
 """
-_SENSITIVE_NAME: Final = re.compile(rb"(?:.*[^A-Za-z])?" + _SENSITIVE_SUFFIX.encode(), re.IGNORECASE)
-"""Matches the whole name of a sensitive column, such as `customer_phone`, but not `token_count` or `hotel`."""
-_NAME: Final = re.compile(rb"[A-Za-z_\x80-\xff][\w.\x80-\xff-]{0,40}(?: [\w.\x80-\xff-]{1,20}){0,2}")
-"""Matches a column name of up to three words: `Date of birth`."""
+_SENSITIVE_NAME: Final = re.compile(rb"(?:.*[^A-Za-z]|.*[a-z](?=Passw))?(?i:%b)" % _SENSITIVE_SUFFIX.encode())
+"""Matches the name of a sensitive column: `customer_phone`, `UserPassword`, but not `token_count` or `hotel`."""
+_NAME: Final = re.compile(rb"[A-Za-z_\x80-\xff][\w.\x80-\xff-]{0,40}(?: [\w.\x80-\xff-]{1,20}){0,2}|\(index\)")
+"""Matches a column name of up to three words, such as `Date of birth`, or the first one of Node's `console.table`."""
 _NUMBERED_HEADER: Final = re.compile(rb"(?:[\w./-]+:)? *[0-9]+[:\t](\w+(?:[,;]\w+)+)\r?")
 """Matches `users.csv:1:id,password`, with the header as group 1. Source code has spaces, and does not match."""
 _JSON_KEY: Final = re.compile(rb'.*": ?"')
@@ -66,7 +67,8 @@ _SQL_CLIENT: Final = re.compile(rb"sqlite|psql|mysql")
 _COPY: Final = re2.compile(rb"\bCOPY [\w.\"]+ \(([\w ,\"]+)\) FROM (?i:stdin)")
 """Matches the statement above the rows in the output of pg_dump: `COPY users (id, password) FROM stdin`."""
 _INSERT: Final = re2.compile(
-    rb"(?i)\b(?:into|insert)\s+[\w.\"`\[\]]+\s*\(([\w\s,\"`\[\]]+)\)\s*(?:overriding \w+ value\s+)?values"
+    rb"(?i)\b(?:into|insert)\s+(?:[\w.]|[\"`\[][\w .-]{1,64}[\"`\]])+\s*\(([\w\s,\"`\[\]]+)\)\s*"
+    rb"(?:overriding \w+ value\s+)?values"
 )
 """Matches an INSERT up to its first row: `INTO users (id, password) VALUES`. SQL Server leaves out `INTO`."""
 _SQL_NAME: Final = re.compile(rb"\b(\w++)[\s\"`\]]*+(?:,|\Z)")
@@ -74,13 +76,13 @@ _SQL_NAME: Final = re.compile(rb"\b(\w++)[\s\"`\]]*+(?:,|\Z)")
 _ROW_START: Final = re.compile(rb"[^()';\x00]{0,200}\(")
 """Matches the text up to the next row of an INSERT, which may include a line number: `, (`."""
 _SQL_TOKENS: Final = (
-    re.compile(rb"'(?>[^'\x00]|'')*+'(?=\s*[,):|\]])|[()\[\],'\x00]"),
-    re.compile(rb"'(?>[^'\\\x00]|''|\\[^\x00])*+'(?=\s*[,):|\]])|[()\[\],'\x00]"),
+    re.compile(rb"'(?>[^'\x00]|'')*+'(?=\s*[,):|\]]|\s+(?i:as)\s)|[()\[\],'\x00]"),
+    re.compile(rb"'(?>[^'\\\x00]|''|\\[^\x00])*+'(?=\s*[,):|\]]|\s+(?i:as)\s)|[()\[\],'\x00]"),
 )
 """Patterns for a string or a delimiter in a row: for standard SQL, and for MySQL, which has backslash escapes."""
 _PLAIN_STRING: Final = re.compile(rb"[^'(]*+'(.*)'", re.DOTALL)
 """Matches a value that is a string, with its content as group 1: `N'tiger'`, `'tiger'::text`."""
-_HASHED_STRING: Final = re.compile(rb"(?i)\s*(?:crypt|md5|sha[12]?|password)\('((?:[^']|'')*+)'")
+_HASHED_STRING: Final = re.compile(rb"(?i)\s*(?:crypt|md5|sha[12]?|password)\('((?>[^']|'')*+)'")
 """Matches a value that the database is asked to hash, with the clear text as group 1: `crypt('tiger', salt)`."""
 _NOT_DATA: Final = re.compile(rb"[a-z_]+|\" ?[+.&].*[+.&] ?\"")
 """Matches a string that programs and their tests insert in place of a value: `hashed_password`, `" + digest + "`."""
@@ -92,12 +94,7 @@ _HTML_NAME: Final = re2.compile(rb"(?i)>\s*passw(?:or)?d\s*</th>")
 _HTML_TAG: Final = re.compile(rb"(?i)<(tr|th|td|/table)\b[^<>]*>(?:\s*<(?:code|b|p)>)?\s*([^<\s\x00]*)|\x00")
 """Matches a tag of a table (group 1) with the first word of its text (group 2), or the end of the entry."""
 
-_BOX_BAR: Final = re.compile("│|┃|║".encode())
-_BOX_LINE: Final = re.compile(rb"\xe2[\x94\x95][\x80-\xbf]")
-"""Matches any character of Unicode's block "Box Drawing", such as `─` or `┼`. Each has three bytes in UTF-8."""
-_BOLD_NAME: Final = re.compile(rb"(?<=\| )\*\*([A-Za-z_ ]{1,40})\*\*(?= +\|)")
-"""Matches a column's name (group 1) that is bold in Markdown: `| **Password** |`."""
-_RULE: Final = re.compile(rb"\n[ |+]*-{3}[ |+-]*\r?\n")
+_RULE: Final = re.compile(rb"\n[ |+:]*-{3}[ |+:-]*\r?\n")
 """Matches the line of dashes under a header, with the line breaks around it."""
 
 _Cells = Iterator[tuple[Span, Span]]
@@ -108,7 +105,7 @@ def extract_table_layer(layer: Layer) -> Iterator[Layer]:
     """Yield a layer with one entry for each cell in a sensitive column, if there are any."""
     data, child = layer.data, Layer(b"", layer, "cells")
     cells = chain(
-        _find_below_headers(_simplify_drawing(data)),
+        _find_below_headers(simplify_drawings(data)),
         _find_below_statements(data),
         _find_in_inserts(data),
         _find_in_aligned_tables(data),
@@ -125,11 +122,6 @@ def extract_table_layer(layer: Layer) -> Iterator[Layer]:
     return child.finish()
 
 
-def _simplify_drawing(data: bytes) -> bytes:
-    """Return a text in which tables are drawn with plain bars and dashes. Every other byte keeps its position."""
-    return _BOLD_NAME.sub(rb"  \1  ", _BOX_LINE.sub(b"---", _BOX_BAR.sub(b" | ", data)))
-
-
 def _find_below_headers(data: bytes) -> _Cells:
     """Find the sensitive cells of tables whose first line has the names of the columns."""
     position = 0
@@ -143,9 +135,21 @@ def _find_below_headers(data: bytes) -> _Cells:
         names = _split_cells(data, start, position, delimiter, has_border=has_border)
         # A single word is a header only above a rule, and only with the padding that a database client gives it.
         is_table = len(names) >= 2 or (data[start : start + 1] in b" |" and _RULE.match(data, position))
+        if delimiter == b"|" and _is_row_of_keys_and_values(data, start, position, names):
+            continue
         if is_table and all(_NAME.fullmatch(data, *name) for name in names):
             cells, position = _read_rows(data, position, names, delimiter, has_border=has_border)
             yield from cells
+
+
+def _is_row_of_keys_and_values(data: bytes, start: int, end: int, cells: list[Span]) -> bool:
+    """Check whether a line such as `password | None` continues a table, so that it names a row and not a column."""
+    if 0 not in _find_sensitive_columns(data, cells):
+        return False
+    lines_above = data[max(0, start - 2 * HEADER_BYTES_MAX) : start].split(b"\n")[-3:-1]
+    if lines_above and _RULE.fullmatch(b"\n%b\n" % lines_above[-1]):
+        del lines_above[-1]
+    return bool(lines_above) and lines_above[-1].count(b"|") == data.count(b"|", start, end) > 0
 
 
 def _skip_line_number(data: bytes, start: int, end: int) -> int:

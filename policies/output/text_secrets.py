@@ -22,6 +22,7 @@ from typing import Final, NamedTuple
 import re2
 
 from sluicegate.policies.output import naming
+from sluicegate.policies.output.drawings import simplify_drawings
 from sluicegate.policies.output.generated import find_generated, read_generated
 from sluicegate.policies.output.key_tails import KEY_END, find_key_lines
 from sluicegate.policies.output.literals import is_literal, is_source_code
@@ -175,7 +176,7 @@ def find_in_text(data: bytes) -> Iterator[Span]:
         _find_in_settings(data),
         _find_in_keyed_assignments(data),
         _find_in_records(data),
-        _find_in_tables(data),
+        _find_in_tables(simplify_drawings(data)),
         _find_in_commands(data),
         _find_in_key_tails(data),
         find_generated(data),

@@ -36,6 +36,7 @@ class SessionPrompts:
         self._prompts: dict[str, list[str]] = {}
         self._ended_turns: dict[str, None] = {}
         self._replaced_results: dict[str, None] = {}
+        self._checked_edits: dict[str, None] = {}
 
     def add(self, session_id: str, prompt: str) -> None:
         """Keep a prompt, and as many earlier ones as fit into an intent."""
@@ -67,6 +68,14 @@ class SessionPrompts:
     def has_replaced_result(self, runner_id: str | None) -> bool:
         """Return whether `note_replaced_result` was called for the call that has run a job."""
         return runner_id in self._replaced_results
+
+    def note_checked_edit(self, call_id: str) -> None:
+        """Note that an edit was found to name no secret file, at a moment when its working folder was known."""
+        _keep(self._checked_edits, call_id, None)
+
+    def is_checked_edit(self, call_id: str) -> bool:
+        """Return whether `note_checked_edit` was called for a call."""
+        return call_id in self._checked_edits
 
     def forget(self, session_id: str) -> None:
         """Drop a session that has ended."""

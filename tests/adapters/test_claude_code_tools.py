@@ -225,6 +225,13 @@ def test_with_the_mod_right_and_wrong_guesses_get_the_same_answer(project: Proje
     assert project.job(("Edit", guesses[1] | {"replace_all": False}))["state"] == "denied"
 
 
+def test_with_the_mod_a_mistaken_edit_by_a_relative_path_is_answered(project: Project) -> None:
+    """The mod has seen that the file is no secret, so the turn need not end."""
+    (project.folder / "notes").write_text("KEY=a\n")
+    mistake = {"file_path": "notes", "old_string": "KEY=b", "new_string": "x"}
+    assert "not found" in project.run(("Edit", mistake)).results[0]
+
+
 def test_the_denial_of_an_edit_of_a_secret_file_reaches_the_model(project: Project) -> None:
     """The turn ends only for an answer that Claude Code gave before the gate could judge the call."""
     project.turn_mod_off()

@@ -410,6 +410,8 @@ def test_sources_cannot_be_put_where_a_cleaning_deletes_them() -> None:
 def test_replacing_a_parent_of_the_policy_waits() -> None:
     """A copied folder is merged into one of the same name."""
     calls: list[Call] = ["cp -r new/* ops/", "cp -r new/. ops", "cp -r new/ops .", "mv ops ops2", "mv o* old/"]
+    calls.append("find . -maxdepth 1 -name ops -exec mv {} old ';'")
     harmless: list[Call] = ["cp new/*.py ops/", "cp a.txt ops/", "mv ops/a.py ops/b.py", "cp -r new/* lib/"]
+    harmless.append("find . -name '*.png' -exec mv {} pictures ';'")
     policy = draft("everyday", f"gate_settings: [{WORKSPACE}/ops/pol], run_folder: [/home/ann/gate]")
     assert list_running(calls + harmless, policy) == harmless

@@ -411,6 +411,8 @@ def _answers_guess_about_secret(ctx: RequestContext, event: HookEvent, use: Tool
         return False  # the arguments do not fit the tool's schema, so no file was read
     if response.startswith(tuple(_REJECTED_INPUT + refusal for refusal in _EDIT_REFUSALS)):
         return False  # `pre_edit` has refused the call, so Claude Code has not opened the file
+    if ctx.jobs.prompts.is_checked_edit(use.tool_use_id):
+        return False
     return _judge_secret_edit(ctx, event, use, normalize_edit(use.tool_input)) is not None
 
 
@@ -438,6 +440,7 @@ async def pre_edit(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
     payload = normalize_edit(event.tool_input, event.cwd if event.agent_id is None else None)
     decision = await ctx.jobs.run_in_thread(_judge_secret_edit, ctx, event, event, payload)
     if decision is None:
+        ctx.jobs.prompts.note_checked_edit(event.tool_use_id)
         return HookAnswer()
     if not payload:
         return _build_denial(UNCERTAIN_EDIT)
