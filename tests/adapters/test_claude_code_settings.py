@@ -17,7 +17,8 @@ OURS = {event: build_hook("https://api.example/", event, 30, ()) for event in EV
 
 def test_each_hook_is_an_operation_of_the_api() -> None:
     """An install without extras cannot import the agent API's list."""
-    assert [PATH + event for event in (*EVENTS, "Attachment")] == [operation.path for operation in HOOK_OPERATIONS]
+    events = (*EVENTS, "Attachment", "Context", "PreEdit")  # the mod sends the last three
+    assert [PATH + event for event in events] == [operation.path for operation in HOOK_OPERATIONS]
 
 
 def test_what_is_in_the_settings_stays(tmp_path: Path) -> None:

@@ -55,6 +55,7 @@ SHARED: Final = ("gate", "outputs", "desk", "workflows", "timers")
 SINGLE: Final = ("oversight", "projector", "web", "api")
 INPUTS_MIN: Final = 20
 """More inputs than the open jobs of a gate can cause: among them are new intents."""
+LIGHT_LOAD_PAUSE_SEC: Final = 10
 POLICY: Final = {
     "agents": {
         "agents": [
@@ -120,24 +121,45 @@ def await_work(*instances: str) -> dict[str, int]:
     return processed()
 
 
-@contextmanager
-def repeating(*works: Callable[[], object]) -> Iterator[threading.Event]:
-    """Call each function in a loop, in a thread of its own. A failure sets the event, and is raised at the end."""
-    ended = threading.Event()
+class Load:
+    """Work that is repeated as fast as the machine allows. ``ended`` is also set if the work fails."""
 
-    def repeat(work: Callable[[], object]) -> None:
+    def __init__(self) -> None:
+        self.ended, self._is_full = threading.Event(), threading.Event()
+        self._is_full.set()
+
+    def repeat(self, work: Callable[[], object]) -> None:
         try:
-            while not ended.is_set():
+            while not self.ended.is_set():
                 work()
+                self._is_full.wait(LIGHT_LOAD_PAUSE_SEC)
         finally:
-            ended.set()
+            self.ended.set()
+
+    @contextmanager
+    def lightened(self) -> Iterator[None]:
+        """Pause between the repetitions, for steps in which no process hands work over to another.
+
+        Under full load such a step takes minutes on a slow machine, and each of its jobs must be verified later.
+        """
+        self._is_full.clear()
+        try:
+            yield
+        finally:
+            self._is_full.set()
+
+
+@contextmanager
+def repeating(*works: Callable[[], object]) -> Iterator[Load]:
+    """Call each function in a loop, in a thread of its own. A failure is raised at the end."""
+    load = Load()
 
     with ThreadPoolExecutor(len(works)) as threads:
-        running = [threads.submit(repeat, work) for work in works]
+        running = [threads.submit(load.repeat, work) for work in works]
         try:
-            yield ended
+            yield load
         finally:
-            ended.set()
+            load.ended.set()
             for future in running:
                 future.result()
 
@@ -181,26 +203,29 @@ def upgrade(folder: Path, old: Checkout, new: Checkout, side_by_side_sec: float)
         reviewer = staying.enter_context(Reviewer(settings, "ken"))
         waiting = [submit(agent, "send") for agent in agents]
         works = [partial(five_jobs, agent, reviewer) for agent in agents]
-        with repeating(lambda: old_agent.ask("calls 1"), *works) as failed:
+        with repeating(lambda: old_agent.ask("calls 1"), *works) as load:
             await_work("0")
-            old.run_command(folder, "audit", "query", "SELECT count() FROM jobs")  # so that it writes rows
-            new.run_command(folder, "init")
-            staying.enter_context(new_processes(new, "keys"))
+            with load.lightened():
+                old.run_command(folder, "audit", "query", "SELECT count() FROM jobs")  # so that it writes rows
+                new.run_command(folder, "init")
+                staying.enter_context(new_processes(new, "keys"))
             staying.enter_context(new_processes(new, *SHARED))
             staying.enter_context(new.running(folder, *USER_COMMAND, "worker", "new"))
             first = await_work("0", "new")
-            early = try_command(new, "control", "upgrade")
-            assert "run another version" in early.stderr or "already" in early.stdout, early
-            if "already" not in early.stdout:
-                assert "projector" in early.stderr, early
-                assert "ClickHouse was not compared" in try_command(new, "verify").stderr
-            assert not failed.wait(side_by_side_sec)
+            with load.lightened():
+                early = try_command(new, "control", "upgrade")
+                assert "run another version" in early.stderr or "already" in early.stdout, early
+                if "already" not in early.stdout:
+                    assert "projector" in early.stderr, early
+                    assert "ClickHouse was not compared" in try_command(new, "verify").stderr
+            assert not load.ended.wait(side_by_side_sec)
             beside = {name: count - first[name] for name, count in await_work("0", "new").items()}
             assert all(psutil.pid_exists(process["pid"]) for process in up.first_output["processes"].values())
             left_ms = time.time() * 1000
             old_worker.finish()
             leaving.close()
-            staying.enter_context(new_processes(new, *SINGLE))
+            with load.lightened():
+                staying.enter_context(new_processes(new, *SINGLE))
             await_work("new")
             until(lambda: not try_command(new, "control", "upgrade").returncode, str, WAIT_SEC)
             await_work("new")
