@@ -15,20 +15,30 @@ from typing import Final
 _BAR: Final = re.compile("│|┃|║|┆|┊".encode())
 _DRAWING_CHARACTER: Final = re.compile(rb"\xe2[\x94\x95][\x80-\xbf]")
 """Matches any character of Unicode's block "Box Drawing", such as `─` or `┼`. Each has three bytes in UTF-8."""
+_BRANCH_OR_CHARACTER: Final = re.compile(
+    rb"(%b(?=[ \w.]))|%b" % ("(?:├|└)(?>─)++(?>┬)?".encode(), _DRAWING_CHARACTER.pattern)
+)
+"""Matches a branch in the output of `tree` (group 1), such as `└──` before a name, or else one such character."""
 _TOP_WITH_NAMES: Final = re.compile(r"┌(?>─)++\w(?>[\w.()]|─|┬){0,4000}+┐".encode())
 """Matches a top border that has the names of the columns in it, as ClickHouse draws it: `┌─id─┬─password─┐`."""
 _CORNER: Final = re.compile("┌|┬|┐".encode())
 _BOLD_NAME: Final = re.compile(rb"(?<=\| )\*\*([A-Za-z_ ]{1,40})\*\*(?= +\|)")
 """Matches a column's name (group 1) that is bold in Markdown: `| **Password** |`."""
-_LINE_NUMBER: Final = re.compile(rb"\n *+[0-9]++(?:\t(?=[^\n\t|]{0,400}\||[ +]*---)|\.(?= +\|))")
-"""Matches the number before a row or a rule, as `cat -n` and ClickHouse print it, with the line break before it."""
+_LINE_NUMBER: Final = re.compile(
+    rb"\n(?>[\w./-]++:(?=[0-9]+:))? *+[0-9]++(?:(?:[\t:]|%b)(?=[^\n\t|]{0,400}\||[ +]*---)|\.(?= +\|))" % "→".encode()
+)
+"""Matches the number before a row or a rule, with the line break before it.
+
+`cat -n` and Claude Code's `Read` print `3` and a tab or an arrow, grep prints `users.txt:3:`, and ClickHouse `3.`.
+"""
 
 
 def simplify_drawings(data: bytes) -> bytes:
     """Return a text in which tables have plain bars and dashes, no line numbers and no bold names."""
     if b"\xe2" in data:
         data = _TOP_WITH_NAMES.sub(_simplify_top, data)
-        data = _DRAWING_CHARACTER.sub(b"---", _BAR.sub(b" | ", data))
+        # A branch stays, because `│   └── token` would otherwise read as the header of a column of tokens.
+        data = _BRANCH_OR_CHARACTER.sub(lambda found: found[1] or b"---", _BAR.sub(b" | ", data))
     if b"|" not in data:
         return data
     data = _BOLD_NAME.sub(rb"  \1  ", data)

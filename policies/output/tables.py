@@ -82,8 +82,8 @@ _SQL_TOKENS: Final = (
 """Patterns for a string or a delimiter in a row: for standard SQL, and for MySQL, which has backslash escapes."""
 _PLAIN_STRING: Final = re.compile(rb"[^'(]*+'(.*)'", re.DOTALL)
 """Matches a value that is a string, with its content as group 1: `N'tiger'`, `'tiger'::text`."""
-_HASHED_STRING: Final = re.compile(rb"(?i)\s*(?:crypt|md5|sha[12]?|password)\('((?>[^']|'')*+)'")
-"""Matches a value that the database is asked to hash, with the clear text as group 1: `crypt('tiger', salt)`."""
+_CONVERTED_STRING: Final = re.compile(rb"(?i)\s*(?:cast|crypt|md5|sha[12]?|password)\(N?'((?>[^']|'')*+)'")
+"""Matches a value that the database converts or hashes, with the clear text as group 1: `crypt('tiger', salt)`."""
 _NOT_DATA: Final = re.compile(rb"[a-z_]+|\" ?[+.&].*[+.&] ?\"")
 """Matches a string that programs and their tests insert in place of a value: `hashed_password`, `" + digest + "`."""
 _ALIGNED_NAME: Final = re2.compile(rb"(?im)(?:^|[\x00\x01\"]|  )(passw(?:or)?d)(?:  | ?\r?$)")
@@ -240,7 +240,7 @@ def _find_in_inserts(data: bytes) -> _Cells:
             if row is None:
                 break
             for column in columns:
-                string = _HASHED_STRING.match(data, *row[column]) or _PLAIN_STRING.match(data, *row[column])
+                string = _CONVERTED_STRING.match(data, *row[column]) or _PLAIN_STRING.match(data, *row[column])
                 if string and not _NOT_DATA.fullmatch(string[1]):
                     yield names[column], string.span(1)
             position = row[-1][1] + 1

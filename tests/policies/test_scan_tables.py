@@ -51,6 +51,9 @@ def test_every_row_is_redacted(kind: str) -> None:
         "┃ id ┃ password ┃\n┡━━━━╇━━━━━━━━━━┩\n│ 1 │ Sunshine2024 │\n└────┴──────────┘",
         "| id | **Password** |\n|---|---|\n| 1 | Sunshine2024 |",
         "1\t id | password\n2\t----+---------\n3\t  1 | Sunshine2024",
+        "u.txt:1: id | password\nu.txt:2:----+---------\nu.txt:3:  1 | Sunshine2024",
+        "     1→ id | password\n     2→----+---------\n     3→  1 | Sunshine2024",
+        "INSERT [dbo].[A] ([Id], [Password]) VALUES (1, CAST(N'Sunshine2024' AS NVarChar(50)))",
         "│ (index) │ password │\n├─────────┼──────────┤\n│ 0 │ 'Sunshine2024' │",
         "   ┌─id─┬─password─────┐\n1. │  7 │ Sunshine2024 │",
         "─[ RECORD 1 ]────\nid       │ 7\npassword │ Sunshine2024",
@@ -104,6 +107,7 @@ def test_a_delimiter_in_another_cell_does_not_end_the_table() -> None:
         "SELECT password FROM users\nUNION\nSELECT 1",
         "COPY users (id, password) FROM stdin;\n1\t\\N\n\\.\n\nCOPY towns (id, name) FROM stdin;\n1\tLisbon\n",
         "| Option | Default |\n|---|---|\n| password | None |\n| timeout | 30s |\n| retries | 3 |",
+        ".\n├── api\n│   └── token\n│       └── route.ts\n└── lib\n",
         "NAME  PASSWORD  AGE\nshop  required  3d",
     ],
 )
