@@ -105,7 +105,7 @@ def extract_table_layer(layer: Layer) -> Iterator[Layer]:
     """Yield a layer with one entry for each cell in a sensitive column, if there are any."""
     data, child = layer.data, Layer(b"", layer, "cells")
     cells = chain(
-        _find_below_headers(simplify_drawings(data)),
+        _find_below_headers(data),
         _find_below_statements(data),
         _find_in_inserts(data),
         _find_in_aligned_tables(data),
@@ -122,9 +122,9 @@ def extract_table_layer(layer: Layer) -> Iterator[Layer]:
     return child.finish()
 
 
-def _find_below_headers(data: bytes) -> _Cells:
+def _find_below_headers(original: bytes) -> _Cells:
     """Find the sensitive cells of tables whose first line has the names of the columns."""
-    position = 0
+    data, position = simplify_drawings(original), 0
     while (match := _HEADER.search(data, position)) is not None:
         start, position = _find_line(data, match.start())
         if position - start > HEADER_BYTES_MAX:
@@ -138,7 +138,9 @@ def _find_below_headers(data: bytes) -> _Cells:
         if delimiter == b"|" and _is_row_of_keys_and_values(data, start, position, names):
             continue
         if is_table and all(_NAME.fullmatch(data, *name) for name in names):
-            cells, position = _read_rows(data, position, names, delimiter, has_border=has_border)
+            # In a table with tabs, what looks like a line number is the first cell.
+            rows = data if delimiter == b"|" else original
+            cells, position = _read_rows(rows, position, names, delimiter, has_border=has_border)
             yield from cells
 
 

@@ -54,6 +54,7 @@ def test_every_row_is_redacted(kind: str) -> None:
         "u.txt:1: id | password\nu.txt:2:----+---------\nu.txt:3:  1 | Sunshine2024",
         "     1→ id | password\n     2→----+---------\n     3→  1 | Sunshine2024",
         "INSERT [dbo].[A] ([Id], [Password]) VALUES (1, CAST(N'Sunshine2024' AS NVarChar(50)))",
+        "id\tnote\tpassword\n1\tthis|that\tSunshine2024",
         "│ (index) │ password │\n├─────────┼──────────┤\n│ 0 │ 'Sunshine2024' │",
         "   ┌─id─┬─password─────┐\n1. │  7 │ Sunshine2024 │",
         "─[ RECORD 1 ]────\nid       │ 7\npassword │ Sunshine2024",
