@@ -151,7 +151,10 @@ def _is_row_of_keys_and_values(data: bytes, start: int, end: int, cells: list[Sp
     lines_above = data[max(0, start - 2 * HEADER_BYTES_MAX) : start].split(b"\n")[-3:-1]
     if lines_above and _RULE.fullmatch(b"\n%b\n" % lines_above[-1]):
         del lines_above[-1]
-    return bool(lines_above) and lines_above[-1].count(b"|") == data.count(b"|", start, end) > 0
+    above = lines_above[-1] if lines_above else b""
+    # A command such as `$ cat users.txt | head` has a bar too, but it does not begin with a key.
+    has_key = _NAME.fullmatch(above.strip(b" |").partition(b"|")[0].strip()) is not None
+    return has_key and above.count(b"|") == data.count(b"|", start, end) > 0
 
 
 def _skip_line_number(data: bytes, start: int, end: int) -> int:

@@ -86,6 +86,12 @@ def test_a_value_after_a_bare_colon(text: str, is_redacted: bool) -> None:
     assert (review_document(text).decision != "ALLOW") == is_redacted
 
 
+def test_a_pipeline_above_a_header_is_no_row() -> None:
+    """It has as many bars as the header, which therefore looked like the row of a key and its value."""
+    text = "$ cat users.txt | head\npassword|name\nSunshine2024|ann"
+    assert json.loads(review_document(text).document or b"").endswith("\n[REDACTED]|ann")
+
+
 def test_a_header_may_start_a_string_of_json() -> None:
     """The key of the string is in the same line as the header."""
     released = review_document(json.dumps({"content": write_table("Markdown", 8)})).document
