@@ -133,10 +133,10 @@ def _find_below_headers(original: bytes) -> _Cells:
         delimiter = max(_CELLS, key=data[start:position].count)  # the most frequent delimiter in the header
         has_border = delimiter == b"|" and data[start:position].lstrip().startswith(b"|")
         names = _split_cells(data, start, position, delimiter, has_border=has_border)
-        # A single word is a header only above a rule, and only with the padding that a database client gives it.
-        is_table = len(names) >= 2 or (data[start : start + 1] in b" |" and _RULE.match(data, position))
         if delimiter == b"|" and _is_row_of_keys_and_values(data, start, position, names):
             continue
+        # A single word is a header only above a rule, and only with the padding that a database client gives it.
+        is_table = len(names) >= 2 or (data[start : start + 1] in b" |" and _RULE.match(data, position))
         if is_table and all(_NAME.fullmatch(data, *name) for name in names):
             # In a table with tabs, what looks like a line number is the first cell.
             rows = data if delimiter == b"|" else original
@@ -203,9 +203,9 @@ def _read_rows(
     end, odd_rows = position, 0
     while data[end : end + 1] == b"\n" and odd_rows <= ODD_ROWS_MAX:
         start, end = end + 1, _find_line_end(data, end + 1)
-        row = _split_cells(data, start, end, delimiter, has_border=has_border)
         if not data[start:end].strip(b" -+=:|\r") and (len(names) > 1 or start < end):
             continue  # A rule under the header has only punctuation.
+        row = _split_cells(data, start, end, delimiter, has_border=has_border)
         if len(row) > len(names):
             row = _join_split_password(data, row, columns, len(row) - len(names))
         if len(names) == 1 and (start == end or b" " in data[start:end].strip(b" |\t\r")):

@@ -134,6 +134,7 @@ def test_in_an_organisation_an_output_whose_hook_has_failed_is_reviewed(project:
     project.run(bash("cat card"), flags=f"go {ALLOWED} {MANAGED}")
     get_script(project).write_text(original)
     assert project.run(flags=f"go --continue {MANAGED}").read == ""
+    assert project.result["result"] == CONTEXT_EXPOSED
 
 
 def test_an_attachment_that_cannot_be_reviewed_is_withheld(project: Project) -> None:

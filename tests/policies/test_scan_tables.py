@@ -145,7 +145,7 @@ SERIES = [f"q7#{letter}Vb$x2;k{letter.upper()}9z" for letter in "bcdfghjkmnpqrst
     ids=["box", "markdown", "numbered", "one column"],
 )
 def test_a_series_of_generated_passwords_is_found_in_any_format(header: str, row: str) -> None:
-    """No parser knows these tables, and their later rows are far from the word "password"."""
+    """The later rows are far from the word "password". No parser knows the last two tables."""
     reviewed = review_document("\n".join([header, *(row % password for password in SERIES)])).document or b""
     assert [password for password in SERIES if password.encode() in reviewed] == []
 
