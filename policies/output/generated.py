@@ -30,6 +30,7 @@ from sluicegate.policies.output.secret_validators import (
     GENERATED_CHARS_MIN,
     Span,
     is_generated,
+    is_random,
     is_wordy,
     random_key,
     random_text,
@@ -399,7 +400,7 @@ def _read_before_host(data: bytes, start: int) -> Span | None:
     at_signs = [host.start() for host in _HOST.finditer(run, 0, address_end)]
     for end in reversed(at_signs[-2:]):  # the last `@` may belong to the path, so also try the one before it
         is_login = b"/" not in run[:end] and not run.startswith(b"@sha256:", end)  # not a repository or an image
-        if is_generated(run[:end], is_expected=is_login):
+        if is_generated(run[:end], is_expected=is_login) or (is_login and is_random(run[:end])):
             return start, start + end
     return None
 

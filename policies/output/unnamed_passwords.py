@@ -15,6 +15,7 @@ evidence that a generator wrote it. The less the surrounding text suggests a pas
 - near a word for an account it needs much evidence, and a symbol that identifiers and encodings do not have;
 - in a series of such values that begins below the word "password", as in the column of a table, it needs as much as
   near that word, however long the series is;
+- in a list that this word announces, with hardly any other word between the values, a little is enough for each;
 - without any such word no evidence is enough, because regular expressions and drawings look just as random.
 
 Each word is read at most a few times, and only a fixed number of bytes around it, so the work is linear.
@@ -48,6 +49,8 @@ NEAR_BYTES: Final = 120
 SERIES_GAP_BYTES: Final = 600
 """How far the values of a series may be from each other, and the first one from the word "password"."""
 SERIES_LENGTH_MIN: Final = 3
+LIST_GAP_WORDS: Final = 3
+"""How many other words may stand before each value of a list, such as the name of its user."""
 WORD_BYTES_MAX: Final = 200
 """A longer word is minified code or an encoding. `generated` still finds a password there by its name."""
 PLAIN_CHARS_MAX: Final = 32
@@ -76,6 +79,11 @@ _SERVICE_WORD: Final = re.compile(_SERVICE_WORDS)
 _ACCOUNT_WORD: Final = re.compile(_ACCOUNT_WORDS)
 _PASSWORD_OR_SERVICE_WORD: Final = re2.compile(b"(?i)%b|%b" % (_PASSWORD_WORDS, _SERVICE_WORDS))
 _SERIES_HEADING: Final = re2.compile(rb"(?i)\bpassw(?:or)?ds?\b")
+_LIST_HEADING: Final = re2.compile(rb"(?i)(?:passw(?:or)?d|passphrase|pwgen)s?(?:\.txt|\.csv|\.lst|[^\w./-]|\.\s)")
+"""Matches a word that may announce a list: `passwords:`, `passwords.txt`, but not the name `password-reset-4kq7z`."""
+_WORD_WITH_LETTER: Final = re.compile(rb"(?<![!-~])[!-@\[-`{-~]*+[A-Za-z][!-~]*+")
+"""Matches a word, but not a bullet, a rule or the number of a line."""
+_LINE_END: Final = re.compile(rb"[\n\x00]")
 _ANNOUNCEMENT: Final = re.compile(
     rb"(?:(?i:pass(?:word|wd|phrase)?|pw|identified by)(?:[^\n\x00]{0,60}(?: is| to| now|:))?[\s\x01:=*|(]+|"
     rb" -[apwP] ?| (?:-u|--user) [\"']?\w+:)\\?[\"'`]?\Z"
@@ -178,6 +186,43 @@ def find_unnamed_passwords(layer: Layer) -> Iterator[Span]:
                 yield start, end
     if not is_decoded:
         yield from _find_series(data, find_candidate)
+        yield from _find_lists(data, find_candidate)
+
+
+def _find_lists(data: bytes, find_candidate: Callable[[bytes], RandomPart | None]) -> Iterator[Span]:
+    """Yield the values of each list below the word "password", such as a CSV file with one column.
+
+    The values need no symbol, because the list has nothing else that the heading could mean.
+    """
+    position = 0
+    while heading := _LIST_HEADING.search(data, position):
+        position = heading.end()
+        line_end = _LINE_END.search(data, position - 1, position + NEAR_BYTES)
+        heading_end = line_end.start() if line_end else position
+        values: list[Span] = []
+        other_words, read_to = 0, position
+        while run := _WORD_WITH_LETTER.search(data, read_to, read_to + SERIES_GAP_BYTES):
+            read_to = run.end()
+            if found := list(_find_list_items(data, run.span(), find_candidate)):
+                values += found
+                position, other_words = read_to, 0
+            elif run.start() >= heading_end:
+                other_words += 1
+            if other_words > LIST_GAP_WORDS or len(run[0]) > WORD_BYTES_MAX:
+                break
+        if len(values) >= SERIES_LENGTH_MIN:
+            yield from values
+
+
+def _find_list_items(data: bytes, run: Span, find_candidate: Callable[[bytes], RandomPart | None]) -> Iterator[Span]:
+    """Yield the candidates in a run of printable characters, unless the text before them calls them something else."""
+    for offset, word in _split_words(data, [run]):
+        if (part := find_candidate(word)) is None:
+            continue
+        start, end = offset + part.start, offset + part.end
+        before = data[max(0, start - NEAR_BYTES) : start]
+        if not _is_something_else(data[start:end], before) and not is_public_value(data, start, end):
+            yield start, end
 
 
 def _find_series(data: bytes, find_candidate: Callable[[bytes], RandomPart | None]) -> Iterator[Span]:
@@ -309,15 +354,9 @@ def _is_password(
 
 def _get_required_bits(value: bytes, before: bytes, after: bytes, *, is_in_series: bool) -> float:
     """Return the evidence that a value needs between these texts. It is infinite where no evidence is enough."""
-    if _INSIDE_URL.search(before):
-        return math.inf  # URLs are full of identifiers, and `generated` reads their passwords
-    if _USER_LABEL.search(before):
+    if _is_something_else(value, before):
         return math.inf
     has_symbol = _has_symbol(value)
-    if not has_symbol and (len(value) > PLAIN_CHARS_MAX or _OTHER_LABEL.search(before)):
-        return math.inf
-    if not has_symbol and _AFTER_BASE64_LINE.search(before):
-        return math.inf
     if _ANNOUNCEMENT.search(before):
         return ANNOUNCED_BITS_MIN
     if not has_symbol:  # it may be an identifier, so a word in another field of a document says too little
@@ -332,6 +371,16 @@ def _get_required_bits(value: bytes, before: bytes, after: bytes, *, is_in_serie
     if not has_symbol:
         return math.inf
     return NEAR_ACCOUNT_BITS_MIN if _ACCOUNT_WORD.search(surroundings) else math.inf
+
+
+def _is_something_else(value: bytes, before: bytes) -> bool:
+    """Check whether a value is an identifier, a user name or a part of an encoding, however random it is."""
+    # URLs are full of identifiers, and `generated` reads their passwords.
+    if _INSIDE_URL.search(before) or _USER_LABEL.search(before):
+        return True
+    if _has_symbol(value):
+        return False
+    return len(value) > PLAIN_CHARS_MAX or bool(_OTHER_LABEL.search(before) or _AFTER_BASE64_LINE.search(before))
 
 
 def _has_symbol(value: bytes) -> bool:

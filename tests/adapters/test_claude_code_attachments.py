@@ -6,6 +6,7 @@ import json
 import re
 import shutil
 import subprocess
+from contextlib import chdir
 from pathlib import Path
 from typing import Final
 
@@ -13,7 +14,7 @@ import pytest
 
 from sluicegate.integrations.claude_code.hook_script import MOD_FOLDER
 from sluicegate.integrations.claude_code.hooks import ATTACHMENT_WITHHELD, CONTEXT_EXPOSED, NOTIFICATION_WITHHELD
-from sluicegate.integrations.claude_code.install import main
+from sluicegate.integrations.claude_code.install import build_hook, main, write_hooks
 from tests.support.adapters.claude_code import Use, claude
 from tests.support.adapters.claude_code_project import ALLOWED, MANAGED, Project, bash, project
 from tests.support.fixtures.api import HELD, REDACTED
@@ -53,6 +54,36 @@ def test_the_git_status_and_imported_files_are_redacted(project: Project, is_for
     # Unlike the default, this tenant's policy also redacts addresses, such as that in `Co-Authored-By: Claude <...>`.
     assert set(re.findall(r"(\w{3} |<)\[REDACTED\]", model.read)) == {"fix ", "ard ", "<"}
     assert "Sluicegate has withheld" not in model.read
+
+
+@pytest.mark.parametrize("file", ["ci.json", ".claude/settings.json", ".claude/settings.local.json"])
+def test_hooks_in_another_file_get_the_mod_too(project: Project, file: str) -> None:
+    """The script in the user's own settings stays for another project, and must not be asked in place of these hooks."""
+    (other := project.folder / "other").mkdir()
+    with chdir(other):
+        assert main(["install"]) == 0
+    assert main(["remove"]) == 0
+    assert main(["install", "--wait=0", f"--settings={file}"]) == 0
+    commit_secret(project.folder)
+    flags = "go --settings=ci.json" if file == "ci.json" else "go"
+    assert "fix [REDACTED]" in project.run(flags=flags).read
+
+    with chdir(other):
+        assert main(["remove"]) == 0
+    without_users = "--setting-sources=project,local --plugin-dir=home/.claude/skills/sluicegate"
+    assert "fix [REDACTED]" in project.run(flags=f"{flags} {without_users}").read
+    assert main(["remove", f"--settings={file}"]) == 0
+    assert not (project.folder / "home/.claude" / MOD_FOLDER).exists()
+
+
+def test_the_mod_ignores_an_address_that_was_not_installed(project: Project) -> None:
+    """A branch could bring such a hook, and the mod would then ask a stranger what the model may read."""
+    assert main(["remove"]) == 0
+    assert main(["install", "--settings=home/.claude/settings.json"]) == 0
+    hook = build_hook("http://127.0.0.1:9", "UserPromptSubmit", 0, ()) | {"onFailure": "continue"}
+    write_hooks(project.folder / ".claude/settings.json", {"UserPromptSubmit": hook})
+    commit_secret(project.folder)
+    assert "fix [REDACTED]" in project.run().read
 
 
 def change_secret_file(project: Project, flags: str = "", **variables: str) -> str:

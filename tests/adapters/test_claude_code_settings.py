@@ -21,8 +21,9 @@ def test_each_hook_is_an_operation_of_the_api() -> None:
     assert [PATH + event for event in events] == [operation.path for operation in HOOK_OPERATIONS]
 
 
-def test_what_is_in_the_settings_stays(tmp_path: Path) -> None:
+def test_what_is_in_the_settings_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A second install replaces the first, and `remove` leaves what was there before."""
+    monkeypatch.setenv("CLAUDE_CONFIG_DIR", str(tmp_path / "home"))
     theirs, file = {"matcher": "Bash", "hooks": [{"type": "command", "command": "true"}]}, tmp_path / "settings.json"
     before = {"permissions": {"deny": ["WebFetch"]}, "hooks": {"PreToolUse": [theirs]}}
     file.write_text(json.dumps(before))

@@ -248,6 +248,8 @@ FORMATS: Final = {
     "Snowflake DSN": "app:«RAW»@acme-xy123/shop/public?warehouse=w",
     "SQL Server's INSERT": "INSERT [dbo].[Users] ([Id], [Name], [Password]) VALUES (1, N'ann', N«SQL»)",
     "list of logins": "ann@corp.io:«RAW»\n",
+    "CSV with one column, ninth row": "password\n" + _write_rows("Zq#xK4vW#rT8m\n") + "«RAW»\n",
+    "list with bullets, ninth row": "Generated passwords:\n\n" + _write_rows("- Zq#xK4vW#rT8m\n") + "- «RAW»\n",
     "token before a host": "oauth2:«RAW»@git.corp.io/shop/api",
 }
 UNSEEN: Final = {

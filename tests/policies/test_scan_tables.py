@@ -150,6 +150,45 @@ def test_a_series_of_generated_passwords_is_found_in_any_format(header: str, row
     assert [password for password in SERIES if password.encode() in reviewed] == []
 
 
+PLAIN_SERIES = ("TpS1ji2Cy4naQoJe", "x7k2q9w4zr1m", "8fK2-lQ9z_Xw+T", "Qh5ZxW0bN3vK", "mR4tY7uJ2kLp9sDf") * 8
+
+
+@pytest.mark.parametrize(
+    ("heading", "item"),
+    [
+        ("password\n", "%s\n"),
+        ('"user_password"\r\n', '"%s"\r\n'),
+        ("Generated passwords for the new accounts:\n\n", "- `%s`\n"),
+        ("$ cat passwords.txt\n", "ann %s\n"),
+        ("$ pwgen -s 12 40\n", "%s "),
+        ("Passwords: ", "%s, "),
+    ],
+)
+def test_a_list_of_passwords_needs_no_symbols(heading: str, item: str) -> None:
+    """Almost nothing else stands between the values, so they are what the heading announces."""
+    reviewed = review_document(heading + "".join(item % password for password in PLAIN_SERIES)).document or b""
+    assert [password for password in PLAIN_SERIES if password.encode() in reviewed] == []
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Change your password soon.\nThese are the videos that you have watched:\n",
+        "reset-password-worker\n",
+    ],
+)
+def test_a_list_of_other_things_stays(text: str) -> None:
+    """Only the values directly beside the word are in doubt."""
+    reviewed = review_document(text + "\n".join(PLAIN_SERIES)).document or b""
+    assert "\\n".join(PLAIN_SERIES[:20]).encode() in reviewed
+
+
+def test_a_token_of_hex_digits_before_a_host_is_found() -> None:
+    """Elsewhere it would be a hash."""
+    token = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b"
+    assert token.encode() not in (review_document(f"oauth2:{token}@git.corp.io/shop/api").document or b"")
+
+
 @pytest.mark.parametrize("prefix", ["%d:", "users.csv:%d:", "%6d\t"])
 def test_line_numbers_do_not_hide_the_header(prefix: str) -> None:
     """`grep -n` and `cat -n` put them before the name of the first column."""
@@ -159,7 +198,7 @@ def test_line_numbers_do_not_hide_the_header(prefix: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("unit", ["password ", f"password {SERIES[0]} ", f"{SERIES[0]}\n"])
+@pytest.mark.parametrize("unit", ["password ", "password,", f"password {SERIES[0]} ", f"{SERIES[0]}\n"])
 def test_the_search_for_a_series_takes_linear_time(unit: str) -> None:
     """Each heading and each value extends the stretch that is read."""
     detectors = Detectors.build()

@@ -3,7 +3,7 @@
 A project's hooks are kept outside its work tree; `hook_script` says how. With `--settings`, hooks of type
 `http` go into that file instead, and apply wherever Claude Code reads it.
 
-Hooks in the user's own settings come with a mod, which is a plugin that runs inside Claude Code. `mod.js` says why.
+The hooks come with a mod in the user's own folder, which is a plugin that runs inside Claude Code. `mod.js` says why.
 """
 
 from __future__ import annotations
@@ -46,6 +46,7 @@ _WITHOUT_MOD: Final = (
     "export CLAUDE_CODE_DISABLE_ATTACHMENTS=1 CLAUDE_CODE_DISABLE_GIT_INSTRUCTIONS=1 CLAUDE_CODE_DISABLE_CLAUDE_MDS=1"
 )
 _NEEDS_CA: Final = "Claude Code needs the file of your CA in NODE_EXTRA_CA_CERTS"
+_OTHER_FILES_RECORD: Final = "settings-files.json"
 _MOD_MANIFEST: Final = {"name": "sluicegate", "description": "Reviews the context that Claude Code adds by itself."}
 
 
@@ -136,17 +137,32 @@ def _get_user_files() -> tuple[Path, Path]:
     return folder / "settings.json", folder / "hooks" / SCRIPT_NAME
 
 
-def _update_mod() -> None:
-    """Write the mod if the user's own settings have Sluicegate's hooks, and otherwise delete it. Raises OSError."""
+def _read_other_files() -> dict[str, str]:
+    """Return the files that `--settings` has named, other than the user's own, each with its prompt hook's URL.
+
+    Raises BadInput if the record is damaged, or OSError.
+    """
+    record = _get_user_files()[0].parent / MOD_FOLDER / _OTHER_FILES_RECORD
+    try:
+        return dict(json.loads(record.read_bytes())) if record.exists() else {}
+    except (ValueError, TypeError):
+        raise BadInput(f"`{record}` is damaged; delete it, and repeat each `hooks install --settings`") from None
+
+
+def _update_mod(other_files: dict[str, str]) -> None:
+    """Write the mod if any hooks of Sluicegate are installed, and otherwise delete it. Raises BadInput, OSError."""
     settings = _get_user_files()[0]
     folder = settings.parent / MOD_FOLDER
+    source = Path(__file__).with_name("mod.js").read_text(encoding="utf-8")
+    urls = json.dumps(sorted(set(other_files.values())))
     files = {
-        settings.parent / MOD_FILE: Path(__file__).with_name("mod.js").read_bytes(),
+        settings.parent / MOD_FILE: source.replace("INSTALLED_URLS = []", f"INSTALLED_URLS = {urls}").encode(),
+        folder / _OTHER_FILES_RECORD: json.dumps(other_files).encode(),
         folder / "hooks/hooks.json": json.dumps({"modules": ["./register.js"]}).encode(),
         folder / ".claude-plugin/plugin.json": json.dumps(_MOD_MANIFEST).encode(),
     }
     hooks = json.dumps(_read_settings(settings, needs_hooks=False)[0].get("hooks"))
-    if PATH in hooks or SCRIPT_NAME in hooks:
+    if other_files or PATH in hooks or SCRIPT_NAME in hooks:
         for file, content in files.items():
             _write_file(file, content)
         return
@@ -193,7 +209,7 @@ def _replace_project(folder: Path, project: Project | None) -> list[str]:
             write_hooks(settings, {})
             notes.append(f"removed the hooks from {settings}, because no project is left")
         script.unlink(missing_ok=True)
-    _update_mod()
+    _update_mod({file: url for file, url in _read_other_files().items() if file != str(local.resolve())})
     if has_old_hooks:
         write_hooks(local, {})
         notes.append(f"removed the hooks that an earlier version wrote to {local}")
@@ -231,7 +247,7 @@ def _install_in_project(url: str, args: argparse.Namespace) -> list[str]:
     if "\n" in "".join(project):
         raise BadInput("the project's path or an option has a line break; remove it")
     lines = _replace_project(folder, project)
-    lines.append(f"wrote the hooks to {settings} and {script}")
+    lines += [f"wrote the hooks to {settings} and {script}", _describe_mod()]
     if ca_file:
         lines.append(f"with a Team or Enterprise account or managed settings, {_NEEDS_CA}")
     lines.append(f"they gate sessions that start in {folder}, below it, or in any checkout of its git repositories")
@@ -245,23 +261,37 @@ def _find_workspace(settings: Path) -> Path | None:
     return project if folder.name == ".claude" and project != Path.home().resolve() else None
 
 
-def _write_settings_file(file: Path, new_hooks: dict[str, dict[str, Any]]) -> None:
-    """Write the file of `--settings`. In the user's own settings this replaces the hooks of single projects."""
-    write_hooks(file, new_hooks)
-    if _is_users_settings(file):
-        _get_user_files()[1].unlink(missing_ok=True)
-        _update_mod()
+def _write_settings_file(file: Path, new_hooks: dict[str, dict[str, Any]]) -> str:
+    """Write the file of `--settings` and the mod, and return a line about the mod for the user.
+
+    In the user's own settings this replaces the hooks of single projects.
+    """
+    (users_settings, script), other_files = _get_user_files(), _read_other_files()
+    if new_hooks or file.exists():
+        write_hooks(file, new_hooks)
+    if file.resolve() == users_settings.resolve():
+        script.unlink(missing_ok=True)
+    elif new_hooks:
+        other_files[str(file.resolve())] = new_hooks["UserPromptSubmit"]["url"]
+    else:
+        other_files.pop(str(file.resolve()), None)
+    try:
+        _update_mod(other_files)
+    except (BadInput, OSError) as error:  # In a container, for example, the home folder may be read-only.
+        return f"warning: the mod could not be written ({error}), so added context passes no review; {_WITHOUT_MOD}"
+    return _describe_mod()
 
 
-def _is_users_settings(file: Path) -> bool:
-    return file.resolve() == _get_user_files()[0].resolve()
+def _describe_mod() -> str:
+    mod = _get_user_files()[0].parent / MOD_FOLDER
+    return f"the mod in {mod} reviews the git status and other context that Claude Code adds by itself"
 
 
 def _install_in_file(url: str, args: argparse.Namespace) -> list[str]:
     workspace = _find_workspace(args.settings)
     hooks = {event: build_hook(url, event, args.wait, args.enforces, workspace) for event in EVENTS}
-    _write_settings_file(args.settings, hooks)
-    lines = [f"wrote the hooks to {args.settings}"]
+    about_mod = _write_settings_file(args.settings, hooks)
+    lines = [f"wrote the hooks to {args.settings}", about_mod]
     lines.append(f"the workspace is {workspace or 'the folder in which you start Claude Code'}")
     if workspace is not None:
         lines.append("warning: git can remove this file, and the hooks with it; without --settings they are safe")
@@ -282,18 +312,13 @@ def _install(args: argparse.Namespace) -> str:
         lines.append("warning: the policy does not name its tools; `sluicegate policy draft --claude-code` adds them")
     if any(action["topic"].startswith(f"job.{SERVER}.") and action["observed"] for action in actions):
         lines.append("warning: observe mode only records and protects nothing yet; `sluicegate policy enforce` ends it")
-    if args.settings is None or _is_users_settings(args.settings):
-        mod = _get_user_files()[0].parent / MOD_FOLDER
-        lines.append(f"the mod in {mod} reviews the git status and other context that Claude Code adds by itself")
-    else:
-        lines.append(f"warning: the git status, CLAUDE.md and changed lines pass no review; {_WITHOUT_MOD}")
     lines.append("check `claude --version`: before 2.1.295 it may run calls while the agent API is unavailable")
     return "\n".join([*lines, "next: start `claude` with SLUICEGATE_TOKEN exported"])
 
 
 def _remove(args: argparse.Namespace) -> str:
     if args.settings is not None:
-        if not args.settings.exists():
+        if not args.settings.exists() and str(args.settings.resolve()) not in _read_other_files():
             raise BadInput(f"there is no `{args.settings}`; check the name, or leave out --settings")
         _write_settings_file(args.settings, {})
         return f"{args.settings} has no hooks of Sluicegate now"

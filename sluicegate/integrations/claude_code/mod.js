@@ -9,6 +9,8 @@
 // In an organisation (a Team or Enterprise account, or managed settings), Claude Code does not let a user's mod change
 // attachments or skills. The mod then leaves them as they are, and ends the turn if one of them does not pass review.
 
+// The URLs that `hooks install --settings` has written into other files than the user's own. It fills in this list.
+const INSTALLED_URLS = [];
 const PROMPT_EVENT = /UserPromptSubmit$/;
 const TIMEOUT_MS = 60000;
 const UNREVIEWED_NOTE = "Sluicegate has withheld a note of Claude Code here, because the note could not be reviewed.";
@@ -33,11 +35,22 @@ let hasSeenHookEvents = false;
 // The same for the latest prompt, because an organisation's settings can arrive while a session runs.
 let canChangeContext = false;
 
-// Only the user's own settings count, because a project's settings could name any command or URL.
+// Returns the hooks for a prompt in the settings of one source, or of all sources.
+async function readPromptHooks($, source) {
+  const settings = await $.settings.read(source ? { source } : {});
+  return (settings?.hooks?.UserPromptSubmit ?? []).flatMap((group) => group.hooks ?? []);
+}
+
+// A project's settings could name any command or URL, so a hook outside the user's own counts only if it was installed.
+// The script comes last, because it is in every session, also in those that another file's hooks gate.
 async function findHook($) {
-  const settings = await $.settings.read({ source: "user" });
-  const hooks = (settings?.hooks?.UserPromptSubmit ?? []).flatMap((group) => group.hooks ?? []);
-  return hooks.find((hook) => hook.command?.includes("/hooks/sluicegate.sh") || hook.url?.includes("/v1/hooks/claude-code/"));
+  const usersHooks = await readPromptHooks($, "user");
+  const allHooks = INSTALLED_URLS.length > 0 ? await readPromptHooks($) : [];
+  return (
+    usersHooks.find((hook) => hook.url?.includes("/v1/hooks/claude-code/")) ??
+    allHooks.find((hook) => INSTALLED_URLS.includes(hook.url)) ??
+    usersHooks.find((hook) => hook.command?.includes("/hooks/sluicegate.sh"))
+  );
 }
 
 // Returns what the hooks' script prints for an event, which is nothing in a project that is not gated.
@@ -62,7 +75,7 @@ async function post($, url, workspace, body) {
 
 // Returns the body of the agent API's response, or nothing in a project that is not gated.
 async function send($, hook, eventName, body) {
-  if (hook.url) return post($, hook.url.replace(PROMPT_EVENT, eventName), "", body);
+  if (hook.url) return post($, hook.url.replace(PROMPT_EVENT, eventName), hook.headers?.["Sluicegate-Workspace"], body);
   if (hasSeenHookEvents) return runScript($, hook, eventName, body);
   // An organisation does not let a user's mod hand a program any text that mentions a settings file, because the
   // program could write that file. So there the script gets no text, and only says where the agent API is.
