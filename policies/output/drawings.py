@@ -24,17 +24,12 @@ _TOP_WITH_NAMES: Final = re.compile(r"┌(?>─)++\w(?>[\w.()]|─|┬){0,4000}+
 _CORNER: Final = re.compile("┌|┬|┐".encode())
 _BOLD_NAME: Final = re.compile(rb"(?<=\| )\*\*([A-Za-z_ ]{1,40})\*\*(?= +\|)")
 """Matches a column's name (group 1) that is bold in Markdown: `| **Password** |`."""
-_LINE_NUMBER: Final = re.compile(
-    rb"\n(?>[\w./-]++:(?=[0-9]+:))? *+[0-9]++(?:(?:[\t:]|%b)(?=[^\n\t|]{0,400}\||[ +]*---)|\.(?= +\|))" % "→".encode()
-)
-"""Matches the number before a row or a rule, with the line break before it.
-
-`cat -n` and Claude Code's `Read` print `3` and a tab or an arrow, grep prints `users.txt:3:`, and ClickHouse `3.`.
-"""
+_ROW_NUMBER: Final = re.compile(rb"(?m)^ *+[0-9]++\.(?= +\|)")
+"""Matches the number that ClickHouse prints before a row: `3.`."""
 
 
 def simplify_drawings(data: bytes) -> bytes:
-    """Return a text in which tables have plain bars and dashes, no line numbers and no bold names."""
+    """Return a text in which tables have plain bars and dashes, no numbers of rows and no bold names."""
     if b"\xe2" in data:
         data = _TOP_WITH_NAMES.sub(_simplify_top, data)
         # A branch stays, because `│   └── token` would otherwise read as the header of a column of tokens.
@@ -42,7 +37,7 @@ def simplify_drawings(data: bytes) -> bytes:
     if b"|" not in data:
         return data
     data = _BOLD_NAME.sub(rb"  \1  ", data)
-    return _LINE_NUMBER.sub(lambda number: b"\n".ljust(len(number[0])), b"\n" + data)[1:]
+    return _ROW_NUMBER.sub(lambda number: b" " * len(number[0]), data)
 
 
 def _simplify_top(border: re.Match[bytes]) -> bytes:

@@ -67,6 +67,8 @@ _REGULAR_EXPRESSION: Final = re.compile(
     rb"\A\^\\+[dws][+*{]|\\\(\w+\\+\||\\\.\w+\\+\."
 )
 """Matches a part of a regular expression that a generated password is unlikely to contain: `[a-z0-9]`, `(?:`."""
+_LONG_OPTION: Final = re.compile(rb"--[a-z]{2,}[a-z-]*")
+"""Matches the next option of a command, which follows an option that takes no value: `--fail-at-end`."""
 _COMMAND: Final = re.compile(
     rb"[a-z][\w./-]{0,40}(?: [\w:.-]{1,40}){0,3} (?:--?[a-z]|&& |\\?[\"']?[a-z.*_-]*/[a-z.*_/-]+(?:[\s\\\"']|\Z))"
 )
@@ -397,7 +399,7 @@ def secret(text: bytes, start: int, end: int) -> Span | None:
     value = text[start:end]
     if len(value) < 8 or _UUID.fullmatch(value) or (_HEX.fullmatch(value) and len(value) < 32):
         return None
-    if _LEDGER_ADDRESS.fullmatch(value):
+    if _LEDGER_ADDRESS.fullmatch(value) or _LONG_OPTION.fullmatch(value):
         return None
     if password(text, start, end) is None or not _may_be_random(value):
         return None

@@ -10,21 +10,21 @@ module rewrites such cells as keys and values, so the detectors that need a key 
 Cells may be separated by commas, semicolons, tabs or bars, also those of Unicode's box drawings. The names come from a
 header line, or from the SQL statement above the rows: `SELECT`, `COPY` or `INSERT`. Only columns whose names suggest
 sensitive data are read. In tables that are aligned with spaces or written in HTML, only generated passwords are read.
-Each kind of table takes one pass over the text, so the work is linear.
+Each kind of table takes one pass over the text and one over the text without its `margins`, so the work is linear.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from itertools import chain
 from typing import Final
 
 import re2
 
 from sluicegate.policies.output.decodings import ENTRY_SEPARATOR, KEY_SEPARATOR, Layer
 from sluicegate.policies.output.drawings import simplify_drawings
-from sluicegate.policies.output.secret_validators import GENERATED_CHARS_MAX, Span, is_generated
+from sluicegate.policies.output.margins import blank_margins
+from sluicegate.policies.output.secret_validators import GENERATED_CHARS_MAX, Span, is_generated, is_random
 
 HEADER_BYTES_MAX: Final = 2000
 """A longer line is not treated as a header."""
@@ -40,6 +40,7 @@ _SENSITIVE_SUFFIX: Final = (
     r"(?:[ _]?(?:number|no|nr))?"
 )
 """Matches the end of a column name that suggests sensitive cells: `ssn`, `phone_number`, `api key`."""
+_SENSITIVE_WORD: Final = re2.compile(rf"(?i){_SENSITIVE_SUFFIX}".encode())
 _HEADER: Final = re2.compile(rf"(?i){_SENSITIVE_SUFFIX}[\"']?(?: ?[,;\t]| *[|\r\n])".encode())
 """Finds a possible header line, which is then checked in full, by a name and its delimiter: `phone,`.
 
@@ -49,8 +50,9 @@ _SENSITIVE_NAME: Final = re.compile(rb"(?:.*[^A-Za-z]|.*[a-z](?=Passw))?(?i:%b)"
 """Matches the name of a sensitive column: `customer_phone`, `UserPassword`, but not `token_count` or `hotel`."""
 _NAME: Final = re.compile(rb"[A-Za-z_\x80-\xff][\w.\x80-\xff-]{0,40}(?: [\w.\x80-\xff-]{1,20}){0,2}|\(index\)")
 """Matches a column name of up to three words, such as `Date of birth`, or the first one of Node's `console.table`."""
-_NUMBERED_HEADER: Final = re.compile(rb"(?:[\w./-]+:)? *[0-9]+[:\t](\w+(?:[,;]\w+)+)\r?")
-"""Matches `users.csv:1:id,password`, with the header as group 1. Source code has spaces, and does not match."""
+_BEFORE_OUTPUT: Final = re.compile(rb"\$ |@@ ")
+_VALUE_WITH_DIGIT: Final = re.compile(rb"(?=[^0-9]*+[0-9])[^/.]++")
+"""Matches a value that is no word, path or file name: `Summer2024`."""
 _JSON_KEY: Final = re.compile(rb'.*": ?"')
 """Matches a line up to the start of its last JSON string after a key: `{"content": "`."""
 _PADDING: Final = b" \r\"'"
@@ -104,14 +106,12 @@ _Cells = Iterator[tuple[Span, Span]]
 def extract_table_layer(layer: Layer) -> Iterator[Layer]:
     """Yield a layer with one entry for each cell in a sensitive column, if there are any."""
     data, child = layer.data, Layer(b"", layer, "cells")
-    cells = chain(
-        _find_below_headers(data),
-        _find_below_statements(data),
-        _find_in_inserts(data),
-        _find_in_aligned_tables(data),
-        _find_in_html(data),
-    )
-    for (name_start, name_end), (cell_start, cell_end) in cells:
+    if not _SENSITIVE_WORD.search(data):  # One search rules out every table for most texts.
+        return child.finish()
+    cells = list(_find_cells(data, had_margins=False))
+    if (without_margins := blank_margins(data)) != data:
+        cells += _find_cells(without_margins, had_margins=True)
+    for (name_start, name_end), (cell_start, cell_end) in dict.fromkeys(cells):
         if cell_end - cell_start < CELL_BYTES_MIN:
             continue
         key_start = max(name_start, name_end - NAME_BYTES_MAX)
@@ -122,26 +122,48 @@ def extract_table_layer(layer: Layer) -> Iterator[Layer]:
     return child.finish()
 
 
-def _find_below_headers(original: bytes) -> _Cells:
+def _find_cells(data: bytes, *, had_margins: bool) -> _Cells:
+    yield from _find_below_headers(data, had_margins=had_margins)
+    yield from _find_below_statements(data)
+    yield from _find_in_inserts(data)
+    yield from _find_in_aligned_tables(data)
+    yield from _find_in_html(data)
+
+
+def _find_below_headers(text: bytes, *, had_margins: bool) -> _Cells:
     """Find the sensitive cells of tables whose first line has the names of the columns."""
-    data, position = simplify_drawings(original), 0
+    data, position = simplify_drawings(text), 0
     while (match := _HEADER.search(data, position)) is not None:
         start, position = _find_line(data, match.start())
         if position - start > HEADER_BYTES_MAX:
             continue
-        start = _skip_line_number(data, _skip_json_key(data, start, match.start()), position)
+        start = _skip_json_key(data, start, match.start())
         delimiter = max(_CELLS, key=data[start:position].count)  # the most frequent delimiter in the header
+        if had_margins and b", " in data[start:position]:
+            continue  # Behind line numbers this is far more often source code than CSV.
         has_border = delimiter == b"|" and data[start:position].lstrip().startswith(b"|")
         names = _split_cells(data, start, position, delimiter, has_border=has_border)
         if delimiter == b"|" and _is_row_of_keys_and_values(data, start, position, names):
             continue
-        # A single word is a header only above a rule, and only with the padding that a database client gives it.
-        is_table = len(names) >= 2 or (data[start : start + 1] in b" |" and _RULE.match(data, position))
-        if is_table and all(_NAME.fullmatch(data, *name) for name in names):
-            # In a table with tabs, what looks like a line number is the first cell.
-            rows = data if delimiter == b"|" else original
-            cells, position = _read_rows(rows, position, names, delimiter, has_border=has_border)
+        if not all(_NAME.fullmatch(data, *name) for name in names):
+            continue
+        # A single word is surely a header if it has the rule and the padding that a database client gives it.
+        if len(names) >= 2 or (data[start : start + 1] in b" |" and _RULE.match(data, position)):
+            cells, position = _read_rows(data, position, names, delimiter, has_border=has_border)
             yield from cells
+        elif names and _begins_output(data, start):
+            cells, position = _read_rows(data, position, names, delimiter, has_border=False)
+            # Otherwise this is a list of files or fields, of which the first is called "password".
+            if 2 * sum(bool(_VALUE_WITH_DIGIT.fullmatch(data, *cell)) for _, cell in cells) > len(cells):
+                yield from cells
+
+
+def _begins_output(data: bytes, start: int) -> bool:
+    """Check whether a line is the first of a text, or follows a command, an empty line or the head of a diff."""
+    if data[start - 1 : start] != b"\n":
+        return True
+    line_above = data[_find_line(data, start - 1)[0] : start].strip()
+    return not line_above or _BEFORE_OUTPUT.search(line_above) is not None
 
 
 def _is_row_of_keys_and_values(data: bytes, start: int, end: int, cells: list[Span]) -> bool:
@@ -155,12 +177,6 @@ def _is_row_of_keys_and_values(data: bytes, start: int, end: int, cells: list[Sp
     # A command such as `$ cat users.txt | head` has a bar too, but it does not begin with a key.
     has_key = _NAME.fullmatch(above.strip(b" |").partition(b"|")[0].strip()) is not None
     return has_key and above.count(b"|") == data.count(b"|", start, end) > 0
-
-
-def _skip_line_number(data: bytes, start: int, end: int) -> int:
-    """Return where a header begins in its line, if grep or `cat -n` has put a number before a plain header of CSV."""
-    numbered = _NUMBERED_HEADER.fullmatch(data, start, end)
-    return numbered.start(1) if numbered else start
 
 
 def _skip_json_key(data: bytes, start: int, name_start: int) -> int:
@@ -287,7 +303,7 @@ def _find_in_aligned_tables(data: bytes) -> _Cells:
             if start == position:
                 break
             word = next((word for word in _WORD.finditer(data, start, position) if word.end() > start + offset), None)
-            if word and word.start() <= start + offset and is_generated(word[0], is_expected=True):
+            if word and word.start() <= start + offset and _is_random_password(word[0]):
                 yield match.span(1), word.span()
 
 
@@ -304,8 +320,12 @@ def _find_in_html(data: bytes) -> _Cells:
             names = {}
         elif kind == b"th" and tag[2].lower() in (b"password", b"passwd"):
             names[column] = tag.span(2)
-        elif kind == b"td" and column in names and is_generated(tag[2], is_expected=True):
+        elif kind == b"td" and column in names and _is_random_password(tag[2]):
             yield names[column], tag.span(2)
+
+
+def _is_random_password(value: bytes) -> bool:
+    return is_generated(value, is_expected=True) or is_random(value)
 
 
 def _find_line(data: bytes, position: int) -> Span:

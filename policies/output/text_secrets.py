@@ -26,6 +26,7 @@ from sluicegate.policies.output.drawings import simplify_drawings
 from sluicegate.policies.output.generated import find_generated, read_generated
 from sluicegate.policies.output.key_tails import KEY_END, find_key_lines
 from sluicegate.policies.output.literals import is_literal, is_source_code
+from sluicegate.policies.output.margins import blank_margins
 from sluicegate.policies.output.naming import SecretValidator, choose_child_validator, choose_validator, is_secret
 from sluicegate.policies.output.secret_validators import (
     Span,
@@ -176,7 +177,7 @@ def find_in_text(data: bytes) -> Iterator[Span]:
         _find_in_settings(data),
         _find_in_keyed_assignments(data),
         _find_in_records(data),
-        _find_in_tables(simplify_drawings(data)),
+        _find_in_tables(data),
         _find_in_commands(data),
         _find_in_key_tails(data),
         find_generated(data),
@@ -496,9 +497,11 @@ def _iter_siblings_in_direction(data: bytes, origin: _Line, *, forwards: bool) -
             return
 
 
-def _find_in_tables(data: bytes) -> Iterator[Span]:
+def _find_in_tables(text: bytes) -> Iterator[Span]:
     """Find secrets in a printed table: the column under a secret's name, and the cell beside one."""
-    position = 0
+    data, position = simplify_drawings(text), 0
+    if _COLUMN.search(data):
+        data = simplify_drawings(blank_margins(text))
     while (match := _COLUMN.search(data, position)) is not None:
         start, position = _find_line_start(data, match.start()), _find_line_end(data, match.end() - 1) + 1
         if start is None:

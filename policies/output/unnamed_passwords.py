@@ -34,6 +34,7 @@ import re2
 from sluicegate.policies.output.decodings import ENTRY_SEPARATOR, Layer
 from sluicegate.policies.output.generated import is_in_escaped_text, is_in_program
 from sluicegate.policies.output.literals import is_appended_variable
+from sluicegate.policies.output.margins import blank_margins
 from sluicegate.policies.output.public_values import NAMED_DIGEST, is_public_value
 from sluicegate.policies.output.randomness import RandomPart, find_random_part
 from sluicegate.policies.output.secret_validators import GENERATED_CHARS_MIN, Span, is_generated
@@ -83,6 +84,8 @@ _LIST_HEADING: Final = re2.compile(rb"(?i)(?:passw(?:or)?d|passphrase|pwgen)s?(?
 """Matches a word that may announce a list: `passwords:`, `passwords.txt`, but not the name `password-reset-4kq7z`."""
 _WORD_WITH_LETTER: Final = re.compile(rb"(?<![!-~])[!-@\[-`{-~]*+[A-Za-z][!-~]*+")
 """Matches a word, but not a bullet, a rule or the number of a line."""
+_HEX_AT_END_OF_LINE: Final = re.compile(rb"(?:[\w.@-]{1,40}:)?[\"'`]?([0-9a-f]{16,32})[\"'`,]{0,2}(?=[\r\n\x00}]|\Z)")
+"""Matches the output of `openssl rand -hex` (group 1). A checksum precedes a file's name, and a commit is longer."""
 _LINE_END: Final = re.compile(rb"[\n\x00]")
 _ANNOUNCEMENT: Final = re.compile(
     rb"(?:(?i:pass(?:word|wd|phrase)?|pw|identified by)(?:[^\n\x00]{0,60}(?: is| to| now|:))?[\s\x01:=*|(]+|"
@@ -189,12 +192,14 @@ def find_unnamed_passwords(layer: Layer) -> Iterator[Span]:
         yield from _find_lists(data, find_candidate)
 
 
-def _find_lists(data: bytes, find_candidate: Callable[[bytes], RandomPart | None]) -> Iterator[Span]:
+def _find_lists(text: bytes, find_candidate: Callable[[bytes], RandomPart | None]) -> Iterator[Span]:
     """Yield the values of each list below the word "password", such as a CSV file with one column.
 
     The values need no symbol, because the list has nothing else that the heading could mean.
     """
-    position = 0
+    if not _LIST_HEADING.search(text):
+        return
+    data, position = blank_margins(text), 0
     while heading := _LIST_HEADING.search(data, position):
         position = heading.end()
         line_end = _LINE_END.search(data, position - 1, position + NEAR_BYTES)
@@ -217,9 +222,12 @@ def _find_lists(data: bytes, find_candidate: Callable[[bytes], RandomPart | None
 def _find_list_items(data: bytes, run: Span, find_candidate: Callable[[bytes], RandomPart | None]) -> Iterator[Span]:
     """Yield the candidates in a run of printable characters, unless the text before them calls them something else."""
     for offset, word in _split_words(data, [run]):
-        if (part := find_candidate(word)) is None:
+        if part := find_candidate(word):
+            start, end = offset + part.start, offset + part.end
+        elif hex_value := _HEX_AT_END_OF_LINE.match(data, offset):
+            start, end = hex_value.span(1)
+        else:
             continue
-        start, end = offset + part.start, offset + part.end
         before = data[max(0, start - NEAR_BYTES) : start]
         if not _is_something_else(data[start:end], before) and not is_public_value(data, start, end):
             yield start, end

@@ -12,7 +12,7 @@ from typing import Final
 
 import pytest
 
-from sluicegate.integrations.claude_code.hook_script import MOD_FOLDER
+from sluicegate.integrations.claude_code.hook_script import CONTEXT_SWITCHES, MOD_FOLDER
 from sluicegate.integrations.claude_code.hooks import ATTACHMENT_WITHHELD, CONTEXT_EXPOSED, NOTIFICATION_WITHHELD
 from sluicegate.integrations.claude_code.install import build_hook, main, write_hooks
 from tests.support.adapters.claude_code import Use, claude
@@ -58,7 +58,7 @@ def test_the_git_status_and_imported_files_are_redacted(project: Project, is_for
 
 @pytest.mark.parametrize("file", ["ci.json", ".claude/settings.json", ".claude/settings.local.json"])
 def test_hooks_in_another_file_get_the_mod_too(project: Project, file: str) -> None:
-    """The script in the user's own settings stays for another project, and must not be asked in place of these hooks."""
+    """The script in the user's own settings stays for another project, and must not answer for these hooks."""
     (other := project.folder / "other").mkdir()
     with chdir(other):
         assert main(["install"]) == 0
@@ -74,6 +74,20 @@ def test_hooks_in_another_file_get_the_mod_too(project: Project, file: str) -> N
     assert "fix [REDACTED]" in project.run(flags=f"{flags} {without_users}").read
     assert main(["remove", f"--settings={file}"]) == 0
     assert not (project.folder / "home/.claude" / MOD_FOLDER).exists()
+
+
+@pytest.mark.parametrize("file", ["home/.claude/settings.json", ".claude/settings.json"])
+def test_hooks_in_a_file_notice_that_the_mod_does_not_run(project: Project, file: str) -> None:
+    """A colleague who clones the repository has the hooks but no mod, and may turn the context off instead."""
+    assert main(["remove"]) == 0
+    assert main(["install", f"--settings={file}"]) == 0
+    assert "go" in project.run(flags=f"go {MANAGED}").read
+    shutil.rmtree(project.folder / "home/.claude" / MOD_FOLDER)
+    commit_secret(project.folder)
+    model, result = claude(project.folder, project.site.environment)
+    assert (REDACTED in model.read, "does not run" in json.dumps(result)) == (False, True)
+    read = project.run(**dict.fromkeys(CONTEXT_SWITCHES, "1")).read
+    assert ("go" in read, REDACTED in read) == (True, False)
 
 
 def test_the_mod_ignores_an_address_that_was_not_installed(project: Project) -> None:

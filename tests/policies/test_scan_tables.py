@@ -189,12 +189,46 @@ def test_a_token_of_hex_digits_before_a_host_is_found() -> None:
     assert token.encode() not in (review_document(f"oauth2:{token}@git.corp.io/shop/api").document or b"")
 
 
-@pytest.mark.parametrize("prefix", ["%d:", "users.csv:%d:", "%6d\t"])
-def test_line_numbers_do_not_hide_the_header(prefix: str) -> None:
-    """`grep -n` and `cat -n` put them before the name of the first column."""
-    lines = ["id,name,password", *["1,ann,Sunshine4711"] * 20]
-    text = "\n".join(prefix % number + line for number, line in enumerate(lines, 1))
-    assert b"Sunshine4711" not in (review_document(text).document or b"")
+MARGINS = (
+    *("", "{}:", "data/u.csv:{}:", "u.csv-{}-", "u.csv:", "{:6}\t", "{:6}→"),
+    *("seed-1  | ", "+", "2026-12-30T08:00:{:02}.5Z "),
+)
+HEX = "3869f7adccfb63cd989e768c37caaa93"
+
+
+@pytest.mark.parametrize("margin", MARGINS)
+@pytest.mark.parametrize(
+    ("header", "row", "password"),
+    [
+        ("id,name,password", "1,ann,%s", "Sunshine4711"),
+        ("password,name", "%s,ann", "Sunshine4711"),
+        ("id\tname\tpassword", "1\tann\t%s", "Sunshine4711"),
+        ("| name | password |", "| ann | %s |", "Sunshine4711"),
+        ("password", "%s", "Sunshine4711"),
+        ("COPY users (id, password) FROM stdin;", "1\t%s", "Sunshine4711"),
+        ("NAME  PASSWORD  ROLE", "ann   %s  dev", HEX),
+        ("The passwords:", "* `%s`", HEX),
+    ],
+)
+def test_a_margin_hides_no_table(margin: str, header: str, row: str, password: str) -> None:
+    """Programs such as grep, `cat -n` and `docker compose logs` put something before each line."""
+    text = "\n".join(margin.format(number) + line for number, line in enumerate([header, *[row % password] * 20], 1))
+    for document in (text, json.dumps({"content": text}, ensure_ascii=False)):
+        assert password.encode() not in (review_document(document).document or b"")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "password\nprofile\nREADME.md\nsettings\noauth2.py\n",
+        f"{HEX}  passwords.txt\n" + f"{HEX}  users\n" * 4,
+        "mvn --encrypt-master-password --encrypt-password",
+        "u.tsv:1:id\tuser\tpassword\nu.tsv:2:7\talice\t\nu.tsv:3:8\tbob\t\n",
+    ],
+)
+def test_names_and_checksums_beside_the_word_stay(text: str) -> None:
+    """Each of them stands where a password could."""
+    assert review_document(text).decision == "ALLOW"
 
 
 @pytest.mark.slow

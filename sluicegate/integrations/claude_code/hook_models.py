@@ -29,6 +29,16 @@ class HookOptions(BaseModel):
     defer: str = Field(default="", alias="sluicegate-defer")
     workspace: str = Field(default="", alias="sluicegate-workspace")
     """Percent-encoded."""
+    mod: str | None = Field(default=None, alias="sluicegate-mod")
+    """The values of the mod's variable and of the `CONTEXT_SWITCHES`, with commas. The script does not send it."""
+
+    @property
+    def has_unreviewed_context(self) -> bool:
+        """Whether the mod should run but does not, while Claude Code adds context by itself."""
+        if self.mod is None:
+            return False
+        is_running, *switches = (value.strip().lower() in ("1", "true") for value in self.mod.split(","))
+        return not is_running and not (switches and all(switches))
 
     @property
     def defers(self) -> bool:

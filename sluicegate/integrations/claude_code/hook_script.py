@@ -14,6 +14,11 @@ from typing import Final, NamedTuple
 
 PATH: Final = "/v1/hooks/claude-code/"
 SCRIPT_NAME: Final = "sluicegate.sh"
+CONTEXT_SWITCHES: Final = tuple(
+    f"CLAUDE_CODE_DISABLE_{name}" for name in ("ATTACHMENTS", "GIT_INSTRUCTIONS", "CLAUDE_MDS")
+)
+"""The variables that turn off the context which only the mod can review."""
+WITHOUT_MOD: Final = "export " + " ".join(f"{name}=1" for name in CONTEXT_SWITCHES)
 MOD_FOLDER: Final = "skills/sluicegate"
 """Below the folder of the user's settings. Claude Code loads each plugin in `skills`, without a marketplace."""
 MOD_FILE: Final = f"{MOD_FOLDER}/hooks/register.js"

@@ -51,6 +51,7 @@ from sluicegate.integrations.claude_code.hook_models import (
     extract_output,
     normalize_edit,
 )
+from sluicegate.integrations.claude_code.hook_script import WITHOUT_MOD
 from sluicegate.integrations.claude_code.tools import MCP, UNREVIEWED_TOPICS, derive_topic
 from sluicegate.policies.output.review import Review
 from sluicegate.policies.snapshot.subject import build_subject
@@ -72,6 +73,11 @@ DROPPED: Final = (
 ATTACHMENT_WITHHELD: Final = "Sluicegate has withheld a text here, because it did not pass output review."
 NOTIFICATION_WITHHELD: Final = (
     "The rest of this notification did not pass output review. Read the task's output with a tool, which is reviewed."
+)
+MOD_MISSING: Final = (
+    "Sluicegate blocked this prompt: its mod for Claude Code does not run, so the git status and CLAUDE.md would pass "
+    "no review. Run `sluicegate hooks install --settings FILE` on this machine, remove `sluicegate@skills-dir` from "
+    f"`enabledPlugins` in your settings, and restart Claude Code. If mods cannot run here, use: {WITHOUT_MOD}"
 )
 CONTEXT_EXPOSED: Final = (
     "Sluicegate ended this turn: a text that Claude Code has added, such as the git status, CLAUDE.md or the changed "
@@ -489,7 +495,12 @@ async def user_prompt_submit(ctx: RequestContext, event: PromptEvent) -> HookAns
 
     Task notifications pass this hook too. It cannot change them, so it drops those that review would redact or hold.
     It is also the last check of a deferred call, which gets no `PostToolBatch`.
+
+    The header `Sluicegate-Mod` is `1` while the mod runs. With another value the prompt is blocked, unless three
+    further values of `1` follow with commas, which say that Claude Code adds no context.
     """
+    if _parse_options(ctx).has_unreviewed_context:
+        return HookAnswer(decision="block", reason=MOD_MISSING)
     if (notification := parse_notification(event.prompt)) is None:
         ctx.jobs.prompts.begin_turn(event.session_id)
     elif ctx.jobs.prompts.has_turn_ended(event.session_id):

@@ -23,10 +23,12 @@ from urllib.parse import quote
 from sluicegate.adapters.client import WAIT_SEC, Client
 from sluicegate.files.atomic import write_atomically
 from sluicegate.integrations.claude_code.hook_script import (
+    CONTEXT_SWITCHES,
     MOD_FILE,
     MOD_FOLDER,
     PATH,
     SCRIPT_NAME,
+    WITHOUT_MOD,
     Project,
     parse_projects,
     render_script,
@@ -42,9 +44,6 @@ EVENTS: Final = "PreToolUse PostToolUse PostToolUseFailure PostToolBatch UserPro
 WAIT_SEC_MAX: Final = 45
 """The agent API ends a request after 59 s, and needs part of that time after the wait."""
 TIMEOUT_SEC: Final = 60
-_WITHOUT_MOD: Final = (
-    "export CLAUDE_CODE_DISABLE_ATTACHMENTS=1 CLAUDE_CODE_DISABLE_GIT_INSTRUCTIONS=1 CLAUDE_CODE_DISABLE_CLAUDE_MDS=1"
-)
 _NEEDS_CA: Final = "Claude Code needs the file of your CA in NODE_EXTRA_CA_CERTS"
 _OTHER_FILES_RECORD: Final = "settings-files.json"
 _MOD_MANIFEST: Final = {"name": "sluicegate", "description": "Reviews the context that Claude Code adds by itself."}
@@ -278,7 +277,7 @@ def _write_settings_file(file: Path, new_hooks: dict[str, dict[str, Any]]) -> st
     try:
         _update_mod(other_files)
     except (BadInput, OSError) as error:  # In a container, for example, the home folder may be read-only.
-        return f"warning: the mod could not be written ({error}), so added context passes no review; {_WITHOUT_MOD}"
+        return f"warning: the mod could not be written ({error}), so prompts are blocked unless you {WITHOUT_MOD}"
     return _describe_mod()
 
 
@@ -290,6 +289,10 @@ def _describe_mod() -> str:
 def _install_in_file(url: str, args: argparse.Namespace) -> list[str]:
     workspace = _find_workspace(args.settings)
     hooks = {event: build_hook(url, event, args.wait, args.enforces, workspace) for event in EVENTS}
+    # The agent API cannot see whether the mod runs, so the hook passes on a variable that the mod sets.
+    prompt_hook, variables = hooks["UserPromptSubmit"], ("SLUICEGATE_MOD", *CONTEXT_SWITCHES)
+    prompt_hook["headers"]["Sluicegate-Mod"] = ",".join(f"${name}" for name in variables)
+    prompt_hook["allowedEnvVars"] += variables
     about_mod = _write_settings_file(args.settings, hooks)
     lines = [f"wrote the hooks to {args.settings}", about_mod]
     lines.append(f"the workspace is {workspace or 'the folder in which you start Claude Code'}")

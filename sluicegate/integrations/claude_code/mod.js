@@ -158,8 +158,10 @@ export function register(on) {
     return next(event);
   });
 
-  on("prompt.submit", ($, event, next) => {
+  on("prompt.submit", async ($, event, next) => {
     canChangeContext = false;
+    // An HTTP hook reports this variable, and the agent API blocks the prompt without it.
+    await $.env.set("SLUICEGATE_MOD", (await findHook($)) ? "1" : undefined);
     return next(event);
   });
 
