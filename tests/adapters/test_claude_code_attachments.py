@@ -78,11 +78,15 @@ def test_hooks_in_another_file_get_the_mod_too(project: Project, file: str) -> N
 
 @pytest.mark.parametrize("file", ["home/.claude/settings.json", ".claude/settings.json"])
 def test_hooks_in_a_file_notice_that_the_mod_does_not_run(project: Project, file: str) -> None:
-    """A colleague who clones the repository has the hooks but no mod, and may turn the context off instead."""
+    """A colleague who clones the repository has the hooks but no mod for them, and may turn the context off instead."""
     assert main(["remove"]) == 0
     assert main(["install", f"--settings={file}"]) == 0
     assert "go" in project.run(flags=f"go {MANAGED}").read
     shutil.rmtree(project.folder / "home/.claude" / MOD_FOLDER)
+    if file == ".claude/settings.json":  # The mod of another project does not know these hooks.
+        (other := project.folder / "other").mkdir()
+        with chdir(other):
+            assert main(["install"]) == 0
     commit_secret(project.folder)
     model, result = claude(project.folder, project.site.environment)
     assert (REDACTED in model.read, "does not run" in json.dumps(result)) == (False, True)
