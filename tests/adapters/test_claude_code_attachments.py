@@ -78,7 +78,7 @@ def test_hooks_in_another_file_get_the_mod_too(project: Project, file: str) -> N
 
 @pytest.mark.parametrize("file", ["home/.claude/settings.json", ".claude/settings.json"])
 def test_hooks_in_a_file_notice_that_the_mod_does_not_run(project: Project, file: str) -> None:
-    """A colleague who clones the repository has the hooks but no mod for them, and may turn the context off instead."""
+    """A colleague who clones the repository has the hooks without their mod, and may turn the context off instead."""
     assert main(["remove"]) == 0
     assert main(["install", f"--settings={file}"]) == 0
     assert "go" in project.run(flags=f"go {MANAGED}").read
@@ -92,6 +92,15 @@ def test_hooks_in_a_file_notice_that_the_mod_does_not_run(project: Project, file
     assert (REDACTED in model.read, "does not run" in json.dumps(result)) == (False, True)
     read = project.run(**dict.fromkeys(CONTEXT_SWITCHES, "1")).read
     assert ("go" in read, REDACTED in read) == (True, False)
+
+
+@pytest.mark.parametrize("flags", ["", MANAGED])
+def test_a_forked_command_is_not_taken_for_a_session_without_the_mod(project: Project, flags: str) -> None:
+    """Its prompt passes the hook before the mod has seen any prompt."""
+    assert main(["install", "--settings=home/.claude/settings.json"]) == 0
+    (commands := project.folder / ".claude/commands").mkdir(parents=True)
+    (commands / "forked.md").write_text("---\ncontext: fork\n---\nthe forked task")
+    assert "the forked task" in project.run(flags=f"/forked {flags}").read
 
 
 def test_the_mod_ignores_an_address_that_was_not_installed(project: Project) -> None:

@@ -191,7 +191,9 @@ def test_a_token_of_hex_digits_before_a_host_is_found() -> None:
 
 MARGINS = (
     *("", "{}:", "data/u.csv:{}:", "u.csv-{}-", "u.csv:", "{:6}\t", "{:6}→"),
-    *("seed-1  | ", "+", "2026-12-30T08:00:{:02}.5Z "),
+    *("seed-1  | ", "+", "2026-12-30T08:00:{:02}.5Z ", "#12 0.{} ", "db-1  | 2026-12-30T08:00:{:02}Z "),
+    *("Mar 04 10:11:01 web1 seed[{}]: ", "2026-03-04 10:11:12,{} - seed - INFO - ", "null_resource.a (local-exec): "),
+    *("test\tRun seed\t2026-03-04T10:11:{:02}.1Z ", "^a1f9c3e (Ann Lee 2026-03-04 10:11:12 +0100 {:2}) "),
 )
 HEX = "3869f7adccfb63cd989e768c37caaa93"
 
@@ -232,7 +234,9 @@ def test_names_and_checksums_beside_the_word_stay(text: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("unit", ["password ", "password,", f"password {SERIES[0]} ", f"{SERIES[0]}\n"])
+@pytest.mark.parametrize(
+    "unit", ["password ", "password,", "a 1: password\n", "password\n\n", f"password {SERIES[0]} ", f"{SERIES[0]}\n"]
+)
 def test_the_search_for_a_series_takes_linear_time(unit: str) -> None:
     """Each heading and each value extends the stretch that is read."""
     detectors = Detectors.build()

@@ -53,6 +53,13 @@ async function findHook($) {
   );
 }
 
+// An HTTP hook reports this variable, and the agent API blocks a prompt without it. The script of another project
+// would review nothing in this session, so it does not count.
+async function announce($) {
+  const hook = await findHook($);
+  await $.env.set("SLUICEGATE_MOD", hook?.url ? "1" : undefined);
+}
+
 // Returns what the hooks' script prints for an event, which is nothing in a project that is not gated.
 async function runScript($, hook, eventName, input) {
   const command = ["/bin/sh", "-c", hook.command.replace(PROMPT_EVENT, eventName)];
@@ -148,8 +155,9 @@ async function replaceResults(row, replace) {
 
 // After an error in a hook, Claude Code would give the model the original text. Each `catch` prevents that.
 export function register(on) {
-  on("session.start", ($, event, next) => {
+  on("session.start", async ($, event, next) => {
     startFolder ??= event.cwd;
+    await announce($); // A command with `context: fork` runs the prompt's hook before `prompt.submit`.
     return next(event);
   });
 
@@ -160,8 +168,7 @@ export function register(on) {
 
   on("prompt.submit", async ($, event, next) => {
     canChangeContext = false;
-    // An HTTP hook reports this variable, and the agent API blocks the prompt without it.
-    await $.env.set("SLUICEGATE_MOD", (await findHook($)) ? "1" : undefined);
+    await announce($);
     return next(event);
   });
 
