@@ -189,7 +189,7 @@ docs: $(DEV_STAMP) ## the documents and the API reference as a site in build/sit
 	$(BIN)/mypy build/examples
 	$(BIN)/zensical build --strict --clean
 
-bench: $(STAMP) ## the figures of docs/figures.md; BENCH="jobs gate" measures only these; judgement and hooks take TRACES=FOLDER
+bench: $(STAMP) ## the figures of docs/reference/benchmarks.md; BENCH="jobs gate" measures only these; judgement and hooks take TRACES=FOLDER
 	$(BIN)/python -m tests.bench.main $(BENCH) $(if $(TRACES),--traces $(TRACES))
 
 .PHONY: faketime failures

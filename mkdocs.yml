@@ -6,42 +6,42 @@ use_directory_urls: false  # so that it can be read from a disk
 
 nav:
   - Home: README.md
-  - Tutorial: docs/tutorial.md
+  - Tutorial: docs/getting-started/tutorial.md
   - How-to:
-      - Write agents and workers: docs/agents.md
-      - Judge commands, SQL and recipients: docs/calls.md
-      - Be asked less: docs/permits.md
-      - Write workflows: docs/workflows.md
-      - Review requests: docs/review.md
-      - Use the web UI: docs/web-ui.md
-      - Audit: docs/audit.md
-      - Check a proof or the log: docs/proofs.md
-      - Run Sluicegate: docs/operate.md
-      - Send notifications: docs/notify.md
-      - Log people in: docs/login.md
-      - Monitor: docs/monitor.md
-      - Keep keys and backups: docs/keys.md
-      - Use your own Kafka: docs/kafka.md
-      - Use a ClickHouse server: docs/clickhouse.md
-      - Give each role a host: docs/hosts.md
-      - Deploy in containers: docs/deploy.md
-      - Upgrade: docs/upgrade.md
+      - Write agents and workers: docs/guides/agents.md
+      - Judge commands, SQL and recipients: docs/guides/commands-and-targets.md
+      - Be asked less: docs/guides/permits.md
+      - Write workflows: docs/guides/workflows.md
+      - Review requests: docs/guides/reviewing.md
+      - Use the web UI: docs/guides/web-ui.md
+      - Audit: docs/guides/auditing.md
+      - Check a proof or the log: docs/guides/proofs.md
+      - Run Sluicegate: docs/operations/running.md
+      - Send notifications: docs/integrations/webhooks.md
+      - Log people in: docs/operations/login.md
+      - Monitor: docs/operations/monitoring.md
+      - Keep keys and backups: docs/operations/keys.md
+      - Use your own Kafka: docs/operations/kafka.md
+      - Use a ClickHouse server: docs/operations/clickhouse.md
+      - Give each role a host: docs/operations/hosts.md
+      - Deploy in containers: docs/operations/containers.md
+      - Upgrade: docs/operations/upgrade.md
       - Contribute: CONTRIBUTING.md
   - Reference:
-      - Python API: docs/api.md
-      - HTTP API: docs/agent-api.md
-      - Protocol on Kafka: docs/protocol.md
-      - Policies: docs/policies.md
-      - What is stable: docs/stability.md
-      - Limits: docs/limits.md
-      - Figures: docs/figures.md
+      - Python API: docs/reference/python-api.md
+      - HTTP API: docs/reference/agent-api.md
+      - Protocol on Kafka: docs/reference/protocol.md
+      - Policies: docs/guides/policies.md
+      - What is stable: docs/reference/stability.md
+      - Limits: docs/reference/limits.md
+      - Figures: docs/reference/benchmarks.md
       - Changelog: CHANGELOG.md
   - Explanation:
-      - Architecture: docs/architecture.md
+      - Architecture: docs/concepts/architecture.md
       - Security: SECURITY.md
-      - Failures: docs/failures.md
-      - Decisions: docs/decisions.md
-      - Dependencies: docs/dependencies.md
+      - Failures: docs/operations/failures.md
+      - Decisions: docs/concepts/decisions.md
+      - Dependencies: docs/concepts/dependencies.md
 
 theme:
   font: false  # nothing is loaded from other hosts

@@ -2,7 +2,7 @@
 
 A policy is a folder of YAML or JSON files. `snapshot.load` validates the files and returns a *bundle*,
 `snapshot.compile` compiles the bundle, and `CompiledPolicy.judge` then decides about each intent. Start with the
-example in `snapshot/compile.py`. `docs/policies.md` describes the files for the people who write them.
+example in `snapshot/compile.py`. `docs/guides/policies.md` describes the files for the people who write them.
 
 These packages make the decisions:
 

@@ -1,5 +1,5 @@
 # What of a worker's output is returned, and to whom. This file applies to every bundle without its own
-# output-policy.yaml. A copy in your policy folder replaces all of it; nothing is merged. docs/policies.md explains
+# output-policy.yaml. A copy in your policy folder replaces all of it; nothing is merged. docs/guides/policies.md explains
 # every key.
 
 # The first rule that matches topic and audience applies. `audience` in actions.yaml says who reads the outputs of a

@@ -1,7 +1,7 @@
 """The events of permits: how a permit is offered, given, used and ended.
 
 A *permit* lets later jobs of a certain kind run without asking a reviewer again, for a limited time and number of uses.
-See docs/permits.md.
+See docs/guides/permits.md.
 """
 
 from typing import Annotated

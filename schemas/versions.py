@@ -1,4 +1,4 @@
-"""The version numbers of what the processors' steps compute. See docs/upgrade.md.
+"""The version numbers of what the processors' steps compute. See docs/operations/upgrade.md.
 
 `verify` replays old records, so it must know how the steps behaved when they wrote them. Each journal event therefore
 records a logic version and a detector version. The constants here are the newest versions that this build has, and the

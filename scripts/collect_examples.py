@@ -71,7 +71,7 @@ def main(folder: Path) -> None:
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
     package = griffe.load("sluicegate", search_paths=[ROOT], allow_inspection=False, try_relative_path=False)
-    for path in re.findall(r"^::: (\S+)", (ROOT / "docs" / "api.md").read_text("utf-8"), re.MULTILINE):
+    for path in re.findall(r"^::: (\S+)", (ROOT / "docs/reference/python-api.md").read_text("utf-8"), re.MULTILINE):
         module, _, name = path.rpartition(".")
         given = [GIVEN_BY_PATH[part] for part in path.split(".") if part in GIVEN_BY_PATH]
         for number, example in enumerate(EXAMPLE.findall(package[path.partition(".")[2]].docstring.value)):

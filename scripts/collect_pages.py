@@ -60,7 +60,7 @@ def collect(source: Path, folder: Path) -> None:
 def main(folder: Path) -> None:
     """Replace ``folder`` with the pages."""
     shutil.rmtree(folder, ignore_errors=True)
-    for document in (*ROOT.glob("*.md"), *ROOT.glob("docs/*.md")):
+    for document in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")):
         collect(document, folder)
 
 

@@ -55,7 +55,7 @@ RESERVED: Final = frozenset(
 class Settings(BaseSettings):
     """All settings, from keywords, variables `SLUICEGATE_NAME` and the file `sluicegate.yaml`, in this order.
 
-    `docs/operate.md` lists each one with its unit and default.
+    `docs/operations/running.md` lists each one with its unit and default.
 
     Raises:
         BadInput: A name is unknown, a value is out of range, or a file cannot be read.

@@ -1,6 +1,6 @@
 # What holds for the whole folder. It was made with
 #   {{ command }}
-# Lines with `yours:` are examples: replace them with your own topics, agents and people. docs/policies.md explains
+# Lines with `yours:` are examples: replace them with your own topics, agents and people. docs/guides/policies.md explains
 # every key.
 version: v1
 

@@ -1,4 +1,4 @@
-"""The files of a policy folder, as pydantic models. `docs/policies.md` describes the files for their authors.
+"""The files of a policy folder, as pydantic models. `docs/guides/policies.md` describes the files for their authors.
 
 Start with `models`, which has rules, actions, agents and `bundle.yaml`, and decides which model a file gets.
 

@@ -1,4 +1,4 @@
-"""Models for what a policy says about the arguments of tool calls. `docs/calls.md` explains how to use them.
+"""Models for what a policy says about the arguments of tool calls. `docs/guides/commands-and-targets.md` explains how to use them.
 
 - `EffectEntry` and `TargetEntry` tell the gate how to read an argument. For example, `effects: { command: shell }` in
   `actions.yaml` says that the argument `command` is a shell command.
@@ -105,7 +105,7 @@ Specification = Annotated[str, Field(max_length=10_000)]
 
 
 class Usage(StrictModel):
-    """What a program does with its options and arguments. `docs/calls.md` explains the notation."""
+    """What a program does with its options and arguments. `docs/guides/commands-and-targets.md` explains the notation."""
 
     effect: EffectTag | Literal["none"] | None = None
     options: Specification = ""

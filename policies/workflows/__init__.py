@@ -1,7 +1,7 @@
 """Workflows: check and compile their YAML documents, and decide which step of a run comes next.
 
 A workflow connects jobs, conditions and approvals. A *run* is one execution of a workflow. This package has no I/O:
-`processors/workflows/` connects it to Kafka, and docs/workflows.md describes the format.
+`processors/workflows/` connects it to Kafka, and docs/guides/workflows.md describes the format.
 
 From a document to a compiled `Definition`:
 

@@ -290,5 +290,5 @@ def _to_erasure_id(event: KeysErased) -> _ErasureId:
 def _describe_missing(unit: Unit) -> str:
     return (
         f"the key store lacks the keys of agent `{unit[0]}` for {unit[1]}, which the log names; "
-        "restore a newer backup, as docs/keys.md describes"
+        "restore a newer backup, as docs/operations/keys.md describes"
     )

@@ -254,7 +254,7 @@ def _open_store(settings: Settings, events: KafkaKeyLog) -> KeyStore:
     if not (path.exists() and path.stat().st_size) and events.was_used():
         raise BadInput(
             f"there is no key store `{path}`, but the log has used one; mount its volume, or run "
-            "`sluicegate restore FILE --key-store-only`; if it is lost for good, see docs/keys.md"
+            "`sluicegate restore FILE --key-store-only`; if it is lost for good, see docs/operations/keys.md"
         )
     store = KeyStore(path, make=True)
     store.check()

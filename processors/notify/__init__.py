@@ -1,4 +1,4 @@
-"""Tell people about approval requests and alarms through Slack, mail and webhooks. See docs/notify.md.
+"""Tell people about approval requests and alarms through Slack, mail and webhooks. See docs/integrations/webhooks.md.
 
 A *channel* is one destination, such as a Slack channel. A *notification* is what people are told. A *notice* is the
 event on `approval.notices` that records an attempt to send a notification, or the attempt's outcome.

@@ -196,7 +196,9 @@ def load_notify(path: Path) -> NotifyDocument:
     try:
         content = path.read_bytes()
     except OSError as error:
-        raise BadInput(f"`{path}` cannot be read ({error.strerror}); `docs/notify.md` shows how to write one") from None
+        raise BadInput(
+            f"`{path}` cannot be read ({error.strerror}); `docs/integrations/webhooks.md` shows how to write one"
+        ) from None
     source = read_source(str(path), content, secret=True)
     document = validate_source(source, NotifyDocument)
     if document is None or source.faults:

@@ -1,4 +1,4 @@
-"""Prometheus metrics, OpenTelemetry traces and log lines about jobs. See docs/monitor.md.
+"""Prometheus metrics, OpenTelemetry traces and log lines about jobs. See docs/operations/monitoring.md.
 
 They are computed from the log, in a thread of the projector, so the processors' steps stay pure and fast.
 

@@ -120,7 +120,9 @@ def build_enrolment(settings: Settings, state: ControlState, role: str, name: st
         del files[MEMBER_KEY]  # an auditor signs nothing
     if role == "web" and not control.policy.get_web_entry(member_id, name).model_fields_set:
         entry = f"pages: {{ {member_id}: {{ people: all }} }}"
-        notes.append(f"nobody can log in yet: add `{entry}` to reviewers.yaml and publish it; see docs/login.md")
+        notes.append(
+            f"nobody can log in yet: add `{entry}` to reviewers.yaml and publish it; see docs/operations/login.md"
+        )
     if role == TICKETS and not control.policy.get_ticket_entry(member_id, name).people:
         entry = f"ticket_systems: {{ {member_id}: {{ people: [NAME] }} }}"
         notes.append(f"it may speak for nobody yet: add `{entry}` to reviewers.yaml and publish it")
@@ -183,7 +185,7 @@ def _collect_key_files(settings: Settings, role: str, subject: str) -> dict[str,
         files[keys.NAMES_KEY] = keys.load_names_key(settings)
     for file in {"web": (keys.OIDC_SECRET, keys.OIDC_CA), "api": (keys.OIDC_CA,)}.get(role, ()):
         if keys.has_secret(settings, file):
-            files[file] = keys.read_secret(settings, file, "see docs/login.md")
+            files[file] = keys.read_secret(settings, file, "see docs/operations/login.md")
     if settings.ssl_ca_location:
         try:
             files[KAFKA_CA] = Path(settings.ssl_ca_location).read_bytes()

@@ -2,7 +2,7 @@
 
 A *permit* lets an agent repeat an approved call without another approval, within limits such as 20 uses in 7 days. An
 *offer* is left when the agent's own user confirms a call, and a reviewer can turn it into a permit. See
-docs/permits.md.
+docs/guides/permits.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Fetch the proof of a job or a signed checkpoint of the log, for `sluicegate audit`.
 
-A *proof* holds a job's records and the hashes that connect them to a signed checkpoint (docs/proofs.md). It comes from
+A *proof* holds a job's records and the hashes that connect them to a signed checkpoint (docs/guides/proofs.md). It comes from
 the projector, or is built from a copy of the log. Encrypted payloads become readable only through `add_payloads`.
 """
 

@@ -13,5 +13,5 @@ every page. Then read `site/request_context.py`, because every handler receives 
     live.py                 tells open pages to refresh
     phone/, slack/          push notifications, and decisions in Slack
 
-`docs/web-ui.md` describes the web UI for its users.
+`docs/guides/web-ui.md` describes the web UI for its users.
 """

@@ -5,7 +5,7 @@ all handlers use, and passes it to `server.serve`.
 
 A web UI runs in one of two ways. In the run folder of `sluicegate up`, it signs with each person's own key. An
 *enrolled* web UI has its own key, and signs only for the people that its entry under `pages` in `reviewers.yaml` allows
-(`docs/login.md`).
+(`docs/operations/login.md`).
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ def build_asyncapi(tenant: str, partitions: int, version: str) -> dict[str, Any]
             "version": version,
             "description": "Read with `isolation.level=read_committed`, and write with the murmur2 partitioner. "
             "The tags of an operation are the roles that may use it. What agents, workers, reviewers and operators "
-            "write counts only with a signature in its headers, which docs/protocol.md specifies.",
+            "write counts only with a signature in its headers, which docs/reference/protocol.md specifies.",
             "license": {"name": "Apache-2.0"},
         },
         "defaultContentType": "application/avro",

@@ -8,5 +8,5 @@
 - Other processes get encryption keys from the key service. `request` is the protocol, and `client` and `tls` are the
   transport. `keyrings`, `seeds` and `titles` fetch keys for different kinds of callers.
 
-The key service itself is in `processors/keys`. `docs/keys.md` describes keys for operators.
+The key service itself is in `processors/keys`. `docs/operations/keys.md` describes keys for operators.
 """

@@ -5,7 +5,7 @@ The first line describes the log, and each further line is one record:
     {"tenant": "acme", "partitions": 3, "starts": {"job.intents/0": 0, ...}, "schema_ids": {}}
     {"topic": "job.intents", "partition": 0, "offset": 0, "timestamp_ms": 1767225600000, "key": "aGVscGVy", ...}
 
-``schema_ids`` maps the ids of a schema registry to the ids that `docs/protocol.md` computes. ``topic`` is the logical
+``schema_ids`` maps the ids of a schema registry to the ids that `docs/reference/protocol.md` computes. ``topic`` is the logical
 name. ``key``, ``value`` and the values of ``headers`` are in base64. If the archive has removed a record's output, the
 record also has ``original_sha256``, in hex.
 """

@@ -1,6 +1,6 @@
 """List permits and offers of permits, from the events in `agent.permits`. Pure.
 
-The command line and the web UI use this view. `docs/permits.md` explains what a permit is.
+The command line and the web UI use this view. `docs/guides/permits.md` explains what a permit is.
 """
 
 from __future__ import annotations

@@ -130,7 +130,9 @@ def test_the_code_example_in_the_guide_runs_unchanged(
     api_tenant: ApiTenant, shop: Shop, kind: str, heading: str
 ) -> None:
     """Its call waits for a person, and runs after the approval."""
-    (block,) = re.findall(rf"# {heading}\n.*?```python\n(.*?)```", (ROOT / "docs" / "agents.md").read_text(), re.DOTALL)
+    (block,) = re.findall(
+        rf"# {heading}\n.*?```python\n(.*?)```", (ROOT / "docs/guides/agents.md").read_text(), re.DOTALL
+    )
     run, printed = shop.run(kind), list[str]()
     given = {} if kind == FUNCTION else {"model": run.model(), "pay": run.tool}
     with ThreadPoolExecutor() as pool:

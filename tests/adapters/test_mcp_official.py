@@ -38,7 +38,7 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.kafka
 
-GUIDE = (ROOT / "docs" / "agents.md").read_text(encoding="utf-8")
+GUIDE = (ROOT / "docs/guides/agents.md").read_text(encoding="utf-8")
 PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
 TIMEOUT_SEC = 180
 """Only ends a test that hangs; no test depends on the speed of the machine."""

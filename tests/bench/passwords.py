@@ -2,7 +2,7 @@
 
 Each password is written as the format's usual tools would write it, and reviewed under the drafted policy. It has
 leaked if more than a third of its characters are left. The `UNSEEN` formats were not used until the detectors were
-written. docs/figures.md keeps their first result, after which the detectors were corrected.
+written. docs/reference/benchmarks.md keeps their first result, after which the detectors were corrected.
 """
 
 from __future__ import annotations

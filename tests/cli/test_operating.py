@@ -1,4 +1,4 @@
-"""What docs/operate.md promises of a running `up`: keys can be renewed, and nothing is ready without Kafka."""
+"""What docs/operations/running.md promises of a running `up`: keys can be renewed, and nothing is ready without Kafka."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/proofs.md and a renewal of all keys, with `sluicegate up` on a real Kafka."""
+"""docs/guides/proofs.md and a renewal of all keys, with `sluicegate up` on a real Kafka."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ from tests.support.servers.helm_chart import COMPOSE, first_pod, render_chart, s
 
 pytestmark = pytest.mark.campaign
 
-BLOCKS: Final = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/deploy.md").read_text(), re.DOTALL)
+BLOCKS: Final = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/operations/containers.md").read_text(), re.DOTALL)
 BUILD, START, FIRST_JOB, LOGIN, CHECK = BLOCKS[:5]
 
 
@@ -77,7 +77,7 @@ def output(token: str, job: str) -> Any:
 
 @pytest.mark.usefixtures("token")
 def test_a_job_is_decided_run_and_verified() -> None:
-    """The blocks of docs/deploy.md, from empty volumes. A person logs in and sees the job."""
+    """The blocks of docs/operations/containers.md, from empty volumes. A person logs in and sees the job."""
     answer = json.loads(shell(FIRST_JOB))
     assert answer.get("output") == {"echo": {"name": "sales"}}, answer
     assert re.search(r"\d\d rows in ClickHouse compared.*\nclean", shell(CHECK))

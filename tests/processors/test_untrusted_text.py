@@ -175,7 +175,7 @@ def test_errors_of_python_keep_their_names() -> None:
 
 def test_the_table_in_the_docs_names_what_is_planted() -> None:
     """Each encrypted field in the table has a case above, except `answer` (see `test_gate_questions.py`)."""
-    text = (ROOT / "docs" / "architecture.md").read_text("utf-8")
+    text = (ROOT / "docs/concepts/architecture.md").read_text("utf-8")
     rows = re.findall(r"^\| (?:agent|handler) \| (.+) \| (?:encrypted|`Error`) \|$", text, re.MULTILINE)
     named = {words for row in rows for words in row.split(", ")}
     assert named - {"answer"} == PLANTED.keys() - {"payload, a key twice"}

@@ -15,7 +15,7 @@ from tests.support.project_sources import ROOT
 
 PAGES: Final = {
     path.relative_to(ROOT).as_posix(): path.read_text(encoding="utf-8")
-    for path in (*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md"))
+    for path in (*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"))
 }
 OLD: Final = frozenset({"CHANGELOG.md"})
 """Pages that describe the past, so they may name things that no longer exist."""
@@ -103,7 +103,7 @@ def test_files_that_are_named_exist() -> None:
 
 def test_the_life_of_an_intent_names_functions_that_exist() -> None:
     """Each row of the table gives a file and what to read in it."""
-    rows = re.findall(r"^\|[^|]*\| `([\w/]+\.py)` \| (.+) \|$", PAGES["docs/architecture.md"], re.MULTILINE)
+    rows = re.findall(r"^\|[^|]*\| `([\w/]+\.py)` \| (.+) \|$", PAGES["docs/concepts/architecture.md"], re.MULTILINE)
     named = [(path, name) for path, names in rows for name in re.findall(r"`(\w+)`", names)]
     assert len(named) > 20
     missing = [

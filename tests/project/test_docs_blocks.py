@@ -23,7 +23,7 @@ from tests.support.project_sources import ROOT
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 README = (ROOT / "README.md").read_text(encoding="utf-8")
-POLICIES = (ROOT / "docs" / "policies.md").read_text(encoding="utf-8")
+POLICIES = (ROOT / "docs/guides/policies.md").read_text(encoding="utf-8")
 WAIT_SEC = 60
 
 
@@ -75,16 +75,16 @@ def test_agent_worker_and_reviewer_of_the_readme_work_together(up: Tenant) -> No
 
 
 def test_the_first_call_at_the_api_waits_for_a_person(up: Tenant) -> None:
-    """The block of docs/agent-api.md, as printed."""
-    (shell,) = re.findall(r"```sh\n(.*?)```", (ROOT / "docs" / "agent-api.md").read_text("utf-8"), re.DOTALL)
+    """The block of docs/reference/agent-api.md, as printed."""
+    (shell,) = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/reference/agent-api.md").read_text("utf-8"), re.DOTALL)
     environment = {**os.environ, **up.environment, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
     output = subprocess.check_output(["sh", "-c", shell], env=environment, text=True, timeout=WAIT_SEC)
     assert '"state":"waiting"' in output
 
 
 def test_the_programs_for_auditors_read_the_audit_store(up: Tenant) -> None:
-    """What docs/audit.md shows works as printed, by the client of ClickHouse and by curl, in the run folder."""
-    page = (ROOT / "docs" / "audit.md").read_text("utf-8")
+    """What docs/guides/auditing.md shows works as printed, by the client of ClickHouse and by curl, in the run folder."""
+    page = (ROOT / "docs/guides/auditing.md").read_text("utf-8")
     (code,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     (shell,) = re.findall(r"```sh\n(export CLICKHOUSE_URL.*?)```", page, re.DOTALL)
     Auditor(up.settings()).coverage(WAIT_SEC)

@@ -15,7 +15,7 @@ from sluicegate.streams.settings import Settings
 from tests.support.project_sources import ROOT
 from tests.support.settings_table import PAGE, page_with_tables
 
-PAGES: Final = (*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md"))
+PAGES: Final = (*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"))
 
 
 def anchors(page: Path) -> set[str]:

@@ -1,4 +1,4 @@
-"""What users import is in docs/api.md, with docstrings that say all they need. The code is read, not imported."""
+"""What users import is in docs/reference/python-api.md, with docstrings that say all they need. The code is read, not imported."""
 
 from __future__ import annotations
 
@@ -20,13 +20,15 @@ from tests.support.project_sources import ROOT
 
 ENTRIES: Final = {
     path: (yaml.safe_load(options) or {}).get("options", {})
-    for path, options in re.findall(r"^::: (\S+)\n((?: .*\n)*)", (ROOT / "docs/api.md").read_text(), re.MULTILINE)
+    for path, options in re.findall(
+        r"^::: (\S+)\n((?: .*\n)*)", (ROOT / "docs/reference/python-api.md").read_text(), re.MULTILINE
+    )
 }
 ERRORS: Final = tuple(ENTRIES)[tuple(ENTRIES).index("sluicegate.schemas.errors") :]
 """The last part of the reference. These need only a docstring."""
 UNITS: Final = {"_sec": "seconds", "_ms": "milliseconds"}
 WITHOUT_ARGS: Final = ("Pending", "AsyncPending", "Budget", "Job", "Run", "Settings")
-"""Users get the first ones from a method. The keywords of `Settings` have a generated table in docs/operate.md."""
+"""Users get the first ones from a method. The keywords of `Settings` have a generated table in docs/operations/running.md."""
 
 
 @cache
@@ -112,7 +114,7 @@ def test_each_error_that_a_docstring_names_is_in_the_reference() -> None:
 
 
 def test_the_reference_has_everything_that_the_packages_export() -> None:
-    """A name that is added to an `__all__` is added to docs/api.md."""
+    """A name that is added to an `__all__` is added to docs/reference/python-api.md."""
     exported = [getattr(package, name) for package in (sluicegate, adapters, testing) for name in package.__all__]
     assert {f"{value.__module__}.{value.__name__}" for value in exported} - ENTRIES.keys() == set()
 
@@ -131,5 +133,5 @@ def test_each_document_is_in_one_of_the_four_parts_of_the_site() -> None:
         "Reference",
         "Explanation",
     ]
-    documents = [path.relative_to(ROOT).as_posix() for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"))]
+    documents = [path.relative_to(ROOT).as_posix() for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"))]
     assert sorted(re.findall(r"\S+\.md", navigation)) == sorted(documents)

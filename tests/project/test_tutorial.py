@@ -1,4 +1,4 @@
-"""docs/tutorial.md, block by block as a reader follows it."""
+"""docs/getting-started/tutorial.md, block by block as a reader follows it."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ from tests.support.project_sources import ROOT
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
-BLOCKS: Final = re.findall(r"```(\w+)\n(.*?)```", (ROOT / "docs" / "tutorial.md").read_text("utf-8"), re.DOTALL)
+BLOCKS: Final = re.findall(
+    r"```(\w+)\n(.*?)```", (ROOT / "docs/getting-started/tutorial.md").read_text("utf-8"), re.DOTALL
+)
 
 
 def test_the_tutorial_works_as_printed(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""What this version does with what a later one has written; see docs/upgrade.md."""
+"""What this version does with what a later one has written; see docs/operations/upgrade.md."""
 
 from __future__ import annotations
 

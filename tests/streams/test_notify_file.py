@@ -20,7 +20,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.settings import Settings
 from tests.support.project_sources import ROOT
 
-GUIDE = ROOT / "docs" / "notify.md"
+GUIDE = ROOT / "docs/integrations/webhooks.md"
 SLACK: dict[str, Any] = {"token": {"env": "SLACK_TOKEN_OF_A_TEST"}}
 TELL = [{"kinds": ["opened"]}]
 
@@ -115,6 +115,6 @@ def test_notify_is_off_without_a_file(tmp_path: Path) -> None:
 
 
 def test_the_guides_example_is_valid(tmp_path: Path) -> None:
-    """A copy of the example in docs/notify.md loads."""
+    """A copy of the example in docs/integrations/webhooks.md loads."""
     (tmp_path / "notify.yaml").write_text(GUIDE.read_text().split("```yaml\n")[1].split("```")[0])
     assert set(load_notify(tmp_path / "notify.yaml").channels) == {"finance", "leads", "pager"}

@@ -1,4 +1,4 @@
-"""The test vectors of docs/protocol.md are what our own code computes."""
+"""The test vectors of docs/reference/protocol.md are what our own code computes."""
 
 from __future__ import annotations
 
@@ -39,6 +39,6 @@ def compute_vectors(given: dict[str, Any]) -> dict[str, Any]:
 
 def test_the_vectors_are_right() -> None:
     """A change of any of them breaks every client in another language."""
-    block = (ROOT / "docs" / "protocol.md").read_text().partition("## Test vectors")[2].split("```")[1]
+    block = (ROOT / "docs/reference/protocol.md").read_text().partition("## Test vectors")[2].split("```")[1]
     vectors = json.loads(block.removeprefix("json"))
     assert vectors["expected"] == compute_vectors(vectors["given"])

@@ -1,4 +1,4 @@
-"""The tables of settings in `docs/operate.md`, made from the class `Settings`.
+"""The tables of settings in `docs/operations/running.md`, made from the class `Settings`.
 
 After a change of a setting: `python tests/support/settings_table.py` writes them again.
 """
@@ -18,7 +18,7 @@ from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.settings import Settings
 from tests.support.project_sources import ROOT
 
-PAGE: Final = ROOT / "docs" / "operate.md"
+PAGE: Final = ROOT / "docs/operations/running.md"
 BEGIN: Final = "<!-- settings: made by tests/support/settings_table.py -->\n"
 END: Final = "<!-- end of settings -->\n"
 RECORDED: Final = """\

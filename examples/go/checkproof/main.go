@@ -1,4 +1,4 @@
-// Checkproof checks Sluicegate's tree with Go libraries and none of our code. See docs/proofs.md.
+// Checkproof checks Sluicegate's tree with Go libraries and none of our code. See docs/guides/proofs.md.
 //
 //	checkproof KEY_FILE PROOF_FILE                  a proof's signature and payloads, and that each record is in its tree
 //	checkproof KEY_FILE OLD_CHECKPOINT REQUEST_FILE that what a witness was sent continues an earlier checkpoint

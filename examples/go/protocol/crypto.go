@@ -1,4 +1,4 @@
-// Package protocol speaks Sluicegate's protocol on Kafka, as docs/protocol.md describes it.
+// Package protocol speaks Sluicegate's protocol on Kafka, as docs/reference/protocol.md describes it.
 package protocol
 
 import (

@@ -20,7 +20,7 @@ func TestVectors(t *testing.T) {
 		}
 		return b
 	}
-	_, page, _ := strings.Cut(string(must(os.ReadFile("../../../docs/protocol.md"))), "## Test vectors")
+	_, page, _ := strings.Cut(string(must(os.ReadFile("../../../docs/reference/protocol.md"))), "## Test vectors")
 	_, page, _ = strings.Cut(page, "```json")
 	var vectors struct {
 		Given struct {

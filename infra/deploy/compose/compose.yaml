@@ -1,5 +1,5 @@
 # Sluicegate with Kafka and ClickHouse on one machine. Each role has its own container, volume, login and key.
-# See docs/deploy.md. There is no password in this file: `secrets` makes them at the first start.
+# See docs/operations/containers.md. There is no password in this file: `secrets` makes them at the first start.
 name: sluicegate
 
 x-locked: &locked

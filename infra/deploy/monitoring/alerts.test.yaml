@@ -15,7 +15,7 @@ tests:
           - exp_labels: {severity: critical, application: gate}
             exp_annotations:
               summary: No process of this kind is ready.
-              runbook: docs/monitor.md#sluicegatenotready
+              runbook: docs/operations/monitoring.md#sluicegatenotready
 
   - interval: 1m
     input_series:
@@ -31,7 +31,7 @@ tests:
           - exp_labels: {severity: critical, application: gate}
             exp_annotations:
               summary: No process of this kind is ready.
-              runbook: docs/monitor.md#sluicegatenotready
+              runbook: docs/operations/monitoring.md#sluicegatenotready
 
   - interval: 1m
     input_series:
@@ -47,7 +47,7 @@ tests:
           - exp_labels: {severity: warning, application: gate}
             exp_annotations:
               summary: A process starts again and again.
-              runbook: docs/monitor.md#sluicegaterestarts
+              runbook: docs/operations/monitoring.md#sluicegaterestarts
 
   - interval: 1m
     input_series:
@@ -63,7 +63,7 @@ tests:
           - exp_labels: {severity: warning, application: gate}
             exp_annotations:
               summary: A processor does not keep up with the log.
-              runbook: docs/monitor.md#sluicegatelag
+              runbook: docs/operations/monitoring.md#sluicegatelag
 
   - interval: 1m
     input_series:
@@ -81,7 +81,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: More than 5 % of decisions take longer than 2.5 seconds.
-              runbook: docs/monitor.md#sluicegateslowdecisions
+              runbook: docs/operations/monitoring.md#sluicegateslowdecisions
 
   - interval: 1m
     input_series:
@@ -97,7 +97,7 @@ tests:
           - exp_labels: {severity: critical, pool: deploy}
             exp_annotations:
               summary: No worker takes a granted job.
-              runbook: docs/monitor.md#sluicegatenoworker
+              runbook: docs/operations/monitoring.md#sluicegatenoworker
 
   - interval: 1m
     input_series:
@@ -111,7 +111,7 @@ tests:
           - exp_labels: {severity: warning, queue: security}
             exp_annotations:
               summary: A job has waited for a person for more than 30 minutes.
-              runbook: docs/monitor.md#sluicegaterequestswait
+              runbook: docs/operations/monitoring.md#sluicegaterequestswait
 
   - interval: 1m
     input_series:
@@ -127,7 +127,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: Many outputs are held back.
-              runbook: docs/monitor.md#sluicegatequarantines
+              runbook: docs/operations/monitoring.md#sluicegatequarantines
 
   - interval: 1m
     input_series:
@@ -143,7 +143,7 @@ tests:
           - exp_labels: {severity: warning, step: gate}
             exp_annotations:
               summary: A step got a forged or broken record, or a job broke its limits.
-              runbook: docs/monitor.md#sluicegateincidents
+              runbook: docs/operations/monitoring.md#sluicegateincidents
 
   - interval: 1m
     input_series:
@@ -159,7 +159,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: The key service cannot give out keys.
-              runbook: docs/monitor.md#sluicegatekeyservicefails
+              runbook: docs/operations/monitoring.md#sluicegatekeyservicefails
 
   - interval: 1m
     input_series:
@@ -173,7 +173,7 @@ tests:
           - exp_labels: {severity: warning, code: queue_unserved}
             exp_annotations:
               summary: The desk has raised an alarm for the leads of reviewers.
-              runbook: docs/monitor.md#sluicegatedeskalarm
+              runbook: docs/operations/monitoring.md#sluicegatedeskalarm
 
   - interval: 1m
     input_series:
@@ -187,7 +187,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: The log is not archived, and Kafka will delete records that `verify` needs.
-              runbook: docs/monitor.md#sluicegatearchivelate
+              runbook: docs/operations/monitoring.md#sluicegatearchivelate
 
   - interval: 1m
     input_series:
@@ -201,4 +201,4 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: The log gets no signed checkpoint, or the witness does not take it.
-              runbook: docs/monitor.md#sluicegatecheckpointlate
+              runbook: docs/operations/monitoring.md#sluicegatecheckpointlate

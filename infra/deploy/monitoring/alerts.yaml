@@ -13,14 +13,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No process of this kind is ready.
-          runbook: docs/monitor.md#sluicegatenotready
+          runbook: docs/operations/monitoring.md#sluicegatenotready
 
       - alert: SluicegateRestarts
         expr: max by (tenant, application) (changes(process_start_time_seconds[15m]) and sluicegate_ready) > 3
         labels: {severity: warning}
         annotations:
           summary: A process starts again and again.
-          runbook: docs/monitor.md#sluicegaterestarts
+          runbook: docs/operations/monitoring.md#sluicegaterestarts
 
       - alert: SluicegateLag
         expr: sum by (tenant, application) (sluicegate_lag_records) > 5000
@@ -28,7 +28,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A processor does not keep up with the log.
-          runbook: docs/monitor.md#sluicegatelag
+          runbook: docs/operations/monitoring.md#sluicegatelag
 
       - alert: SluicegateSlowDecisions
         expr: |-
@@ -39,7 +39,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: More than 5 % of decisions take longer than 2.5 seconds.
-          runbook: docs/monitor.md#sluicegateslowdecisions
+          runbook: docs/operations/monitoring.md#sluicegateslowdecisions
 
       - alert: SluicegateNoWorker
         expr: max by (tenant, pool) (sluicegate_oldest_grant_age_seconds{pool!="agent-itself"}) > 120
@@ -47,7 +47,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No worker takes a granted job.
-          runbook: docs/monitor.md#sluicegatenoworker
+          runbook: docs/operations/monitoring.md#sluicegatenoworker
 
       - alert: SluicegateRequestsWait
         expr: max by (tenant, queue) (sluicegate_oldest_request_age_seconds) > 1800
@@ -55,14 +55,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A job has waited for a person for more than 30 minutes.
-          runbook: docs/monitor.md#sluicegaterequestswait
+          runbook: docs/operations/monitoring.md#sluicegaterequestswait
 
       - alert: SluicegateQuarantines
         expr: sum by (tenant) (increase(sluicegate_outputs_total{decision="QUARANTINE"}[15m])) > 10
         labels: {severity: warning}
         annotations:
           summary: Many outputs are held back.
-          runbook: docs/monitor.md#sluicegatequarantines
+          runbook: docs/operations/monitoring.md#sluicegatequarantines
 
       - alert: SluicegateIncidents
         expr: |-
@@ -72,7 +72,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A step got a forged or broken record, or a job broke its limits.
-          runbook: docs/monitor.md#sluicegateincidents
+          runbook: docs/operations/monitoring.md#sluicegateincidents
 
       - alert: SluicegateKeyServiceFails
         expr: sum by (tenant) (rate(sluicegate_key_requests_total{status="503"}[2m])) > 0
@@ -80,14 +80,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The key service cannot give out keys.
-          runbook: docs/monitor.md#sluicegatekeyservicefails
+          runbook: docs/operations/monitoring.md#sluicegatekeyservicefails
 
       - alert: SluicegateDeskAlarm
         expr: sum by (tenant, code) (increase(sluicegate_alarms_total[65m])) > 0
         labels: {severity: warning}
         annotations:
           summary: The desk has raised an alarm for the leads of reviewers.
-          runbook: docs/monitor.md#sluicegatedeskalarm
+          runbook: docs/operations/monitoring.md#sluicegatedeskalarm
 
       - alert: SluicegateCheckpointLate
         expr: >-
@@ -96,7 +96,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The log gets no signed checkpoint, or the witness does not take it.
-          runbook: docs/monitor.md#sluicegatecheckpointlate
+          runbook: docs/operations/monitoring.md#sluicegatecheckpointlate
 
       - alert: SluicegateArchiveLate
         expr: min by (tenant) (max_over_time(sluicegate_archive_due[10m])) > 0
@@ -104,4 +104,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The log is not archived, and Kafka will delete records that `verify` needs.
-          runbook: docs/monitor.md#sluicegatearchivelate
+          runbook: docs/operations/monitoring.md#sluicegatearchivelate

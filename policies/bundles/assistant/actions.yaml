@@ -1,6 +1,6 @@
 # yours: the names of the tools and of their arguments. `targets` are the arguments that say whom a call reaches;
 # `links` finds the URLs in a text. One that is not known, or is left out without being optional, adds the tag
-# `unknown_target`. An argument that is not named here is not looked at: docs/calls.md.
+# `unknown_target`. An argument that is not named here is not looked at: docs/guides/commands-and-targets.md.
 actions:
   - topics: [job.assistant.send_email]
     risk_tags: [send]

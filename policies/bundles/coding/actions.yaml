@@ -1,4 +1,4 @@
-# What each tool is. For each argument under `effects`, the gate adds risk tags for what it would do: docs/calls.md.
+# What each tool is. For each argument under `effects`, the gate adds risk tags for what it would do: docs/guides/commands-and-targets.md.
 actions:
   - topics: [job.claude.bash, job.claude.monitor]
     effects: { command: shell }

@@ -1,5 +1,5 @@
 actions:
-  # The gate parses the argument and adds `read`, `database_write`, `delete`, `secrets` or `unknown`: docs/calls.md.
+  # The gate parses the argument and adds `read`, `database_write`, `delete`, `secrets` or `unknown`: docs/guides/commands-and-targets.md.
   - topics: [job.postgres.execute_sql, job.postgres.query]  # yours: job.SERVER.TOOL
     effects:
       sql: { kind: sql, dialect: postgres }  # yours: the argument's name, and your database

@@ -1,5 +1,5 @@
 # How approvals are worked on: waiting times, queues, and limits that protect reviewers. `sluicegate reviewers list
-# --check` shows whether your people can keep these targets. docs/review.md explains every key.
+# --check` shows whether your people can keep these targets. docs/guides/reviewing.md explains every key.
 version: v1
 approval_queue_policy:
   target_median_wait_sec: 600

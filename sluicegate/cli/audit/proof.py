@@ -6,7 +6,7 @@ A *proof* is a file with the job's records and the hashes that connect them to a
     sluicegate keys public > log.key                           # the operator sends this key separately
     sluicegate verify --proof refund-17.json --key log.key     # the outsider: `verify_proof`
 
-This module reads the files and prints the result. The checks are in `processors/verify/proof.py`, and docs/proofs.md
+This module reads the files and prints the result. The checks are in `processors/verify/proof.py`, and docs/guides/proofs.md
 describes the format. Slow imports are inside the functions, so that other commands start quickly.
 """
 

@@ -5,7 +5,7 @@
     SLUICEGATE_CONFIG=gate-1.yaml sluicegate run gate    # on the new host
     sluicegate revoke gate gate-1
 
-`sluicegate/admin/enrolment.py` decides what goes into the file. See docs/hosts.md.
+`sluicegate/admin/enrolment.py` decides what goes into the file. See docs/operations/hosts.md.
 """
 
 from __future__ import annotations

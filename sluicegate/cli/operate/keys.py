@@ -8,7 +8,7 @@ A backup is a ZIP file with these entries:
     logins.json    Kafka's passwords
     notify.yaml    the settings for notifications, if there are any
 
-See docs/keys.md. The renewal of keys is implemented in `sluicegate/admin/renewal.py`.
+See docs/operations/keys.md. The renewal of keys is implemented in `sluicegate/admin/renewal.py`.
 """
 
 from __future__ import annotations
@@ -211,7 +211,7 @@ def renew(
         out.note("Kafka's passwords are as before: have its administrators change them")
     if kept:
         out.note(f"the policy names these keys, so they are as before: {escape_line(', '.join(kept))}")
-    out.suggest("sluicegate backup FILE; enrol your hosts again; after a theft, go on as docs/keys.md says")
+    out.suggest("sluicegate backup FILE; enrol your hosts again; after a theft, go on as docs/operations/keys.md says")
 
 
 @app.command()

@@ -69,5 +69,5 @@ def _is_accepted(event: LoginChecked, state: ControlState) -> bool:
 
 
 def _read_optional_secret(settings: Settings, name: str) -> str:
-    content = read_secret(settings, name, "see docs/login.md") if has_secret(settings, name) else b""
+    content = read_secret(settings, name, "see docs/operations/login.md") if has_secret(settings, name) else b""
     return content.decode("ascii", "ignore").strip()

@@ -1,4 +1,4 @@
-"""docs/login.md with a real Keycloak, Kafka and Chromium. The web UI has its one file and its certificate."""
+"""docs/operations/login.md with a real Keycloak, Kafka and Chromium. The web UI has its one file and its certificate."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ def run(environment: dict[str, str], *args: str) -> str:
 
 
 def configure_as_in_the_guide(policies: Path, issuer: str) -> None:
-    guide = yaml.safe_load((ROOT / "docs" / "login.md").read_text().split("```yaml\n")[2].partition("```")[0])
+    guide = yaml.safe_load((ROOT / "docs/operations/login.md").read_text().split("```yaml\n")[2].partition("```")[0])
     guide["oidc"] |= {"issuer": issuer, "recheck_sec": 1}
     for person in guide["people"]:
         person["subject"] = "none" if person["subject"] == "none" else f"id-of-{person['id']}"

@@ -151,10 +151,10 @@ def stages_below(traceparent: str) -> list[str]:
 def test_each_alert_fires_when_it_should_and_has_a_runbook() -> None:
     """The guide also says what to do about each alarm of the desk."""
     subprocess.run([TOOLS / "promtool", "test", "rules", FILES / "alerts.test.yaml"], check=True)
-    guide, cases = (ROOT / "docs" / "monitor.md").read_text(), (FILES / "alerts.test.yaml").read_text()
+    guide, cases = (ROOT / "docs/operations/monitoring.md").read_text(), (FILES / "alerts.test.yaml").read_text()
     assert len(RULES) == 12
     for rule in RULES:
-        assert rule["annotations"]["runbook"] == f"docs/monitor.md#{rule['alert'].lower()}"
+        assert rule["annotations"]["runbook"] == f"docs/operations/monitoring.md#{rule['alert'].lower()}"
         assert f"### {rule['alert']}\n" in guide
         assert f"alertname: {rule['alert']}\n" in cases
     assert [code for code in ALARMS if f"`{code}`" not in guide] == []

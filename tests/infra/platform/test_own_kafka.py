@@ -107,7 +107,7 @@ def test_from_the_plan_to_a_first_decision(
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The steps of docs/kafka.md. Sluicegate never has the admin's password."""
+    """The steps of docs/operations/kafka.md. Sluicegate never has the admin's password."""
     monkeypatch.chdir(tmp_path)
     shutil.copytree(get_built_in_folder().parent / "first-agent", "policies")
     Path("sluicegate.yaml").write_text(f"tenant: acme\nbootstrap: {broker.bootstrap}\nreplication: 1\n")

@@ -96,7 +96,7 @@ def get_token(up: Tenant) -> str:
 
 
 def connect(up: Tenant, login: str, signer: str, key_file: Path | None = None) -> list[str]:
-    """The options that docs/protocol.md lists."""
+    """The options that docs/reference/protocol.md lists."""
     run_dir = up.settings().run_dir
     options = {
         "bootstrap": up.ready["bootstrap"],
@@ -125,7 +125,7 @@ def review(command: list[str], environment: dict[str, str]) -> list[Any]:
 
 
 def test_the_go_code_passes_the_test_vectors() -> None:
-    """It reads them from docs/protocol.md."""
+    """It reads them from docs/reference/protocol.md."""
     subprocess.run(["go", "test", "./protocol"], cwd=ROOT / "examples" / "go", check=True, timeout=600)
 
 
@@ -227,8 +227,8 @@ def test_sqlalchemy_finds_the_views_and_their_columns(up: Tenant) -> None:
 
 @pytest.mark.parametrize("language", ["js", "java"])
 def test_the_official_clients_run_the_programs_of_the_guide(up: Tenant, language: str, tmp_path: Path) -> None:
-    """As docs/audit.md prints them."""
-    (code,) = re.findall(rf"```{language}\n(.*?)```", (ROOT / "docs" / "audit.md").read_text(), re.DOTALL)
+    """As docs/guides/auditing.md prints them."""
+    (code,) = re.findall(rf"```{language}\n(.*?)```", (ROOT / "docs/guides/auditing.md").read_text(), re.DOTALL)
     (tmp_path / "Jobs.java").write_text(code)
     command = {
         "js": ["node", "--input-type=module", "--eval", code],

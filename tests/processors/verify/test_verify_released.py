@@ -31,7 +31,7 @@ def list_classes(folder: Path) -> set[str]:
 
 
 def test_the_logs_of_all_releases_verify() -> None:
-    """If this fails, a step gives other events than it did. See "Changing a step" in docs/upgrade.md."""
+    """If this fails, a step gives other events than it did. See "Changing a step" in docs/operations/upgrade.md."""
     reports = verify_logs(RELEASED_LOGS)
     assert list_faults(reports) == []
     assert list_classes(RELEASED_LOGS) == {version.name for version in list_released()}

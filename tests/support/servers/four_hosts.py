@@ -1,4 +1,4 @@
-"""Runs the shell blocks of `docs/hosts.md`. It is a separate program because it needs its own namespaces.
+"""Runs the shell blocks of `docs/operations/hosts.md`. It is a separate program because it needs its own namespaces.
 
 This process's network is the host of the broker, and of the administrator. Each other host has its own network, and
 sees none of the others' files.
@@ -35,7 +35,7 @@ from tests.support.servers.cluster import Cluster, Host
 from tests.support.waiting import until
 
 ADDRESSES: Final = {"kafka": "10.26.0.1", "core": "10.26.0.2", "work": "10.26.0.3", "edge": "10.26.0.4"}
-BLOCKS: Final = re.findall(r"```sh\n# on (\w+)\n(.*?)```", (ROOT / "docs" / "hosts.md").read_text(), re.DOTALL)
+BLOCKS: Final = re.findall(r"```sh\n# on (\w+)\n(.*?)```", (ROOT / "docs/operations/hosts.md").read_text(), re.DOTALL)
 SCP: Final = 'scp() { local to="${@: -1}"; cp -p "${@:1:$#-1}" "../${to%:}"; }\n'
 STEP_SEC_MAX: Final = 300
 
