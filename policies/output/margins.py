@@ -4,7 +4,7 @@ r"""Hide what programs print before each line of a text, so that the readers of 
     b'        id,password\n        7,tiger'
 
 The margins of a few tools are known by their form. Every logger has another one, so a margin is also inferred: it is
-what a line with the word "password" shares with the start of the next line, apart from its numbers.
+what a line with the word "password" shares with the start of the next line, apart from numbers, ids and levels.
 
     >>> blank_margins(b"seed[9]: id,password\nseed[12]: 7,tiger")
     b'         id,password\n          7,tiger'
@@ -40,8 +40,8 @@ _KNOWN_MARGIN: Final = re.compile(rb"%b(?:%b)" % (_LINE_START, b"|".join(_KNOWN_
 _BEFORE_LINE: Final = re.compile(rb"(?s).*(?:[\n\x00\x01]|\": \")")
 _LINE_END: Final = re.compile(rb"[\n\x00]|\Z")
 _PASSWORD: Final = re2.compile(rb"(?i)passw(?:or)?d")
-_PIECE: Final = re.compile(rb"([0-9]+)|( +)|[A-Za-z]+|[^\n\x00]")
-"""Matches a number (group 1), a gap (group 2), a word or one other byte."""
+_PIECE: Final = re.compile(rb"([0-9a-f]{8,40}\b|[0-9]+|DEBUG|INFO|WARN(?:ING)?|ERROR)|( +)|[A-Za-z]+|[^\n\x00]")
+"""Matches a number, an id or a log's level (group 1), a gap (group 2), a word or one other byte."""
 _LIKE_A_MARGIN: Final = re.compile(rb"(?=.*[0-9:]).*(?:[0-9Z:)\]>]| -)[ \t]")
 """Matches the part of a shared start that ends as margins do. What follows it, such as a bar, belongs to a table."""
 
@@ -83,7 +83,7 @@ def _match_shape(data: bytes, start: int, shape: list[bytes]) -> int | None:
 
 
 def _to_shape(piece: re.Match[bytes]) -> bytes:
-    """Return a piece in a form in which all numbers are equal, and so are all gaps."""
+    """Return a piece in a form in which all numbers, ids and levels are equal, and so are all gaps."""
     if piece[1]:
         return b"0"
     return b" " if piece[2] else piece[0]

@@ -219,6 +219,14 @@ def test_a_margin_hides_no_table(margin: str, header: str, row: str, password: s
         assert password.encode() not in (review_document(document).document or b"")
 
 
+def test_a_margin_may_differ_in_its_level_and_its_trace_id() -> None:
+    """Neither is a number."""
+    margins = ("10:11:12 INFO  [a1f9c3e0] seed: ", "10:11:12 DEBUG [7be20dff] seed: ") * 5
+    lines = ["id,name,password", *["1,ann,Sunshine4711"] * 9]
+    text = "\n".join(margin + line for margin, line in zip(margins, lines, strict=True))
+    assert b"Sunshine4711" not in (review_document(text).document or b"")
+
+
 @pytest.mark.parametrize(
     "text",
     [
