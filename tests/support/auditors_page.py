@@ -1,4 +1,4 @@
-"""Regenerates the query results in docs/guides/auditing.md from the demo's log. An up-to-date document does not change.
+"""Regenerates the results in docs/reference/audit-queries.md from the demo's log. An up-to-date page does not change.
 
 After a change of the demo's scenes: `make demo DEMO_FLAGS="--all --copy COPY"`, then
 `python tests/support/auditors_page.py COPY`.
@@ -19,7 +19,7 @@ from sluicegate.streams.log.copy import read_records
 from tests.support.fixtures.clickhouse import embedded_store, project
 from tests.support.project_sources import ROOT
 
-PAGE: Final = ROOT / "docs/guides/auditing.md"
+PAGE: Final = ROOT / "docs/reference/audit-queries.md"
 QUESTION_COUNT: Final = 16
 NO_ROWS: Final = "*No rows.*\n"
 QUESTION: Final = re.compile(r"(?P<asked>```sql\n(?P<sql>.*?)\n```\n\n)(?:(?:\|[^\n]*\n)+|\*No rows\.\*\n)", re.DOTALL)

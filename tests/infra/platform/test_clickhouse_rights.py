@@ -69,7 +69,7 @@ def test_the_projector_can_start_again_and_cannot_change_a_row(dsn: str) -> None
 
 
 def test_an_auditor_reads_one_tenant_within_limits(dsn: str) -> None:
-    """Every query of docs/guides/auditing.md works, nothing can be written, no limit can be raised, and the quota ends."""
+    """Every query of audit-queries.md works, nothing can be written, no limit can be raised, and the quota ends."""
     refused = {
         **dict.fromkeys([*NEVER, "INSERT INTO sluicegate_raw.events SELECT * FROM sluicegate_raw.events"], "DENIED"),
         "SELECT 1 SETTINGS max_execution_time = 0": "SETTING_CONSTRAINT_VIOLATION",

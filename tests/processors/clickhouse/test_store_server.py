@@ -30,7 +30,7 @@ from tests.support.fixtures.clickhouse import CODEC, project, record, rows, samp
 
 
 def test_a_server_is_written_and_read_like_the_embedded_store(audit_store: AuditStore) -> None:
-    """Tables, views, rows, formats, limits, refusals and the queries of docs/guides/auditing.md are the same by DSN."""
+    """Tables, views, rows, formats, limits, refusals and the queries of audit-queries.md are the same by DSN."""
     project(audit_store, [record("job.decisions", at, sample("Decision", job_id=f"j{at}")) for at in range(3)])
     audit = AuditQueries(audit_store)
     assert audit.query("SELECT count() AS n FROM decisions", raw=True).rows == [[3]]
