@@ -14,7 +14,7 @@ known to be harmless, and any other option makes the command unknown:
 
 A *role*, such as `read` or `write`, says what the program does with a word. A *usage* is one way to call a program: an
 entry itself, or one of its `variants`. Where an entry does name bad options (`if_any`), they are searched for in every
-spelling of the words. `docs/guides/commands-and-targets.md` explains the notation of entries.
+spelling of the words. `docs/reference/effects.md` explains the notation of entries.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-# Shell built-ins and core utilities, and what is special about files and variables. docs/guides/commands-and-targets.md explains the notation.
+# Shell built-ins and core utilities, and what is special about files and variables. docs/reference/effects.md explains the notation.
 # Every example is tested, in the workspace /home/dev/shop.
 
 files:

@@ -39,7 +39,7 @@ from tests.bench.workload import INTENTS
 
 KINDS: Final = ("gate", "noop", "relay")
 GROUPS: Final = {"gate": "gate", "noop": "gate", "relay": RELAY_GROUP}
-AIMS: Final = {"noop": 0.5, "relay": 0.2}
+AIMS: Final = {"noop": 0.5}
 BASELINE_NAMES: Final = {
     "noop": "the same engine, inputs and outputs with a step that does nothing",
     "relay": "a plain confluent-kafka transactional relay of the same records",
@@ -93,7 +93,7 @@ def measure(
     A round has as many intents as the gate judges in a few seconds, at most ``count_max``.
     """
     step, avro = zip(*[_time_step_us(min(count_max, TRIAL_INTENTS * 3)) for _ in range(rounds)], strict=True)
-    name = "special setup, unencrypted: the gate's step without Kafka (aim 60)"
+    name = "special setup, unencrypted: the gate's step without Kafka"
     bench_results.figures.append(
         build_figure(name, "us/intent", step, "only reading and writing its events as Avro", avro)
     )
@@ -154,15 +154,15 @@ def _time_step_us(count: int) -> tuple[float, float]:
 
 
 def _add_figures(bench_results: BenchResults, name: str, results: dict[str, list[Round]]) -> None:
-    for kind, aim in AIMS.items():
+    for kind, against in BASELINE_NAMES.items():
         rates = {series: [result.rate for result in results[series]] for series in ("gate", kind)}
         bench_results.figures.append(
-            build_figure(name, "intents/s", rates["gate"], BASELINE_NAMES[kind], rates[kind], aim)
+            build_figure(name, "intents/s", rates["gate"], against, rates[kind], AIMS.get(kind))
         )
-    for kind in AIMS:
+    for kind, against in BASELINE_NAMES.items():
         used = {series: [result.cpu_us for result in results[series]] for series in ("gate", kind)}
         bench_results.figures.append(
-            build_figure(f"{name}: processor time", "us/intent", used["gate"], BASELINE_NAMES[kind], used[kind])
+            build_figure(f"{name}: processor time", "us/intent", used["gate"], against, used[kind])
         )
 
 

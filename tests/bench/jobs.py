@@ -45,9 +45,9 @@ ROWS: Final = {
     "submit": ("`submit`, p50 (aim 3)", "ms"),
     "idle": ("idle tenant with Kafka, processor", "cores"),
     "memory": ("idle tenant with Kafka, memory (PSS)", "GB"),
-    "help": ("`sluicegate --help` (aim 0.25)", "s"),
-    "check": ("`sluicegate policy check` (aim 0.6)", "s"),
-    "records": ("records of a job under load, events and state (aim 12)", "records"),
+    "help": ("`sluicegate --help`", "s"),
+    "check": ("`sluicegate policy check`", "s"),
+    "records": ("records of a job under load, events and state", "records"),
 }
 """Name and unit of each figure."""
 START_AIM: Final = 0.6

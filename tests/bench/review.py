@@ -33,7 +33,6 @@ BYTES_PER_VALUE: Final = 4_000
 REDACTED_CLASSES: Final = ("card", "iban", "ssn", "email", "phone", "ip")
 """What is redacted; a credential would hold the output."""
 TOPIC: Final = "job.support.reply"
-AIM_MB_PER_SEC: Final = 10.0
 WARM_UP_DOCUMENTS: Final = 20
 """Documents of each kind that are reviewed before anything is measured: this pays the process's one-time costs."""
 SEED: Final = 9
@@ -85,8 +84,8 @@ class Series:
         """Add the figures of this series to the results."""
         name, size = f"review, {self.name}", count_megabytes(self.documents) / len(self.documents)
         reviewed, parsed = self.compute_rates(self.reviewed), self.compute_rates(self.parsed)
-        speeds, aim = [rate * size for rate in reviewed], [AIM_MB_PER_SEC] * len(reviewed)
-        bench_results.figures.append(build_figure(name, "MB/s", speeds, "the aim, in MB/s of one core", aim, 1.0))
+        speeds, parse_speeds = [rate * size for rate in reviewed], [rate * size for rate in parsed]
+        bench_results.figures.append(build_figure(name, "MB/s", speeds, "`parse_strict` alone", parse_speeds))
         bench_results.figures.append(build_figure(name, "outputs/s", reviewed, "`parse_strict` alone", parsed))
         added, base = [times.p99_ms for times in self.reviewed], [times.p99_ms for times in self.parsed]
         bench_results.figures.append(build_figure(f"{name}, p99", "ms", added, "p99 of `parse_strict` alone", base))

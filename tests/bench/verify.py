@@ -66,7 +66,7 @@ def measure(cluster: BenchCluster, bench_results: BenchResults, *, count: int) -
         verify_run, two = run_verify(settings, cores=1), run_verify(settings, cores=2)
     name = f"verify, {two.events:,} events, two cores"
     bench_results.figures += [
-        build_figure(name, "events/s", [two.events / two.sec], "one core", [verify_run.events / verify_run.sec], aim=2),
+        build_figure(name, "events/s", [two.events / two.sec], "one core", [verify_run.events / verify_run.sec]),
         build_figure(
             f"{name}: by processor time",
             "events/s a core",

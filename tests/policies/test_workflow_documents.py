@@ -233,6 +233,6 @@ def test_what_is_no_workflow_is_unusable_input(tmp_path: Path, capsys: pytest.Ca
 def test_the_examples_of_the_guide_are_sound() -> None:
     """Every workflow that `docs/guides/workflows.md` shows loads without a fault."""
     guide = (ROOT / "docs/guides/workflows.md").read_text()
-    shown = [block for block in re.findall(r"```yaml\n(.*?)```", guide, re.DOTALL) if block.startswith("name:")]
+    shown = [block for block in re.findall(r"```yaml\n(.*?)```", guide, re.DOTALL) if "\ntrigger:" in block]
     assert len(shown) > 2
     assert faults(**{f"example{number}": block for number, block in enumerate(shown)}) == []
