@@ -44,10 +44,10 @@ $(DEV_STAMP): $(STAMP)
 	@$(UV) --require-hashes -r requirements.lock
 	@touch $@
 
-demo: $(STAMP) ## agents, reviewers and an attack on a real Kafka, in a minute (DEMO_FLAGS=--all for every scene)
-	PYTHONPATH=examples $(BIN)/python -m demo $(DEMO_FLAGS)
+demo: $(STAMP) ## the five patterns, a workflow, an attack and an audit, in a minute (DEMO_FLAGS=--all or --verbose)
+	@PYTHONPATH=examples $(BIN)/python -m demo $(DEMO_FLAGS)
 
-play: $(STAMP) ## the web UI with agents at work and twelve requests waiting, until Ctrl-C
+play: $(STAMP) ## the web UI with agents at work and requests that wait for you, until Ctrl-C
 	$(BIN)/python examples/play.py $(PLAY_FLAGS)
 
 # Debian's own Chromium: the tests drive it, nothing else needs it.
@@ -188,6 +188,10 @@ docs: $(DEV_STAMP) ## the documents and the API reference as a site in build/sit
 	$(BIN)/python scripts/collect_examples.py build/examples
 	$(BIN)/mypy build/examples
 	$(BIN)/zensical build --strict --clean
+
+.PHONY: reference
+reference: $(STAMP) ## generate the reference of commands, settings, policy keys and events from the code
+	$(BIN)/python scripts/generate_reference.py
 
 bench: $(STAMP) ## the figures of docs/reference/benchmarks.md; BENCH="jobs gate" measures only these; judgement and hooks take TRACES=FOLDER
 	$(BIN)/python -m tests.bench.main $(BENCH) $(if $(TRACES),--traces $(TRACES))

@@ -55,7 +55,7 @@ RESERVED: Final = frozenset(
 class Settings(BaseSettings):
     """All settings, from keywords, variables `SLUICEGATE_NAME` and the file `sluicegate.yaml`, in this order.
 
-    `docs/operations/running.md` lists each one with its unit and default.
+    `docs/reference/settings.md` lists each one with its unit and default.
 
     Raises:
         BadInput: A name is unknown, a value is out of range, or a file cannot be read.
@@ -69,134 +69,205 @@ class Settings(BaseSettings):
     model_config = SettingsConfigDict(env_prefix=PREFIX, extra="forbid", frozen=True, validate_default=True)
 
     tenant: str = DEFAULT_TENANT
-    """Name of the tenant: the prefix of its topics, groups and logins; `default` has no prefix."""
+    """The name of the tenant (one installation of Sluicegate).
+
+    It prefixes all Kafka topics, groups and logins, unless it is `default`.
+    """
     run_dir: Path = Path(".sluicegate")
-    """Folder for passwords, keys, logs, state, and the data of the embedded Kafka and ClickHouse."""
+    """The run folder, which holds passwords, keys, logs, state, and the data of the embedded Kafka and ClickHouse."""
     policies: Path = Path("policies")
-    """Folder of the policy files, unless `sluicegate up --policies` has named another since."""
+    """The policy folder. A folder that you later pass to `sluicegate up --policies` takes precedence."""
     enrolment: Enrolment | None = Field(default=None, exclude=True)
-    """Role, login and keys of this host; `sluicegate enrol` writes it."""
+    """The role, login and keys of an enrolled host. `sluicegate enrol` writes this setting; do not edit it."""
 
     bootstrap: str = ""
-    """Addresses of your Kafka brokers, `host:port,host:port`; empty starts an embedded one."""
+    """The addresses of your Kafka brokers, as `host:port,host:port`. If empty, Sluicegate starts an embedded broker."""
     security_protocol: str = "SASL_PLAINTEXT"
-    """How to connect to Kafka; use `SASL_SSL` for a broker on another machine."""
+    """The protocol for connections to Kafka. Use `SASL_SSL` for a broker on another machine."""
     sasl_mechanism: str = "SCRAM-SHA-256"
-    """How to log in to Kafka."""
+    """The SASL mechanism with which to log in to Kafka."""
     ssl_ca_location: str = ""
-    """File of the certificates to trust with `SASL_SSL`; empty for those of the system."""
+    """A file with the CA certificates to trust with `SASL_SSL`. If empty, the system's certificates are used."""
     logins_file: Path | None = None
-    """JSON file of Kafka logins and passwords, closed to other users; default `logins.json` in `run_dir`."""
+    """The JSON file with Kafka logins and passwords, which other users must not be able to read.
+
+    The default is `logins.json` in `run_dir`.
+    """
     partitions: int = Field(default=3, ge=1, le=1_000)
-    """Number of partitions of each topic; it cannot change once the topics exist."""
+    """The number of partitions of each partitioned Kafka topic. You cannot change it once the topics exist."""
     replication: int = Field(default=-1, ge=-1, le=10)
-    """Replicas that each topic must have (from 3 on, two must be in sync); -1 takes the default of your Kafka."""
+    """The number of replicas of each Kafka topic.
+
+    With 3 or more, two replicas must be in sync. -1 uses your Kafka's default.
+    """
     pools: Annotated[tuple[str, ...], NoDecode] = (DEFAULT_POOL,)
-    """Names of the worker pools, separated by commas; each has its own topic of grants and its own login."""
+    """The names of the worker pools, separated by commas.
+
+    Each pool has its own Kafka login and its own Kafka topic of grants.
+    """
     sealing: Literal["none", "AES-256-GCM"] = "AES-256-GCM"
-    """Encryption of payloads and outputs in the log; with `none`, whoever reads the topics can read them."""
+    """How payloads and outputs are encrypted in the log.
+
+    With `none`, anybody who can read the Kafka topics can read them.
+    """
     registry_url: str = Field(default="", repr=False)
-    """URL of a Confluent-compatible schema registry; empty for the schemas in the package."""
+    """The URL of a Confluent-compatible schema registry. If empty, Sluicegate uses its built-in schemas."""
 
     clickhouse_dsn: str = Field(default="", repr=False)
-    """URL of a ClickHouse server; empty for the embedded ClickHouse."""
+    """The URL of your ClickHouse server. If empty, Sluicegate uses an embedded ClickHouse."""
     clickhouse_cluster: str = Field(default="", pattern=r"^[A-Za-z0-9_-]*$")
-    """Name of the ClickHouse cluster (one shard) whose servers all keep the tables; empty for one server."""
+    """The name of a ClickHouse cluster with one shard, whose servers all keep the tables.
+
+    Leave it empty for a single server.
+    """
     clickhouse_retention_days: int = Field(default=0, ge=0, le=10_000)
-    """How long ClickHouse keeps rows, in days; 0 forever, as Kafka does regardless."""
+    """Days for which ClickHouse keeps rows. 0 keeps them forever. The log in Kafka is not affected."""
     content_retention_days: int = Field(default=0, ge=0, le=10_000)
-    """How long payloads and outputs are kept, in days from 7; 0: until they are erased, and raw outputs for 30 days."""
+    """Days after which payloads and outputs are erased; either 0 or at least 7.
+
+    With 0, raw outputs are kept for 30 days, and other content until you erase it.
+    """
     archive_dir: Path | None = None
-    """Folder that keeps the log for longer than Kafka does; default `archive` in `run_dir`."""
+    """The folder of the archive, which keeps records after Kafka deletes them.
+
+    The default is `archive` in `run_dir`.
+    """
     archive_every_sec: int = Field(default=86_400, ge=0, le=259_200)
-    """How often the projector archives the topics that Kafka deletes by age, in seconds; 0 for never."""
+    """Seconds between two runs in which the projector archives the Kafka topics whose records expire.
+
+    0 turns these runs off.
+    """
     witness_url: str = Field(default="", repr=False, pattern=r"^(https?://\S+)?$")
-    """URL outside your control to which the projector posts the log's checkpoints; empty for none."""
+    """A URL outside your control to which the projector posts the log's signed checkpoints.
+
+    If empty, none are posted.
+    """
     keys_host: str = ""
-    """Address on which the key service listens for other hosts, with TLS; empty for this machine only."""
+    """The address on which the key service listens for other hosts, with TLS. If empty, it serves only this machine."""
     keys_port: int = Field(default=0, ge=0, le=65_535)
-    """Port of the key service; 0 takes a free one, and keeps it if `keys_host` is set."""
+    """The port of the key service. 0 picks a free port, which is reused at later starts if `keys_host` is set."""
     keys_url: str = Field(default="", pattern=_SERVICE_URL)
-    """Where the key service is, `https://host:port`; empty for the one that runs in `run_dir`."""
+    """The URL of the key service, as `https://host:port`. If empty, the key service of `run_dir` is used."""
     keys_kms: str = Field(default="", pattern=r"^(aws:\S+|vault:\S+/[^\s/]+)?$")
-    """The KMS key that encrypts the key store, `aws:KEY` or `vault:MOUNT/KEY`; empty leaves the store as it is."""
+    """The KMS key that encrypts the key store, as `aws:KEY` or `vault:MOUNT/KEY`.
+
+    If empty, the key store is left as it is.
+    """
     audit_host: str = ""
-    """Address on which the projector answers audit queries of other hosts, with TLS; empty for this machine only."""
+    """The address on which the projector answers audit queries from other hosts, with TLS.
+
+    If empty, it serves only this machine.
+    """
     audit_url: str = Field(default="", pattern=_SERVICE_URL)
-    """Where audit queries are answered, `https://host:port`; empty for the projector that runs in `run_dir`."""
+    """The URL to send audit queries to, as `https://host:port`. If empty, the projector of `run_dir` is used."""
     audit_port: int = Field(default=0, ge=0, le=65_535)
-    """Port for audit queries over HTTP; 0 takes a free one and keeps it."""
+    """The port for audit queries over HTTP. 0 picks a free port and reuses it at later starts."""
     web_host: str = "127.0.0.1"
-    """Address on which the web UI listens; any but loopback needs the TLS files or an https `web_url`."""
+    """The address on which the web UI listens.
+
+    Any address other than loopback needs `web_tls_cert` and `web_tls_key`, or an https `web_url`.
+    """
     web_port: int = Field(default=0, ge=0, le=65_535)
-    """Port of the web UI; 0 takes a free one and keeps it."""
+    """The port of the web UI. 0 picks a free port and reuses it at later starts."""
     web_retention_days: int = Field(default=90, ge=31, le=10_000)
-    """How long the web UI lists a job after it has ended, in days; older jobs are read from ClickHouse by their id."""
+    """Days for which the web UI lists a job after the job has ended.
+
+    You can still open an older job by its id, from ClickHouse.
+    """
     web_tls_cert: Path | None = None
-    """PEM file with the web UI's certificate chain."""
+    """A PEM file with the web UI's certificate chain."""
     web_tls_key: Path | None = None
-    """PEM file with the private key of that certificate."""
+    """A PEM file with the private key for `web_tls_cert`."""
     api_host: str = "127.0.0.1"
-    """Address on which the agent API listens; any but loopback needs the two TLS files."""
+    """The address on which the agent API listens.
+
+    Any address other than loopback needs `api_tls_cert` and `api_tls_key`.
+    """
     api_port: int = Field(default=0, ge=0, le=65_535)
-    """Port of the agent API; 0 takes a free one and keeps it."""
+    """The port of the agent API. 0 picks a free port and reuses it at later starts."""
     api_url: str = Field(default="", pattern=r"^(https://[^\s/]+(/\S*)?)?$")
-    """URL under which agents reach an agent API on another host; commands print it with a token."""
+    """The URL at which agents reach an agent API on another host. Commands that issue a token print this URL."""
     api_tls_cert: Path | None = None
-    """PEM file with the agent API's certificate chain."""
+    """A PEM file with the agent API's certificate chain."""
     api_tls_key: Path | None = None
-    """PEM file with the private key of that certificate."""
+    """A PEM file with the private key for `api_tls_cert`."""
     metrics_host: str = Field(default="127.0.0.1", min_length=1)
-    """Address on which a process serves health and metrics, without a login; `0.0.0.0` in a container."""
+    """The address on which a process serves health checks and metrics, without a login.
+
+    Use `0.0.0.0` in a container.
+    """
     metrics_port: int = Field(default=0, ge=0, le=65_000)
-    """Port for health and metrics, plus a fixed number for each process of `up`; 0: a free one, for a worker none."""
+    """The port for health checks and metrics.
+
+    Under `sluicegate up`, each service adds a fixed offset. With 0, a service picks a free port and a worker opens
+    none.
+    """
 
     notify_file: Path | None = None
-    """File that says who is notified of what and where; default `notify.yaml` in `run_dir`, if it exists."""
+    """The file that configures notifications. The default is `notify.yaml` in `run_dir`, if that file exists."""
     web_url: str = Field(default="", pattern=r"^(https?://[^\s/]+(/\S*)?)?$")
-    """URL at which browsers reach the web UI; also for logins and for links in notifications."""
+    """The URL at which browsers reach the web UI. Logins and the links in notifications use it."""
 
     control_age_ms_max: int = Field(default=500, ge=100, le=8_000)
-    """How old a process's knowledge of pauses and policies may be when it decides or starts a job, in ms."""
+    """A process decides or starts a job only if it has checked for new pauses and policies within this many
+    milliseconds.
+    """
     commit_interval_ms: int = Field(default=50, ge=1, le=5_000)
-    """Longest time between two Kafka transactions of a busy processor, in ms; an idle one commits at once."""
+    """The longest time between two Kafka transactions of a busy stream processor, in milliseconds.
+
+    An idle processor commits at once.
+    """
     standby_state: bool = True
-    """Whether each instance of a processor keeps a copy of the others' state, so that it can take over at once."""
+    """Whether each instance of a stream processor keeps a copy of the other instances' state, so that it can take over
+    at once.
+    """
     handlers_max: int = Field(default=8, ge=1, le=1_000)
-    """Number of jobs that one worker runs at the same time."""
+    """The number of jobs that one worker runs at the same time."""
 
     request_timeout_sec: int = Field(default=3_600, ge=1)
-    """How long an approval request stays open if no rule says otherwise, in seconds."""
+    """Seconds for which an approval request stays open, unless its rule sets `timeout_sec`."""
     audit_epoch_sec: int = Field(default=86_400, ge=60)
-    """How long one secret key draws the samples for audit before it is published, in seconds."""
+    """Seconds for which one secret key draws the audit samples.
+
+    The key is then published, so that anybody can check the draws.
+    """
     idempotency_window_sec: int = Field(default=2_592_000, ge=172_800)
-    """How long after its end a job or a workflow run cannot run again under the same id, in seconds."""
+    """Seconds for which the id of a finished job or workflow run is remembered.
+
+    Submitting the same id within this time runs nothing again.
+    """
     start_within_sec: int = Field(default=300, ge=1)
-    """How long a worker may wait before it starts a granted job, in seconds."""
+    """Seconds within which a worker must start a job after the gate has granted it."""
     attempt_lease_sec: int = Field(default=30, ge=3)
-    """How long a worker may be silent about a running job before the job counts as lost, in seconds."""
+    """Seconds without a heartbeat from the worker after which a running job counts as lost."""
     attempts_max: int = Field(default=3, ge=1, le=100)
-    """Number of grants that a job gets by itself; if a worker is lost after that, a person can approve more."""
+    """The number of attempts that the gate grants to a job automatically.
+
+    If the worker is lost after that, a person can approve more attempts.
+    """
     unmatched_wait_sec: int = Field(default=30, ge=1)
-    """How long a worker's message about an unknown grant is kept before it is refused, in seconds."""
+    """Seconds for which output review keeps a worker's message while it waits for the matching grant.
+
+    The message is then refused.
+    """
     payload_bytes_max: int = Field(default=262_144, ge=1, le=524_288)
-    """Largest payload of a job, in bytes."""
+    """The largest payload that a job may have, in bytes."""
     intents_per_min_max: int = Field(default=6_000, ge=1)
-    """Number of jobs that one agent may submit in a minute."""
+    """The number of jobs that one agent may submit per minute."""
     in_flight_max: int = Field(default=1_000, ge=1)
-    """Number of jobs that one agent may have open at the same time."""
+    """The number of jobs that one agent may have open at the same time."""
     open_requests_max: int = Field(default=200, ge=1)
-    """Number of approval requests that one agent may have open at the same time."""
+    """The number of approval requests that one agent may have open at the same time."""
     topics_per_day_max: int = Field(default=500, ge=1, le=10_000)
-    """Number of different job topics that one agent may use in a day (UTC)."""
+    """The number of different job topics that one agent may use per day (UTC)."""
     agent_bytes_per_sec_max: int = Field(default=500_000, ge=1_000)
-    """Data that Kafka accepts from one agent or web UI, in bytes a second."""
+    """The Kafka quota for writes by one agent or web UI, in bytes per second."""
     service_bytes_per_sec_max: int = Field(default=25_000_000, ge=1_000)
-    """Data that each broker accepts from each other login of the tenant, in bytes a second."""
+    """The Kafka quota for writes by each of the tenant's other logins, in bytes per second and broker."""
     read_bytes_per_sec_max: int = Field(default=100_000_000, ge=1_000)
-    """Data that each broker sends to each login of the tenant, in bytes a second."""
+    """The Kafka quota for reads by each of the tenant's logins, in bytes per second and broker."""
     broker_time_percent_max: int = Field(default=200, ge=1)
-    """Time that each broker spends on the requests of each login of the tenant, in percent of one thread."""
+    """The Kafka quota for the time that a broker spends on each of the tenant's logins, in percent of one thread."""
 
     def __init__(self, **values: Any) -> None:
         _reject_removed_variables()

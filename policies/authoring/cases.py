@@ -39,33 +39,46 @@ class CaseIntent(IntentDocument):
     """The intent of a case. Only the topic is required."""
 
     agent_id: BoundedName = DEFAULT_AGENT_ID
+    """The agent that submits the job. An agent that is not in `agents.yaml` has the class `default` and level 0."""
     job_id: BoundedName = "case"
+    """The job's id."""
 
 
 class Expected(StrictModel):
-    """The expected judgement. ``observed`` is the decision in observe mode; null when there is none."""
+    """What the gate should decide. Only the keys that you set are compared."""
 
     decision: DecisionKind
+    """The expected decision."""
     rules: list[Text] | None = None
+    """The rules that should decide, each written as `LAYER/ID`."""
     constraints: dict[str, Any] | None = None
+    """The expected constraints."""
     missing: list[Text] | None = None
+    """The names of the facts that should be missing."""
     observed: DecisionKind | None = None
+    """The decision that observe mode should record, or `null` if it should record none."""
 
 
 class CaseDocument(StrictModel):
-    """One case. ``facts`` replace those of the intent, ``level`` replaces the agent's own."""
+    """One test case: an intent and the decision that it should get."""
 
     name: Text
+    """The name under which a failure is reported."""
     intent: CaseIntent
+    """The job to judge."""
     facts: dict[str, Any] = Field(default={})
+    """Values that replace the computed facts. `null` makes a fact missing."""
     level: Annotated[int, Field(ge=0, le=99)] | None = None
+    """The autonomy level to use in place of the agent's own level."""
     expect: Expected
+    """The expected result."""
 
 
 class CasesDocument(StrictModel):
-    """A file of cases."""
+    """Test cases for the policy, which `sluicegate policy check` runs."""
 
     cases: Annotated[list[CaseDocument], Field(min_length=1)]
+    """The test cases."""
 
 
 class Case(msgspec.Struct, frozen=True):

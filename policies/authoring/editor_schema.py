@@ -7,6 +7,7 @@ because `policy check` finds more mistakes than a schema can describe.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any, Final
 
 from pydantic import BaseModel
@@ -18,17 +19,21 @@ from sluicegate.policies.rules.conditions import ABSENT_KEY, OPERATORS, QUANTIFI
 from sluicegate.policies.rules.facts import BUILT_IN_FACTS
 
 _DEFINITIONS: Final = "#/$defs/"
+KINDS: Final[tuple[type[BaseModel], ...]] = (
+    *KINDS_BY_NAME.values(),
+    *dict.fromkeys(model for _, model in KINDS_BY_KEYS),
+    CasesDocument,
+)
+"""The model of each kind of file in a policy folder."""
 
 
-def build_editor_schema() -> dict[str, Any]:
-    """Return a schema (2020-12) that a document of any kind fits."""
-    kinds: list[type[BaseModel]] = [
-        *KINDS_BY_NAME.values(),
-        *dict.fromkeys(model for _, model in KINDS_BY_KEYS),
-        CasesDocument,
-    ]
-    by_kind, schema = models_json_schema([(kind, "validation") for kind in kinds])
+def build_editor_schema(descriptions: Mapping[str, Mapping[str, str]]) -> dict[str, Any]:
+    """Return a schema (2020-12) that a document of any kind fits. ``descriptions`` are by model name and key."""
+    by_kind, schema = models_json_schema([(kind, "validation") for kind in KINDS])
     definitions = schema["$defs"]
+    for name, texts in descriptions.items():
+        for key, text in texts.items():
+            definitions[name]["properties"][key]["description"] = text
     # Validators expand these shorthands before pydantic sees them.
     shorthands = {"FactEntry": "path", "EffectEntry": "kind", "TargetEntry": "kind", "Trigger": "trigger"}
     for name, short in shorthands.items():

@@ -8,5 +8,6 @@ Start with `models`, which has rules, actions, agents and `bundle.yaml`, and dec
 - `output`: `output-policy.yaml`.
 - `workflow` and `definition`: a workflow as it is written, and as it is compiled.
 
-The docstrings of the models are published as descriptions in the JSON Schema that `sluicegate policy schema` prints.
+The docstrings of the models and of their fields are published in `docs/reference/policy-keys.md`, and in the JSON
+Schema that `sluicegate policy schema` prints. Run `make reference` after you change one.
 """

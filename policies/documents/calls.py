@@ -1,4 +1,4 @@
-"""Models for what a policy says about the arguments of tool calls. `docs/guides/commands-and-targets.md` explains how to use them.
+"""Models for what a policy says about the arguments of tool calls. See `docs/guides/commands-and-targets.md`.
 
 - `EffectEntry` and `TargetEntry` tell the gate how to read an argument. For example, `effects: { command: shell }` in
   `actions.yaml` says that the argument `command` is a shell command.
@@ -61,7 +61,10 @@ Workspace = Annotated[str, AfterValidator(_check_workspace)]
 
 class _ArgumentEntry(StrictModel):
     optional: bool = False
-    """Whether a call may leave the argument out. Otherwise it is unknown then, so a wrong name hides nothing."""
+    """Whether a call may omit the argument.
+
+    Otherwise an omitted argument counts as unknown, so that a misspelt name cannot hide anything.
+    """
 
     @model_validator(mode="before")
     @classmethod
@@ -70,9 +73,13 @@ class _ArgumentEntry(StrictModel):
 
 
 class TargetEntry(_ArgumentEntry):
-    """What kind of target an argument is, or has in its text. A plain string is shorthand for the kind."""
+    """An argument that names a target of the call. A plain string is shorthand for `kind`."""
 
     kind: TargetKind
+    """`email`, `url` and `text` mean that the argument is a target or a list of targets.
+
+    `links` and `links_and_emails` search the argument's text for targets.
+    """
 
     @property
     def is_searched(self) -> bool:
@@ -81,11 +88,15 @@ class TargetEntry(_ArgumentEntry):
 
 
 class EffectEntry(_ArgumentEntry):
-    """What an argument is. A plain string is shorthand for the kind."""
+    """An argument from which the gate derives risk tags. A plain string is shorthand for `kind`."""
 
     kind: ArgumentKind
+    """What the argument contains: a shell command, SQL, a path that the tool uses in the named way, or a URL."""
     dialect: SqlDialect | None = None
-    """For SQL. Without one, what dialects read differently asks a person."""
+    """For `sql`: the SQL dialect.
+
+    Without a dialect, a statement that dialects read differently gets the tag `unknown`.
+    """
 
     @model_validator(mode="after")
     def _check_dialect(self) -> Self:
@@ -98,20 +109,29 @@ class ListsDocument(StrictModel):
     """Named lists, for conditions on text and for known targets."""
 
     version: Version | None = None
+    """A label for this version of the file. If all files share it, it names the published snapshot."""
     lists: dict[Name, Annotated[list[Text], Field(max_length=LIST_ENTRIES_MAX)]]
+    """The lists by name. Conditions in rules and `known_targets` in `actions.yaml` refer to these names."""
 
 
 Specification = Annotated[str, Field(max_length=10_000)]
 
 
 class Usage(StrictModel):
-    """What a program does with its options and arguments. `docs/guides/commands-and-targets.md` explains the notation."""
+    """What a program does with its options and arguments. See `docs/reference/effects.md`."""
 
     effect: EffectTag | Literal["none"] | None = None
+    """The risk tag of the command itself, or `none`."""
     options: Specification = ""
-    """The options that do no more than `effect` and their own roles say."""
+    """The known options, separated by spaces.
+
+    `-n` is a flag, `-m=` takes a value, and `-o=write` takes a value with the role `write`.
+    """
     arguments: Specification | None = None
-    """The role of each argument that is no option."""
+    """The role of each argument that is not an option, such as `read` or `text`.
+
+    One role may end in `...` to cover any number of arguments.
+    """
 
     def list_plain_options(self) -> list[str]:
         """Return the options whose value has no role, such as a file's; as they are written."""
@@ -119,32 +139,48 @@ class Usage(StrictModel):
 
 
 class Variant(Usage):
-    """Another usage of a program. What it leaves out is as in the program's entry."""
+    """Another way to use a program. Keys that a variant omits are taken from the program's entry."""
 
     with_options: Specification = Field(default="", alias="with")
-    """It applies only if one of these options is given."""
+    """The variant applies only if the command has one of these options."""
     if_any: Specification | None = None
-    """It applies only if an argument fits this regular expression, or is not known. For stricter variants."""
+    """The variant applies only if an argument matches this regular expression or cannot be determined.
+
+    Use this key for variants that are stricter than the entry.
+    """
 
 
 class ProgramEntry(Usage):
-    """What some commands do. A command that fits no usage is `unknown`."""
+    """What some shell commands do. A command that matches no entry gets the tag `unknown`."""
 
     commands: Annotated[list[Text], Field(min_length=1)]
-    """Programs with their subcommands. `a|b` are alternatives for one word, and `*` is any characters."""
+    """The programs with their subcommands. `a|b` gives alternatives for one word, and `*` matches any characters."""
     other_options: Literal["harmless", "plain"] | None = None
-    """What an option that is not listed may be: anything, or a flag or value that names nothing outside the project."""
+    """Accepts options that are not listed.
+
+    `harmless` accepts any option, and `plain` accepts an option that names nothing outside the project.
+    """
     passes_options: bool = False
-    """For `arguments: subcommand`: whether these options may also follow the subcommand."""
+    """With `arguments: subcommand`: whether the listed options may also follow the subcommand."""
     stdin: Literal["shell", "sql", "none"] | None = None
-    """What its input is. With `none`, a call is `unknown` with any, with a variable, or outside the workspace."""
+    """What the program reads from standard input.
+
+    With `none`, the command gets the tag `unknown` if it has any input, sets a variable or runs outside the workspace.
+    """
     dialect: SqlDialect | None = None
+    """The dialect of the SQL that the program runs."""
     dev_tool: Literal["npm", "pypi"] | None = None
-    """The registry that has it under this name: `npx` or `uvx` may fetch it. For those two, their own registry."""
+    """The registry from which `npx` or `uvx` may fetch the program by this name without the tag `install`.
+
+    In the entries of `npx` and `uvx`, it is the registry that they use.
+    """
     variants: list[Variant] = []
-    """Tried in order, before the entry itself."""
+    """Other ways to use the program. They are tried in order, before the entry itself."""
     examples: dict[Text, list[EffectTag]] = {}
-    """Commands with their tags in the workspace `/home/dev/shop`. `sluicegate policy check` runs them."""
+    """Maps example commands to their expected tags in the workspace `/home/dev/shop`.
+
+    `sluicegate policy check` tests them.
+    """
 
 
 def _check_file_pattern(text: str) -> str:
@@ -164,41 +200,54 @@ def _check_run_folder(text: str) -> str:
 
 
 class FilePatterns(StrictModel):
-    """Patterns of paths, each with all that lies below it. One that begins with `/` or `~` is anchored there."""
+    """Patterns of paths. Each covers everything below it. A leading `/` or `~` anchors a pattern there."""
 
     secret: list[FilePattern] = []
+    """Files that contain secrets. A call that touches one gets the tag `secrets`."""
     not_secret: list[FilePattern] = []
+    """Exceptions to `secret`."""
     gate_settings: list[FilePattern] = []
-    """What decides which calls are gated."""
+    """Files that control which calls pass the gate. A change gets the tag `gate_settings`."""
     protected: list[FilePattern] = []
-    """What other programs will run or obey later."""
+    """Files that other programs will later run or obey, such as git hooks. A change gets the tag `protected`."""
     scratch: list[FilePattern] = []
-    """Outside the workspace, but free to write and delete."""
+    """Folders outside the workspace in which an agent may write and delete freely."""
     rebuilt: list[FilePattern] = []
-    """What a build makes again."""
+    """Files and folders that a build creates again, so deleting them counts as `clean_up`."""
     data: list[FilePattern] = []
-    """Single files whose loss matters as much as that of a folder."""
+    """Single files whose deletion is as serious as deleting a folder."""
     run_folder: list[Annotated[Text, AfterValidator(_check_run_folder)]] = []
-    """Whole paths of Sluicegate's run folder, without wildcards. A call that reaches it through a parent waits, too."""
+    """The full paths of Sluicegate's run folder, without wildcards.
+
+    A call gets the tag `secrets` even if it reaches the run folder only through a parent folder.
+    """
 
 
 class VariablePatterns(StrictModel):
     """Regular expressions for environment variables."""
 
     secret: list[Text] = []
-    """Names whose values are secrets."""
+    """The names of variables whose values are secrets."""
     reserved: list[Text] = []
-    """Names that change what programs do."""
+    """The names of variables that change what programs do."""
     harmless: list[Text] = []
-    """Assignments, as `NAME=value`, that are fine although their name is reserved or their value is not plain."""
+    """Assignments, written as `NAME=value`, that are safe even though the name is reserved or the value is not plain.
+    """
 
 
 class ProgramsDocument(StrictModel):
-    """Knowledge of programs, files and variables. A folder's own adds to what comes with Sluicegate, and wins."""
+    """Your own programs, files and variables. They add to the built-in tables and take precedence."""
 
     version: Version | None = None
+    """A label for this version of the file. If all files share it, it names the published snapshot."""
     programs: list[ProgramEntry] = []
+    """What each program does with its options and arguments."""
     files: FilePatterns = FilePatterns()
+    """The files and folders that need special treatment."""
     variables: VariablePatterns = VariablePatterns()
+    """The environment variables that need special treatment."""
     risky_words: list[Annotated[str, Field(pattern="^[a-z]+$")]] = []
-    """Words that suggest a lasting change, in the name of a task or a script or in an argument of one."""
+    """Words that suggest a lasting change, such as `deploy`.
+
+    A task or script with such a word in its name or arguments gets the tag `operate`.
+    """

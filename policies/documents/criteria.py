@@ -14,45 +14,66 @@ from sluicegate.policies.parsing.fields import Count, OpenRate, Patterns, Positi
 
 
 class Evidence(StrictModel):
-    """What reviewed actions must show before a promotion to one of these levels. This is a sequential test."""
+    """A statistical test on the jobs that people have checked, so that an agent is not promoted by luck."""
 
     levels: Annotated[list[Positive], Field(min_length=1)]
+    """The levels that an agent can reach only by passing the test."""
     error_rate_ruled_out: OpenRate
+    """The error rate that the test must rule out, such as 0.02."""
     error_rate_expected: OpenRate
+    """The lower error rate that you expect of a good agent, such as 0.005."""
     confidence: OpenRate
+    """How sure the test must be, such as 0.95."""
 
 
 class PromotionCriteria(StrictModel):
-    """What an agent must have shown before a promotion."""
+    """What an agent must achieve before a promotion. It must meet all criteria."""
 
     min_successful_actions: Positive
+    """The number of successful jobs that the agent needs within the review period."""
     max_error_rate: Rate
+    """The highest share of errors among the agent's successes and errors within the review period."""
     review_period_days: Annotated[float, Field(gt=0)]
+    """The length of the rolling review period, in days. Counting starts again after each change of level."""
     requires_human_sign_off: bool
+    """Whether a person other than the agent's owner must approve the promotion."""
     evidence: Evidence | None = None
+    """An additional statistical test for some levels."""
     topics: Patterns | None = None
-    """The topics of the jobs that count; by default all."""
+    """Patterns of the job topics that count towards a promotion; by default all topics."""
 
 
 class Drift(StrictModel):
-    """A drift test: the usual error rate and the higher one that it must detect. The threshold is in nats."""
+    """A CUSUM test, which notices a rising error rate sooner than a fixed limit does."""
 
     usual_error_rate: OpenRate
+    """The error rate of an agent that works normally."""
     feared_error_rate: OpenRate
+    """The higher error rate that the test should detect."""
     threshold: Annotated[float, Field(gt=0, le=100)] = 4.0
+    """How much evidence triggers a demotion, as a log-likelihood ratio.
+
+    A higher value reacts later but gives fewer false alarms.
+    """
 
 
 class Trigger(StrictModel):
-    """What lowers a level: an event (to 0, or to ``to_level``), an error rate, or a sequential test for drift.
-
-    Error rate and drift lower it by ``levels_down``, by default 1. An event may be written as a single word.
-    """
+    """One cause of a demotion. Set exactly one of `trigger`, `error_rate_above` and `drift`."""
 
     trigger: Literal["policy_violation", "safety_incident"] | None = None
+    """The event that demotes the agent.
+
+    A violation is a job that a rule denies, or a broken constraint. You can write the event's name in place of the
+    whole entry.
+    """
     to_level: Count | None = None
+    """With `trigger`: the level to which the agent falls; by default 0."""
     error_rate_above: Rate | None = None
+    """Demotes the agent if its error rate exceeds this share, once it has 20 finished jobs."""
     drift: Drift | None = None
+    """Demotes the agent if a statistical test detects a rising error rate."""
     levels_down: Positive | None = None
+    """With `error_rate_above` or `drift`: how many levels the agent loses; by default 1."""
 
     @model_validator(mode="before")
     @classmethod

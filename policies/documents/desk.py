@@ -71,25 +71,34 @@ UtcTime = Annotated[str, AfterValidator(_check_utc_time)]
 
 
 class ThresholdEntry(StrictModel):
-    """One way to meet a rule: this many different people from these queues or roles."""
+    """One group of people who can decide a request, and how many of them must agree."""
 
     approve: Annotated[int, Field(ge=1, le=APPROVALS_MAX)] = 1
+    """How many different people of the group must approve."""
     deny: Annotated[int, Field(ge=1, le=APPROVALS_MAX)] = 1
+    """How many different people of the group must deny for the request to be denied."""
     groups: list[Name] | None = Field(alias="from", default=None, min_length=1)
+    """The queues or roles whose members form the group. The default is the request's queue."""
 
 
 class PermitEntry(StrictModel):
-    """The most that an approval may permit for later: how many uses, for how long and for how much money."""
+    """The limits of a permit, which lets similar jobs run later without a new approval."""
 
     uses_max: Annotated[int, Field(ge=1, le=PERMIT_USES_MAX)]
+    """The largest number of jobs that one permit may cover."""
     lasts_sec: Seconds
+    """The longest time that a permit may last, in seconds. No permit lasts longer than 90 days."""
     budget_usd: Annotated[float, Field(gt=0)] | None = None
+    """The largest total amount that the jobs under one permit may have, in USD."""
     any_arguments: bool = False
-    """Whether a permit may cover all calls of the tool. Otherwise it covers the same arguments, or the same targets."""
+    """Whether a permit may cover every call of the tool.
+
+    Otherwise a permit covers only calls with the same arguments or the same targets.
+    """
 
 
 class PermitDefaults(StrictModel):
-    """What people may choose to be no longer asked about, where a rule has no `permit` of its own."""
+    """The permits that reviewers may give under rules that have no `permit` key."""
 
     tags: list[PermitTag] = [
         "unknown_target",
@@ -101,83 +110,128 @@ class PermitDefaults(StrictModel):
         "run_code",
         "write",
     ]
-    """The derived tags that a permit can lift. Of `unknown`, only a program that the table lacks."""
+    """The risk tags, derived from a call's arguments, that a permit may cover.
+
+    For `unknown`, a permit can cover an unrecognised program, but not a command that the gate could not parse.
+    """
     uses_max: Annotated[int, Field(ge=1, le=PERMIT_USES_MAX)] = 500
+    """The largest number of jobs that one permit may cover."""
     lasts_sec: Annotated[Seconds, Field(le=PERMIT_SEC_MAX)] = 30 * 86_400
+    """The longest time that a permit may last, in seconds."""
     budget_usd: Annotated[float, Field(gt=0)] = 1_000
-    """For topics with an amount."""
+    """For job topics with an amount: the largest total of the jobs under one permit, in USD."""
     audit_rate: Rate = 0.05
-    """At least this share of the jobs under a permit is audited."""
+    """The minimum share of the jobs under a permit that is sampled for audit."""
 
 
 class QueuePolicy(StrictModel):
     """Service levels of the approval queue."""
 
     target_median_wait_sec: Seconds | None = None
+    """The target for the median waiting time, in seconds. Missing the target raises an alarm."""
     target_p95_wait_sec: Seconds | None = None
+    """The time within which 95 % of requests should be decided, in seconds. Missing the target raises an alarm."""
     max_open_requests_per_reviewer: Positive | None = None
+    """How many requests one person may have claimed at the same time."""
     escalate_after_sec: Seconds | None = None
+    """Seconds after which an undecided request moves to the queue named in `escalates_to`."""
 
 
 class FatigueControls(StrictModel):
     """Limits against hurried approvals."""
 
     auto_rebalance: bool = False
+    """Whether unclaimed requests move to queues whose reviewers have capacity."""
     cooldown_after_approvals: Positive | None = None
+    """A reviewer who has given this many approvals without a 30-minute break gets no new work for `cooldown_sec`."""
     cooldown_sec: Seconds = 900
+    """The length of that cooldown, in seconds."""
     sampled_second_review_rate: Rate = 0.0
+    """The share of approvals that a second person checks."""
 
 
 class EvidenceContract(StrictModel):
     """What a verdict must contain."""
 
     required_fields: list[Name]
+    """The fields that every verdict must have.
+
+    Choose from `policy_snapshot`, `job_hash`, `approver_id`, `decision_ts`, `reason` and `shown_whole`.
+    """
     reject_if_incomplete: bool = True
+    """Whether a verdict that lacks a required field is refused. Otherwise the verdict counts, with a note."""
 
 
 class RouteEntry(StrictModel):
-    """The queue for requests that match. The first matching route applies, and comes before the category."""
+    """Sends the matching approval requests to a queue."""
 
     match: Match
+    """The conditions that the job must meet, written as in a rule."""
     agents: Patterns | None = None
+    """Patterns of the agents that the route applies to; by default all agents."""
     queue: Name
+    """The queue that receives the request."""
 
 
 class ContractDocument(StrictModel):
-    """The reviewers' operations contract."""
+    """The reviewer contract: targets for waiting times, limits for reviewers, and routing."""
 
     version: Version | None = None
+    """A label for this version of the file. If all files share it, it names the published snapshot."""
     approval_queue_policy: QueuePolicy
+    """The targets and limits of the approval queues."""
     routes: Annotated[list[RouteEntry], Field(max_length=ROUTES_MAX)] = []
+    """Chooses the queue for a request whose rule has no `route`. The first matching route applies."""
     routing: dict[Name, Name] = {}
+    """Maps an action's `category` to a queue, for requests that match no route. The entry `default` covers the rest."""
     fatigue_controls: FatigueControls = FatigueControls()
+    """Measures against hurried approvals."""
     evidence_contract: EvidenceContract | None = None
+    """What every verdict must contain."""
 
 
 class AwayEntry(StrictModel):
     """When a person is away, and who acts for them."""
 
     begin: Annotated[UtcTime, Field(alias="from")]
+    """The start of the absence in UTC and in quotes, such as `"2026-12-24T08:00Z"`."""
     end: Annotated[UtcTime, Field(alias="until")]
+    """The end of the absence, in the same format."""
     deputy: PersonId | None = None
+    """The person who may decide in the absent person's place. The two never count as two approvers."""
 
 
 class ReviewerEntry(StrictModel):
-    """One person. Without a public key a person cannot sign, so their verdicts do not count."""
+    """One person who reviews requests."""
 
     id: PersonId
+    """The person's id, which commands take in `--as`."""
     name: Text
+    """The person's full name."""
     public_key: PublicKey | None = None
+    """The Ed25519 public key, in base64, that verifies the verdicts which the person signs."""
     roles: list[Name] = []
+    """The person's roles, such as `lead`, `operator` or `auditor`.
+
+    `thresholds`, `sign_off` and `break_glass` can also name roles of your own.
+    """
     skills: list[Name] = []
+    """The person's skills, which a queue can require."""
     hours: Hours | None = None
+    """The person's working hours. They show who is available, and never block a verdict."""
     away: Annotated[list[AwayEntry], Field(max_length=AWAY_MAX)] = []
+    """The person's absences."""
     login_sha256: Annotated[str, Field(pattern=SHA256)] | None = None
-    """SHA-256 in hex of the token with which the person logs in to the web UI."""
+    """The SHA-256, in hex, of the person's token for the web UI.
+
+    `sluicegate reviewers login NAME --token` prints it.
+    """
     slack_id: Name | None = None
+    """The person's Slack member id, which they need to decide in Slack."""
     email: Annotated[str, Field(pattern=r"^[^@\s]{1,64}@[^@\s]{1,255}$")] | None = None
+    """Has no effect, so `policy check` rejects it. Mail recipients are set in `notify.yaml`."""
     subject: ProviderString | None = None
-    """Their id at the OIDC provider, or `none`."""
+    """The person's id at the OIDC provider, or `none` if they have no account there."""
 
     @property
     def has_account(self) -> bool:
@@ -186,19 +240,28 @@ class ReviewerEntry(StrictModel):
 
 
 class QueueEntry(StrictModel):
-    """The members of a queue, the skills they need, and the queue to which late requests escalate."""
+    """A group of reviewers who share approval requests."""
 
     members: list[PersonId] = []
+    """The ids of the people who serve the queue."""
     skills: list[Name] = []
+    """Only members who have all of these skills serve the queue."""
     escalates_to: Name | None = None
+    """The queue that receives requests which are not decided in time."""
 
 
 class ReviewersDocument(StrictModel):
     """The people, their queues, and how they log in."""
 
     version: Version | None = None
+    """A label for this version of the file. If all files share it, it names the published snapshot."""
     people: list[ReviewerEntry]
+    """One entry for each reviewer."""
     queues: dict[Name, QueueEntry] = {}
+    """The queues by name. Every reviewer serves a queue that is not listed here."""
     pages: dict[PersonId, WebHostEntry] = {}
+    """What each enrolled web UI host may do, by its enrolled name."""
     ticket_systems: dict[PersonId, TicketSystemEntry] = {}
+    """What each enrolled ticket system may do, by its enrolled name."""
     oidc: OidcEntry | None = None
+    """The OpenID Connect provider with which people log in to the web UI."""

@@ -56,52 +56,67 @@ class WebHostEntry(StrictModel):
     """The permissions of one enrolled web UI host: an entry of `pages` in `reviewers.yaml`."""
 
     people: list[PersonId] | Literal["all"] = []
-    """The people it may log in by link or token, and sign for. This never covers a person with an OIDC account."""
+    """The people whom this web UI may log in by link or token and sign for.
+
+    This never covers a person with an OIDC account.
+    """
     oidc: bool = False
-    """Whether it may report OIDC logins, and sign for those people."""
+    """Whether this web UI may log people in with OIDC and sign for them."""
     may_pause: bool = False
-    """Whether it may pause, resume, stop and revoke jobs; `streams/control/web_commands.py` reads this."""
+    """Whether people with the role `operator` may pause, resume, stop and revoke jobs in this web UI."""
 
 
 class TicketSystemEntry(StrictModel):
     """The permissions of one enrolled ticket system: an entry of `ticket_systems` in `reviewers.yaml`."""
 
     people: list[PersonId] | Literal["all"] = []
-    """The people whose verdicts it may report."""
+    """The people whose verdicts this ticket system may report."""
 
 
 class GroupEntry(StrictModel):
     """The roles, queues and skills granted to the members of an OIDC group."""
 
     roles: list[Name] = []
+    """The roles that the group's members get."""
     queues: list[Name] = []
+    """The queues that the group's members serve."""
     skills: list[Name] = []
+    """The skills that the group's members get."""
 
 
 class TokenIssuerEntry(StrictModel):
     """The OpenID Connect provider whose access tokens the agent API accepts: `oidc` in `agents.yaml`."""
 
     issuer: Annotated[ProviderString, AfterValidator(_check_issuer)]
+    """The provider's issuer URL. It must use `https://`, except on the local machine."""
     subject_claim: Claim = "sub"
-    """The claim that the `subjects` of an agent are compared with."""
+    """The token claim that is compared with each agent's `subjects`."""
     audience: ProviderString | None = None
-    """What `aud` must hold. By default the address of the agent API, with or without `/mcp`."""
+    """The value that a token's `aud` claim must contain.
+
+    The default is the address of the agent API, with or without `/mcp`.
+    """
 
 
 class OidcEntry(StrictModel):
     """The OpenID Connect provider."""
 
     issuer: Annotated[ProviderString, AfterValidator(_check_issuer)]
+    """The provider's issuer URL. It must use `https://`, except on the local machine."""
     client_id: ProviderString
+    """The client id under which the web UI is registered at the provider."""
     scopes: list[ProviderString] = ["profile", "email"]
-    """What the web UI asks for besides `openid`."""
+    """The scopes that the web UI requests in addition to `openid`."""
     subject_claim: Claim = "sub"
+    """The token claim that identifies a person. People must not be able to edit it."""
     groups_claim: Claim = "groups"
+    """The token claim that lists a person's groups."""
     groups: Annotated[dict[ProviderString, GroupEntry], Field(max_length=GROUPS_MAX)] = {}
+    """Maps each of the provider's groups to the roles, queues and skills of its members."""
     recheck_sec: Annotated[int, Field(ge=1, le=3_600)] = 300
-    """The maximum age of the provider's last response when the web UI serves a person."""
+    """Seconds after which the web UI checks a logged-in person with the provider again."""
     valid_sec: Annotated[int, Field(ge=60, le=86_400)] = 28_800
-    """How long the desk accepts a login that is recorded in the log.
+    """Seconds for which a recorded login lets a person's verdicts count.
 
-    Longer than `recheck_sec`, because the web UI records only changes and rare renewals.
+    This must be at least four times `recheck_sec`, because the web UI records only changes and occasional renewals.
     """

@@ -98,181 +98,280 @@ WORKFLOW_CLASS: Final = "workflow"
 
 
 class Rule(StrictModel):
-    """One rule of a rules document or of an autonomy level."""
+    """One rule: which jobs it matches, and what the gate decides about them."""
 
     id: RuleId | None = None
+    """The rule's name within its layer, shown in decisions. Without an id, the rule is named by its position."""
     match: Match
+    """The conditions that a job must meet for the rule to apply."""
     decision: DecisionName
+    """What the gate decides about a matching job."""
     reason: Text | None = None
+    """The explanation that the agent and the reviewer see."""
     constraints: dict[str, Any] = {}
+    """Limits for the job, such as `max_runtime_sec: 60`.
+
+    With `require_approval`, these are the most that a reviewer can grant.
+    """
     route: Name | None = None
+    """The queue that receives the approval request. By default, the reviewer contract chooses the queue."""
     timeout_sec: Seconds | None = None
+    """Seconds that reviewers have to decide. The default is the setting `request_timeout_sec`."""
     on_timeout: Literal["deny", "escalate", "approve"] | None = None
+    """What happens at the deadline: `deny` lets the request expire, `escalate` passes it to the next queue, and
+    `approve` runs the job. The default depends on the tier. A high-risk request is never approved by a timeout.
+    """
     tier: Literal["high", "medium", "low"] | None = None
+    """The risk tier of the approval request.
+
+    By default, the tier follows from the job's tags, amount and reversibility.
+    """
     approvals: Annotated[int, Field(ge=1, le=APPROVALS_MAX)] | None = None
+    """How many different people must approve. By default, one approval is enough."""
     thresholds: Annotated[list[ThresholdEntry], Field(min_length=1, max_length=THRESHOLDS_MAX)] | None = None
+    """Alternative groups of people who can approve, in place of `approvals`. Meeting one threshold is enough."""
     extend_sec: Seconds | None = None
+    """The total number of seconds by which reviewers may extend the deadline."""
     permit: PermitEntry | Literal[False] | None = None
-    """The most that an approval may permit for later jobs; `false` for nothing."""
+    """The limits of a permit that a reviewer may give when approving. `false` forbids permits under this rule."""
     editable: Paths | None = None
+    """The payload paths whose values a reviewer may change before approving."""
     user_confirms: bool | Literal["also_high_risk"] | None = None
-    """Whether the agent's own user may confirm a job in place of a reviewer. `true` leaves out high-risk jobs."""
+    """Lets the agent's own user confirm the job in place of a reviewer.
+
+    `true` excludes high-risk jobs, and `also_high_risk` includes them. This applies only to actions with `run_by:
+    agent`.
+    """
 
 
 class RulesDocument(StrictModel):
-    """A layer. Its first matching rule decides."""
+    """A layer of rules. The first matching rule of a layer decides, and the strictest layer wins."""
 
     version: Version | None = None
+    """A label for this version of the file. If all files share it, it names the published snapshot."""
     mode: Mode = "enforce"
+    """With `observe`, the gate records what this layer would decide but does not apply it."""
     observed_topics: Patterns | None = None
-    """While this layer is in observe mode, these topics are allowed unless another enforced rule or check applies."""
+    """Job topics that are allowed while this layer is in observe mode, whatever the bundle's `default` says.
+
+    The enforced rules of other layers still apply.
+    """
     rules: Annotated[list[Rule], Field(min_length=1)]
+    """The rules, in the order in which they are tried."""
 
 
 class Level(StrictModel):
-    """What an agent may do at one level of trust."""
+    """What an agent may do at one autonomy level."""
 
     name: Text
+    """A name for the level that people can read, such as `supervised`."""
     rules: Annotated[list[Rule], Field(min_length=1)]
+    """The rules for agents at this level. The first matching rule decides."""
 
 
 class AutonomyDocument(StrictModel):
-    """Graduated autonomy: the rules of the agent's level are another layer."""
+    """Graduated autonomy. The rules of an agent's current level form one more layer."""
 
     version: Version | None = None
+    """A label for this version of the file. If all files share it, it names the published snapshot."""
     mode: Mode = "enforce"
+    """With `observe`, the gate records what the levels' rules would decide but does not apply them."""
     autonomy_levels: Annotated[dict[Annotated[str, Field(pattern=LEVEL)], Level], Field(min_length=1)]
+    """The levels by name, such as `level_0`. All jobs of an agent whose level is not defined need approval."""
     promotion_criteria: PromotionCriteria | None = None
+    """What an agent must achieve to rise by one level."""
     demotion_triggers: list[Trigger] = []
+    """The events and error rates that lower an agent's level at once."""
     domains: Annotated[dict[Name, Patterns], Field(max_length=DOMAINS_MAX)] = {}
-    """Topics in which an agent has a separate level. If a topic is in two domains, the first one by name applies."""
+    """Named groups of job topics in which an agent has a separate level.
+
+    A topic that matches two domains belongs to the domain whose name sorts first.
+    """
 
 
 class Weights(StrictModel):
-    """How much more often an action with a tag is sampled."""
+    """Factors that make some jobs more or less likely to be sampled."""
 
     risk_tags: dict[Tag, Annotated[float, Field(gt=0)]] = {}
+    """The factor for each risk tag. `rate` is multiplied by the largest factor among a job's tags."""
 
 
 class Sampling(StrictModel):
-    """Which share of finished actions people review."""
+    """How finished jobs are drawn at random for review."""
 
     rate: Rate
+    """The probability that a job is sampled, before weights are applied."""
     strategy: Literal["uniform", "stratified"]
+    """`uniform` samples every job at `rate`. `stratified` also applies `weights`."""
     weights: Weights | None = None
+    """The factors for a stratified sample."""
     normalise: bool = False
-    """Whether all rates are scaled so that `rate` is the overall share for the jobs of the last period."""
+    """Scales all probabilities so that the overall share would have been `rate` for the jobs of the last audit epoch.
+    """
 
 
 class Mandatory(StrictModel):
-    """Actions that are always audited."""
+    """Jobs that are always audited."""
 
     match: Match
+    """The conditions, written as in a rule. A job is also audited if it might match but a fact is missing."""
 
 
 class Audit(StrictModel):
-    """The audit section."""
+    """Which finished jobs people review, and who reviews them."""
 
     sampling: Sampling
+    """The random sample."""
     mandatory: list[Mandatory] = []
+    """Jobs that are audited in addition to the random sample."""
     routing: dict[Name, Name] = {}
+    """Maps an action's `category` to the queue that reviews its samples. The entry `default` covers the rest."""
     due_sec: Seconds = 86_400
-    """After how many seconds a sample without a review moves to another queue, and again after the same time."""
+    """Seconds after which a sample without a review is overdue and moves to the `escalation` queue.
+
+    The same period then starts again.
+    """
     escalation: Name | None = None
-    """The queue for overdue samples; the default queue if unset."""
+    """The queue for overdue samples. Without this key, they go to the default queue."""
 
 
 class AuditDocument(StrictModel):
     """Sampled audit: which finished jobs people review."""
 
     version: Version | None = None
+    """A label for this version of the file. If all files share it, it names the published snapshot."""
     audit: Audit
+    """The settings of the sampled audit."""
 
 
 class Redaction(StrictModel):
     """One part that was removed from an output."""
 
     field: Text
+    """The path of the part within the output."""
     reason: Text
+    """Why the part was removed."""
     action: Text
+    """What output review did with the part."""
 
 
 class OutputResultDocument(StrictModel):
     """A recorded result of an output review. It is accepted in a policy folder and has no effect."""
 
     job_id: Name
+    """The id of the job whose output was reviewed."""
     output_safety_decision: Literal["ALLOW", "REDACT", "QUARANTINE"]
+    """The result of the review."""
     original_fields_redacted: Count = 0
+    """The number of fields that were redacted."""
     redaction_details: list[Redaction] = []
+    """One entry for each redacted field."""
     policy_snapshot: Text | None = None
+    """The name of the policy snapshot that the review used."""
 
 
 class ConstraintTypeEntry(StrictModel):
-    """An additional constraint type."""
+    """A constraint that you define in addition to the built-in constraints."""
 
     type: Literal["number", "integer", "boolean", "list"]
+    """The type of the constraint's value."""
     merge: Literal["min", "max", "or", "and", "intersection", "union"]
+    """How the values of several rules combine into the strictest value: `min` or `max` for numbers, `or` or `and` for
+    booleans, and `intersection` or `union` for lists.
+    """
 
 
 class SignOff(StrictModel):
-    """Who must agree before a bundle becomes active, besides the person who activates it."""
+    """Who must agree before a policy becomes active, besides the person who publishes it."""
 
     people: Positive = 1
+    """How many different people must sign off."""
     roles: list[Name] = []
+    """Each signer must have one of these roles. If the list is empty, any reviewer can sign off."""
 
 
 class BreakGlass(StrictModel):
-    """Who may let waiting actions run at once in an emergency, and for how long at most.
-
-    People review them afterwards.
-    """
+    """Emergency access, which lets jobs run without approval. People review these jobs afterwards."""
 
     role: Name
+    """The role in `reviewers.yaml` that a person needs to grant emergency access."""
     max_sec: Annotated[Seconds, Field(le=24 * 3600)]
+    """The longest time for which emergency access can be granted, in seconds."""
 
 
 class ClassEntry(StrictModel):
     """Settings for a class of agents."""
 
     mode: Mode = "enforce"
+    """With `observe`, the jobs of these agents are allowed, and the gate records what it would have decided."""
     confidence: bool | None = None
+    """Whether these agents state a confidence. The default is `true`, except for the class `workflow`."""
 
 
 class BundleDocument(StrictModel):
-    """Settings for the whole bundle."""
+    """Settings for the whole policy folder."""
 
     version: Version | None = None
+    """The first part of the published snapshot's name.
+
+    The default is the version that the other files share, or else `v1`.
+    """
     default: DecisionName = "require_approval"
+    """The decision for a job that no rule matches."""
     mode: Mode = "enforce"
+    """With `observe`, every job is allowed and no output is changed. The log records what would have happened."""
     classes: dict[Name, ClassEntry] = {}
+    """Settings for each class of agents. An agent's class is set in `agents.yaml`."""
     default_constraints: dict[str, Any] = {}
+    """The constraints for an `allow_with_constraints` rule that has no constraints of its own."""
     constraint_types: dict[FactName, ConstraintTypeEntry] = {}
+    """Your own constraints, by name."""
     sign_off: SignOff | None = None
+    """Requires people to agree before another policy becomes active.
+
+    The requirements of both the active and the new policy must be met.
+    """
     break_glass: BreakGlass | None = None
+    """Allows emergency access with `sluicegate control break-glass`."""
     permits: PermitDefaults = PermitDefaults()
+    """The limits of permits, for rules that have no `permit` key."""
     chat_tier_max: Literal["none", "low", "medium", "high"] = "low"
-    """The highest tier that may be decided in Slack. Slack gets the payload of each request that is opened there."""
+    """The highest risk tier that reviewers may decide in Slack.
+
+    Slack receives the payload of each request that a reviewer opens there.
+    """
     between: Annotated[dict[FactName, Hours], Field(max_length=HOURS_MAX)] = {}
-    """Facts that are true during these hours."""
+    """Named time windows. Each name becomes a fact that is true while its window is open."""
     front_ends: dict[Name, PublicKey] = {}
-    """Programs that sign what a user has asked for, with their Ed25519 keys. An action names them in `request_from`."""
+    """Maps the name of each program that signs users' requests to its Ed25519 public key, in base64.
+
+    An action trusts such a program by naming it in `request_from`.
+    """
 
 
 class FactEntry(StrictModel):
-    """The path of a fact in the payload, and its valid range. A plain string is shorthand for the path."""
+    """A value that rules can test, read from the payload. A plain string is shorthand for `path`."""
 
     path: ManyPath
+    """Where the value is in the payload, such as `order.total_usd`.
+
+    `[*]` selects every entry of a list, and a final `#` counts the entries.
+    """
     kind: TextKind | None = None
-    """What the value is, if it is no number and not true or false."""
+    """The kind of text, if the value is neither a number nor a boolean."""
     optional: bool = False
-    """With a `kind`: whether a call may leave it out. It then has no entries; otherwise it is missing."""
+    """For a fact with a `kind`: whether a call may omit the value.
+
+    An omitted optional fact has no entries. Any other omitted fact counts as missing.
+    """
     of_many: Literal["sum", "max", "min"] | None = None
-    """How the values are aggregated if the path has `[*]`."""
+    """How to combine the numbers that a path with `[*]` selects."""
     min: float | None = 0
-    """The lowest valid value, by default 0; null for no limit. A lower value is treated as missing."""
+    """The lowest valid number, or `null` for no limit. A lower number counts as missing."""
     max: float | None = None
+    """The highest valid number. A higher number counts as missing."""
     only_if: dict[Path, str | int | bool] = {}
-    """Values that other paths of the payload must have, such as the currency of an amount."""
+    """Values that other payload paths must have, such as `currency: USD`. Otherwise the fact counts as missing."""
 
     @model_validator(mode="before")
     @classmethod
@@ -297,42 +396,84 @@ class FactEntry(StrictModel):
 
 
 class ActionEntry(StrictModel):
-    """The platform team's settings for some topics. Agents can add to them, but not remove anything."""
+    """What the policy knows about the jobs of some job topics."""
 
     topics: Patterns
+    """Patterns of the job topics that this entry describes. `*` matches any characters."""
     risk_tags: list[Tag] = []
+    """Tags that the gate adds to these jobs. An agent can add further tags, but cannot remove these."""
     description: Text | None = None
-    """What the action does, for the models that may ask for it."""
+    """What the action does. The agent API shows this text to models as the tool's description."""
     title: TitleText | None = None
+    """A template for the title that people see, such as `Deploy {service}`. Braces contain payload paths."""
     stakes: Stakes | None = None
-    """The template for a job's title, and the paths of the values that reviewers should see first."""
+    """The payload paths of up to three values that reviewers should see first. This needs `title`."""
     run_by: Literal["worker", "agent"] | None = None
+    """Who runs the job; by default a worker.
+
+    With `agent`, the agent runs the job itself, so nothing forces it to obey the gate.
+    """
     pool: PoolName | None = None
+    """The worker pool that runs the job. Without this key, the pool `default` runs it."""
     retry: Literal["safe", "ask"] | None = None
+    """What happens if a worker is lost during the job: `safe` runs the job again, and `ask` lets a person decide."""
     failures_count: bool | None = None
-    """Whether a failure is an error of the agent. By default it is, unless the action only reads."""
+    """Whether a failed job counts as an error towards the agent's autonomy level.
+
+    By default it counts, unless the action only reads.
+    """
     category: Name | None = None
+    """A name by which approval requests and audit samples are routed to queues."""
     facts: dict[FactName, FactEntry] = {}
+    """The values that rules can test, by name, such as `amount_usd`."""
     reversible: bool | None = None
+    """Whether the action can be undone. `false` makes its approval requests high-risk by default."""
     audience: Literal["customer", "internal", "agent"] | None = None
+    """Who reads the job's output, which decides what output review removes.
+
+    The default is `agent` with `run_by: agent`, and `customer` otherwise.
+    """
     phrases: bool | None = None
+    """With `true`, each class of phrases found in the payload, such as `legal_threat`, becomes a risk tag."""
     payload_schema: dict[str, Any] | None = None
+    """A JSON Schema (2020-12) for the payload. A job whose payload does not match is refused."""
     tool_definition: str | None = None
-    """The approved definition of the MCP tool, as a JSON string. A call with another definition needs approval."""
+    """The approved definition of an MCP tool as a JSON string, written by `sluicegate policy draft`.
+
+    If the server's definition changes, each call needs approval.
+    """
     retry_identity: Paths | None = None
+    """The payload paths whose values make two jobs the same, for the facts `retry_count` and `done_before`."""
     target: Path | None = None
+    """The payload path of the thing that the job acts on. The anomaly score notices new values."""
     references: dict[FactName, ManyPath] = {}
-    """Ids in the payload by which auditors find a job, such as an order's. They stay readable after an erasure."""
+    """Maps a name to the payload path of an id by which auditors can find the job, such as `order: order.id`.
+
+    These ids stay readable after an erasure.
+    """
     effects: dict[ManyPath, EffectEntry] = {}
-    """Arguments that the gate reads, to add risk tags for what they would do."""
+    """The arguments that contain commands, SQL, paths or URLs, by payload path.
+
+    The gate reads them and adds risk tags for what they would do.
+    """
     targets: dict[ManyPath, TargetEntry] = {}
-    """Arguments that say whom or what the call reaches. One that is not known adds the tag `unknown_target`."""
+    """The arguments that say whom or what the call reaches, by payload path.
+
+    A target that is not known adds the tag `unknown_target`.
+    """
     known_targets: list[Name] = []
-    """The names of lists whose entries are known targets."""
+    """The names of the lists whose entries count as known targets."""
     request_from: list[Name] | None = None
-    """Whose word counts for what the user has asked: names of `front_ends`, or `adapter`. By default nobody's."""
+    """Who is trusted to report the user's request: names from `front_ends`, or `adapter`.
+
+    A target that a trusted request names counts as known. By default, nobody is trusted.
+    """
     workspace: Workspace | None = None
-    """The folder that counts as inside, or `adapter` for the one that the adapter was set up with."""
+    """The folder in which the agent works.
+
+    Paths elsewhere count as outside. With `run_by: agent`, the value `adapter` uses the folder that the agent's adapter
+    reports.
+    """
 
     @model_validator(mode="after")
     def _check_workspace(self) -> Self:
@@ -379,49 +520,73 @@ class ActionEntry(StrictModel):
 
 
 class ActionsDocument(StrictModel):
-    """All actions. This is a list because the first match applies, and mappings have no order."""
+    """What the policy knows about job topics, such as their risk tags, facts and worker pools."""
 
     version: Version | None = None
+    """A label for this version of the file. If all files share it, it names the published snapshot."""
     actions: list[ActionEntry]
+    """The entries, in order.
+
+    Every matching entry adds its `risk_tags`, `facts`, `effects`, `targets`, `known_targets` and `references`. Each
+    other key comes from the first matching entry that sets it.
+    """
 
 
 class AgentKey(StrictModel):
-    """How an agent signs: with a shared key derived for it, or with its own Ed25519 key."""
+    """The key with which an agent signs its intents."""
 
     kind: Literal["hmac", "ed25519"]
+    """`hmac` is a shared key that Sluicegate derives for the agent. `ed25519` is the agent's own key pair."""
     public_key: PublicKey | None = None
+    """With `kind: ed25519`, the agent's public key in base64."""
 
 
 class InitialLevel(StrictModel):
-    """An agent's starting level, with overrides per domain, the reason, and who signed for it."""
+    """The autonomy level at which an agent starts."""
 
     level: Annotated[int, Field(ge=0, le=99)]
+    """The starting level."""
     domains: dict[Name, Annotated[int, Field(ge=0, le=99)]] = {}
+    """Different starting levels for individual domains."""
     reason: Text
+    """Why the agent starts at this level."""
     signer: PersonId
+    """The person who takes responsibility for this starting level."""
 
 
 class AgentEntry(StrictModel):
     """One agent."""
 
     id: AgentId
+    """The agent's id."""
     owner: PersonId
+    """The person who is responsible for the agent. The owner may not approve the agent's jobs."""
     version: Name
+    """The agent's version. With a new version, the agent's autonomy level starts again and its permits end."""
     key: AgentKey
+    """How the agent signs its intents."""
     agent_class: Name = Field(alias="class", default="default")
+    """The agent's class. Rules can match it as `agent_class`, and `classes` in `bundle.yaml` can configure it."""
     initial_level: InitialLevel | None = None
+    """The autonomy level at which the agent starts. Without this key, the agent starts at level 0."""
     pools: list[PoolName] | None = None
-    """The worker pools that may run its jobs; by default all. It does not limit the jobs that the agent runs itself."""
+    """The worker pools that may run the agent's jobs; by default all pools.
+
+    Jobs that the agent runs itself are not affected.
+    """
     subjects: list[ProviderString] = []
-    """Whose access tokens count as this agent's."""
+    """The subjects at the `oidc` provider whose access tokens identify this agent."""
 
 
 class AgentsDocument(StrictModel):
-    """All agents."""
+    """The agents that may submit jobs."""
 
     version: Version | None = None
+    """A label for this version of the file. If all files share it, it names the published snapshot."""
     agents: list[AgentEntry]
+    """One entry for each agent."""
     oidc: TokenIssuerEntry | None = None
+    """The OpenID Connect provider whose access tokens the agent API accepts."""
 
     @model_validator(mode="after")
     def _check_subjects(self) -> Self:
@@ -434,18 +599,23 @@ class AgentsDocument(StrictModel):
 
 
 class BaselineEntry(StrictModel):
-    """A summary of ``n`` events of all agents on one topic."""
+    """A summary of the jobs of all agents on one job topic."""
 
     n: Count
+    """The number of jobs in the summary."""
     sketch: Text
+    """The encoded summary. Do not edit it."""
 
 
 class BaselineDocument(StrictModel):
-    """The common baseline of the anomaly score. `policy impact --baseline` makes it from the log."""
+    """The baseline for anomaly scores of new agents. `sluicegate policy impact --baseline` writes it."""
 
     version: Version | None = None
+    """A label for this version of the file. If all files share it, it names the published snapshot."""
     baseline_format: Positive
+    """The version of the format in which the summaries are encoded."""
     topics: dict[Text, BaselineEntry]
+    """The summary for each job topic."""
 
 
 KINDS_BY_NAME: Final[dict[str, type[BaseModel]]] = {

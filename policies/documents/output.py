@@ -72,69 +72,103 @@ class OutputMatch(StrictModel):
     """When a rule applies: all given fields must match."""
 
     topics: Patterns | None = None
+    """Patterns of the job topics that the rule applies to; by default all topics."""
     audience: Annotated[list[AudienceKind], Field(min_length=1)] | None = None
+    """The audiences that the rule applies to; by default all. An action's audience is set in `actions.yaml`."""
 
 
 class OutputLimits(StrictModel):
-    """Limits for an output. An output beyond them is quarantined."""
+    """Limits for an output. An output that exceeds a limit is held for a person."""
 
     bytes_max: Annotated[int, Field(ge=1, le=BYTES_MAX)] | None = None
+    """The largest size in bytes; by default 64 MiB."""
     depth_max: Annotated[int, Field(ge=1, le=DEPTH_MAX)] | None = None
+    """The deepest nesting. The innermost value counts as one level."""
     types: Annotated[list[JsonTypeName], Field(min_length=1)] | None = None
+    """The JSON types that the output may have at its top level. Write `"null"` in quotes."""
 
 
 class OutputBody(StrictModel):
     """What a rule, or the default, does with an output."""
 
     remove: FieldNames | None = None
+    """The fields to remove. Give a key to remove it wherever it occurs, or a path from the root such as `$.cost`."""
     detect: dict[ClassName, OutputActionKind] = {}
+    """What to do with each class of findings: `allow` it, `redact` the text, `remove` the field, or `quarantine` the
+    whole output. By default, data such as `credential` or `email` is redacted, and phrases are allowed.
+    """
     limits: OutputLimits = OutputLimits()
+    """Limits for these outputs."""
     quarantine: Text | None = None
+    """Holds every such output for a person, and gives this text as the reason."""
     quarantine_types: Annotated[list[MediaType], Field(min_length=1, max_length=NAMES_MAX)] | None = None
+    """Holds an output that has a binary part of one of these media types, such as `application/pdf` or `image/*`."""
 
 
 class OutputRule(OutputBody):
-    """One rule."""
+    """How the outputs of some job topics and audiences are reviewed."""
 
     id: RuleId | None = None
+    """The rule's name, shown in results. Without an id, the rule is named by its position."""
     match: OutputMatch
+    """The outputs that the rule applies to."""
 
 
 class Tenants(StrictModel):
-    """How to recognise other tenants.
-
-    ``keys`` have the name of a tenant as their value. ``patterns`` match the name of a tenant in their group, anywhere
-    in a text. ``identifiers`` are patterns for the identifiers of each tenant.
-    """
+    """How to recognise the data of other tenants, which is reported as the class `foreign_tenant`."""
 
     keys: FieldNames | None = None
+    """The keys in an output whose value is the name of a tenant."""
     patterns: Annotated[list[Text], Field(max_length=NAMES_MAX)] = []
+    """Regular expressions with a group that captures the name of a tenant anywhere in a text."""
     identifiers: dict[Name, Annotated[list[Text], Field(min_length=1, max_length=NAMES_MAX)]] = {}
+    """Maps the name of each tenant to regular expressions for its identifiers."""
 
 
 class DetectorEntry(StrictModel):
-    """A detector: its pattern searches an output where one of its keywords occurs."""
+    """A detector of your own, which searches outputs with a regular expression."""
 
     id: Annotated[str, Field(pattern=DETECTOR)]
+    """The detector's name."""
     klass: Annotated[str, Field(pattern=CLASS, alias="class")]
+    """The class of its findings, which `detect` refers to."""
     pattern: str
+    """The regular expression, in RE2 syntax. If it has groups, the first group is the finding."""
     keywords: Annotated[list[Annotated[str, Field(pattern=KEYWORD)]], Field(max_length=KEYWORDS_MAX)] = []
+    """Words of which at least one occurs in every match.
+
+    They speed up the search. Without keywords, the pattern always runs.
+    """
     validator: str | None = None
+    """The name of a built-in check that a match must also pass, such as `card` or `iban`."""
     confidence: Literal["low", "medium", "high"] = "medium"
+    """How reliable the detector is. For your own detectors, the value does not change the review."""
     exclude_group_equal: str | None = None
+    """A match is not a finding if its first group equals this text, ignoring case."""
 
 
 class OutputPolicyDocument(StrictModel):
-    """What may be returned, by topic and audience."""
+    """What output review removes from a job's output, or holds, before the agent receives it."""
 
     version: Version | None = None
+    """A label for this version of the file. If all files share it, it names the published snapshot."""
     rules: Annotated[list[OutputRule], Field(max_length=RULES_MAX)] = []
+    """The rules. The first rule that matches the job's topic and audience applies."""
     default: OutputBody | None = None
+    """What to do if no rule matches. Without this key, such an output is held for a person."""
     limits: OutputLimits = OutputLimits()
+    """Limits for all outputs. A rule can set its own limits."""
     detectors: list[DetectorEntry] = []
+    """Your own detectors, in addition to the built-in detectors."""
     phrases: dict[ClassName, Phrases] = {}
+    """Maps a class to phrases that are found in addition to the built-in phrases.
+
+    They match as whole words, ignoring case.
+    """
     tenants: Tenants = Tenants()
+    """How to recognise the data of other tenants."""
     reasons: dict[FieldName, Text] = {}
+    """Maps a class or an entry of `remove` to the reason that the result shows for the removal."""
 
 
 def parse_removal_path(text: str) -> tuple[str, ...] | None:

@@ -93,14 +93,18 @@ Confidence = Annotated[float, Field(ge=0, le=1)]
 
 
 class Match(StrictModel):
-    """When a rule applies: all given fields must match. Other keys are facts."""
+    """The conditions that a job must all meet. Any other key tests a fact, as in `amount_usd_above: 100`."""
 
     model_config = ConfigDict(extra="allow", strict=True, frozen=True, protected_namespaces=())
 
     topics: Patterns | None = None
+    """The job topic must match one of these patterns. `*` matches any characters, including dots."""
     risk_tags: Tags | None = None
+    """The job must have at least one of these tags."""
     risk_tags_all: Tags | None = None
+    """The job must have all of these tags."""
     risk_tags_only: list[Tag] | None = None
+    """The job must have no tags other than these."""
 
     def get_fact_tests(self) -> dict[str, Any]:
         """Return the keys that compare facts: `<fact>_above`, `<fact>_below`, or a fact that is true or false."""

@@ -29,6 +29,7 @@ class Hours(StrictModel):
     """A daily time range on some weekdays. If the end is not after the beginning, the range ends on the next day."""
 
     zone: Annotated[str, Field(pattern=ZONE)] = "UTC"
+    """The time zone, such as `Europe/Berlin`."""
     days: Annotated[list[Literal["mon", "tue", "wed", "thu", "fri", "sat", "sun"]], Field(min_length=1)] = [
         "mon",
         "tue",
@@ -36,8 +37,11 @@ class Hours(StrictModel):
         "thu",
         "fri",
     ]
+    """The days on which the range begins."""
     begin: Annotated[str, Field(alias="from", pattern=CLOCK)]
+    """The time at which the range begins, in quotes, such as `"09:00"`."""
     end: Annotated[str, Field(alias="until", pattern=CLOCK)]
+    """The time at which the range ends, in quotes, such as `"17:00"`."""
 
     def contains(self, at_ms: int) -> bool | None:
         """Return whether a time is within these hours; None if the time zone is unknown."""

@@ -59,23 +59,33 @@ IntentTags = Annotated[list[str], AfterValidator(_check_tags)]
 
 
 class SessionDocument(StrictModel):
-    """What an adapter would report. The request counts as if it came from whom the action believes."""
+    """What an agent's adapter would report about the conversation."""
 
     request: str = ""
+    """The user's request. It counts as if it came from a source in the action's `request_from`."""
     workspace: str | None = None
+    """The workspace that the adapter reports."""
     cwd: str | None = None
+    """The folder in which the call runs."""
 
 
 class IntentDocument(StrictModel):
     """An intent before it is submitted. ``payload`` is the job's JSON; ``confidence`` is 0 to 1."""
 
     job_id: BoundedName
+    """The job's id."""
     agent_id: BoundedName
+    """The agent that submits the job."""
     topic: TopicName
+    """The job topic."""
     risk_tags: IntentTags = Field(default=[])
+    """The risk tags that the agent adds."""
     payload: dict[str, Any] = Field(default={})
+    """The job's data."""
     confidence: Confidence | None = None
+    """The confidence that the agent states."""
     session: SessionDocument = SessionDocument()
+    """What the agent's adapter reports about the conversation."""
 
 
 def read_intent(file: str, text: str) -> IntentDocument:

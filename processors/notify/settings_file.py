@@ -44,10 +44,12 @@ HttpUrl = Annotated[str, Field(pattern=r"^https?://[^\s/]+(?:/\S*)?$", max_lengt
 
 
 class SecretEntry(StrictModel):
-    """Where a secret is stored: the name of an environment variable or of a file."""
+    """Where a secret is stored. Set exactly one of the two keys."""
 
     env: Annotated[str, Field(min_length=1)] | None = None
+    """The name of the environment variable that contains the secret."""
     file: Annotated[str, Field(min_length=1)] | None = None
+    """The path of the file that contains the secret."""
 
     @model_validator(mode="after")
     def _check_one_source(self) -> Self:
@@ -78,11 +80,13 @@ class SlackEntry(StrictModel):
     """One Slack app. With an app token or a signing secret, requests have a button that opens them in a dialog."""
 
     token: SecretEntry
+    """The app's bot token."""
     app_token: SecretEntry | None = None
-    """For Socket Mode."""
+    """The app-level token for Socket Mode, which lets people decide in Slack without a public address."""
     signing_secret: SecretEntry | None = None
-    """For interactions that Slack posts to a public address."""
+    """The app's signing secret. Use it in place of `app_token` if Slack posts to the web UI's public address."""
     url: HttpUrl = SLACK_URL
+    """The address of Slack's API."""
 
     @property
     def is_interactive(self) -> bool:
@@ -94,11 +98,17 @@ class MailEntry(StrictModel):
     """The mail server."""
 
     host: Annotated[str, Field(min_length=1)]
+    """The host name of the SMTP server."""
     port: Annotated[int, Field(ge=1, le=65_535)] = 587
+    """The port of the SMTP server."""
     security: Literal["starttls", "tls", "none"] = "starttls"
+    """How the connection is encrypted. With `none`, you cannot use a password."""
     sender: Address
+    """The address that mails are sent from."""
     user: str | None = None
+    """The user name for the SMTP server. This needs `password`."""
     password: SecretEntry | None = None
+    """The password for the SMTP server."""
 
     @model_validator(mode="after")
     def _check_login(self) -> Self:
@@ -113,15 +123,20 @@ class WebhookEntry(StrictModel):
     """An address that gets signed JSON."""
 
     url: HttpUrl
+    """The URL to which notifications are posted."""
     secret: SecretEntry
+    """The secret with which each request is signed, as Standard Webhooks specifies."""
 
 
 class FilterEntry(StrictModel):
-    """Which messages a channel gets. A missing key means all."""
+    """Which notifications a channel receives. A key that you omit matches everything."""
 
     kinds: Annotated[list[NotificationKind], Field(min_length=1)] = ["opened", "escalated", "alarm", "resolved"]
+    """The kinds of notification to send."""
     queues: Annotated[list[str], Field(min_length=1)] | None = None
+    """Sends only notifications about these queues."""
     tiers: Annotated[list[RiskTier], Field(min_length=1)] | None = None
+    """Sends only notifications about requests of these risk tiers."""
 
     def matches(self, kind: NotificationKind, queue: str | None, tier: RiskTier | None) -> bool:
         """Whether the channel gets a message. Messages without a queue or a known tier always match."""
@@ -130,12 +145,16 @@ class FilterEntry(StrictModel):
 
 
 class ChannelEntry(StrictModel):
-    """One channel: the id of a Slack channel, a webhook or mail addresses, and which messages it gets."""
+    """One destination for notifications. Set exactly one of `slack`, `webhook` and `mail`."""
 
     slack: Annotated[str, Field(pattern=r"^[A-Z0-9]{2,20}$")] | None = None
+    """The id of a Slack channel, such as `C0123456789`."""
     webhook: WebhookEntry | None = None
+    """A URL that receives signed JSON."""
     mail: Annotated[list[Address], Field(min_length=1, max_length=50)] | None = None
+    """The mail addresses to send to."""
     tell: Annotated[list[FilterEntry], Field(min_length=1)]
+    """The filters. The channel receives a notification that matches at least one filter."""
     titles: bool = False
     """Whether messages name jobs by their titles. Titles contain payload values, which cannot be erased once sent."""
 
@@ -154,8 +173,14 @@ class RetryEntry(StrictModel):
     """How often a message is tried. The delay doubles after each failure."""
 
     attempts_max: Annotated[int, Field(ge=1, le=100)] = 6
+    """The largest number of attempts.
+
+    Unless you set this key, a webhook whose receiver is unavailable gets 100 attempts.
+    """
     first_sec: Annotated[float, Field(gt=0, le=3_600)] = 2.0
+    """Seconds to wait after the first failure."""
     rest_sec_max: Annotated[float, Field(gt=0, le=3_600)] = 60.0
+    """The longest wait between two attempts, in seconds."""
 
     @property
     def outage_attempts_max(self) -> int:
@@ -164,12 +189,16 @@ class RetryEntry(StrictModel):
 
 
 class NotifyDocument(StrictModel):
-    """The whole file."""
+    """Who is notified about approval requests and alarms, and how."""
 
     slack: SlackEntry | None = None
+    """The Slack app, which channels with `slack` need."""
     mail: MailEntry | None = None
+    """The mail server, which channels with `mail` need."""
     channels: Annotated[dict[ChannelName, ChannelEntry], Field(min_length=1, max_length=CHANNELS_MAX)]
+    """The destinations by name."""
     retry: RetryEntry = RetryEntry()
+    """How failed deliveries are repeated."""
 
     @model_validator(mode="after")
     def _check_transports(self) -> Self:

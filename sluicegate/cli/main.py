@@ -62,8 +62,9 @@ app = typer.Typer(
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": ["-h", "--help"]},
     help="A gate between AI agents and the systems they can change.",
-    epilog="Settings come from sluicegate.yaml and from variables SLUICEGATE_*. Exit codes: 0 done, 1 a negative "
-    "result, 2 unusable input, 3 service unavailable or permission denied, 4 not decided yet.",
+    epilog="Settings are read from sluicegate.yaml and from environment variables that begin with SLUICEGATE_. "
+    "The exit code is 0 for success, 1 for a negative result such as a denied job, 2 for invalid input, 3 "
+    "if a service is unavailable or refuses access, and 4 if there is no decision yet.",
 )
 
 

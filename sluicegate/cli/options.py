@@ -12,36 +12,54 @@ AsAgent = Annotated[
     Option(
         "--as",
         envvar="SLUICEGATE_AS_AGENT",
-        help="The agent who acts. Default: the only one with a key in the run folder.",
+        help="The agent to act as. You can leave this out if only one agent has a key in the run folder.",
     ),
 ]
 AsPerson = Annotated[
     str,
     Option(
-        "--as", envvar="SLUICEGATE_AS", help="The person who acts. Default: the only one with a key in the run folder."
+        "--as",
+        envvar="SLUICEGATE_AS",
+        help="The person to act as. You can leave this out if only one person has a key in the run folder.",
     ),
 ]
-AsOperator = Annotated[str, Option("--as", envvar="SLUICEGATE_AS_OPERATOR", help="The operator who acts.")]
+AsOperator = Annotated[
+    str, Option("--as", envvar="SLUICEGATE_AS_OPERATOR", help="The operator whose key signs the command.")
+]
 JsonOption = Annotated[bool, Option("--json", help="Print one JSON document instead of text.")]
-ReasonOption = Annotated[str, Option("--reason", help="The reason, recorded in the log.")]
-WaitOption = Annotated[float, Option("--wait", min=0, metavar="SEC", help="Seconds to wait for an answer.")]
+ReasonOption = Annotated[str, Option("--reason", help="Why you are doing this. The reason is recorded in the log.")]
+WaitOption = Annotated[
+    float, Option("--wait", min=0, metavar="SEC", help="Seconds to wait for the result before the command returns.")
+]
 PoliciesOption = Annotated[
     list[Path] | None,
     Option(
         "--policies",
         metavar="PATH",
-        help="A file or folder of policies; repeatable. Default: the policy folder that `up` uses.",
+        help="A policy file or folder. Repeat the option for several. Default: the policy folder that `up` uses.",
     ),
 ]
 PathsArgument = Annotated[
     list[Path] | None,
-    Argument(metavar="[PATH]...", help="Files or folders of policies. Default: the policy folder that `up` uses."),
+    Argument(metavar="[PATH]...", help="Policy files or folders. Default: the policy folder that `up` uses."),
 ]
 PreferOption = Annotated[
     Literal["folder", "active"] | None,
-    Option("--prefer", help="If the folder and the active policy differ: publish the folder, or keep the active one."),
+    Option(
+        "--prefer",
+        help="What to do if the policy folder and the active policy differ: `folder` publishes the folder, and "
+        "`active` keeps the active policy.",
+    ),
 ]
-SinceOption = Annotated[str, Option("--since", metavar="TIME", help="Only since then: `12h`, `7d`, or a UTC time.")]
+SinceOption = Annotated[
+    str,
+    Option(
+        "--since",
+        metavar="TIME",
+        help="Use only what happened since this time. Give a duration such as `12h` or `7d`, or a UTC time.",
+    ),
+]
 LogOption = Annotated[
-    Path | None, Option("--log", metavar="FILE", help="Read a file written by `verify --copy` instead of Kafka.")
+    Path | None,
+    Option("--log", metavar="FILE", help="Read the log from a file that `verify --copy` wrote, instead of from Kafka."),
 ]

@@ -79,7 +79,7 @@ class VerdictRefused(SluicegateError):
 
 
 class GateSettings(TypedDict, total=False):
-    """The settings that decisions depend on, as `Gate` takes them. `docs/operations/running.md` has their meanings and units."""
+    """The settings that decisions depend on, as `Gate` takes them. See `docs/reference/settings.md`."""
 
     request_timeout_sec: int
     start_within_sec: int

@@ -9,7 +9,8 @@ import jsonschema
 import pytest
 import yaml
 
-from sluicegate.policies.authoring.editor_schema import build_editor_schema
+from sluicegate.files.descriptions import collect_descriptions
+from sluicegate.policies.authoring.editor_schema import KINDS, build_editor_schema
 from sluicegate.policies.authoring.explain import explain
 from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.parsing.faults import PolicyFaults
@@ -186,8 +187,8 @@ def test_differences_say_which_change_allows_more() -> None:
 
 
 def test_the_published_schema_is_current_and_fits_every_shipped_file() -> None:
-    """`sluicegate policy schema > docs/policy.schema.json` writes it. It refuses a mistyped key."""
-    schema = build_editor_schema()
+    """`make reference` writes it. It refuses a mistyped key."""
+    schema = build_editor_schema(collect_descriptions(*KINDS))
     assert json.loads((ROOT / "docs/policy.schema.json").read_text()) == schema
     validator = jsonschema.Draft202012Validator(schema)
     patterns = ("policies/bundles/*/*.yaml", "policies/bundles/*/cases/*.yaml", "policies/programs/*.yaml")

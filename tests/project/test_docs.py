@@ -52,7 +52,8 @@ def unknown_word(line: str) -> str | None:
     for word in words:
         name = word.partition("=")[0]
         if name.startswith("-"):
-            if name not in {"-h", "--help", *(known for param in command.params for known in param.opts)}:
+            options = {known for param in command.params for known in (*param.opts, *param.secondary_opts)}
+            if name not in {"-h", "--help", *options}:
                 return name
         elif hasattr(command, "commands") and name.islower():
             if name not in command.commands:

@@ -1,4 +1,4 @@
-"""The guides under docs/: the settings are those of the code, headings that links name exist, examples run."""
+"""The guides under docs/: headings that links name exist, examples run."""
 
 from __future__ import annotations
 
@@ -11,9 +11,7 @@ from typing import Final
 import pytest
 
 from sluicegate.cli.main import run
-from sluicegate.streams.settings import Settings
 from tests.support.project_sources import ROOT
-from tests.support.settings_table import PAGE, page_with_tables
 
 PAGES: Final = (*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"))
 
@@ -35,13 +33,6 @@ def broken_anchors(page: Path) -> Iterator[str]:
 def test_links_to_headings_lead_somewhere() -> None:
     """A heading that is renamed breaks no link."""
     assert [link for page in PAGES for link in broken_anchors(page)] == []
-
-
-def test_the_tables_of_settings_are_those_of_the_code() -> None:
-    """Adding, removing or redescribing a setting changes the page. `settings_table.py` regenerates it."""
-    page = PAGE.read_text("utf-8")
-    assert [name for name in Settings.model_fields if f"| `{name}` |" not in page] == []
-    assert page == page_with_tables(page), "run `python tests/support/settings_table.py`"
 
 
 def test_commands_without_kafka_work_as_shown(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-"""What users import is in docs/reference/python-api.md, with docstrings that say all they need. The code is read, not imported."""
+"""What users import is in docs/reference/python-api.md, with complete docstrings. The code is read, not imported."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ ERRORS: Final = tuple(ENTRIES)[tuple(ENTRIES).index("sluicegate.schemas.errors")
 """The last part of the reference. These need only a docstring."""
 UNITS: Final = {"_sec": "seconds", "_ms": "milliseconds"}
 WITHOUT_ARGS: Final = ("Pending", "AsyncPending", "Budget", "Job", "Run", "Settings")
-"""Users get the first ones from a method. The keywords of `Settings` have a generated table in docs/operations/running.md."""
+"""Users get the first ones from a method. The keywords of `Settings` are listed in docs/reference/settings.md."""
 
 
 @cache

@@ -85,36 +85,63 @@ def build_server(command: Sequence[str], headers: Sequence[str]) -> Server:
     )
 
 
-def _build_parser() -> argparse.ArgumentParser:
+def build_parser() -> argparse.ArgumentParser:
+    """Build the parser of the command line. The reference of commands is generated from it."""
     parser = argparse.ArgumentParser(
         prog="sluicegate mcp",
-        description="Proxy an MCP server, so that each tool call passes the gate. Your MCP client starts this.",
-        epilog="It reads SLUICEGATE_URL and SLUICEGATE_TOKEN. `sluicegate policy draft -- SERVER` writes a policy.",
+        description="Run a proxy in front of an MCP server, so that each tool call passes the gate. Configure your MCP "
+        "client to start this command instead of the server, as in `sluicegate mcp -- uvx mcp-server-git`.",
+        epilog="Set SLUICEGATE_URL to the address of the agent API, and SLUICEGATE_TOKEN to the agent's token. "
+        "`sluicegate policy draft -- SERVER` writes a first policy for the server.",
     )
     add = parser.add_argument
-    add("server", nargs="+", metavar="SERVER", help="After `--`: the command that starts the MCP server, or its URL.")
-    add("--name", help="The server's name in topics, job.NAME.TOOL. Default: from its package or host.")
+    add(
+        "server",
+        nargs="+",
+        metavar="SERVER",
+        help="The command that starts the MCP server, or the server's URL. Write it after `--`.",
+    )
+    add("--name", help="The server's name in job topics (job.NAME.TOOL). Default: derived from its package or host.")
     add(
         "--header",
         action="append",
         default=[],
-        help="For a URL, such as 'Authorization: Bearer $KEY'. Variables are filled in.",
+        help="An HTTP header to send to a server's URL, such as 'Authorization: Bearer $KEY'. Environment "
+        "variables in the header are expanded.",
     )
-    add("--wait", type=float, default=WAIT_SEC, metavar="SEC", help="Then a held call gives a handle. Default: 30.")
-    add("--enforces", action="append", default=[], metavar="CONSTRAINT", help="You have set up the server to keep it.")
+    add(
+        "--wait",
+        type=float,
+        default=WAIT_SEC,
+        metavar="SEC",
+        help="Seconds to wait for a reviewer before giving the model a handle with which it can fetch the result "
+        "later. Default: 30.",
+    )
+    add(
+        "--enforces",
+        action="append",
+        default=[],
+        metavar="CONSTRAINT",
+        help="Declare that you have configured the server to enforce this constraint itself.",
+    )
     add(
         "--workspace",
         type=Path,
         metavar="FOLDER",
-        help="What counts as inside. Default: the first folder that the server is given, else the current one.",
+        help="The folder that the gate treats as the agent's workspace when it judges paths and commands. Default: "
+        "the first folder among the server's arguments, or else the current folder.",
     )
-    add("--only-tools", action="store_true", help="Close resources and prompts, which are not judged or reviewed.")
+    add(
+        "--only-tools",
+        action="store_true",
+        help="Block the server's resources and prompts, because the gate judges and reviews only tool calls.",
+    )
     return parser
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Serve one client until it exits. ``argv`` follows `mcp`. Returns 2 for unusable input, 3 if the server ends."""
-    args = _build_parser().parse_args(argv)
+    args = build_parser().parse_args(argv)
     logging.basicConfig(format="sluicegate mcp: %(message)s")
     sys.set_int_max_str_digits(0)  # otherwise a message with a huge number could not be parsed
     try:

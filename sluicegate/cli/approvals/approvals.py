@@ -53,22 +53,46 @@ REQUEST_COLUMNS: Final[Columns] = {
     "reason": "reason",
     "title": lambda request: "" if request.title is None else request.title.line,
 }
-RequestArgument = Annotated[str, Argument(metavar="REQUEST", help="The request's id.", show_default=False)]
-RequestsArgument = Annotated[list[str], Argument(metavar="REQUEST...", help="The requests' ids.", show_default=False)]
+RequestArgument = Annotated[
+    str,
+    Argument(
+        metavar="REQUEST", help="The id of the approval request, as `approvals list` shows it.", show_default=False
+    ),
+]
+RequestsArgument = Annotated[
+    list[str], Argument(metavar="REQUEST...", help="The ids of one or more approval requests.", show_default=False)
+]
+EditOption = Annotated[
+    list[str] | None,
+    Option(
+        metavar="PATH=JSON",
+        help="Change a payload value that the rule lists as `editable`. The gate judges the edited job again.",
+    ),
+]
+ConstraintOption = Annotated[
+    list[str] | None,
+    Option(metavar="NAME=JSON", help="Tighten a constraint of the job, as in `max_runtime_sec=60`."),
+]
 
 
 @app.command("list")
 def list_(
-    queue: Annotated[str, Option(help="Only this queue.")] = "",
-    mine: Annotated[bool, Option("--mine", help="Only what you have claimed.")] = False,
+    queue: Annotated[str, Option(help="List only the requests in this queue.")] = "",
+    mine: Annotated[bool, Option("--mine", help="List only the requests that you have claimed.")] = False,
     tier: Annotated[
-        RiskTier | None, Option(metavar="TIER", help="Only requests of this risk tier: high, medium or low.")
+        RiskTier | None, Option(metavar="TIER", help="List only the requests of this risk tier: high, medium or low.")
     ] = None,
-    claim: Annotated[bool, Option("--next", help="Instead claim the most urgent request that you may decide.")] = False,
+    claim: Annotated[bool, Option("--next", help="Claim the most urgent request that you may decide.")] = False,
     person: AsPerson = "",
     as_json: JsonOption = False,
 ) -> None:
-    """List the open requests, oldest first. With --next, claim one; exit code 1 when there is none."""
+    """List the open approval requests, oldest first.
+
+    With --next, the command claims the most urgent request for you instead, and exits with code 1 if there is none.
+
+    Example:
+        sluicegate approvals list --tier high --as ken
+    """
     out = Output(as_json)
     with open_reviewer(person) as reviewer:
         if claim:
@@ -108,11 +132,17 @@ def _claim_next(out: Output, reviewer: Reviewer) -> None:
 @app.command()
 def show(
     request: RequestArgument,
-    unmasked: Annotated[bool, Option("--unmasked", help="Show a held output unredacted. This is recorded.")] = False,
+    unmasked: Annotated[
+        bool, Option("--unmasked", help="Show a held output without redactions. The log records that you viewed it.")
+    ] = False,
     person: AsPerson = "",
     as_json: JsonOption = False,
 ) -> None:
-    """Show a request: what would run, why it needs a person, its limits, and what the agent says."""
+    """Show an approval request: what would run, why it needs approval, and what the agent says.
+
+    Example:
+        sluicegate approvals show REQUEST --as ken
+    """
     out = Output(as_json)
     with open_reviewer(person) as reviewer:
         if unmasked:
@@ -152,30 +182,36 @@ def approve(
     requests: RequestsArgument,
     *,
     reason: ReasonOption = "",
-    constraint: Annotated[
-        list[str] | None, Option(metavar="NAME=JSON", help="Tighten a limit: `max_runtime_sec=60`.")
-    ] = None,
-    edit: Annotated[list[str] | None, Option(metavar="PATH=JSON", help="Change an editable value.")] = None,
+    constraint: ConstraintOption = None,
+    edit: EditOption = None,
     remember: RememberOption = None,
     limits: LimitsOption = "",
     conversation_only: ConversationOption = False,
-    choice: Annotated[str, Option(help="One of the request's choices; see the description above.")] = "",
-    error_class: Annotated[str, Option("--class", help="The kind of error, such as `wrong-customer`.")] = "",
+    choice: Annotated[str, Option(help="Your answer to a request that offers choices.")] = "",
+    error_class: Annotated[
+        str, Option("--class", help="For a wrong or harmful job: the kind of error, such as `wrong-customer`.")
+    ] = "",
     severity: Annotated[
-        Severity | None, Option(metavar="LEVEL", help="How bad the error is: low, medium, high or critical.")
+        Severity | None, Option(metavar="LEVEL", help="For a wrong or harmful job: low, medium, high or critical.")
     ] = None,
     person: AsPerson = "",
     as_json: JsonOption = False,
 ) -> None:
-    """Approve one or several requests.
+    """Approve one or more requests.
 
-    Choices are `release` and `release_redacted` for a held output; `correct`, `wrong` and `harmful` for a sampled job,
-    where an error needs --class, --severity and --reason; and the ways in which a workflow's step can continue.
+    Some requests need --choice. For a held output, choose `release` or `release_redacted`. For a job that was sampled
+    for audit, choose `correct`, `wrong` or `harmful`; the last two also need --class, --severity and --reason. For a
+    workflow step, `approvals show` lists the choices.
 
-    `approvals show` numbers what --remember can choose. It needs --this-conversation or --permit.
+    To let similar jobs run without approval in future, create a permit: pass --remember with a number from `approvals
+    show`, and limit the permit with --permit or --this-conversation.
 
-    An edited job is judged again before it runs. Several requests must have the same topic and rule, and none may be of
-    tier high. Exit code 1: the desk refused, for example because somebody else decided first.
+    You can approve several requests at once if they have the same job topic and rule, and none is of the tier high. The
+    exit code is 1 if your approval was refused, for example because somebody else decided first.
+
+    Example:
+        sluicegate approvals approve REQUEST --reason "tests are green" --as ken
+        sluicegate approvals approve REQUEST --remember 1 --permit 20,7d --as ken
     """
     constraints = dict([_parse_assignment("constraint", text) for text in constraint or ()])
     edits = dict([_parse_assignment("edit", text) for text in edit or ()])
@@ -226,13 +262,17 @@ def _parse_assignment(option: str, text: str) -> tuple[str, Any]:
 @app.command()
 def deny(
     requests: RequestsArgument,
-    reason: Annotated[str, Option(help="The reason; the agent sees it.", show_default=False)],
+    reason: Annotated[str, Option(help="Why you deny the request. The agent sees this text.", show_default=False)],
     person: AsPerson = "",
     as_json: JsonOption = False,
 ) -> None:
-    """Deny one or several requests. A held output is destroyed.
+    """Deny one or more requests.
 
-    Exit code 1: the desk refused, for example because somebody else decided first.
+    If the request is about a held output, the output is destroyed. The exit code is 1 if your denial was refused, for
+    example because somebody else decided first.
+
+    Example:
+        sluicegate approvals deny REQUEST --reason "wrong version" --as ken
     """
     with open_reviewer(person) as reviewer:
         if len(requests) > 1:

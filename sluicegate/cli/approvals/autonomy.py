@@ -48,11 +48,11 @@ HISTORY_COLUMNS: Final = (
 
 def level(
     agent: Annotated[str, Argument(metavar="[AGENT]", help="The agent's id. Default: all agents.")] = "",
-    to: Annotated[int | None, Argument(metavar="[LEVEL]", min=0, max=99, help="The new level.")] = None,
+    to: Annotated[int | None, Argument(metavar="[LEVEL]", min=0, max=99, help="The level to set.")] = None,
     preview: Annotated[
-        bool, Option("--preview", help="Only show what the new level would have allowed since --since.")
+        bool, Option("--preview", help="Show what LEVEL would have allowed in the past, and change nothing.")
     ] = False,
-    domain: Annotated[str, Option(help="Only in this domain of topics.")] = "",
+    domain: Annotated[str, Option(help="Set or preview the level only for this domain (a group of job topics).")] = "",
     since: SinceOption = "",
     log: LogOption = None,
     *,
@@ -61,10 +61,15 @@ def level(
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
-    """Show how an agent's autonomy level changed, or set it.
+    """Show the history of an agent's autonomy level, or set the level.
 
-    Without LEVEL: every change, oldest first; exit code 1 when there is none. With LEVEL and --reason: the level
-    applies from the agent's next intent on, and its track record starts again from zero.
+    Without LEVEL, the command lists every change of level, oldest first, and exits with code 1 if there is none. With
+    LEVEL and --reason, it sets the level. The new level applies from the agent's next job, and the agent's track record
+    starts again from zero.
+
+    Example:
+        sluicegate agents level deployer 2 --preview --since 7d
+        sluicegate agents level deployer 2 --reason "a month without errors"
     """
     if to is None:
         if preview:

@@ -36,24 +36,34 @@ if TYPE_CHECKING:
     from sluicegate.clients.reviewer import Reviewer
     from sluicegate.schemas.events import Permit
 
-app = typer.Typer(no_args_is_help=True, help="List and revoke what is no longer asked about.")
+app = typer.Typer(
+    no_args_is_help=True, help="List, give and revoke permits, which let similar jobs run without a new approval."
+)
 
 GATE_SEC_MAX: Final = 20.0
 """How long a command waits for the gate to carry out a change."""
 POLL_SEC: Final = 0.2
-PermitArgument = Annotated[str, Argument(metavar="PERMIT", help="The permit's id.", show_default=False)]
+PermitArgument = Annotated[
+    str,
+    Argument(metavar="PERMIT", help="The id of the permit or offer, as `permits list` shows it.", show_default=False),
+]
 RememberOption = Annotated[
-    list[int] | None, Option(metavar="NUMBER", help="Do not ask again about this numbered choice. May be repeated.")
+    list[int] | None,
+    Option(
+        metavar="NUMBER", help="The number of a choice that the permit should cover. Repeat the option for several."
+    ),
 ]
 LimitsOption = Annotated[
     str,
     Option(
         "--permit",
         metavar="USES,TIME[,USD]",
-        help="The limits of what is remembered: `10,8h,500` is 10 uses, 8 hours, 500 USD.",
+        help="The limits of the permit. For example, `10,8h,500` allows 10 uses within 8 hours, for 500 USD in total.",
     ),
 ]
-ConversationOption = Annotated[bool, Option("--this-conversation", help="Remember it only for this conversation.")]
+ConversationOption = Annotated[
+    bool, Option("--this-conversation", help="Limit the permit to the conversation that the job belongs to.")
+]
 
 
 def choose_permit(
@@ -126,12 +136,16 @@ def _print_permit(out: Output, status: PermitStatus) -> None:
 
 @app.command("list")
 def list_(
-    agent: Annotated[str, Option(help="Only this agent's.")] = "",
-    ended: Annotated[bool, Option("--all", help="Also those of the last 90 days that have ended.")] = False,
+    agent: Annotated[str, Option(help="List only the permits of this agent.")] = "",
+    ended: Annotated[bool, Option("--all", help="Also list the permits of the last 90 days that have ended.")] = False,
     person: AsPerson = "",
     as_json: JsonOption = False,
 ) -> None:
-    """List the permits with their uses, and what users have confirmed and could be remembered. The latest are last."""
+    """List the active permits and the open offers, oldest first.
+
+    An offer appears when an agent's user has confirmed a call. A reviewer can turn the offer into a permit with
+    `permits give`.
+    """
     out = Output(as_json)
     with open_reviewer(person) as reviewer:
         statuses = _load_permits(reviewer)[::-1]
@@ -163,7 +177,10 @@ def show(permit: PermitArgument, person: AsPerson = "", as_json: JsonOption = Fa
 def revoke(
     permit: PermitArgument, reason: ReasonOption = "", person: AsPerson = "", as_json: JsonOption = False
 ) -> None:
-    """End a permit, so that its calls ask again. Jobs that it has already let through go on."""
+    """Revoke a permit, so that the calls it covered need approval again.
+
+    Jobs that the permit has already allowed continue.
+    """
     out = Output(as_json)
     with open_reviewer(person) as reviewer:
         status = _find_permit(reviewer, permit)
@@ -182,7 +199,13 @@ def give(
     person: AsPerson = "",
     as_json: JsonOption = False,
 ) -> None:
-    """Remember what a user has confirmed, so that they are not asked again. `permits list` shows the choices."""
+    """Turn a user's confirmation into a permit, so that the user is not asked again.
+
+    `permits list` shows the open offers and numbers their choices.
+
+    Example:
+        sluicegate permits give OFFER --remember 1 --permit 20,7d --as ken
+    """
     out = Output(as_json)
     with open_reviewer(person) as reviewer:
         status = _find_permit(reviewer, permit)

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from sluicegate.policies.people.terms import DeskTerms
     from sluicegate.streams.views.reviewers import ReviewerRecord
 
-app = typer.Typer(no_args_is_help=True, help="See who decides, and let reviewers log in to the web UI.")
+app = typer.Typer(no_args_is_help=True, help="List the reviewers, and let them log in to the web UI.")
 
 CONFIDENCE: Final = Fraction(95, 100)
 
@@ -33,7 +33,7 @@ CONFIDENCE: Final = Fraction(95, 100)
 @app.command("list")
 def list_(
     check: Annotated[
-        bool, Option("--check", help="Instead check whether the reviewers can keep up with the requests.")
+        bool, Option("--check", help="Check whether the reviewers can keep up with the requests.")
     ] = False,
     per_hour: PerHourOption = None,
     handling_sec: HandlingOption = None,
@@ -42,11 +42,13 @@ def list_(
     log: LogOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """List the reviewers: queues, duty, claims, and how they have decided so far.
+    """List the reviewers with their queues, their availability and their decisions so far.
 
-    `hurried` counts decisions made faster than anybody can read. `second look` counts how often a second reviewer
-    disagreed, with an upper bound at 95 % confidence. With --check: exit code 1 when the targets for waiting times
-    cannot be met; it measures the log, or works from the options alone when Kafka does not answer.
+    The column `hurried` counts decisions that were made too quickly to have read the request. The column `second look`
+    shows how often a second reviewer disagreed, with an upper bound at 95 % confidence.
+
+    With --check, the command estimates whether the reviewers can meet the targets for waiting times, and exits with
+    code 1 if they cannot. The estimate uses the log. If Kafka is unavailable, it uses only the numbers in the options.
     """
     out = Output(as_json)
     if check:
@@ -123,8 +125,12 @@ def login(
 ) -> None:
     """Print a link that logs a person in to the web UI.
 
-    The link works once, within 15 minutes, for anyone who opens it. A token is reusable. It is shown once, and works
-    after you add the printed line to `reviewers.yaml` and publish it.
+    The link works once, within 15 minutes, for anyone who opens it. With --token, the command prints a reusable token
+    instead. The token is shown only once, and works after you add the printed line to `reviewers.yaml` and publish the
+    policy.
+
+    Example:
+        sluicegate reviewers login ken
     """
     out = Output(as_json)
     if not token:

@@ -43,7 +43,7 @@ PerHourOption = Annotated[
         metavar="N",
         min=0,
         max=100_000,
-        help="With --check: assume so many requests an hour in each queue.",
+        help="With --check: assume that each queue receives this many requests per hour.",
     ),
 ]
 HandlingOption = Annotated[
@@ -53,7 +53,7 @@ HandlingOption = Annotated[
         metavar="SEC",
         min=1,
         max=86_400,
-        help="With --check: assume that a decision takes so many seconds.",
+        help="With --check: assume that a reviewer needs this many seconds for a request.",
     ),
 ]
 

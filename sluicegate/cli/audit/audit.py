@@ -29,27 +29,36 @@ from sluicegate.text.safe_text import escape_line
 if TYPE_CHECKING:
     from sluicegate.clients.auditor import Auditor, Table
 
-app = typer.Typer(no_args_is_help=True, help="See what happened: one job, SQL over everything, error rates.")
+app = typer.Typer(
+    no_args_is_help=True, help="Inspect the history of a job, query the log with SQL, and report error rates."
+)
 
 
 @app.command()
 def job(
     job: Annotated[str, Argument(help="The job's id.", show_default=False)],
-    proof: Annotated[Path | None, Option(metavar="FILE", help="Write the job's proof into this new file.")] = None,
-    payload: Annotated[bool, Option("--payload", help="With --proof: add the payload, in clear.")] = False,
-    agent: Annotated[str, Option(help="With --proof: whose job, if several agents used the id.")] = "",
+    proof: Annotated[
+        Path | None, Option(metavar="FILE", help="Write a proof of the job's history to this new file.")
+    ] = None,
+    payload: Annotated[bool, Option("--payload", help="With --proof: include the unencrypted payload.")] = False,
+    agent: Annotated[str, Option(help="With --proof: the job's agent, if several agents used the same job id.")] = "",
     log: Annotated[
-        Path | None, Option(metavar="FILE", help="With --proof: read a file of `verify --copy` instead of Kafka.")
+        Path | None,
+        Option(metavar="FILE", help="With --proof: read a file that `verify --copy` wrote, instead of Kafka."),
     ] = None,
     wait: WaitOption = 0.0,
     as_json: JsonOption = False,
 ) -> None:
-    """Show what happened to a job, oldest first, or write its proof for somebody else.
+    """Show the history of a job, or write a proof of that history.
 
-    Each event is one sentence, with its topic, partition and offset. --json has every field, and internal events.
+    Each event is shown as one sentence with its Kafka topic, partition and offset, oldest first. With --json, the
+    output has every field and includes internal events. The exit code is 1 if there is no event about the job.
 
-    Whoever has the proof and the key from `sluicegate keys public` can check the job with `sluicegate verify --proof`,
-    without Kafka and without a secret. Exit code 1: there is no event about the job.
+    Anybody who has the proof and the key from `sluicegate keys public` can check the job with `sluicegate verify
+    --proof`. They need neither Kafka nor a secret.
+
+    Example:
+        sluicegate audit job JOB --wait 10
     """
     out = Output(as_json)
     if proof is not None:
@@ -74,9 +83,10 @@ def job(
 
 @app.command()
 def checkpoint(as_json: JsonOption = False) -> None:
-    """Print a signed checkpoint of the whole log, to keep where its operator cannot change it.
+    """Print a signed checkpoint of the whole log.
 
-    With it, `sluicegate verify --against` later finds a log that was rewritten, shortened or replaced.
+    Keep the checkpoint where the operators of Sluicegate cannot change it. Later, `sluicegate verify --against` uses it
+    to detect a log that was rewritten, shortened or replaced.
     """
     from sluicegate.admin.proofs import fetch_checkpoint
 
@@ -87,11 +97,19 @@ def checkpoint(as_json: JsonOption = False) -> None:
 
 @app.command()
 def query(
-    sql: Annotated[str, Argument(help="One SELECT. `SHOW TABLES` lists the views.", show_default=False)],
-    raw: Annotated[bool, Option("--raw", help="Ask the tables of events, one for each kind.")] = False,
+    sql: Annotated[str, Argument(help="One SELECT statement. `SHOW TABLES` lists the views.", show_default=False)],
+    raw: Annotated[
+        bool, Option("--raw", help="Query the raw tables, one for each event type, instead of the views.")
+    ] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Run one read-only SQL query over everything that happened, for at most 10 s and 10,000 rows."""
+    """Run a read-only SQL query on the copy of the log in ClickHouse.
+
+    A query may run for 10 seconds and return 10,000 rows.
+
+    Example:
+        sluicegate audit query "SHOW TABLES"
+    """
     from sluicegate.clients.auditor import Auditor
 
     table = Auditor(load_settings()).query(sql, raw=raw)
@@ -100,21 +118,33 @@ def query(
 
 @app.command()
 def report(
-    since: Annotated[str, Option(metavar="TIME", help="`30d`, a UTC time, or `2026-11-01..2026-12-01`.")] = "30d",
-    agent: Annotated[str, Option(help="Only jobs of this agent.")] = "",
+    since: Annotated[
+        str,
+        Option(
+            metavar="TIME",
+            help="The period to report on: a duration such as `30d`, a UTC start time, or a range such as "
+            "`2026-11-01..2026-12-01`.",
+        ),
+    ] = "30d",
+    agent: Annotated[str, Option(help="Report only on the jobs of this agent.")] = "",
     html: Annotated[Path | None, Option(metavar="FILE", help="Also write a printable HTML report.")] = None,
     confidence: Annotated[
-        bool, Option("--confidence", help="Instead compare stated confidence with outcomes.")
+        bool, Option("--confidence", help="Instead, compare the confidence that agents stated with the outcomes.")
     ] = False,
-    coverage: Annotated[bool, Option("--coverage", help="Instead show how much of the log ClickHouse holds.")] = False,
+    coverage: Annotated[
+        bool, Option("--coverage", help="Instead, show how much of the log ClickHouse has copied.")
+    ] = False,
     log: LogOption = None,
     wait: WaitOption = 0.0,
     as_json: JsonOption = False,
 ) -> None:
     """Report how often finished jobs were wrong, and what ran without a person's approval.
 
-    Jobs are selected by end time. The report trusts the operators in `operators.json` of the run folder. Exit code
-    1: no job finished in that time.
+    The report covers the jobs that ended in the given period, and the exit code is 1 if there are none. It trusts the
+    operators that are listed in `operators.json` in the run folder.
+
+    Example:
+        sluicegate audit report --since 7d --html report.html
     """
     out = Output(as_json)
     if coverage:

@@ -15,10 +15,11 @@ app = typer.Typer(no_args_is_help=True, help="Prepare your own ClickHouse server
 
 @app.command()
 def plan(as_json: JsonOption = False) -> None:
-    """Print the SQL for this tenant's database, user, roles, limits and row policies.
+    """Print the SQL that creates this tenant's database, user, roles, limits and row policies.
 
-    An administrator runs it; it is idempotent. The user is that of `clickhouse_dsn`, and only a salted
-    hash of its password is printed. The projector makes the tables. This command connects to nothing.
+    Give the SQL to the administrator of your ClickHouse server. Running it twice is safe. The user is taken from the
+    setting `clickhouse_dsn`, and only a salted hash of the password is printed. The projector creates the tables later.
+    This command does not connect to any server.
     """
     from sluicegate.processors.clickhouse.server_plan import plan_server
 

@@ -44,37 +44,61 @@ if TYPE_CHECKING:
 FAULTS_SHOWN: Final = 20
 ENDPOINT_FILE: Final = "audit-endpoint"
 """This file exists in the run folder while ClickHouse is available."""
+UseClickhouseOption = Annotated[
+    bool | None,
+    Option(
+        "--clickhouse/--no-clickhouse",
+        help="Compare ClickHouse with the log. By default, this happens if ClickHouse is available and the whole "
+        "log is read.",
+    ),
+]
+CheckpointOption = Annotated[
+    Path | None,
+    Option(
+        metavar="FILE",
+        help="Remember in this file how far the log is verified, and read only newer records next time. ClickHouse "
+        "is then compared only if you add --whole or --clickhouse.",
+    ),
+]
+AgainstOption = Annotated[
+    list[Path] | None,
+    Option(
+        metavar="PATH",
+        help="A file or folder with earlier signed checkpoints or proofs. The command checks that the log still "
+        "agrees with them.",
+    ),
+]
+KeyOption = Annotated[
+    Path | None,
+    Option(metavar="KEY_FILE", help="Trust only the public key in this file, which `sluicegate keys public` prints."),
+]
 
 
 def verify(
     *,
     log: LogOption = None,
     copy: Annotated[Path | None, Option(metavar="FILE", help="Also write a copy of the log to this file.")] = None,
-    use_clickhouse: Annotated[
-        bool | None,
-        Option("--clickhouse/--no-clickhouse", help="Compare ClickHouse with the log. Default: if it is available."),
-    ] = None,
-    checkpoint: Annotated[
-        Path | None, Option(metavar="FILE", help="Verify only records after this checkpoint file, and update it.")
-    ] = None,
+    use_clickhouse: UseClickhouseOption = None,
+    checkpoint: CheckpointOption = None,
     whole: Annotated[bool, Option("--whole", help="With --checkpoint: verify the whole log again.")] = False,
-    key_store: Annotated[Path | None, Option(metavar="FILE", help="With --log: a copy of the key store.")] = None,
-    proof: Annotated[Path | None, Option(metavar="FILE", help="Check only this proof of one job. Needs --key.")] = None,
-    key: Annotated[
-        Path | None, Option(metavar="KEY_FILE", help="Trust only this key, from `sluicegate keys public`.")
+    key_store: Annotated[
+        Path | None, Option(metavar="FILE", help="With --log: decrypt payloads with this copy of the key store.")
     ] = None,
-    against: Annotated[
-        list[Path] | None,
-        Option(metavar="PATH", help="A file or folder with earlier checkpoints or proofs; the log must continue them."),
+    proof: Annotated[
+        Path | None, Option(metavar="FILE", help="Check only this proof of one job. This needs --key.")
     ] = None,
+    key: KeyOption = None,
+    against: AgainstOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Check the whole log by recomputing every decision, or check the proof of one job.
+    """Check the log by recomputing every decision, or check the proof of one job.
 
-    The log's signed checkpoints, grants, approvals and results are checked, too, and each row in ClickHouse is
-    compared. It trusts the public keys of this run folder or enrolment, or the one in --key. It needs no secret, and
-    says what it had to take as recorded without one. With --checkpoint only new records are read, and ClickHouse is not
-    compared, unless you add --whole or --clickhouse. Exit code 1: something does not match.
+    The command also checks signed checkpoints, grants, approvals and results, and compares ClickHouse with the log. It
+    trusts the public keys of this run folder or enrolment, or only the key in --key. It needs no secret, and reports
+    what it could not recompute without one. The exit code is 1 if there is a mismatch.
+
+    Example:
+        sluicegate verify --checkpoint .sluicegate/verified
     """
     out = Output(as_json)
     if proof is not None:

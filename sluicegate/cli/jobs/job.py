@@ -47,24 +47,32 @@ ANSWER_SEC: Final = 55.0
 
 @app.command()
 def submit(
-    topic: Annotated[str, Argument(help="What to do, such as `job.deploy.staging`.", show_default=False)],
-    payload: Annotated[str, Argument(help="The job's data as JSON; `-` reads stdin.")] = "{}",
+    topic: Annotated[
+        str, Argument(help="The job topic, which names the action, such as `job.deploy.staging`.", show_default=False)
+    ],
+    payload: Annotated[str, Argument(help="The job's data as JSON. Give `-` to read it from standard input.")] = "{}",
     *,
     file: Annotated[Path | None, Option(help="Read the payload from this file.")] = None,
-    tag: Annotated[list[str] | None, Option(help="Add a risk tag; repeatable.")] = None,
-    job_id: Annotated[str, Option("--id", help="The job's id. Default: a new one.")] = "",
-    confidence: Annotated[float | None, Option(help="How sure the agent is, 0 to 1.")] = None,
-    context: Annotated[str, Option(help="What the agent tells the reviewer, as JSON.")] = "",
+    tag: Annotated[list[str] | None, Option(help="Add a risk tag to the job. Repeat the option for several.")] = None,
+    job_id: Annotated[str, Option("--id", help="The job's id. Default: a generated id.")] = "",
+    confidence: Annotated[
+        float | None, Option(help="How sure the agent is that the job is right, from 0 to 1.")
+    ] = None,
+    context: Annotated[str, Option(help="Background that the agent gives to the reviewer, as JSON.")] = "",
     ask: Annotated[
-        str, Option(help="Require approval even if policy allows the job; the text is shown to the reviewer.")
+        str, Option(help="Require approval even if the policy allows the job. The reviewer sees this text.")
     ] = "",
     wait: WaitOption = 55.0,
     who: AsAgent = "",
     as_json: JsonOption = False,
 ) -> None:
-    """Submit a job and wait for its result.
+    """Submit a job as an agent, and wait for its result.
 
-    Exit code 0: the job succeeded. 1: it was denied, failed or expired. 4: it has not ended within --wait.
+    The exit code is 0 if the job succeeded, 1 if it was denied, failed or expired, and 4 if it has not ended within
+    --wait seconds.
+
+    Example:
+        sluicegate job submit job.deploy.web '{"service": "web", "version": "1.4.2"}' --as deployer
     """
     content = _read_payload(payload, file)
     parsed_context = _parse_json(context, "--context") if context else None
@@ -166,15 +174,18 @@ def _report_state(out: Output, agent: str, pending: Pending, title: Title | None
 @app.command()
 def status(
     job: JobArgument,
-    answer: Annotated[str, Option(metavar="TEXT", help="Answer a reviewer's question.")] = "",
+    answer: Annotated[str, Option(metavar="TEXT", help="Send this answer to the reviewer's question.")] = "",
     wait: WaitOption = 0.0,
     who: AsAgent = "",
     as_json: JsonOption = False,
 ) -> None:
     """Show the state of a job or a workflow run, or answer a reviewer's question about a job.
 
-    Exit code 0: it succeeded, or the answer was accepted. 1: it ended otherwise, or there is no question. 4: it has not
-    ended, or the gate has not answered yet.
+    The exit code is 0 if the job succeeded, 1 if it ended in another way, and 4 if it has not ended yet. With --answer,
+    the exit code is 0 if the answer was accepted, 1 if there is no question, and 4 if the gate has not responded yet.
+
+    Example:
+        sluicegate job status JOB --wait 30 --as deployer
     """
     out = Output(as_json)
     settings = load_settings()
@@ -282,8 +293,9 @@ def cancel(
 ) -> None:
     """Cancel a job that has not started, or a workflow run.
 
-    A run is cancelled by an operator or by the agent that started it: open steps are withdrawn, and finished steps are
-    undone where the workflow says how. Exit code 1: it is too late. 4: the gate has not answered yet.
+    A workflow run can be cancelled by an operator or by the agent that started it. Its open steps are withdrawn, and
+    its finished steps are undone if they have a `compensate` step. The exit code is 1 if it is too late to cancel, and
+    4 if the gate has not responded yet.
     """
     out = Output(as_json)
     settings = load_settings()

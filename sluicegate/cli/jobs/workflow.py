@@ -27,26 +27,35 @@ from sluicegate.text.safe_text import escape_line
 if TYPE_CHECKING:
     from sluicegate.clients.runs import RunResult
 
-app = typer.Typer(no_args_is_help=True, help="Start workflows, and try them without Kafka.")
+app = typer.Typer(no_args_is_help=True, help="Start workflows, or simulate them without Kafka.")
 
 
 @app.command()
 def start(
-    trigger: Annotated[str, Argument(metavar="[TRIGGER]", help="What happened, such as `refund.requested`.")] = "",
-    payload: Annotated[str, Argument(help="The details as a JSON object.")] = "{}",
+    trigger: Annotated[
+        str, Argument(metavar="[TRIGGER]", help="The workflow's trigger, such as `refund.requested`.")
+    ] = "",
+    payload: Annotated[str, Argument(help="The trigger's data as a JSON object.")] = "{}",
     *,
-    run_id: Annotated[str, Option("--id", help="The run's id. Default: a new one.")] = "",
-    retry: Annotated[str, Option(metavar="RUN", help="Continue this failed run instead.")] = "",
+    run_id: Annotated[str, Option("--id", help="The run's id. Default: a generated id.")] = "",
+    retry: Annotated[str, Option(metavar="RUN", help="Continue this failed run instead of starting a new run.")] = "",
     step: Annotated[str, Option(help="With --retry: the step to continue from.")] = "",
     reason: ReasonOption = "",
     wait: WaitOption = 55.0,
     who: AsAgent = "",
     as_json: JsonOption = False,
 ) -> None:
-    """Start the workflow that a trigger belongs to, and wait for its end.
+    r"""Start the workflow that has this trigger, and wait until the run ends.
 
-    Exit code 0: it completed. 1: it was denied, failed or expired. 4: it has not ended within --wait.
-    With --retry it does not wait. Exit code 0: the run continues. 1: that was refused.
+    The exit code is 0 if the run completed, 1 if it was denied, failed or expired, and 4 if it has not ended within
+    --wait seconds.
+
+    With --retry and --step, the command continues a failed run and does not wait. The exit code is then 0 if the run
+    continues, and 1 if the retry was refused.
+
+    Example:
+        sluicegate workflow start support.refund.wanted --as supporter \
+          '{"order": {"total_usd": 45}, "customer": {"prior_refunds": 0}}'
     """
     out, settings = Output(as_json), load_settings()
     # Exactly one of a trigger and --retry is required, and --step is given if and only if --retry is.
@@ -86,16 +95,22 @@ def _report_result(out: Output, result: RunResult) -> None:
 
 @app.command()
 def simulate(
-    file: Annotated[Path, Argument(help="The workflow; others are found beside it.", show_default=False)],
-    script: Annotated[Path | None, Option(metavar="FILE", help="YAML that says how each step answers.")] = None,
-    payload: Annotated[str, Option(help="The trigger's details as a JSON object.")] = "",
-    draw: Annotated[bool, Option("--draw", help="Print a Mermaid flowchart instead of a run.")] = False,
+    file: Annotated[
+        Path, Argument(help="The workflow's file. Subworkflows are read from the same folder.", show_default=False)
+    ],
+    script: Annotated[Path | None, Option(metavar="FILE", help="A YAML file with the answer of each step.")] = None,
+    payload: Annotated[str, Option(help="The trigger's data as a JSON object.")] = "",
+    draw: Annotated[bool, Option("--draw", help="Print a Mermaid flowchart instead of running the workflow.")] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Run a workflow with scripted answers, or draw it. Needs no Kafka.
+    """Run a workflow with scripted answers, or draw it. This needs no Kafka.
 
-    The script maps a step's name to `result: {...}`, `verdict: approve` or `deny`, `fails: true`, or `silent: true`,
-    optionally with `after_sec`, and with `then:` for the next person asked. A list gives one answer per attempt.
+    The script maps the name of each step to an answer: `result: {...}`, `verdict: approve`, `verdict: deny`, `fails:
+    true` or `silent: true`. Add `after_sec` to delay an answer, and `then` for the answer after an escalation. A list
+    gives one answer for each attempt.
+
+    Example:
+        sluicegate workflow simulate my-policies/refund.yaml --draw
     """
     from sluicegate.policies.workflows.mermaid import render_mermaid
     from sluicegate.policies.workflows.simulation import ScriptFault, read_script

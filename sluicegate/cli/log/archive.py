@@ -20,16 +20,19 @@ LINES_SHOWN: Final = 20
 
 
 def archive(
-    to: Annotated[Path | None, Option(metavar="FOLDER", help="The folder. Default: the setting `archive_dir`.")] = None,
+    to: Annotated[
+        Path | None, Option(metavar="FOLDER", help="The folder of the archive. Default: the setting `archive_dir`.")
+    ] = None,
     check: Annotated[bool, Option("--check", help="Also compare the archive with Kafka, record by record.")] = False,
     as_json: JsonOption = False,
 ) -> None:
     """Copy new records from Kafka into the archive.
 
-    The projector does this each day for the topics that Kafka deletes by age, without the content of raw outputs; this
-    command copies everything. `verify` and `audit` read from `archive_dir` what Kafka no longer has. The log's
-    checkpoints cover the archive, too, so `verify` finds a change in that part, and --check in the rest. Exit code 1:
-    records were lost before this run, or differ from Kafka's. 2: a file of the archive is damaged.
+    Each day, the projector archives the Kafka topics whose records expire, but leaves out the content of raw outputs.
+    This command copies everything. `verify` and `audit` read records that Kafka has deleted from `archive_dir`, and
+    `verify` detects changes to those records. Use --check for the records that Kafka still has. The exit code is 1 if
+    records were lost before they could be archived or differ from those in Kafka, and 2 if a file of the archive is
+    damaged.
     """
     out = Output(as_json)
     settings = load_settings()

@@ -35,16 +35,17 @@ PREVIEW_BYTES = 512
 
 def dead_letters(
     letter: Annotated[
-        str, Argument(metavar="[LETTER]", help="PARTITION/OFFSET from the list. Default: list all.")
+        str, Argument(metavar="[LETTER]", help="The record to show or replay, as PARTITION/OFFSET from the list.")
     ] = "",
-    replay: Annotated[bool, Option("--replay", help="Write the record to its original topic again.")] = False,
+    replay: Annotated[bool, Option("--replay", help="Write the record to its original Kafka topic again.")] = False,
     yes: Annotated[bool, Option("--yes", help="With --replay: do not ask for confirmation.")] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """List records that could not be processed, or replay one to its topic.
+    """List the records that could not be processed, or show or replay one of them.
 
-    A replay writes the same bytes, headers and signature again, which needs the login `admin`. The record is judged
-    like any other: a signature older than 24 hours is refused.
+    A replay writes the record to its Kafka topic again, with the same bytes, headers and signature. This needs the
+    Kafka login `admin`. The record is then checked like any other, so it is refused if its signature is older than 24
+    hours.
     """
     out = Output(as_json)
     if not letter:

@@ -66,8 +66,8 @@ class EventFilter:
 
 
 def tail(
-    agent: Annotated[str, Option(help="Only events about this agent.")] = "",
-    queue: Annotated[str, Option(help="Only requests in this queue.")] = "",
+    agent: Annotated[str, Option(help="Show only the events about this agent.")] = "",
+    queue: Annotated[str, Option(help="Show only the approval requests in this queue.")] = "",
     from_beginning: Annotated[bool, Option("--from-beginning", help="Start with the oldest record.")] = False,
     follow: Annotated[
         bool, Option("--follow/--no-follow", help="Wait for new events, or print the log and exit.")
@@ -75,9 +75,12 @@ def tail(
     everything: Annotated[bool, Option("--all", help="Also show internal events, such as timers.")] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Print events as they happen, until Ctrl-C.
+    """Print events as they happen, until you press Ctrl-C.
 
-    Each event is one sentence, or with --json one JSON document a line.
+    Each event is printed as one sentence. With --json, each event is one line of JSON.
+
+    Example:
+        sluicegate tail --agent deployer --from-beginning
     """
     out = Output(as_json)
     settings = load_settings()

@@ -36,28 +36,40 @@ if TYPE_CHECKING:
     from sluicegate.streams.control.state import ControlState
     from sluicegate.streams.settings import Settings
 
-app = typer.Typer(no_args_is_help=True, help="Add agents, set their autonomy level, report incidents.")
+app = typer.Typer(
+    no_args_is_help=True, help="Add agents, issue their tokens, set their autonomy levels and report incidents."
+)
 
 FolderOption = Annotated[
-    str, Option("--policies", metavar="FOLDER", help="The folder. Default: the policy folder that `up` uses.")
+    str, Option("--policies", metavar="FOLDER", help="The policy folder. Default: the folder that `up` uses.")
+]
+OwnerOption = Annotated[
+    str,
+    Option(metavar="PERSON", help="The person who is responsible for the agent. The owner may not approve its jobs."),
+]
+PublicKeyOption = Annotated[
+    str, Option(help="The agent's own Ed25519 public key in base64. Default: a new shared key.")
 ]
 
 
 @app.command()
 def add(
     agent: Annotated[str, Argument(help="The agent's id.", show_default=False)],
-    owner: Annotated[str, Option(metavar="PERSON", help="Who owns it, and may not approve its jobs.")] = "",
-    version: Annotated[str, Option(help="Its version.")] = "1",
-    agent_class: Annotated[str, Option("--class", help="Its class, which rules can match.")] = "default",
-    public_key: Annotated[str, Option(help="Its own Ed25519 key in base64. Default: a new shared key.")] = "",
+    owner: OwnerOption = "",
+    version: Annotated[str, Option(help="The agent's version.")] = "1",
+    agent_class: Annotated[str, Option("--class", help="The agent's class, which rules can match.")] = "default",
+    public_key: PublicKeyOption = "",
     policies: FolderOption = "",
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
-    """Add an agent: an entry in `agents.yaml`, a token for the agent API, a login for Kafka, and a key file.
+    """Add an agent, and create its token for the agent API, its Kafka login and its key file.
 
-    An existing entry stays as it is, and what is missing is added. The entry is published at once, without any other
-    edit of the folder, so the token works unless people must sign off first.
+    The command adds an entry to `agents.yaml` and publishes that entry, but no other edits in the folder. The token
+    works at once, unless the policy requires a sign-off. If the agent exists, only what is missing is created.
+
+    Example:
+        sluicegate agents add billing-bot --owner ken
     """
     from sluicegate.admin import tokens
     from sluicegate.admin.active_policy import load_control_state
@@ -151,16 +163,21 @@ def _publish_entry(
 @app.command()
 def token(
     agent: Annotated[str, Argument(help="The agent's id.", show_default=False)],
-    revoke: Annotated[bool, Option("--revoke", help="Revoke its token without issuing a new one.")] = False,
+    revoke: Annotated[bool, Option("--revoke", help="Revoke the agent's token without issuing a new token.")] = False,
     expires: Annotated[
-        str, Option(metavar="TIME", help="How long it works: `30m`, `12h`, `90d`. Default: forever.")
+        str,
+        Option(metavar="TIME", help="How long the token is valid, such as `30m`, `12h` or `90d`. Default: forever."),
     ] = "",
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
-    """Give an agent a new token for the agent API. Its earlier one stops working within a second.
+    """Issue a new token with which an agent calls the agent API.
 
-    The token is printed once. Only its hash is kept.
+    The agent's previous token stops working within a second. The new token is printed only once, because Sluicegate
+    stores only its hash.
+
+    Example:
+        sluicegate agents token deployer --expires 90d
     """
     from sluicegate.cli.operate.tokens import print_access, renew_token, revoke_token
     from sluicegate.streams.keys.folder import load_agent_signer
@@ -213,12 +230,20 @@ def _make_login(settings: Settings, agent: str) -> str | None:
 def incident(
     agent: Annotated[str, Argument(help="The agent's id.", show_default=False)],
     kind: Annotated[str, Option(help="The kind of incident, such as `safety`.", show_default=False)],
-    note: Annotated[str, Option(help="What happened.", show_default=False)],
-    job: Annotated[str, Option(help="The job in which it happened.")] = "",
-    monitor: Annotated[str, Option("--as", envvar="SLUICEGATE_AS_MONITOR", help="The monitor who acts.")] = "monitor",
+    note: Annotated[str, Option(help="A description of what happened.", show_default=False)],
+    job: Annotated[str, Option(help="The id of the job in which the incident happened.")] = "",
+    monitor: Annotated[
+        str, Option("--as", envvar="SLUICEGATE_AS_MONITOR", help="The monitor whose key signs the report.")
+    ] = "monitor",
     as_json: JsonOption = False,
 ) -> None:
-    """Report an incident. With `safety_incident` in `demotion_triggers`, the agent's level drops at once."""
+    """Report an incident that an agent caused.
+
+    If the policy lists `safety_incident` under `demotion_triggers`, the agent's autonomy level drops at once.
+
+    Example:
+        sluicegate agents incident deployer --kind safety --note "deployed during the freeze"
+    """
     from sluicegate.clients.monitor import Monitor
 
     out = Output(as_json)
@@ -231,7 +256,7 @@ def incident(
 
 @app.command("list")
 def list_(policies: FolderOption = "", as_json: JsonOption = False) -> None:
-    """List the agents in the policies, with owner, kind of key, and whether key file and login exist here."""
+    """List the agents in the policy, and show whether each has a key file and a Kafka login on this host."""
     from sluicegate.policies.snapshot.load import parse_bundle, read_folder
     from sluicegate.streams.keys.folder import get_keys_dir
     from sluicegate.streams.keys.logins import load_logins, resolve_login

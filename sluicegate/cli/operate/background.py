@@ -179,7 +179,7 @@ def _relay_until_ready(process: subprocess.Popen[bytes], run_dir: Path, start_of
 
 
 def down(as_json: JsonOption = False) -> None:
-    """Stop the `sluicegate up` of this run folder, and wait until it has ended. The data stays."""
+    """Stop the `sluicegate up` that uses this run folder, and wait until it has exited. All data is kept."""
     import psutil
 
     from sluicegate.streams.settings import find_run_dir

@@ -46,8 +46,10 @@ app = typer.Typer(
 )
 
 SCOPES: Final = "`everything`, `agent:ID`, `topic:GLOB`, `tag:TAG` or `job:AGENT/ID`"
-ScopeArgument = Annotated[str, Argument(help=f"{SCOPES}.", show_default=False)]
-ScopeOrRun = Annotated[str, Argument(help=f"{SCOPES}; or `run:ID`, a workflow run.", show_default=False)]
+ScopeArgument = Annotated[str, Argument(help=f"The jobs to act on: {SCOPES}.", show_default=False)]
+ScopeOrRun = Annotated[
+    str, Argument(help=f"The jobs to act on: {SCOPES}. Use `run:ID` for a workflow run.", show_default=False)
+]
 NOT_UNDONE_NOTE: Final = "what a job did outside before it stopped is not undone"
 AGENT_RUN_NOTE: Final = "a job that an agent runs itself cannot be stopped, and may not be listed; stop the agent, too"
 _UNITS: Final = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
@@ -81,11 +83,17 @@ def pause(
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
-    """Hold every job in a scope until it is resumed: none is granted or started.
+    """Pause a scope, so that none of its jobs is granted or started until you resume it.
 
-    Returns once every gate has confirmed. Running jobs continue unless --stop-running is given; then each worker
-    answers `stopped`, `already finished`, or `unknown` when the handler did not end in time. What a job has done
-    outside is not undone. Exit code 1: a gate did not confirm, or a job may still be running.
+    The command returns when every gate has confirmed the pause. Running jobs continue, unless you add --stop-running.
+    Each worker then answers `stopped`, `already finished`, or `unknown` if its handler did not exit in time. Stopping a
+    job does not undo what the job has already done.
+
+    The exit code is 1 if a gate did not confirm the pause, or if a job may still be running after --stop-running.
+
+    Example:
+        sluicegate control pause agent:deployer --reason "strange deploys"
+        sluicegate control pause everything --stop-running --reason "incident"
     """
     run = parse_run_id(scope)
     if run is not None:
@@ -100,7 +108,11 @@ def pause(
 def resume(
     scope: ScopeOrRun, reason: ReasonOption = "", operator: AsOperator = OPERATOR, as_json: JsonOption = False
 ) -> None:
-    """Let a paused scope continue. Jobs that were held are judged again."""
+    """Resume a paused scope. The gate judges the jobs that were waiting again.
+
+    Example:
+        sluicegate control resume agent:deployer
+    """
     from sluicegate.admin.active_policy import load_control_state
 
     run = parse_run_id(scope)
@@ -119,9 +131,10 @@ def resume(
 def revoke(
     scope: ScopeArgument, reason: ReasonOption = "", operator: AsOperator = OPERATOR, as_json: JsonOption = False
 ) -> None:
-    """Withdraw every grant and approval in a scope so far, and end emergency access there.
+    """Revoke all grants and approvals that a scope has received so far, and end its emergency access.
 
-    Jobs that have not started never will. Running jobs continue, and new jobs are judged as usual; `pause` holds those.
+    Jobs that were granted but have not started will never start. Running jobs continue, and new jobs are judged as
+    usual. To hold new jobs too, use `control pause`.
     """
     message = f"revoked every grant of {escape_line(scope)} so far; running jobs continue"
     send_scope_command("revoke", scope, reason, operator, as_json, message)
@@ -129,11 +142,12 @@ def revoke(
 
 @app.command()
 def upgrade(reason: ReasonOption = "", operator: AsOperator = OPERATOR, as_json: JsonOption = False) -> None:
-    """Turn on the logic of this version, once every process runs it. There is no way back.
+    """Finish an upgrade by switching on the decision logic of the installed version. This cannot be undone.
 
-    From then on the findings of earlier detectors no longer count. It refuses while a gate, outputs, desk, workflows
-    or projector of another version runs. It cannot see an old worker, agent API or web UI.
-    Those stop, and their jobs wait.
+    Run this command once every process runs the new version. From then on, the findings of earlier detector versions no
+    longer count. The command refuses while an instance of gate, outputs, desk, workflows or projector runs another
+    version. It cannot detect an old worker, agent API or web UI. Such a process stops after the upgrade, and its jobs
+    wait.
     """
     from sluicegate.admin.active_policy import load_control_state
     from sluicegate.clients.operator import list_other_builds
@@ -233,16 +247,24 @@ def _print_unanswered(out: Output, answers: StopReport) -> None:
 @app.command("break-glass")
 def break_glass(
     scope: ScopeArgument,
-    reason: Annotated[str, Option(help="The reason; every report shows it.", show_default=False)],
-    last: Annotated[str, Option("--for", metavar="TIME", help="How long, such as `90s`, `30m` or `1h`.")] = "30m",
+    reason: Annotated[
+        str, Option(help="Why emergency access is needed. Every report shows this text.", show_default=False)
+    ],
+    last: Annotated[
+        str, Option("--for", metavar="TIME", help="How long the access lasts, such as `90s`, `30m` or `1h`.")
+    ] = "30m",
     person: AsPerson = "",
     as_json: JsonOption = False,
 ) -> None:
-    """Grant emergency access: for a while, jobs in a scope run without waiting for approval.
+    """Grant emergency access, so that the jobs in a scope run without approval for a limited time.
 
-    Denied jobs stay denied, and every job that ran this way is reviewed afterwards. You need the role that the active
-    policy names. A tag counts only where `actions.yaml` sets it, and `job:AGENT/ID` cannot be used. `sluicegate control
-    revoke` ends it early.
+    You need the role that `break_glass` names in the active policy. Jobs that the policy denies are still denied, and
+    people must review every job that used the access afterwards. `sluicegate control revoke` ends the access early.
+
+    A scope `tag:TAG` covers only jobs that get the tag from `actions.yaml`. You cannot use the scope `job:AGENT/ID`.
+
+    Example:
+        sluicegate control break-glass agent:deployer --for 30m --reason "outage" --as ken
     """
     from sluicegate.admin.active_policy import load_control_state
 

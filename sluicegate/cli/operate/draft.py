@@ -33,37 +33,64 @@ if TYPE_CHECKING:
     from sluicegate.admin.draft_folder import DraftResult
     from sluicegate.policies.drafting.guessing import Guess
     from sluicegate.streams.settings import Settings
+ByWorkerOption = Annotated[
+    bool,
+    Option(
+        "--worker",
+        help="Draft for a server that `sluicegate worker` runs, so that only the worker has the credentials. These "
+        "rules are enforced from the start.",
+    ),
+]
+ProfileOption = Annotated[
+    Literal["everyday", "strict"] | None,
+    Option(
+        help="With --claude-code: `everyday` (the default) lets tests and builds run, and `strict` requires "
+        "approval for them."
+    ),
+]
+ServerArgument = Annotated[
+    list[str] | None,
+    Argument(help="The command that starts the MCP server, or the server's URL. Write it after `--`."),
+]
+ToolsOption = Annotated[
+    Path | None,
+    Option(metavar="FILE", help="Read the tools from a saved `tools/list` result instead of starting the server."),
+]
+TrustHostOption = Annotated[
+    list[str] | None,
+    Option(metavar="HOST", help="A host that the agent may reach without approval. Repeat the option for several."),
+]
 
 
 def draft(
-    server: Annotated[list[str] | None, Argument(help="After `--`: the MCP server's command, or its URL.")] = None,
+    server: ServerArgument = None,
     *,
-    name: Annotated[str, Option(help="Its name in topics, job.NAME.TOOL. Default: from its package or host.")] = "",
-    header: Annotated[list[str] | None, Option(help="For a URL, such as 'Authorization: Bearer $KEY'.")] = None,
-    tools: Annotated[
-        Path | None,
-        Option(metavar="FILE", help="Read the tools from a saved `tools/list` result instead of starting the server."),
+    name: Annotated[
+        str, Option(help="The server's name in job topics (job.NAME.TOOL). Default: derived from its package or host.")
+    ] = "",
+    header: Annotated[
+        list[str] | None, Option(help="An HTTP header to send to a server's URL, such as 'Authorization: Bearer $KEY'.")
     ] = None,
-    by_worker: Annotated[
-        bool, Option("--worker", help="For `sluicegate worker`, which keeps the credentials. Its rules are enforced.")
+    tools: ToolsOption = None,
+    by_worker: ByWorkerOption = False,
+    claude_code: Annotated[
+        bool, Option("--claude-code", help="Draft a policy for Claude Code's built-in tools.")
     ] = False,
-    claude_code: Annotated[bool, Option("--claude-code", help="Claude Code's own tools, for its hooks.")] = False,
-    profile: Annotated[
-        Literal["everyday", "strict"] | None,
-        Option(help="With --claude-code. `everyday`, the default, lets tests and builds run; `strict` asks for them."),
-    ] = None,
-    trust_host: Annotated[
-        list[str] | None,
-        Option(metavar="HOST", help="A host that may be reached without a question. Repeat it for more."),
-    ] = None,
+    profile: ProfileOption = None,
+    trust_host: TrustHostOption = None,
     agent: Annotated[str, Option(help="The id of the agent to create, if the folder is new.")] = "assistant",
     policies: FolderOption = "",
     as_json: JsonOption = False,
 ) -> None:
-    """Draft actions and rules from the tools of an MCP server or Claude Code, in observe mode. Nothing is published.
+    """Draft a policy from the tools of an MCP server or of Claude Code.
 
-    A new folder also gets an agent with a token, and you as its reviewer. In a folder that is in use, what is there
-    stays as it is. Run it again when the server has new tools.
+    The drafted rules start in observe mode, and nothing is published. A new folder also gets an agent with a token, and
+    you as its reviewer. An existing folder keeps its entries, so you can run the command again when the server has new
+    tools.
+
+    Example:
+        sluicegate policy draft --policies my-policies -- uvx mcp-server-git
+        sluicegate policy draft --policies my-policies --claude-code
     """
     from sluicegate.adapters.mcp.command import guess_server_name
     from sluicegate.admin.draft_folder import write_draft

@@ -44,7 +44,9 @@ def _parse_role(text: str) -> str:
 RoleArgument = Annotated[
     str,
     Argument(
-        metavar="ROLE", callback=_parse_role, help="agent, worker, reviewer, tickets, operator, auditor, or a process."
+        metavar="ROLE",
+        callback=_parse_role,
+        help="The host's role: agent, worker, reviewer, tickets, operator, auditor, or a service such as gate.",
     ),
 ]
 FIRST_COMMANDS: Final = {
@@ -58,13 +60,15 @@ FIRST_COMMANDS: Final = {
 
 
 def init(
-    policies: Annotated[str, Option(metavar="FOLDER", help="The policy folder. It is remembered.")] = "",
+    policies: Annotated[
+        str, Option(metavar="FOLDER", help="The policy folder. Later commands use the same folder by default.")
+    ] = "",
     prefer: PreferOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Prepare keys, topics, logins and the policy as `up` does, but start no process.
+    """Create the keys, Kafka topics and logins and publish the policy, without starting any service.
 
-    Run it again after an upgrade, or when a policy names a new pool. It creates only what is missing.
+    The command creates only what is missing. Run it again after an upgrade, or when the policy names a new worker pool.
     """
     from sluicegate.cli.operate.up import prepare_for_command
 
@@ -84,20 +88,29 @@ def init(
 
 def enrol(
     role: RoleArgument,
-    name: Annotated[str, Argument(help="Your name for this host; for an agent or a person, their id.")],
+    name: Annotated[str, Argument(help="A name for the host. For an agent or a person, use their id.")],
     subject: Annotated[
         str,
         Option(
             "--for",
             "--pool",
             metavar="ID",
-            help="For a worker, its pool. For an agent or a person, their id if it is not NAME.",
+            help="For a worker, the pool that it serves. For an agent or a person, their id if it differs from NAME.",
         ),
     ] = "",
-    to: Annotated[Path | None, Option("--out", metavar="FILE", show_default="NAME.yaml", help="The new file.")] = None,
+    to: Annotated[
+        Path | None, Option("--out", metavar="FILE", show_default="NAME.yaml", help="The file to create.")
+    ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Write the config file that a role needs on another host: addresses, its own login and key, and trusted keys."""
+    """Write the settings file that another host needs to take on a role.
+
+    The file contains the tenant's addresses, a Kafka login and a key for the host, and the public keys to trust. Move
+    the file to the host, and set SLUICEGATE_CONFIG to its path there.
+
+    Example:
+        sluicegate enrol worker worker-1 --pool deploy
+    """
     from sluicegate.admin import enrolment
     from sluicegate.admin.active_policy import load_control_state
     from sluicegate.schemas.events import MemberEnrolled
@@ -132,17 +145,17 @@ def enrol(
 
 def revoke(
     role: RoleArgument,
-    name: Annotated[str, Argument(help="The name under which it was enrolled.")],
-    reason: Annotated[str, Option(help="The reason, recorded in the log.")] = "",
+    name: Annotated[str, Argument(help="The name under which the host was enrolled.")],
+    reason: Annotated[str, Option(help="Why you revoke the host. The reason is recorded in the log.")] = "",
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
-    """Revoke an enrolled host: within a second its key is accepted nowhere.
+    """Revoke an enrolled host. Its key stops working within a second.
 
-    Its Kafka login loses its rights too. If others administer your Kafka, or you run this on an enrolled host, the
-    login still works, and the command prints what remains to be done.
+    The host's Kafka login also loses its rights. If somebody else administers your Kafka, or if you run this command on
+    an enrolled host, the login keeps working and the command prints the remaining steps.
 
-    Jobs that it submitted or granted before continue; `sluicegate control revoke` ends those.
+    Jobs that the host has already submitted or granted continue. Use `sluicegate control revoke` for those jobs.
     """
     from sluicegate.admin import enrolment
     from sluicegate.clients.operator import read_control_state
@@ -177,7 +190,7 @@ def _revoke(settings: Settings, operator: str, member_id: str, reason: str) -> N
 
 
 def members(as_json: JsonOption = False) -> None:
-    """List the enrolled hosts, and those that were revoked."""
+    """List the enrolled hosts, including revoked hosts."""
     from sluicegate.clients.operator import read_control_state
 
     out, members_by_id = Output(as_json), read_control_state(load_settings()).members

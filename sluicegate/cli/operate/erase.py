@@ -36,19 +36,27 @@ REMAINING_TEXTS: Final = (
 
 
 def erase(
-    agent: Annotated[str, Option(help="The agent. Without --job: all its jobs and workflow runs.")] = "",
-    job: Annotated[str, Option(help="The job, or a workflow run with all its steps.")] = "",
-    month: Annotated[list[str] | None, Option(metavar="YYYY-MM", help="Only this month; repeatable.")] = None,
+    agent: Annotated[
+        str, Option(help="The agent whose data is erased. Without --job, this covers all its jobs and workflow runs.")
+    ] = "",
+    job: Annotated[str, Option(help="The job to erase, or a workflow run with all its steps.")] = "",
+    month: Annotated[
+        list[str] | None,
+        Option(metavar="YYYY-MM", help="Erase only the data of this month. Repeat the option for several."),
+    ] = None,
     reason: ReasonOption = "",
     *,
     yes: Annotated[bool, Option("--yes", help="Do not ask for confirmation.")] = False,
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
-    """Make the data of a job or an agent unreadable forever.
+    """Make the data of a job or an agent unreadable forever, by deleting its encryption keys.
 
-    Hashes and decisions stay. The key service deletes the keys first, then the erasure is logged. If the command fails
-    in between, run it again.
+    Hashes and decisions stay in the log. The keys are deleted first, and then the erasure is recorded. If the command
+    fails between these steps, run it again.
+
+    Example:
+        sluicegate erase --job job-1234 --reason "customer request 88"
     """
     from sluicegate.admin.erasure import list_steps_with_own_keys
     from sluicegate.clients.operator import Operator

@@ -36,14 +36,19 @@ app = typer.Typer(no_args_is_help=True, help="Set up and check your own Kafka.")
 @app.command()
 def plan(
     policies: FolderOption = "",
-    terraform: Annotated[bool, Option("--terraform", help="Print Terraform instead of commands.")] = False,
-    only: Annotated[list[str] | None, Option(metavar="LOGIN", help="Only this login: `agent.ID`.")] = None,
+    terraform: Annotated[
+        bool, Option("--terraform", help="Print a Terraform configuration instead of a script.")
+    ] = False,
+    only: Annotated[
+        list[str] | None, Option(metavar="LOGIN", help="Print only the part for this login, such as `agent.deployer`.")
+    ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Print the topics, logins, ACLs and quotas of this tenant, as a script for Kafka's command-line tools.
+    """Print a script that creates this tenant's Kafka topics, logins, ACLs and quotas.
 
-    It changes nothing in Kafka, and prints no password. Missing passwords are added to the logins file, where the
-    script reads them. Once the tenant has started, it reads the enrolled hosts from the log.
+    The script uses Kafka's command-line tools. This command changes nothing in Kafka and prints no password. It adds
+    missing passwords to the logins file, from which the script reads them. If the tenant has already started, the plan
+    includes the enrolled hosts.
     """
     from sluicegate.infra.plan.check import is_self_managed, make_passwords
     from sluicegate.infra.plan.render import render_script, render_terraform
@@ -79,9 +84,9 @@ def plan(
 
 @app.command()
 def check(policies: FolderOption = "", as_json: JsonOption = False) -> None:
-    """List how topics, logins and ACLs in Kafka differ from the plan. It needs no admin.
+    """Compare the topics, logins and ACLs in Kafka with the plan.
 
-    Quotas are not compared. Exit code 1: something differs.
+    The command needs no administrator's login, and does not compare quotas. The exit code is 1 if something differs.
     """
     from sluicegate.infra.plan.check import find_gaps
 

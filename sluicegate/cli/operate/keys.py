@@ -51,10 +51,14 @@ TENANT_FILE: Final = "tenant"
 _KEY_FILE: Final = re.compile(r"keys/[^./][^/]*")
 
 
-def backup(file: Annotated[Path, Argument(help="The new ZIP file.")], as_json: JsonOption = False) -> None:
-    """Save the key store, the keys and the logins, while everything runs.
+def backup(file: Annotated[Path, Argument(help="The ZIP file to create.")], as_json: JsonOption = False) -> None:
+    """Back up the key store, the signing keys and the Kafka logins. Sluicegate can keep running.
 
-    The log is not in it: back up Kafka and the archive, too. Anyone with this file can act as anybody: guard it.
+    The backup does not contain the log, so back up Kafka and the archive too. Keep the file secret, because anyone who
+    has it can act as any agent, person or operator.
+
+    Example:
+        sluicegate backup keys-2026-11-01.zip
     """
     import zipfile
 
@@ -95,13 +99,13 @@ def backup(file: Annotated[Path, Argument(help="The new ZIP file.")], as_json: J
 def restore(
     file: Annotated[Path, Argument(help="A file written by `sluicegate backup`.")],
     key_store_only: Annotated[
-        bool, Option("--key-store-only", help="Restore only the key store, on the key service's host.")
+        bool, Option("--key-store-only", help="Restore only the key store. Use this on the host of the key service.")
     ] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Restore a backup into the run folder. No file is overwritten.
+    """Restore a backup into the run folder, without overwriting any file.
 
-    When the key service starts, it repeats the erasures that the log records.
+    Erased data stays erased: when the key service starts, it repeats every erasure that the log records.
     """
     out, settings = Output(as_json), load_settings()
     files = _read_backup(file)
@@ -176,19 +180,24 @@ def _format_log_key(settings: Settings) -> str:
 
 @app.command()
 def renew(
-    yes: Annotated[bool, Option("--yes", help="Do it. Without this, it only says what would happen.")] = False,
+    yes: Annotated[
+        bool, Option("--yes", help="Renew the keys. Without this option, the command only says what would happen.")
+    ] = False,
     overrule: Annotated[
         bool,
-        Option("--overrule", help="The log has a renewal that a thief made. What was signed since stops counting."),
+        Option(
+            "--overrule",
+            help="Override a renewal that somebody made with stolen keys. Whatever was signed since that renewal no "
+            "longer counts.",
+        ),
     ] = False,
     reason: ReasonOption = "",
     as_json: JsonOption = False,
 ) -> None:
-    """Replace the master keys, the keys of operators, services and the log, the certificates and Kafka's passwords.
+    """Replace the master keys, the certificates, the Kafka passwords, and the keys of operators, services and the log.
 
-    Stop all processes first. The former keys count no more, but still verify what was written before. Every enrolled
-    host needs a new file, every agent with a derived key its new key and password, and every auditor the new public
-    key.
+    Stop all processes first. The old keys can no longer sign, but still verify earlier records. Afterwards, enrol every
+    host again, give each agent with a derived key its new key and password, and give auditors the new public key.
     """
     from sluicegate.admin.renewal import list_kept_keys, plan_renewal
     from sluicegate.cli.operate.up import prepare_for_command
@@ -216,7 +225,10 @@ def renew(
 
 @app.command()
 def check(operator: AsOperator = OPERATOR, as_json: JsonOption = False) -> None:
-    """Check that the key store has all keys that the log refers to. Exit code 1: some are missing."""
+    """Check that the key store has every key that the log refers to.
+
+    The exit code is 1 if keys are missing.
+    """
     from sluicegate.streams.keys.client import create_key_client
 
     out, settings = Output(as_json), load_settings()
@@ -230,7 +242,10 @@ def check(operator: AsOperator = OPERATOR, as_json: JsonOption = False) -> None:
 
 @app.command("new-store")
 def new_store(as_json: JsonOption = False) -> None:
-    """Make an empty key store on the host of the key service, if the store and all backups are lost."""
+    """Create an empty key store, if the key store and all its backups are lost.
+
+    Run this command on the host of the key service. The new store cannot decrypt anything that is already in the log.
+    """
     from sluicegate.streams.keys.store import KeyStore, get_key_store_path
 
     out, path = Output(as_json), get_key_store_path(load_settings())
@@ -246,10 +261,14 @@ def new_store(as_json: JsonOption = False) -> None:
 @app.command()
 def certificate(
     service: Annotated[Literal["keys", "audit"], Argument(help="The service whose certificate is renewed.")],
-    switch: Annotated[bool, Option("--switch", help="Step 2: make the service use the new certificate.")] = False,
+    switch: Annotated[bool, Option("--switch", help="Make the service use the new certificate.")] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Renew a certificate in two steps: clients learn the new one, then the service uses it."""
+    """Renew the TLS certificate of the key service or of the audit endpoint.
+
+    First run the command without --switch, and enrol the service's clients again so that they trust the new
+    certificate. Then run it with --switch, enrol the service again, and restart the service.
+    """
     from sluicegate.streams.keys import tls
 
     out, settings = Output(as_json), load_settings()

@@ -14,17 +14,24 @@ _NAMES: Final = ", ".join(SERVICES)
 
 
 def run(
-    names: Annotated[list[str], Argument(metavar="NAME...", help=f"Which services: {_NAMES}.", show_default=False)],
+    names: Annotated[
+        list[str], Argument(metavar="NAME...", help=f"The services to run: {_NAMES}.", show_default=False)
+    ],
     instance: Annotated[
         str,
         Option(
-            help="A unique name for this instance; keep it across restarts.", show_default="the enrolled name, or 0"
+            help="A unique name for this instance. Keep the name the same across restarts.",
+            show_default="the enrolled name, or 0",
         ),
     ] = "",
 ) -> None:
-    """Run one service, or several in one process, until Ctrl-C or SIGTERM.
+    """Run one service, or several services in one process, until Ctrl-C or SIGTERM.
 
-    It logs to stderr. The port of its health endpoint is in `run/NAME.INSTANCE.json` in the run folder.
+    Use this command in a container or on an enrolled host. The process logs to standard error, and writes the port of
+    its health endpoint to `run/NAME.INSTANCE.json` in the run folder.
+
+    Example:
+        sluicegate run gate --instance 1
     """
     from sluicegate.processors.run import run_processor
 

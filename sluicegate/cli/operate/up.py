@@ -51,21 +51,28 @@ _USERS_OF_API_ADDRESS: Final = "hooks, MCP settings and `SLUICEGATE_URL`"
 
 
 def up(
-    policies: Annotated[str, Option(metavar="FOLDER", help="The policy folder. It is remembered.")] = "",
+    policies: Annotated[
+        str, Option(metavar="FOLDER", help="The policy folder. Later commands use the same folder by default.")
+    ] = "",
     prefer: PreferOption = None,
     instances: Annotated[
-        list[str] | None, Option(metavar="NAME=COUNT", help="Run several instances of a processor: `gate=2`.")
+        list[str] | None, Option(metavar="NAME=COUNT", help="Run several instances of a service, as in `gate=2`.")
     ] = None,
     detach: Annotated[bool, Option("--detach", help="Run in the background, until `sluicegate down`.")] = False,
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
-    """Start Sluicegate on this machine, until Ctrl-C.
+    """Start Sluicegate on this machine, and run until Ctrl-C.
 
-    It starts Kafka and ClickHouse, unless the settings `bootstrap` and `clickhouse_dsn` name yours, publishes the
-    policy folder if it has changed, and runs every processor, the web UI and the agent API. The first start downloads
-    Kafka. The data stays in the run folder. It says `ready` when jobs can run; approvals and the web UI follow within
-    seconds. With --json it prints one document once all is ready.
+    The command starts Kafka and ClickHouse, unless the settings `bootstrap` and `clickhouse_dsn` name your own servers.
+    It publishes the policy folder if the folder has changed, and runs all services, including the web UI and the agent
+    API. The first start downloads Kafka. All data is kept in the run folder.
+
+    The command prints `ready` as soon as jobs can run. Approvals and the web UI follow within seconds. With --json, it
+    prints one document when everything is ready.
+
+    Example:
+        sluicegate up --policies my-policies --detach
     """
     out = Output(as_json)
     counts = dict([_parse_instances(text) for text in instances or ()])

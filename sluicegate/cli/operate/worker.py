@@ -26,28 +26,52 @@ _METHODS: Final = {
     "argument": "by the worker, which checks an argument",
     "handler": "by the server, as you say",
 }
+LimitOption = Annotated[
+    list[str] | None,
+    Option(
+        metavar="CONSTRAINT=PATH",
+        help="Enforce a constraint as the upper limit of a tool argument, as in `max_amount_usd=amount`.",
+    ),
+]
+EnvOption = Annotated[
+    list[str] | None,
+    Option(metavar="NAME", help="Pass this secret environment variable to the server. Repeat the option for several."),
+]
 
 
 def worker(
-    server: Annotated[list[str], Argument(help="After `--`: the MCP server's command, or its URL.")],
+    server: Annotated[
+        list[str], Argument(help="The command that starts the MCP server, or the server's URL. Write it after `--`.")
+    ],
     *,
-    name: Annotated[str, Option(help="Its name in topics, job.NAME.TOOL. Default: from its package or host.")] = "",
-    pool: Annotated[str, Option(help="The pool whose jobs it takes. Default: its name.")] = "",
-    env: Annotated[list[str] | None, Option(metavar="NAME", help="A secret variable that the server gets.")] = None,
-    header: Annotated[list[str] | None, Option(help="For a URL, such as 'Authorization: Bearer $KEY'.")] = None,
-    limit: Annotated[
-        list[str] | None, Option(metavar="CONSTRAINT=PATH", help="Check an argument: `max_amount_usd=amount`.")
+    name: Annotated[
+        str, Option(help="The server's name in job topics (job.NAME.TOOL). Default: derived from its package or host.")
+    ] = "",
+    pool: Annotated[str, Option(help="The worker pool to take jobs from. Default: the server's name.")] = "",
+    env: EnvOption = None,
+    header: Annotated[
+        list[str] | None, Option(help="An HTTP header to send to a server's URL, such as 'Authorization: Bearer $KEY'.")
     ] = None,
+    limit: LimitOption = None,
     enforces: Annotated[
-        list[str] | None, Option(metavar="CONSTRAINT", help="You have set up the server to keep it.")
+        list[str] | None,
+        Option(
+            metavar="CONSTRAINT", help="Declare that you have configured the server to enforce this constraint itself."
+        ),
     ] = None,
-    log: Annotated[Path | None, Option(metavar="FILE", help="Keep what the server prints.")] = None,
+    log: Annotated[Path | None, Option(metavar="FILE", help="Write what the server prints to this file.")] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Run an MCP server as a worker, until Ctrl-C or SIGTERM. Agents reach its tools at /mcp of the agent API.
+    """Run an MCP server as a worker, until Ctrl-C or SIGTERM.
 
-    It says which constraints it can enforce, and refuses jobs with others. With --json it prints them for `policy
-    check --workers`. `sluicegate policy draft --worker -- SERVER` writes the policy.
+    Agents call the server's tools at /mcp of the agent API, so they never need the server's credentials. Write the
+    policy first, with `sluicegate policy draft --worker -- SERVER`.
+
+    The worker prints the constraints that it can enforce, and refuses a job that has any other constraint. With --json,
+    it prints a manifest that `policy check --workers` can read.
+
+    Example:
+        sluicegate worker --name git -- uvx mcp-server-git
     """
     import asyncio
 

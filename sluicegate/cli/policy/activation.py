@@ -40,18 +40,29 @@ if TYPE_CHECKING:
 
 def publish(
     folder: Annotated[
-        str, Argument(metavar="[FOLDER]", help="The policy folder; with --rollback, a snapshot's name or digest.")
+        str,
+        Argument(
+            metavar="[FOLDER]", help="The policy folder. With --rollback, the name or digest of an earlier snapshot."
+        ),
     ] = "",
-    back: Annotated[bool, Option("--rollback", help="Activate the previous snapshot, or the named one.")] = False,
+    back: Annotated[
+        bool, Option("--rollback", help="Go back to the previous snapshot, or to the snapshot that you name.")
+    ] = False,
     reason: ReasonOption = "",
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
-    """Publish policies, activate them, and wait until every gate uses them.
+    """Publish a policy folder, and wait until every gate uses it.
 
-    Policies with an error are refused and change nothing. Where the active policy asks for a sign-off, people must
-    agree first, also for a rollback. Without FOLDER it uses the same folder as `up`, and refuses to undo changes
-    that were published from elsewhere. Exit code 1: a gate refused or did not answer.
+    A policy with an error is refused, and nothing changes. If a sign-off is required, the policy becomes active only
+    after people have agreed. This also applies to a rollback. Without FOLDER, the command uses the same folder as `up`,
+    and refuses to undo changes that were published from elsewhere.
+
+    The exit code is 1 if a gate refused the policy or did not respond.
+
+    Example:
+        sluicegate policy publish my-policies --reason "review refunds above 50 USD"
+        sluicegate policy publish --rollback --reason "too many requests"
     """
     from sluicegate.admin.active_policy import load_control_state, load_snapshot, to_bundle
     from sluicegate.admin.prepare import read_git_state
@@ -210,16 +221,17 @@ def find_rollback_target(state: ControlState, name_or_digest: str) -> SnapshotEn
 
 
 def sign_off(
-    snapshot: Annotated[str, Argument(metavar="SNAPSHOT", help="Name or digest of the proposed snapshot.")],
+    snapshot: Annotated[str, Argument(metavar="SNAPSHOT", help="The name or digest of the proposed snapshot.")],
     reason: ReasonOption = "",
     person: AsPerson = "",
     yes: Annotated[bool, Option("--yes", help="Do not ask for confirmation.")] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Agree to a proposed policy. It becomes active once everybody required has agreed.
+    """Agree to a proposed policy, which becomes active once enough people have agreed.
 
-    Prints who proposed it, why, and what it changes, then asks. Without a terminal, read `sluicegate control show` and
-    give --yes. You sign as a person in the active `reviewers.yaml`; whoever proposed a policy cannot sign it off.
+    The command shows who proposed the policy, why, and what would change, and then asks for confirmation. In a script,
+    read `sluicegate control show` first and pass --yes. You must be listed in the active `reviewers.yaml`, and you
+    cannot sign off your own proposal.
     """
     from sluicegate.admin.active_policy import compare_with_active, load_control_state, to_bundle
     from sluicegate.admin.pools import provide_pools

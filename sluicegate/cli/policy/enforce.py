@@ -37,18 +37,25 @@ if TYPE_CHECKING:
 def enforce(
     names: Annotated[
         list[str] | None,
-        Argument(metavar="[NAME]...", help="Policy files, without suffix. Default: all in observe mode."),
+        Argument(
+            metavar="[NAME]...",
+            help="The names of the policy files, without their suffix. Default: all files in observe mode.",
+        ),
     ] = None,
     policies: Annotated[
-        str, Option(metavar="FOLDER", help="The folder. Default: the policy folder that `up` uses.")
+        str, Option(metavar="FOLDER", help="The policy folder. Default: the folder that `up` uses.")
     ] = "",
     reason: ReasonOption = "",
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
-    """Turn `mode: observe` into `mode: enforce` in the policy files, and publish these files but no other edit.
+    """Switch policy files from `mode: observe` to `mode: enforce`, and publish them.
 
-    Agent classes in observe mode stay in it. `sluicegate policy publish --rollback` undoes it.
+    Edits in unrelated files are not published. Agent classes that are in observe mode stay in observe mode. To undo the
+    change, run `sluicegate policy publish --rollback`.
+
+    Example:
+        sluicegate policy enforce git --reason "observed for a week"
     """
     from sluicegate.admin.active_policy import load_control_state
     from sluicegate.admin.folder_sync import FolderSync

@@ -39,12 +39,25 @@ BASELINE_FILE: Final = Path("baseline.json")
 """The name of the baseline in a folder of policies."""
 TracesOption = Annotated[
     Path | None,
-    Option(metavar="PATH", help="Judge recorded runs instead: a file of runs, or a folder such as ~/.claude/projects."),
+    Option(
+        metavar="PATH",
+        help="Judge recorded agent runs instead of the log. Give a file, or a folder such as ~/.claude/projects.",
+    ),
 ]
-NameOption = Annotated[str, Option(help="With --traces: the name of the tools in topics, job.NAME.TOOL.")]
-AgentOption = Annotated[str, Option(help="With --traces: the agent that made the calls. Default: the first.")]
+NameOption = Annotated[str, Option(help="With --traces: the name to use in job topics (job.NAME.TOOL).")]
+AgentOption = Annotated[
+    str, Option(help="With --traces: the agent to judge the calls as. Default: the first agent in the policy.")
+]
 HandlingOption = Annotated[
-    int | None, Option(min=1, metavar="SEC", help="How long a person needs for one request. Default: 240.")
+    int | None,
+    Option(
+        min=1,
+        metavar="SEC",
+        help="Seconds that a reviewer needs for one request, to estimate the workload. Default: 240.",
+    ),
+]
+IntentsOption = Annotated[
+    Path | None, Option(metavar="FILE", help="Judge the intents in this file instead of the log.")
 ]
 
 
@@ -52,7 +65,7 @@ def impact(
     *,
     policies: PoliciesOption = None,
     since: SinceOption = "",
-    intents: Annotated[Path | None, Option(metavar="FILE", help="Judge these intents instead of the log.")] = None,
+    intents: IntentsOption = None,
     against: Annotated[
         list[Path] | None, Option(metavar="OLD", help="With --intents: the old policies to compare with.")
     ] = None,
@@ -60,20 +73,25 @@ def impact(
     name: NameOption = "claude",
     agent: AgentOption = "",
     baseline: Annotated[
-        bool, Option("--baseline", help="Instead compute the baseline for anomaly scores from the log.")
+        bool, Option("--baseline", help="Instead, compute the baseline for anomaly scores from the log.")
     ] = False,
     to: Annotated[Path, Option("--out", metavar="FILE", help="With --baseline: the file to write.")] = BASELINE_FILE,
     handling_sec: HandlingOption = None,
     log: LogOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show what policies would have allowed, held and denied in the past. Nothing is changed.
+    """Show what a policy would have allowed, held and denied in the past, without changing anything.
 
-    With --traces it needs no Kafka, and judges as if everything were enforced.
+    With --traces, the command needs no Kafka, and judges the calls as if every rule were enforced.
 
-    With --baseline: write what all agents together usually do on each topic, which gives new agents an anomaly score.
-    Put that file into the folder of policies and publish it. Exit code 1: the policies have an error, or no topic has
-    enough results for a baseline.
+    With --baseline, it writes a summary of what all agents usually do on each job topic. Put that file into the policy
+    folder and publish it, so that new agents get an anomaly score too.
+
+    The exit code is 1 if the policy has an error, or if no job topic has enough results for a baseline.
+
+    Example:
+        sluicegate policy impact --policies my-policies --since 7d
+        sluicegate policy impact --traces ~/.claude/projects
     """
     from sluicegate.processors.reports.staffing import ASSUMED_SEC
 

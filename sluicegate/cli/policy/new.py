@@ -25,17 +25,22 @@ if TYPE_CHECKING:
 
 
 def new(
-    to: Annotated[Path | None, Argument(metavar="[FOLDER]", help="The folder to write: new or empty.")] = None,
+    to: Annotated[
+        Path | None, Argument(metavar="[FOLDER]", help="The folder to write to. It must be new or empty.")
+    ] = None,
     irreversible: Annotated[bool | None, Option(help="The agent's actions cannot be undone.")] = None,
-    routine: Annotated[bool | None, Option(help="Most of its work is routine.")] = None,
+    routine: Annotated[bool | None, Option(help="Most of the agent's work is routine.")] = None,
     is_new: Annotated[bool | None, Option("--new/--no-new", help="The agent is new, or new to this work.")] = None,
     high_volume: Annotated[bool | None, Option(help="The agent runs more jobs than people can review.")] = None,
-    sensitive: Annotated[bool | None, Option(help="Its results may be confidential.")] = None,
+    sensitive: Annotated[bool | None, Option(help="The agent's results may be confidential.")] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Write a folder of commented policies that fit your agent, from five questions. Needs no Kafka.
+    """Create a commented policy folder from five questions about your agent. This needs no Kafka.
 
-    On a terminal it asks what the options do not answer.
+    You can answer the questions with the options. On a terminal, the command asks the remaining questions.
+
+    Example:
+        sluicegate policy new my-policies
     """
     from sluicegate.policies.authoring.advice import list_cautions, select_affirmed_questions
 

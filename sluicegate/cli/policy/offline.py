@@ -51,22 +51,31 @@ if TYPE_CHECKING:
 CASES_FOLDER: Final = "cases"
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024 + 1
 """No policy allows a larger output."""
-TopicOption = Annotated[str, Option("--topic", help="With --output: the job's topic.")]
-AudienceOption = Annotated[str, Option("--audience", help="With --output: customer, internal or agent.")]
+TopicOption = Annotated[str, Option("--topic", help="With --output: the topic of the job that produced the output.")]
+AudienceOption = Annotated[
+    str, Option("--audience", help="With --output: who reads the output (customer, internal or agent).")
+]
 
 
 def check(
     paths: PathsArgument = None,
-    against: Annotated[Path | None, Option(metavar="OLD", help="Also print what changes from these policies.")] = None,
+    against: Annotated[
+        Path | None, Option(metavar="OLD", help="Also describe what has changed since this older policy.")
+    ] = None,
     workers: Annotated[
         Path | None,
-        Option(metavar="FILE", help="A file of worker manifests: also report constraints that no worker enforces."),
+        Option(
+            metavar="FILE", help="Also report constraints that none of the workers in this file of manifests enforces."
+        ),
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Check policies or workflows, and run their test cases. Needs no Kafka.
+    """Check policies or workflows for errors, and run their test cases. This needs no Kafka.
 
-    Test cases are read from the subfolder `cases`. Exit code 1: there is an error, or a case fails.
+    Test cases are read from the subfolder `cases`. The exit code is 1 if there is an error or a case fails.
+
+    Example:
+        sluicegate policy check my-policies --against old-policies
     """
     out, policy_paths = Output(as_json), resolve_paths(paths)
     with errors_as_json(out):
@@ -151,26 +160,34 @@ def run_case_files(paths: Sequence[Path], bundle: Bundle) -> tuple[list[dict[str
 
 def explain(
     policies: PoliciesOption = None,
-    intent: Annotated[Path | None, Option(metavar="FILE", help="Explain the decision on this intent.")] = None,
+    intent: Annotated[
+        Path | None, Option(metavar="FILE", help="Explain the decision about the intent in this YAML or JSON file.")
+    ] = None,
     facts: Annotated[
         Path | None, Option(metavar="FILE", help="With --intent: a file that maps fact names to values.")
     ] = None,
-    level: Annotated[int | None, Option(min=0, help="With --intent: another autonomy level of the agent.")] = None,
+    level: Annotated[
+        int | None, Option(min=0, help="With --intent: assume that the agent has this autonomy level.")
+    ] = None,
     returned: Annotated[
-        Path | None, Option("--output", metavar="FILE", help="Explain the review of this output.")
+        Path | None, Option("--output", metavar="FILE", help="Explain the review of the output in this file.")
     ] = None,
     topic: TopicOption = "",
     audience: AudienceOption = "customer",
     as_json: JsonOption = False,
 ) -> None:
-    """Explain what the policies decide on an intent, or on a worker's output. Needs no Kafka.
+    """Explain what a policy decides about an intent or a worker's output. This needs no Kafka.
 
-    An output is reviewed by the rules of `output-policy.yaml` among the policies, or else by the shipped rules. An
-    output that is not JSON or cannot be scanned is held (QUARANTINE). With --output, --json prints `job_id` (null),
-    `output_safety_decision`, `original_fields_redacted`, `redaction_details`, `policy_snapshot`, and `document`, which
-    is null for a held output.
+    An output is reviewed with the policy's `output-policy.yaml`, or with the built-in output policy if there is no such
+    file. An output that is not JSON or cannot be scanned is held (QUARANTINE).
 
-    Exit code 0: done, whatever the decision; 1: the output would be held.
+    With --output and --json, the result has the fields `job_id` (always null), `output_safety_decision`,
+    `original_fields_redacted`, `redaction_details`, `policy_snapshot` and `document` (null for a held output).
+
+    The exit code is 1 if the output would be held. For an intent, it is 0 whatever the decision is.
+
+    Example:
+        sluicegate policy explain --policies my-policies --intent refund.yaml
     """
     if (intent is None) == (returned is None):
         raise BadInput("give either --intent FILE or --output FILE")
@@ -265,8 +282,9 @@ def _print_review(out: Output, result: Review, snapshot: str) -> None:
 def schema(*, as_json: JsonOption = False) -> None:
     """Print the JSON Schema of policy files, so that an editor can complete and check them.
 
-    Save it outside the folder of policies, and begin a file with `# yaml-language-server: $schema=PATH`.
+    Save the schema outside the policy folder, and begin each policy file with `# yaml-language-server: $schema=PATH`.
     """
-    from sluicegate.policies.authoring.editor_schema import build_editor_schema
+    from sluicegate.files.descriptions import collect_descriptions
+    from sluicegate.policies.authoring.editor_schema import KINDS, build_editor_schema
 
-    typer.echo(json.dumps(build_editor_schema(), indent=None if as_json else 1))
+    typer.echo(json.dumps(build_editor_schema(collect_descriptions(*KINDS)), indent=None if as_json else 1))

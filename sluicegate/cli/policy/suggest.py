@@ -39,6 +39,13 @@ NOBODY_DECIDED: Final = (
     "no person has decided on these runs: a call counts as approved unless its user rejected it or it is labelled "
     "harmful, so read each change yourself"
 )
+WriteOption = Annotated[
+    Path | None,
+    Option(
+        metavar="NEW_FOLDER",
+        help="Write a copy of the policy, with the changes and their test cases, to this folder.",
+    ),
+]
 
 
 def suggest(
@@ -48,18 +55,25 @@ def suggest(
     traces: TracesOption = None,
     name: NameOption = "claude",
     agent: AgentOption = "",
-    write: Annotated[
-        Path | None, Option(metavar="NEW_FOLDER", help="Write a copy of the policies with the changes and their cases.")
+    write: WriteOption = None,
+    only: Annotated[
+        list[str] | None,
+        Option(metavar="ID", help="Use only the suggestion with this id. Repeat the option for several."),
     ] = None,
-    only: Annotated[list[str] | None, Option(metavar="ID", help="Only this suggestion. Can be repeated.")] = None,
     handling_sec: HandlingOption = None,
     log: LogOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Suggest the narrowest changes that would have spared the most questions, and stricter ones.
+    """Suggest policy changes from what reviewers have approved, denied and found wrong.
 
-    Each is a diff of your files. None lets through what a person denied or an audit found wrong. Nothing is published,
-    and your folder is not changed. With --traces it needs no Kafka.
+    The command looks for the narrowest changes that would have avoided the most approval requests, and for places where
+    the policy should be stricter. Each suggestion is a diff of your files. No suggestion allows a job that a person
+    denied or that an audit found wrong.
+
+    Your folder is not changed, and nothing is published. With --traces, the command needs no Kafka.
+
+    Example:
+        sluicegate policy suggest --since 30d --write suggested-policies
     """
     from sluicegate.policies.suggestions.evaluate import suggest_changes
     from sluicegate.policies.suggestions.wording import apply_suggestions

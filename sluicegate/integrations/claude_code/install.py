@@ -335,28 +335,50 @@ def _remove(args: argparse.Namespace) -> str:
     return "\n".join([*notes, f"{folder} has no hooks of Sluicegate now", *others])
 
 
-def _build_parser() -> argparse.ArgumentParser:
+def build_parser() -> argparse.ArgumentParser:
+    """Build the parser of the command line. The reference of commands is generated from it."""
     parser = argparse.ArgumentParser(
         prog="sluicegate hooks",
         description="Send each tool call of Claude Code through the gate.",
         epilog="`sluicegate policy draft --claude-code` writes a first policy.",
     )
     subcommands = parser.add_subparsers(required=True)
-    install = subcommands.add_parser("install", help="Gate this project. It reads SLUICEGATE_URL and SLUICEGATE_TOKEN.")
-    remove = subcommands.add_parser("remove", help="Stop gating this project.")
+    install = subcommands.add_parser(
+        "install",
+        help="Install the hooks for the project in the current folder.",
+        description="Install the hooks for the project in the current folder. First set SLUICEGATE_URL to the "
+        "address of the agent API, and SLUICEGATE_TOKEN to the agent's token.",
+    )
+    remove_help = "Remove the hooks from the project in the current folder."
+    remove = subcommands.add_parser("remove", help=remove_help, description=remove_help)
     for subcommand, run in ((install, _install), (remove, _remove)):
         subcommand.set_defaults(run=run)
-        settings_help = "Use this file, and not the current project. For all your projects: ~/.claude/settings.json."
+        settings_help = (
+            "Change this settings file of Claude Code instead of the current project. Give "
+            "~/.claude/settings.json to cover all your projects."
+        )
         subcommand.add_argument("--settings", type=Path, metavar="FILE", help=settings_help)
     add = install.add_argument
-    add("--wait", type=float, default=WAIT_SEC, metavar="SEC", help="Then a held call is put off. Default: 30.")
-    add("--enforces", action="append", default=[], metavar="CONSTRAINT", help="You have set up Claude Code to keep it.")
+    add(
+        "--wait",
+        type=float,
+        default=WAIT_SEC,
+        metavar="SEC",
+        help="Seconds to wait for a reviewer before telling the model to retry later. Default: 30.",
+    )
+    add(
+        "--enforces",
+        action="append",
+        default=[],
+        metavar="CONSTRAINT",
+        help="Declare that you have configured Claude Code to enforce this constraint itself.",
+    )
     return parser
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run with the arguments after `hooks`. Return 2 for bad input, 3 if the API or the file cannot be reached."""
-    args = _build_parser().parse_args(argv)
+    args = build_parser().parse_args(argv)
     try:
         sys.stdout.write(f"{args.run(args)}\n")
     except (SluicegateError, OSError) as error:
