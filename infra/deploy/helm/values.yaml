@@ -10,7 +10,7 @@ defaults:
   # The Secret with the file of `sluicegate enrol` under the key `enrolment.yaml`. Default: RELEASE-ROLE.
   # Its other keys are files in /etc/sluicegate, too.
   secret: ""
-  # Settings of docs/operations/running.md, such as `commit_interval_ms: 20`. They win over the enrolment file.
+  # Settings of docs/reference/settings.md, such as `commit_interval_ms: 20`. They win over the enrolment file.
   settings: {}
   # More variables, as Kubernetes writes them; for values from Secrets.
   env: []
