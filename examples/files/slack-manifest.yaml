@@ -1,4 +1,5 @@
-# The Slack app of Sluicegate. On api.slack.com/apps choose "Create New App", then "From a manifest". See notify.md.
+# The Slack app of Sluicegate. On api.slack.com/apps choose "Create New App", then "From a manifest".
+# See docs/integrations/slack.md.
 display_information:
   name: Sluicegate
   description: Tells you when an agent waits for a person, and takes your decision.

@@ -28,7 +28,7 @@ __all__ = ["shop"]
 
 pytestmark = pytest.mark.kafka
 
-HEADINGS: Final = ("Any Python function", "LangChain and LangGraph", "OpenAI Agents SDK", "Pydantic AI")
+PAGES: Final = ("python-function", "langchain", "openai-agents", "pydantic-ai")
 each_adapter = pytest.mark.parametrize("kind", KINDS)
 each_framework = pytest.mark.parametrize("kind", KINDS[1:])
 
@@ -125,14 +125,11 @@ def test_a_call_that_is_killed_in_the_middle_does_not_run_again(api_tenant: ApiT
     api_tenant.http.post(f"/v1/jobs/{job_id}/output", json={"output": None})  # else it would lower the level of `bot`
 
 
-@pytest.mark.parametrize(("kind", "heading"), list(zip(KINDS, HEADINGS, strict=True)))
-def test_the_code_example_in_the_guide_runs_unchanged(
-    api_tenant: ApiTenant, shop: Shop, kind: str, heading: str
-) -> None:
+@pytest.mark.parametrize(("kind", "page"), list(zip(KINDS, PAGES, strict=True)))
+def test_the_code_example_in_the_guide_runs_unchanged(api_tenant: ApiTenant, shop: Shop, kind: str, page: str) -> None:
     """Its call waits for a person, and runs after the approval."""
-    (block,) = re.findall(
-        rf"# {heading}\n.*?```python\n(.*?)```", (ROOT / "docs/guides/agents.md").read_text(), re.DOTALL
-    )
+    text = (ROOT / f"docs/integrations/{page}.md").read_text("utf-8")
+    (block,) = re.findall(r"```python\n# (?:refund|agent)\.py\n(.*?)```", text, re.DOTALL)
     run, printed = shop.run(kind), list[str]()
     given = {} if kind == FUNCTION else {"model": run.model(), "pay": run.tool}
     with ThreadPoolExecutor() as pool:

@@ -229,7 +229,7 @@ def test_an_approval_within_the_wait_needs_no_retry(project: Project) -> None:
 def test_the_shell_example_in_the_guide_runs(project: Project) -> None:
     """The example runs unchanged. A person approves before its last line."""
     block = re.findall(
-        r"```sh\n(sluicegate hooks install.*?)```", (ROOT / "docs/guides/agents.md").read_text(), re.DOTALL
+        r"```sh\n(sluicegate hooks install.*?)```", (ROOT / "docs/integrations/claude-code.md").read_text(), re.DOTALL
     )[0]
     *first, last = block.splitlines()
     assert main(["remove"]) == 0

@@ -83,7 +83,8 @@ def test_every_tool_of_the_pinned_version_is_listed(tmp_path: Path) -> None:
 
 def test_the_guide_has_the_same_list() -> None:
     """Each row of its table names a route and its tools."""
-    rows = re.findall(r"(?m)^\| \*\*([a-z ]+)\*\*:[^|]*\|([^|]*)\|$", (ROOT / "docs/guides/agents.md").read_text())
+    page = (ROOT / "docs/integrations/claude-code.md").read_text()
+    rows = re.findall(r"(?m)^\| \*\*([a-z ]+)\*\*:[^|]*\|([^|]*)\|$", page)
     assert {name: route for route, names in rows for name in re.findall(r"`(\w+)`", names)} == OUTPUT_ROUTES
 
 

@@ -38,15 +38,16 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.kafka
 
-GUIDE = (ROOT / "docs/guides/agents.md").read_text(encoding="utf-8")
+GUIDE = (ROOT / "docs/getting-started/existing-agent.md").read_text(encoding="utf-8")
+MCP_PAGE = (ROOT / "docs/integrations/mcp.md").read_text(encoding="utf-8")
 PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
 TIMEOUT_SEC = 180
 """Only ends a test that hangs; no test depends on the speed of the machine."""
 NODE = ROOT / "tests" / "node"
 
 
-def block(heading: str) -> str:
-    return str(re.findall(rf"### {heading}\n.*?```\w+\n(.*?)```", GUIDE, re.DOTALL)[0])
+def block(page: str, heading: str) -> str:
+    return str(re.findall(rf"## {heading}\n.*?```\w+\n(.*?)```", page, re.DOTALL)[0])
 
 
 class Sure(BaseModel):
@@ -126,7 +127,10 @@ class Newcomer:
         self.folder, self.work = folder, folder / "work"
         self.common = {"PATH": PATH, "XDG_STATE_HOME": str(folder), "npm_config_offline": "true", "LOGNAME": "nora"}
         self.variables = {"SLUICEGATE_RUN_DIR": str(folder / "run"), "SLUICEGATE_TENANT": "newcomer"}
-        self.mkdir, self.draft, up, self.impact, self.enforce = block("From nothing to a policy").splitlines()
+        steps = ("Draft a policy", "Observe the agent", "Measure the impact", "Enforce the policy")
+        lines = [line for step in steps for line in block(GUIDE, step).splitlines()]
+        self.mkdir, self.draft, up, self.impact, self.enforce = lines
+        assert [line for line in (self.mkdir, self.draft, self.enforce) if f"\n{line}\n" not in MCP_PAGE] == []
         assert shlex.split(up, comments=True) == ["sluicegate", "up"]
         (folder / "node_modules").symlink_to(NODE / "node_modules")
         self.reviewer: Reviewer
@@ -139,7 +143,8 @@ class Newcomer:
         shutil.rmtree(policies)
         self.run(self.mkdir)
         printed = json.loads(re.findall(r"\{.*\}", self.run(self.draft))[0])["mcpServers"]["files"]
-        self.files = json.loads(block("MCP"))["mcpServers"]["files"] | {"env": printed["env"] | self.common}
+        shown = json.loads(block(MCP_PAGE, "Configure the client"))
+        self.files = shown["mcpServers"]["files"] | {"env": printed["env"] | self.common}
         assert printed["args"] == self.files["args"]
         drafted = json.loads(self.run("sluicegate policy draft --json -- mcp-server-git"))
         self.git = drafted["client"]["mcpServers"]["git"] | {"env": self.files["env"]}

@@ -30,7 +30,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A user's project, with the guide's code examples compiled in strict mode."""
     folder = tmp_path_factory.mktemp("typescript")
     for number, block in enumerate(
-        re.findall(r"```ts\n(.*?)```", (ROOT / "docs/guides/agents.md").read_text(), re.DOTALL)
+        re.findall(r"```ts\n(.*?)```", (ROOT / "docs/integrations/typescript.md").read_text(), re.DOTALL)
     ):
         (folder / f"block{number}.ts").write_text(block)
     make_project(folder)

@@ -74,6 +74,31 @@ def test_agent_worker_and_reviewer_of_the_readme_work_together(up: Tenant) -> No
     assert "'limit_sec': 300" in result
 
 
+def test_the_reviewer_service_of_the_guide_approves_the_refund(up: Tenant) -> None:
+    """The first command and the first program of docs/guides/reviewer-service.md, as printed."""
+    page = (ROOT / "docs/guides/reviewer-service.md").read_text("utf-8")
+    shell, code, shown = (re.findall(rf"```{kind}\n(.*?)```", page, re.DOTALL)[0] for kind in ("sh", "python", "text"))
+    environment = {**os.environ, **up.environment, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    assert subprocess.run(["sh", "-c", shell], env=environment, timeout=WAIT_SEC, check=False).returncode == 4
+    output, deadline = "", time.monotonic() + WAIT_SEC
+    while not output and time.monotonic() < deadline:
+        output = start(up, code).communicate(timeout=WAIT_SEC)[0]
+    assert shown in output
+
+
+def test_the_agents_and_the_worker_of_the_guides_work_together(up: Tenant) -> None:
+    """The programs of docs/guides/agents.md print what the page shows, with the worker of docs/guides/workers.md."""
+    agents, workers = ((ROOT / f"docs/guides/{name}.md").read_text("utf-8") for name in ("agents", "workers"))
+    examples = re.findall(r"```python\n(# \w+\.py\n.*?)```\n\n```text\n(.*?)```", agents, re.DOTALL)
+    worker = start(up, re.findall(r"```python\n(# refund_worker\.py\n.*?)```", workers, re.DOTALL)[0])
+    try:
+        printed = [start(up, code).communicate(timeout=2 * WAIT_SEC)[0] for code, _ in examples]
+    finally:
+        worker.terminate()  # it leaves its pool at once, so the next test's worker does not wait for it
+        worked = worker.communicate(timeout=WAIT_SEC)[0]
+    assert (len(examples), printed) == (2, [shown for _, shown in examples]), worked
+
+
 def test_the_first_call_at_the_api_waits_for_a_person(up: Tenant) -> None:
     """The block of docs/reference/agent-api.md, as printed."""
     (shell,) = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/reference/agent-api.md").read_text("utf-8"), re.DOTALL)

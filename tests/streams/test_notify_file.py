@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +21,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.settings import Settings
 from tests.support.project_sources import ROOT
 
-GUIDE = ROOT / "docs/integrations/webhooks.md"
+GUIDES = [ROOT / "docs/integrations/slack.md", ROOT / "docs/integrations/webhooks.md"]
 SLACK: dict[str, Any] = {"token": {"env": "SLACK_TOKEN_OF_A_TEST"}}
 TELL = [{"kinds": ["opened"]}]
 
@@ -114,7 +115,10 @@ def test_notify_is_off_without_a_file(tmp_path: Path) -> None:
     assert is_notify_configured(Settings(run_dir=tmp_path / "other", notify_file=tmp_path / "missing.yaml"))
 
 
-def test_the_guides_example_is_valid(tmp_path: Path) -> None:
-    """A copy of the example in docs/integrations/webhooks.md loads."""
-    (tmp_path / "notify.yaml").write_text(GUIDE.read_text().split("```yaml\n")[1].split("```")[0])
-    assert set(load_notify(tmp_path / "notify.yaml").channels) == {"finance", "leads", "pager"}
+def test_the_guides_examples_are_valid(tmp_path: Path) -> None:
+    """A copy of each complete `notify.yaml` in the pages on Slack and webhooks loads."""
+    pages, channels = "".join(guide.read_text("utf-8") for guide in GUIDES), set[str]()
+    for example in re.findall(r"```yaml\n# \.sluicegate/notify\.yaml\n(.*?)```", pages, re.DOTALL):
+        (tmp_path / "notify.yaml").write_text(example)
+        channels |= set(load_notify(tmp_path / "notify.yaml").channels)
+    assert channels == {"finance", "leads", "pager"}

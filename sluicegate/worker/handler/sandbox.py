@@ -8,7 +8,7 @@ refuses. `namespace_sandbox.py` calls them in this order:
     process 1            mask_proc_and_sys, drop_capabilities, the three `forbid_` functions
     handler's process    enter_attempt_namespaces, hide_paths, clear_capabilities, set_rlimits
 
-docs/guides/agents.md lists what a handler can still do, with namespaces and without.
+docs/guides/workers.md lists what a handler can still do, with namespaces and without.
 
 The flags and the layout of the filter are from the man pages unshare(2), mount(2), mount_setattr(2), prctl(2),
 capabilities(7) and seccomp(2). The read-only files in /proc are those of the OCI runtimes.
