@@ -1,6 +1,6 @@
 # What of a worker's output is returned, and to whom. This file applies to every bundle without its own
-# output-policy.yaml. A copy in your policy folder replaces all of it; nothing is merged. docs/guides/policies.md explains
-# every key.
+# output-policy.yaml. A copy in your policy folder replaces all of it; nothing is merged. docs/patterns/output-review.md
+# explains the rules.
 
 # The first rule that matches topic and audience applies. `audience` in actions.yaml says who reads the outputs of a
 # topic: customer, internal or agent. The default is agent for a tool that the agent runs itself, else customer.

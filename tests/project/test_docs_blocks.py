@@ -18,12 +18,13 @@ from sluicegate.clients.auditor import Auditor
 from tests.support.example_programs import run_example
 from tests.support.fixtures.kafka import RunningBroker
 from tests.support.fixtures.up import Tenant, running_up
+from tests.support.page_examples import run_page
 from tests.support.project_sources import ROOT
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 README = (ROOT / "README.md").read_text(encoding="utf-8")
-POLICIES = (ROOT / "docs/guides/policies.md").read_text(encoding="utf-8")
+POLICIES = ROOT / "docs/guides/policies.md"
 WAIT_SEC = 60
 
 
@@ -127,14 +128,16 @@ def test_the_programs_for_auditors_read_the_audit_store(up: Tenant) -> None:
 
 
 def test_the_commands_of_the_policies_guide_work_in_their_order(
-    up: Tenant, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    up: Tenant, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """From the first check of a folder to its activation and back, as printed, beside a running `up`."""
-    (block,) = (found for found in re.findall(r"```sh\n(.*?)```", POLICIES, re.DOTALL) if "policy publish" in found)
-    monkeypatch.chdir(ROOT)
+    """The impact of the guide's folder, its activation and the way back, as printed, beside a running `up`."""
+    assert list(run_page(POLICIES, tmp_path))
+    lines = re.findall(r"^sluicegate policy (?:impact|publish) .*$", POLICIES.read_text("utf-8"), re.MULTILINE)
+    assert len(lines) == 3
+    monkeypatch.chdir(tmp_path)
     for name, value in up.environment.items():
         monkeypatch.setenv(name, value)
-    for line in block.splitlines():
+    for line in lines:
         assert run(shlex.split(line, comments=True)[1:]) == 0, f"{line}: {capsys.readouterr().err}"
 
 
@@ -166,17 +169,6 @@ def test_the_first_rule_of_the_readme_holds(up: Tenant, tmp_path: Path) -> None:
         assert code == 0, f"{line}: {output}"
     code, output = typed(trying)
     assert (code, "look-at-medium-refunds" in output) == (4, True), output
-
-
-@pytest.mark.parametrize("block", re.findall(r"```console\n\$ sluicegate (.*?)```", POLICIES, re.DOTALL))
-def test_commands_of_the_policies_guide_print_what_it_shows(
-    block: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """A block `console` is a command, run in an empty folder, and its whole output."""
-    monkeypatch.chdir(tmp_path)
-    command, shown = block.split("\n", maxsplit=1)
-    assert run(command.split()) == 0
-    assert capsys.readouterr().out == shown
 
 
 @pytest.mark.parametrize(

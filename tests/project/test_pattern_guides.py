@@ -1,0 +1,49 @@
+"""The offline examples of the pages about patterns and policies print what the pages show."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from tests.support.page_examples import Example, run_page
+from tests.support.project_sources import ROOT
+
+EXAMPLES_MIN: Final = {
+    "patterns/approval.md": 3,
+    "patterns/escalation.md": 3,
+    "patterns/graduated-autonomy.md": 1,
+    "patterns/sampled-audit.md": 2,
+    "patterns/output-review.md": 2,
+    "guides/policies.md": 7,
+    "reference/rules.md": 3,
+    "reference/detectors.md": 2,
+}
+"""How many blocks of each page must run, so that an example is not skipped unnoticed."""
+
+
+@pytest.mark.parametrize("page", EXAMPLES_MIN)
+def test_a_page_shows_what_its_examples_print(page: str, tmp_path: Path) -> None:
+    """A reader who saves the files and types the commands sees the output of the page."""
+    examples = list(run_page(ROOT / "docs" / page, tmp_path))
+    for example in examples:
+        assert example.is_as_shown, f"{example.commands}\nprinted:\n{example.printed}\nshown:\n{example.shown}"
+    assert len(examples) >= EXAMPLES_MIN[page]
+
+
+@pytest.mark.parametrize(
+    ("shown", "exit_code", "expected"),
+    [
+        ("one\ntwo\nthree\n", 1, True),
+        ("one\n...\nthree\n", 0, True),
+        ("one\nthree\n", 0, False),
+        ("one\ntwo\n", 0, False),
+        ("...\nfour\n", 0, False),
+        (None, 0, True),
+        (None, 1, False),
+    ],
+)
+def test_only_three_dots_may_leave_output_out(shown: str | None, exit_code: int, expected: bool) -> None:
+    """The comparison notices a missing or a different line, and a failure that the page does not show."""
+    assert Example("a command", exit_code, "one\ntwo\nthree\n", shown).is_as_shown == expected
