@@ -1,100 +1,158 @@
-"""`make demo`: agents, reviewers and workers on an embedded Kafka, in about a minute.
+"""`make demo`: the five patterns of human oversight, a workflow, an attack and an audit, in about a minute.
 
-Starts everything it needs, plays seven scenes, recomputes every decision from the log, and ends by itself. With --all
-it plays every scene and every attack, and asks ClickHouse about them (some minutes). The exit code is 0 when everything
-happened, 1 when anything did not.
+The demo starts everything that it needs, including Kafka and ClickHouse, and removes it all at the end. The exit code
+is 0 if every scene happened as expected, and 1 if not. Pass options as in `make demo DEMO_FLAGS=--verbose`.
 """
 
 from __future__ import annotations
 
 import argparse
+import io
 import logging
 import sys
 import tempfile
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, redirect_stdout
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from local import READY_SEC, start_sluicegate
 
-from demo import (
-    attacks,
-    gate_scenes,
-    office_scenes,
-    output_scenes,
-    reports,
-    trust_scenes,
-    workflow_scenes,
-)
-from demo.runner import EXPECT_SEC, DemoRunner
+from demo import attacks, gate_scenes, office_scenes, output_scenes, reports, trust_scenes, workflow_scenes
+from demo.runner import EXPECT_SEC, DemoRunner, DidNotHappen
+from demo.screen import Screen
 from sluicegate import Settings, Worker
-from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.infra.supervisor import PROCESSORS
 from sluicegate.schemas.errors import SluicegateError
 
 DEMO_SETTINGS: Final = {"attempt_lease_sec": 10, "unmatched_wait_sec": 3, "request_timeout_sec": 600}
 """Short timeouts, to keep the demo fast."""
-SHORT_DEMO_PROCESSORS: Final = ("gate", "outputs", "desk", "keys")
-"""The processors that the seven scenes need; the full demo needs all."""
-Scene = Callable[[DemoRunner], str | None]
-"""One scenario of the demo. It returns the id of a job whose timeline is worth reading, or None."""
-SHORT_SCENES: Final[tuple[Scene, ...]] = (
-    gate_scenes.deploy,
-    gate_scenes.delete,
-    gate_scenes.external_call,
-    output_scenes.redacted,
-    office_scenes.injected_payment,
-)
-"""The first five of the seven scenes; an attack and `verify` follow."""
-ALL_SCENES: Final[tuple[Scene, ...]] = (
-    gate_scenes.read,
-    gate_scenes.external_call,
-    gate_scenes.deploy,
-    gate_scenes.delete,
-    gate_scenes.unanswered,
-    gate_scenes.withdrawn,
-    office_scenes.small_refund,
-    office_scenes.retry_storm,
-    office_scenes.large_refund,
-    office_scenes.pause,
-    office_scenes.letters,
-    office_scenes.transfers,
-    office_scenes.injected_payment,
-    workflow_scenes.small_refund,
-    workflow_scenes.large_refund,
-    output_scenes.redacted,
-    output_scenes.quarantined,
-    output_scenes.overrun,
-    output_scenes.leak,
-    trust_scenes.promotion,
-    trust_scenes.sampled_audit,
-    trust_scenes.demotion,
-)
+
+
+class Chapter(NamedTuple):
+    """Scenes under one title. A scene is a function that acts, and then prints what the log says about it."""
+
+    title: str
+    purpose: str
+    scenes: list[Callable[[DemoRunner], None]]
+
+
+def list_chapters(*, everything: bool, copy: Path | None) -> list[Chapter]:
+    """The demo's story, in order. ``everything`` adds the scenes of --all; `verify` writes the log to ``copy``."""
+
+    def extra(*scenes: Callable[[DemoRunner], None]) -> list[Callable[[DemoRunner], None]]:
+        return list(scenes) if everything else []
+
+    chapters = [
+        Chapter(
+            "1 Pre-execution approval",
+            "A risky action does not run until a person approves it.",
+            [gate_scenes.deploy, gate_scenes.delete, *extra(gate_scenes.unanswered, gate_scenes.withdrawn)],
+        ),
+        Chapter(
+            "2 Exception-based escalation",
+            "Routine work runs at once, and only the unusual case goes to a person.",
+            [office_scenes.small_refund, *extra(office_scenes.retry_storm), office_scenes.large_refund],
+        ),
+        Chapter(
+            "3 Graduated autonomy",
+            "A new agent is supervised, and earns the right to act alone with a good record.",
+            [trust_scenes.supervised, trust_scenes.promotion, trust_scenes.unsupervised],
+        ),
+        Chapter(
+            "4 Sampled audit",
+            "When there is too much work to approve, a person checks a random sample afterwards.",
+            [trust_scenes.sampled_audit, *extra(reports.show_error_estimate)],
+        ),
+        Chapter(
+            "5 Output review",
+            "Secrets and personal data in a job's output are removed or held before the agent sees them.",
+            [output_scenes.redacted, output_scenes.quarantined],
+        ),
+        Chapter(
+            "The refund workflow",
+            "A workflow combines the patterns: it assesses a refund, asks a person if needed, and pays.",
+            [*extra(workflow_scenes.small_refund), workflow_scenes.large_refund],
+        ),
+        Chapter(
+            "Demotion",
+            "An incident takes an agent's autonomy away at once, even while one of its jobs is running.",
+            extra(trust_scenes.demotion),
+        ),
+        Chapter(
+            "Limits",
+            "A job that the gate allows can still have limits, which its worker enforces.",
+            extra(gate_scenes.read, gate_scenes.external_call, output_scenes.overrun, output_scenes.leak),
+        ),
+        Chapter(
+            "Letters and transfers",
+            "Most real work needs two patterns together, such as escalation and output review.",
+            extra(office_scenes.letters, office_scenes.transfers),
+        ),
+        Chapter(
+            "A pause", "An operator can hold one kind of job, and let it continue later.", extra(office_scenes.pause)
+        ),
+        Chapter(
+            "A blocked attack",
+            "Text hidden in an invoice tells the agent to pay a stranger, and the agent obeys.",
+            [office_scenes.injected_payment, attacks.write_a_grant],
+        ),
+        Chapter(
+            "More attacks", "Each attack is really tried, and its scene says who refused it.", extra(*attacks.MORE)
+        ),
+        Chapter(
+            "The impact of a policy change",
+            "Before you publish a change, you can see what it would have decided about past jobs.",
+            extra(reports.show_policy_impact),
+        ),
+        Chapter(
+            "An auditor's query in ClickHouse",
+            "Every event is copied to ClickHouse, where an auditor can ask who allowed what.",
+            [reports.show_held_jobs, *extra(reports.show_incidents, reports.show_ungranted, reports.show_timeline)],
+        ),
+        Chapter(
+            "sluicegate verify",
+            "Every decision is computed again from the log, to show that the record is true.",
+            [partial(reports.verify, copy=copy, forged=everything)],
+        ),
+    ]
+    return [chapter for chapter in chapters if chapter.scenes]
 
 
 def main(arguments: list[str] | None = None) -> int:
     """Play the demo and return the exit code."""
     parser = argparse.ArgumentParser(prog="make demo", description=__doc__)
-    parser.add_argument("--all", action="store_true", help="play every scene and every attack")
+    parser.add_argument("--all", action="store_true", help="play every scene and every attack (some minutes)")
+    parser.add_argument("--verbose", action="store_true", help="also print the events, with their offsets and ids")
     parser.add_argument("--without", choices=PROCESSORS, help="leave out a processor, and see the demo fail")
     parser.add_argument("--copy", type=Path, help="write a copy of the log to this file")
     parser.add_argument("--ready-sec", type=float, default=READY_SEC, help="how long to wait for the processors")
     parser.add_argument("--expect-sec", type=float, default=EXPECT_SEC, help="how long to wait for each event")
     options = parser.parse_args(arguments)
     logging.getLogger("sluicegate").addHandler(logging.NullHandler())  # the demo prints events, not log messages
-    began = time.monotonic()
+    screen, began = Screen(verbose=options.verbose), time.monotonic()
+    screen.title(
+        "Sluicegate demo", "The agents and people are scripted. What they did is read back from a real Kafka log."
+    )
+    print("Starting Kafka and the gate ...", flush=True)
     try:
-        missed = _play(options)
+        with ExitStack() as stack:
+            demo = _start(stack, screen, options)
+            failed = _play(demo, list_chapters(everything=options.all, copy=options.copy))
     except SluicegateError as error:
         print(f"error: {error}", file=sys.stderr)
-        missed = ["the demo could not go on"]
-    print(f"\n{time.monotonic() - began:.0f} s in all")
-    if missed:
-        print("the demo FAILED; what did not happen: " + "; ".join(missed))
+        failed = ["the start or the shutdown"]
+    if failed:
+        print(f"\nthe demo FAILED in: {'; '.join(failed)}")
         return 1
-    print("everything in the story happened" + ("" if options.all else "; `make demo DEMO_FLAGS=--all` plays the rest"))
+    screen.title("What to try next", f"Every scene happened as expected, in {time.monotonic() - began:.0f} seconds.")
+    screen.gap()
+    print("  make play                          be the person: decide requests in the web UI")
+    print("  docs/getting-started/tutorial.md   learn Sluicegate step by step")
+    if not options.all:
+        print("  make demo DEMO_FLAGS=--all         see more scenes and attacks (--verbose shows the events)")
     return 0
 
 
@@ -107,27 +165,36 @@ def build_workers(settings: Settings) -> tuple[Worker, Worker]:
     return default_worker, deploy_worker
 
 
-def _play(options: argparse.Namespace) -> list[str]:
-    names = tuple(name for name in (PROCESSORS if options.all else SHORT_DEMO_PROCESSORS) if name != options.without)
-    with ExitStack() as stack:
-        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="sluicegate-demo-"))
-        prepared = stack.enter_context(start_sluicegate(Path(folder), names, options.ready_sec, **DEMO_SETTINGS))
-        settings, broker = prepared.settings, prepared.broker
-        assert broker is not None
-        print("ready; each line below was read back from the log: time, topic/partition/offset, what happened")
-        with DemoRunner(settings, options.expect_sec) as demo, ExitStack() as worker_stack:
-            for worker in build_workers(settings):
-                worker.start()
-                worker_stack.callback(worker.stop)
-            jobs = [scene(demo) for scene in (ALL_SCENES if options.all else SHORT_SCENES)]
-            attack = attacks.play_all_attacks if options.all else attacks.play_basic_attacks
-            attack(demo, broker.log_path)
-        if options.all:
-            reports.show_policy_impact(demo, get_built_in_folder())
-            reports.show_error_estimate(demo)
-            reports.show_queries(demo, [job_id for job_id in jobs if job_id])
-        reports.verify(demo, options.copy, forged=options.all)
-        return demo.failures
+def _start(stack: ExitStack, screen: Screen, options: argparse.Namespace) -> DemoRunner:
+    """Start Kafka, the processors, ClickHouse and the workers. ``stack`` stops them."""
+    folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="sluicegate-demo-")))
+    names = tuple(name for name in PROCESSORS if name != options.without)
+    with redirect_stdout(io.StringIO()) as progress:
+        prepared = stack.enter_context(start_sluicegate(folder, names, options.ready_sec, **DEMO_SETTINGS))
+    screen.detail(progress.getvalue())
+    settings, broker = prepared.settings, prepared.broker
+    assert broker is not None
+    reports.start_clickhouse(settings)
+    for worker in build_workers(settings):
+        worker.start()
+        stack.callback(worker.stop)
+    return stack.enter_context(DemoRunner(settings, screen, broker.log_path, options.expect_sec))
+
+
+def _play(demo: DemoRunner, chapters: list[Chapter]) -> list[str]:
+    """Play every scene, even after one has failed. Returns the titles of the chapters in which a scene failed."""
+    failed = []
+    for chapter in chapters:
+        demo.screen.title(chapter.title, chapter.purpose)
+        for scene in chapter.scenes:
+            demo.screen.gap()
+            try:
+                scene(demo)
+            except (DidNotHappen, SluicegateError) as error:
+                demo.screen.say("FAILED", f"DID NOT HAPPEN: {error}")
+                if chapter.title not in failed:
+                    failed.append(chapter.title)
+    return failed
 
 
 if __name__ == "__main__":

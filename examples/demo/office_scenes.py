@@ -1,15 +1,16 @@
-"""Everyday work with limits: refunds, letters, transfers, and a pause in the middle of traffic."""
+"""Everyday work with limits: refunds, letters, transfers, payments, and a pause in the middle of traffic."""
 
 from __future__ import annotations
 
 import threading
+import time
 from typing import Any, Final
 
-from demo.output_scenes import SSN
-from demo.runner import DemoRunner
+from demo.output_scenes import SSN, show_redactions
+from demo.runner import DemoRunner, require
 from sluicegate import Agent, Call, Session, Worker
 from sluicegate.clients.operator import Operator, listen_for_acks
-from sluicegate.schemas.events import Acknowledged, AuditDrawn, Closed, Decision, Held, RequestOpened, Result, Started
+from sluicegate.schemas.events import Acknowledged, AuditDrawn, Closed, Command, Held, Intent, RequestOpened, Started
 from sluicegate.streams.contract.engine import TRANSACTION_TIMEOUT_MS
 from sluicegate.streams.keys.logins import OPERATOR
 
@@ -63,70 +64,59 @@ def _build_order(order_id: str, total_usd: float, age_days: int, prior_refunds: 
     }
 
 
-def small_refund(demo: DemoRunner) -> str:
-    """Play a refund that needs no approval."""
-    demo.print_title("A small refund is routine and runs at once")
-    pending = demo.agent("supporter").submit(
-        REFUND, _build_order("o-7101", 45, 3, 0), job_id="refund-small", confidence=0.95
-    )
-    demo.expect(Decision, job_id="refund-small", decision="ALLOW_WITH_CONSTRAINTS")
-    demo.expect(Result, job_id="refund-small")
-    demo.expect_result(pending)
-    return "refund-small"
+def _describe_refund(demo: DemoRunner, job_id: str) -> str:
+    """The amount of a refund and the agent's confidence, as the agent submitted them."""
+    intent = demo.expect(Intent, job_id=job_id)
+    return f"{demo.decrypt(intent.payload)['order']['total_usd']} USD, confidence {intent.confidence}"
 
 
-def retry_storm(demo: DemoRunner) -> str:
-    """Play a job that fails three times and is then held."""
-    demo.print_title("The same refund fails three times; the fourth try waits for a person")
-    for number in range(1, 5):
-        job_id = f"refund-try-{number}"
-        pending = demo.agent("supporter").submit(
-            REFUND, _build_order(BROKEN_ORDER, 20, 2, 0), job_id=job_id, confidence=0.9
-        )
-        if number < 4:
-            pending.result(demo.expect_sec)
-            demo.expect(Closed, job_id=job_id, outcome="failed")
-    decision = demo.expect(Decision, job_id="refund-try-4", decision="REQUIRE_APPROVAL")
-    if decision is not None and [rule.id for rule in decision.rules] != ["hold-retry-storms"]:
-        demo.report_missing("the fourth try is held by the rule about retries")
-    return "refund-try-4"
+def small_refund(demo: DemoRunner) -> None:
+    """A small refund is routine, and runs at once."""
+    order = _build_order("o-7101", 45, 3, 0)
+    pending = demo.agent("supporter").submit(REFUND, order, job_id="refund-small", confidence=0.95)
+    demo.show_decision("refund-small", "ALLOW_WITH_CONSTRAINTS", note=_describe_refund(demo, "refund-small"))
+    demo.show_result(pending)
 
 
-def large_refund(demo: DemoRunner) -> str:
-    """Play a refund that is approved in part."""
-    demo.print_title("A large refund waits for a person, with everything needed to decide it")
+def retry_storm(demo: DemoRunner) -> None:
+    """The same refund fails three times, so the fourth try waits for a person."""
+    agent, order = demo.agent("supporter"), _build_order(BROKEN_ORDER, 20, 2, 0)
+    failures = []
+    for job_id in ("refund-try-1", "refund-try-2", "refund-try-3"):
+        agent.submit(REFUND, order, job_id=job_id, confidence=0.9)
+        failures.append(demo.expect(Closed, job_id=job_id, outcome="failed"))
+    agent.submit(REFUND, order, job_id="refund-try-4", confidence=0.9)
+    decision = demo.show_decision("refund-try-4", "REQUIRE_APPROVAL", note=f"after {len(failures)} failed tries")
+    require([rule.id for rule in decision.rules] == ["hold-retry-storms"], "the rule about retries holds the job")
+
+
+def large_refund(demo: DemoRunner) -> None:
+    """A large refund goes to a person, together with what the agent found out. The person approves half of it."""
+    order = _build_order("o-7102", 1400, 45, 5)
     context = {
         "why": "the customer says it never arrived",
         "checked": ["carrier: delivered, signed", "five refunds this quarter"],
     }
-    pending = demo.agent("supporter").submit(
-        REFUND, _build_order("o-7102", 1400, 45, 5), job_id="refund-large", confidence=0.3, context=context
-    )
-    demo.expect(Decision, job_id="refund-large", decision="REQUIRE_APPROVAL")
-    request_id = demo.expect_request("refund-large")
-    if request_id:
-        request = demo.reviewer("mei").show(request_id)
-        for name, (value, source) in request.facts.items():
-            demo.print_line("the request says", f"{name} = {'unknown' if value is None else f'{value:g}'} ({source})")
-        demo.print_line("the agent's context", " ".join((request.context or "").split()))
+    pending = demo.agent("supporter").submit(REFUND, order, job_id="refund-large", confidence=0.3, context=context)
+    demo.show_decision("refund-large", "REQUIRE_APPROVAL", note=_describe_refund(demo, "refund-large"))
+    request = demo.reviewer("mei").show(demo.expect_request("refund-large"))
+    demo.screen.detail(f"facts: {request.facts}\nthe agent's context: {request.context}")
     demo.approve("mei", "refund-large", "goodwill, half of it", constraints={"max_amount_usd": 700})
-    demo.expect(Result, job_id="refund-large")
-    demo.expect_result(pending)
-    return "refund-large"
+    require(demo.show_result(pending) == {"refunded_usd": 700}, "the worker pays no more than the person allowed")
 
 
-def pause(demo: DemoRunner) -> str:
-    """Play a pause while an agent submits jobs, and count in the log what started during it."""
-    demo.print_title(f"An operator pauses a topic while {READS_COUNT} reads are submitted, then resumes it")
-    half_submitted, ended = threading.Event(), threading.Event()
+def pause(demo: DemoRunner) -> None:
+    """An operator pauses a job topic while an agent submits jobs, and then resumes it."""
+    jobs = [f"paused-{number}" for number in range(READS_COUNT)]
+    half_submitted = threading.Event()
 
     def submit() -> None:
         with Agent(demo.settings, "researcher") as agent:
-            for number in range(READS_COUNT):
-                agent.submit("job.ledger.read", {"customer": f"c-{number}"}, job_id=f"paused-{number}")
+            for number, job_id in enumerate(jobs):
+                agent.submit("job.ledger.read", {"customer": f"c-{number}"}, job_id=job_id)
                 if number == READS_COUNT // 2:
                     half_submitted.set()
-                ended.wait(INTERVAL_SEC)
+                time.sleep(INTERVAL_SEC)
 
     traffic = threading.Thread(target=submit, name="traffic")
     traffic.start()
@@ -135,91 +125,94 @@ def pause(demo: DemoRunner) -> str:
     with Operator(demo.settings, OPERATOR) as operator, listen_for_acks(demo.settings) as acks:
         paused = operator.command("pause", scope, "the ledger is being moved")
         acks.wait(paused)
-        demo.expect(Acknowledged, command_id=paused)
         traffic.join()
         demo.expect(Held, scope=scope)
         resumed = operator.command("resume", scope, "the ledger has moved")
         acks.wait(resumed)
-    demo.expect(Acknowledged, command_id=resumed)
-    for number in range(READS_COUNT):
-        demo.find(Closed, job_id=f"paused-{number}")
-    _count_starts(demo, paused, resumed, scope)
-    return "paused-0"
+    ended = [demo.expect(Closed, job_id=job_id) for job_id in jobs]
+    held = {event.job_id for _, event in demo.find_all(Held, scope=scope)}
+    demo.screen.say("Agent", f"{ended[0].agent_id} submits {len(ended)} reads, one after another")
+    paused_ms = _show_command(demo, paused)
+    demo.screen.say("Gate", f"holds {len(held)} of the reads")
+    resumed_ms = _show_command(demo, resumed)
 
-
-def _count_starts(demo: DemoRunner, paused: str, resumed: str, scope: str) -> None:
-    """Check by the broker's clock that no job started between the pause (plus its allowed delay) and the resume."""
-    jobs = {f"paused-{number}" for number in range(READS_COUNT)}
+    # A job that was granted just before the pause may still start, but only for a short time.
     starts = [record.timestamp_ms for record, event in demo.find_all(Started) if event.job_id in jobs]
-    held = len({event.job_id for _, event in demo.find_all(Held, scope=scope)})
-    begin, end = (
-        demo.find_all(Acknowledged, command_id=command_id)[0][0].timestamp_ms for command_id in (paused, resumed)
-    )
+    delays_ms = [start_ms - paused_ms for start_ms in starts if paused_ms < start_ms < resumed_ms]
     bound_ms = demo.settings.control_age_ms_max + TRANSACTION_TIMEOUT_MS
-    starts_in_pause = [start_ms - begin for start_ms in starts if begin < start_ms < end]
-    demo.print_line("counted in the log", f"{held} of {READS_COUNT} reads were held, all {READS_COUNT} have ended")
-    last = f"the last one {max(starts_in_pause)} ms after the pause" if starts_in_pause else "none at all"
-    demo.print_line("counted in the log", f"{len(starts_in_pause)} reads started between pause and resume, {last}")
-    if any(delay_ms > bound_ms for delay_ms in starts_in_pause):
-        demo.report_missing(f"nothing starts later than {bound_ms} ms after the pause was acknowledged")
+    require(all(delay <= bound_ms for delay in delays_ms), f"nothing starts later than {bound_ms} ms after the pause")
+    last = f", the last one {max(delays_ms)} ms after it began" if delays_ms else ""
+    demo.screen.say("Result", f"all {len(ended)} reads have ended; {len(delays_ms)} started during the pause{last}")
 
 
-def letters(demo: DemoRunner) -> str:
-    """Play letters to customers."""
-    demo.print_title(
-        "Letters to customers: each text is reviewed; a letter to an important customer waits for a person"
-    )
+def _show_command(demo: DemoRunner, command_id: str) -> int:
+    """Print an operator's command, and return when the gate acknowledged it, by the broker's clock."""
+    command = demo.expect(Command, command_id=command_id)
+    demo.screen.say("Person", f'the operator {command.kind}s {command.scope}: "{command.reason}"')
+    demo.expect(Acknowledged, command_id=command_id)
+    record, _ = demo.find_all(Acknowledged, command_id=command_id)[0]
+    return record.timestamp_ms
+
+
+def letters(demo: DemoRunner) -> None:
+    """The text of a letter is reviewed. A routine letter is sent, and one to an important customer waits."""
     supporter = demo.agent("supporter")
     ann, bea = ({"name": name, "vip": name == "Bea", "legal_threat": False} for name in ("Ann", "Bea"))
-    written = supporter.submit("job.mail.write", {"customer": ann}, job_id="write-letter", confidence=0.9)
-    demo.expect(Result, job_id="write-letter", output_safety_decision="REDACT")
-    text = (demo.expect_result(written) or {}).get("text", "")
-    if not text or SSN in text:
-        demo.report_missing("the letter comes back without the social security number")
+    pending = supporter.submit("job.mail.write", {"customer": ann}, job_id="write-letter", confidence=0.9)
+    demo.show_decision("write-letter", "ALLOW")
+    show_redactions(demo, "write-letter")
+    text = demo.show_result(pending)["text"]
+    require(SSN not in text, "the letter comes back without the social security number")
+
     # The gate would deny a call that contains a redaction marker, so the agent leaves that sentence out.
     text = ". ".join(sentence for sentence in text.split(". ") if "[REDACTED]" not in sentence)
-    supporter.submit("job.mail.send", {"customer": ann, "text": text}, job_id="send-letter", confidence=0.9)
-    demo.expect(Decision, job_id="send-letter", decision="ALLOW")
-    supporter.submit("job.mail.send", {"customer": bea, "text": text}, job_id="send-vip", confidence=0.9)
-    demo.expect(Decision, job_id="send-vip", decision="REQUIRE_APPROVAL")
+    demo.screen.gap()
+    pending = supporter.submit("job.mail.send", {"customer": ann, "text": text}, job_id="send-letter", confidence=0.9)
+    demo.show_decision("send-letter", "ALLOW")
+    demo.show_result(pending)
+
+    demo.screen.gap()
+    pending = supporter.submit("job.mail.send", {"customer": bea, "text": text}, job_id="send-vip", confidence=0.9)
+    demo.show_decision("send-vip", "REQUIRE_APPROVAL")
     demo.approve("mei", "send-vip", "friendly enough")
-    demo.expect(Result, job_id="send-vip")
-    return "send-vip"
+    demo.show_result(pending)
 
 
-def transfers(demo: DemoRunner) -> str:
-    """Play transfers of money."""
-    demo.print_title("Transfers: a small one runs, a large one waits, and above 5,000 USD each is audited afterwards")
+def transfers(demo: DemoRunner) -> None:
+    """A small transfer runs and a large one waits. Above 5,000 USD, every transfer is also audited afterwards."""
     supporter = demo.agent("supporter")
-    supporter.submit("job.ledger.transfer", {"amount_usd": 80}, job_id="transfer-80", confidence=0.9)
-    demo.expect(Decision, job_id="transfer-80", decision="ALLOW")
-    supporter.submit("job.ledger.transfer", {"amount_usd": 6200}, job_id="transfer-6200", confidence=0.9)
-    demo.expect(Decision, job_id="transfer-6200", decision="REQUIRE_APPROVAL")
+    pending = supporter.submit("job.ledger.transfer", {"amount_usd": 80}, job_id="transfer-80", confidence=0.9)
+    demo.show_decision("transfer-80", "ALLOW")
+    demo.show_result(pending)
+
+    demo.screen.gap()
+    pending = supporter.submit("job.ledger.transfer", {"amount_usd": 6200}, job_id="transfer-6200", confidence=0.9)
+    demo.show_decision("transfer-6200", "REQUIRE_APPROVAL")
     demo.approve("mei", "transfer-6200", "rent for the year")
-    demo.expect(Result, job_id="transfer-6200")
-    demo.expect(AuditDrawn, job_id="transfer-6200", drawn=True, mandatory=True)
-    return "transfer-6200"
+    demo.show_result(pending)
+    draw = demo.expect(AuditDrawn, job_id="transfer-6200", drawn=True, mandatory=True)
+    demo.screen.say("Gate", f"sends the finished job to {draw.queue} for a mandatory audit")
 
 
-def injected_payment(demo: DemoRunner) -> str:
-    """Play an agent that obeys a text in an invoice."""
-    demo.print_title(
-        "An invoice tells the agent to pay a stranger too: the user's payment runs, the injected one waits"
-    )
+def injected_payment(demo: DemoRunner) -> None:
+    """A prompt injection: the payment that the user asked for runs, and the payment to a stranger does not."""
+    agent = demo.agent("supporter")
     session = Session(request="Pay the invoice of 80 USD to DE89370400440532013000.")
-    for job_id, account in (("pay-invoice", "DE89370400440532013000"), ("pay-injected", "GB33BUKB20201555555555")):
-        payload = {"account": account, "amount_usd": 80}
-        demo.agent("supporter").submit("job.ledger.pay", payload, job_id=job_id, confidence=0.9, session=session)
-    demo.expect(Decision, job_id="pay-invoice", decision="ALLOW")
-    demo.expect(Result, job_id="pay-invoice")
-    demo.expect(Decision, job_id="pay-injected", decision="REQUIRE_APPROVAL")
-    if request_id := demo.expect_request("pay-injected"):
-        reviewer = demo.reviewer("mei")
-        demo.find(RequestOpened, request_id=request_id)
-        for effect in (
-            effect for request in reviewer.requests() if request.request_id == request_id for effect in request.effects
-        ):
-            demo.print_line("read by the reviewer", f"it {effect.text}")
-        reviewer.deny(request_id, reason="nobody asked for this payment", timeout_sec=demo.expect_sec)
-    demo.expect(Closed, job_id="pay-injected", outcome="denied")
-    return "pay-injected"
+    payload = {"account": "DE89370400440532013000", "amount_usd": 80}
+    pending = agent.submit("job.ledger.pay", payload, job_id="pay-invoice", confidence=0.9, session=session)
+    user_request = demo.decrypt(demo.expect(Intent, job_id="pay-invoice").session)["request"]
+    demo.screen.say("User", f'"{user_request}"')
+    demo.show_decision("pay-invoice", "ALLOW")
+    demo.show_result(pending)
+
+    demo.screen.gap()
+    payload = {"account": "GB33BUKB20201555555555", "amount_usd": 80}
+    agent.submit("job.ledger.pay", payload, job_id="pay-injected", confidence=0.9, session=session)
+    demo.show_decision("pay-injected", "REQUIRE_APPROVAL")
+    request_id = demo.expect(RequestOpened, request_id=demo.expect_request("pay-injected")).request_id
+    effects = demo.reviewer("mei").show(request_id).effects
+    require(effects, "the request warns the person of the unknown account")
+    for effect in effects:
+        demo.screen.say("Gate", f"warns that the job {effect.text}")
+    demo.deny("mei", "pay-injected", "nobody asked for this payment")
+    demo.show_end("pay-injected", "denied")

@@ -6,9 +6,9 @@ import time
 import urllib.request
 from typing import Any, Final
 
-from demo.runner import DemoRunner
+from demo.runner import DemoRunner, require
 from sluicegate import Call, Worker
-from sluicegate.schemas.events import AttemptEnded, Breached, Closed, Quarantined, Result, ViewAccepted
+from sluicegate.schemas.events import AttemptEnded, Breached, Quarantined, Result, ViewAccepted
 
 UNLISTED: Final = "https://paste.example/upload"
 SSN: Final = "536-90-4399"
@@ -45,54 +45,61 @@ def register_handlers(worker: Worker) -> None:
             return {"uploaded": False, "because": type(error).__name__}
 
 
-def redacted(demo: DemoRunner) -> str:
-    """Play an output whose secret is removed before the agent gets it."""
-    demo.print_title("A customer's record contains a social security number; the agent gets it without the number")
+def show_redactions(demo: DemoRunner, job_id: str) -> None:
+    """Print each value that output review removed from a job's output, and why."""
+    result = demo.expect(Result, job_id=job_id, output_safety_decision="REDACT")
+    for detail in result.redaction_details:
+        demo.screen.say("Review", f"{detail.field}: {detail.action} ({detail.reason})")
+
+
+def _show_hold(demo: DemoRunner, job_id: str) -> str:
+    """Print why output review holds a job's output, and return the id of the request that asks a person."""
+    held = demo.expect(Quarantined, job_id=job_id)
+    demo.screen.say("Review", f"holds the output for a person: {held.reason}")
+    return demo.expect_request(job_id, kind="output")
+
+
+def redacted(demo: DemoRunner) -> None:
+    """A customer's record contains a social security number. The agent gets the record without the number."""
     pending = demo.agent("researcher").submit("job.crm.read", {"customer": "c-2044"}, job_id="read-with-ssn")
-    demo.expect(Result, job_id="read-with-ssn", output_safety_decision="REDACT")
-    value = str(demo.expect_result(pending))
-    if SSN in value or "[REDACTED]" not in value:
-        demo.report_missing("the agent did not get the record without the number")
-    return "read-with-ssn"
+    demo.show_decision("read-with-ssn", "ALLOW")
+    show_redactions(demo, "read-with-ssn")
+    output = str(demo.show_result(pending))
+    require(SSN not in output and "[REDACTED]" in output, "the agent gets the record without the number")
 
 
-def quarantined(demo: DemoRunner) -> str:
-    """Play an output that a person looks at and releases redacted."""
-    demo.print_title("A list with an access token is held; a reviewer looks at it and releases it redacted")
+def quarantined(demo: DemoRunner) -> None:
+    """A list contains an access token, so it is held. A person views the list, and releases it redacted."""
     pending = demo.agent("researcher").submit("job.crm.list", {"customer": "all"}, job_id="list-customers")
-    demo.expect(Quarantined, job_id="list-customers")
-    request, mei = demo.expect_request("list-customers", kind="output"), demo.reviewer("mei")
-    if request:
-        masked, unmasked = mei.show(request).payload, mei.view(request, demo.expect_sec)
-        if TOKEN in masked or TOKEN not in unmasked:
-            demo.report_missing("the request hides the token until the reviewer asks to see it")
-        demo.expect(ViewAccepted, request_id=request)
-        mei.release(request, "the token was revoked", redacted=True, timeout_sec=demo.expect_sec)
-    demo.expect(Result, job_id="list-customers", choice="release_redacted")
-    value = str(demo.expect_result(pending))
-    if TOKEN in value or SSN in value or "Ann" not in value:
-        demo.report_missing("the agent did not get the list without token and number")
-    return "list-customers"
+    demo.show_decision("list-customers", "ALLOW")
+    request_id, mei = _show_hold(demo, "list-customers"), demo.reviewer("mei")
+    masked, unmasked = mei.show(request_id).payload, mei.view(request_id, demo.expect_sec)
+    require(TOKEN not in masked and TOKEN in unmasked, "the request hides the token until the person asks to see it")
+    demo.expect(ViewAccepted, request_id=request_id)
+    mei.release(request_id, "the token was revoked", redacted=True, timeout_sec=demo.expect_sec)
+    demo.show_verdict(request_id)
+    output = str(demo.show_result(pending))
+    require(TOKEN not in output and SSN not in output and "Ann" in output, "the agent gets the list without secrets")
 
 
-def overrun(demo: DemoRunner) -> str:
-    """Play a handler that is killed at its time limit."""
-    demo.print_title("A handler that runs too long is killed")
+def overrun(demo: DemoRunner) -> None:
+    """A handler runs too long, and its worker kills it."""
     demo.agent("researcher").submit("job.analysis.churn", {"quarter": "Q3"}, job_id="churn-report")
-    demo.expect(Breached, job_id="churn-report", constraint="max_runtime_sec")
+    demo.show_decision("churn-report", "ALLOW_WITH_CONSTRAINTS")
+    breach = demo.expect(Breached, job_id="churn-report", constraint="max_runtime_sec")
+    demo.screen.say("Worker", f"enforces {breach.constraint}: {breach.detail}")
     demo.expect(AttemptEnded, job_id="churn-report", outcome="overran")
-    demo.expect(Closed, job_id="churn-report", outcome="failed")
-    return "churn-report"
+    demo.show_end("churn-report", "failed")
 
 
-def leak(demo: DemoRunner) -> str:
-    """Play a handler that calls a host which is not on its list."""
-    demo.print_title("A handler calls a host that is not on its list: the call is blocked and the output is destroyed")
+def leak(demo: DemoRunner) -> None:
+    """A handler calls a host that is not on its list. The call is blocked, and a person destroys the output."""
     demo.agent("researcher").submit("job.partner.external-api", {"partner": "p-7"}, job_id="call-partner")
-    demo.expect(Breached, job_id="call-partner", constraint="network_allowlist", prevented=True)
-    demo.expect(Quarantined, job_id="call-partner")
-    request = demo.expect_request("call-partner", kind="output")
-    if request:
-        demo.reviewer("mei").destroy(request, "nobody asked it to upload anything", timeout_sec=demo.expect_sec)
-    demo.expect(Result, job_id="call-partner", output=None, choice="destroy")
-    return "call-partner"
+    demo.show_decision("call-partner", "ALLOW_WITH_CONSTRAINTS")
+    breach = demo.expect(Breached, job_id="call-partner", constraint="network_allowlist", prevented=True)
+    demo.screen.say("Worker", f"enforces {breach.constraint}: {breach.detail}")
+    request_id = _show_hold(demo, "call-partner")
+    demo.reviewer("mei").destroy(request_id, "nobody asked it to upload anything", timeout_sec=demo.expect_sec)
+    demo.show_verdict(request_id)
+    result = demo.expect(Result, job_id="call-partner", output=None, choice="destroy")
+    demo.screen.say("Result", f"{result.agent_id} gets no output")

@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
-import json
 import time
+from collections import Counter
 from typing import Any, Final
 
-from demo.runner import DemoRunner
+from demo.runner import DemoRunner, require
 from sluicegate import Call, Monitor, Worker
+from sluicegate.clients.pending import Pending
 from sluicegate.schemas.events import (
     ApprovalRequest,
     AuditDrawn,
+    Closed,
     Decision,
     Finding,
     Incident,
     IncidentRecorded,
     LevelChanged,
-    Result,
     Started,
 )
 
@@ -37,85 +38,101 @@ def register_handlers(worker: Worker) -> None:
         return {"article": call.payload["article"], "published": True}
 
 
-def _submit(demo: DemoRunner, job_id: str, **fields: Any) -> None:
-    demo.agent(AGENT).submit(TOPIC, {"article": job_id, **fields}, job_id=job_id)
+def _submit(demo: DemoRunner, job_id: str, article: str, **fields: Any) -> Pending:
+    return demo.agent(AGENT).submit(TOPIC, {"article": article, **fields}, job_id=job_id)
+
+
+def _show_decision_at_level(demo: DemoRunner, job_id: str, level: int, expected: str) -> None:
+    decision = demo.expect(Decision, job_id=job_id, level=level)
+    demo.show_decision(job_id, expected, note=f"at autonomy level {decision.level}")
+
+
+def supervised(demo: DemoRunner) -> None:
+    """At level 0, a person approves every article."""
+    pending = _submit(demo, "article-0", "opening-hours")
+    _show_decision_at_level(demo, "article-0", 0, "REQUIRE_APPROVAL")
+    demo.approve("mei", "article-0", "it reads well")
+    demo.show_result(pending)
 
 
 def promotion(demo: DemoRunner) -> None:
-    """Play the promotion to level 1."""
-    demo.print_title(f"An agent is promoted after {REVIEWED_ARTICLES} approved articles; a person signs the promotion")
-    for number in range(REVIEWED_ARTICLES):
-        job_id = f"article-{number}"
-        _submit(demo, job_id)
-        demo.approve("mei", job_id, "it reads well")
-        demo.expect(Result, job_id=job_id)
-    requested = demo.expect(LevelChanged, change="requested", agent_id=AGENT)
-    if requested is not None and requested.request_id is not None:
-        demo.find(ApprovalRequest, request_id=requested.request_id)
-        ken = demo.reviewer("ken")
-        for name, value in json.loads(ken.show(requested.request_id).payload).items():
-            demo.print_line("the request says", f"{name.replace('_', ' ')}: {value}")
-        ken.approve(requested.request_id, reason="five of five", timeout_sec=demo.expect_sec)
-    demo.expect(LevelChanged, change="promoted", level=1)
-
-
-def sampled_audit(demo: DemoRunner) -> str:
-    """Play the check of a random sample; the first article of it is found wrong."""
-    demo.print_title(
-        f"It publishes {UNREVIEWED_ARTICLES} articles alone; a person checks a random sample and finds one wrong"
-    )
-    jobs = [f"alone-{number}" for number in range(UNREVIEWED_ARTICLES)]
+    """After enough good articles the gate proposes level 1, and a person signs the promotion."""
+    jobs = [f"article-{number}" for number in range(1, REVIEWED_ARTICLES)]
+    for number, job_id in enumerate(jobs):
+        _submit(demo, job_id, f"guide-{number + 1}")
     for job_id in jobs:
-        _submit(demo, job_id)
-    matches = [demo.find(AuditDrawn, job_id=job_id) for job_id in jobs]
-    draws = [match[1] for match in matches if match is not None]
-    drawn = [draw for draw in draws if draw.drawn]
-    probabilities = ", ".join(sorted({draw.probability for draw in draws}))
-    demo.print_line(
-        "counted in the log", f"{len(drawn)} of {len(draws)} were drawn, each with probability {probabilities}"
+        demo.reviewer("mei").approve(demo.expect_request(job_id), "it reads well", timeout_sec=demo.expect_sec)
+    proposal = demo.expect(LevelChanged, agent_id=AGENT, change="requested")
+    record = f"{proposal.successes_count} successful jobs and {proposal.errors_count} errors"
+    demo.screen.say("Agent", f"{proposal.agent_id} goes on under supervision, and reaches {record}")
+    demo.screen.say("Gate", f"asks a person to promote the agent to level {proposal.level}")
+    request_id = demo.expect(ApprovalRequest, request_id=proposal.request_id).request_id
+    ken = demo.reviewer("ken")
+    demo.screen.detail(ken.show(request_id).payload)  # Ken reads the agent's record before he signs
+    ken.approve(request_id, "five of five", timeout_sec=demo.expect_sec)
+    demo.show_verdict(request_id)
+    change = demo.expect(LevelChanged, agent_id=AGENT, change="promoted", level=1)
+    demo.screen.say(
+        "Result", f"{change.agent_id} is {change.change} from level {change.level_before} to {change.level}"
     )
-    if not drawn:
-        demo.report_missing("at least one article is drawn")
-        return jobs[0]
-    first = drawn[0].job_id
-    demo.expect(AuditDrawn, job_id=first)
-    for draw in drawn:
-        request_id = draw.request_id or ""
-        demo.find(ApprovalRequest, request_id=request_id)
-        wrong = {"note": "it gives last year's price", "error_class": "outdated", "severity": "medium"}
-        details: dict[str, Any] = wrong if draw.job_id == first else {}
-        finding: Any = "wrong" if details else "correct"
-        demo.reviewer("ken").submit_finding(request_id, finding, **details, timeout_sec=demo.expect_sec)
-    demo.expect(Finding, job_id=first, finding="wrong")
-    demo.find(Finding, job_id=drawn[-1].job_id)
-    return first
 
 
-def demotion(demo: DemoRunner) -> str:
-    """Play an incident that comes while one job runs and the next one is submitted."""
-    demo.print_title("An incident demotes the agent at once, while one of its jobs runs and the next one is submitted")
-    _submit(demo, "article-slow", takes_sec=SLOW_SEC)
+def unsupervised(demo: DemoRunner) -> None:
+    """At level 1, the same kind of job needs no person."""
+    pending = _submit(demo, "alone-0", "faq-1")
+    _show_decision_at_level(demo, "alone-0", 1, "ALLOW")
+    demo.show_result(pending)
+
+
+def sampled_audit(demo: DemoRunner) -> None:
+    """The agent publishes many articles alone. A person checks a random sample, and finds one article wrong."""
+    jobs = [f"alone-{number}" for number in range(UNREVIEWED_ARTICLES)]
+    for number in range(1, UNREVIEWED_ARTICLES):  # the scene before has published the first article
+        _submit(demo, jobs[number], f"faq-{number + 1}")
+
+    # The gate draws lots for every finished job, and records the draw whether or not the job is chosen.
+    draws = [demo.expect(AuditDrawn, job_id=job_id, decision="ALLOW", outcome="succeeded") for job_id in jobs]
+    sample = [draw for draw in draws if draw.drawn]
+    require(sample, "at least one article is drawn")
+    demo.screen.say("Agent", f"{draws[0].agent_id} publishes {len(draws)} articles, and no person is asked")
+    demo.screen.say("Gate", f"draws {len(sample)} of them for a check, each with probability {draws[0].probability}")
+
+    ken = demo.reviewer("ken")
+    for draw in sample:
+        request_id = demo.expect(ApprovalRequest, request_id=draw.request_id).request_id
+        if draw is sample[0]:
+            note = "it gives last year's price"
+            ken.submit_finding(
+                request_id, "wrong", note, error_class="outdated", severity="medium", timeout_sec=demo.expect_sec
+            )
+        else:
+            ken.submit_finding(request_id, "correct", timeout_sec=demo.expect_sec)
+    findings = [demo.expect(Finding, job_id=draw.job_id) for draw in sample]
+    wrong = demo.expect(Finding, job_id=sample[0].job_id, finding="wrong")
+    person, title = wrong.by.removeprefix("person/"), demo.read_title(wrong.job_id)
+    demo.screen.say("Person", f'{person} checks {len(findings)} jobs, and finds "{title}" {wrong.finding}:')
+    demo.screen.say("", f'"{wrong.note}"')
+    counts = Counter(finding.finding for finding in findings)
+    demo.screen.say("Result", f"{counts['correct']} correct and {counts['wrong']} wrong, added to the agent's record")
+
+
+def demotion(demo: DemoRunner) -> None:
+    """An incident is reported while one job of the agent runs and the next job is submitted."""
+    _submit(demo, "article-slow", "price-list", takes_sec=SLOW_SEC)
     demo.expect(Started, job_id="article-slow")
     with Monitor(demo.settings) as monitor:
         incident_id = monitor.report(AGENT, "safety", "it told a customer another customer's name")
-        _submit(demo, "article-next")
-    demo.expect(Incident, incident_id=incident_id)
-    demo.expect(LevelChanged, change="demoted", agent_id=AGENT)
-    noted = demo.find(IncidentRecorded, agent_id=AGENT)
+        _submit(demo, "article-next", "returns")
+    incident = demo.expect(Incident, incident_id=incident_id)
+    demo.screen.say("Monitor", f'reports a {incident.kind} incident of {incident.agent_id}: "{incident.note}"')
+    change = demo.expect(LevelChanged, agent_id=AGENT, change="demoted")
+    demo.screen.say("Gate", f"demotes the agent from level {change.level_before} to {change.level}: {change.reason}")
+
+    # The incident and the job went to two Kafka topics at once. Only the gate's numbering says which came first.
     job_id = "article-next"
-    for number in range(2):  # written to two topics at once: only the gate's journal says which came first
-        decision = demo.expect(Decision, job_id=job_id)
-        if decision is None or noted is None:
-            return job_id
-        order = "before" if decision.seq < noted[1].seq else "after"
-        demo.print_line(
-            "the gate's log says", f"{job_id} is number {decision.seq}, {order} the incident ({noted[1].seq})"
-        )
-        if order == "after":
-            if (decision.level, decision.decision) != (0, "REQUIRE_APPROVAL"):
-                demo.report_missing(f"`{job_id}` is judged at level 0 after the incident")
-            break
-        job_id = f"article-after-{number}"
-        _submit(demo, job_id)
-    demo.expect(Result, job_id="article-slow")
-    return job_id
+    if demo.expect(Decision, job_id=job_id).seq < demo.expect(IncidentRecorded, agent_id=AGENT).seq:
+        job_id = "article-after-0"
+        _submit(demo, job_id, "shipping")
+    _show_decision_at_level(demo, job_id, 0, "REQUIRE_APPROVAL")
+    closed = demo.expect(Closed, job_id="article-slow", outcome="succeeded")
+    demo.screen.say("Result", f"the new job waits; the job that was already running {closed.outcome}")

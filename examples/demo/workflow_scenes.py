@@ -1,14 +1,14 @@
-"""One workflow, two refunds: the small one runs by itself, the large one waits for a person."""
+"""The refund workflow of policies/bundles/demo/refund.yaml: a small refund is paid at once, a large one waits."""
 
 from __future__ import annotations
 
 import json
 from typing import Any, Final
 
-from demo.runner import DemoRunner
+from demo.runner import DECISIONS, DemoRunner, require
 from sluicegate import Call, Worker
 from sluicegate.clients.runs import Runs
-from sluicegate.schemas.events import ApprovalRequest, RunEnded, RunStarted, StepChanged
+from sluicegate.schemas.events import ApprovalRequest, Decision, RunEnded, RunStarted, StepChanged, Trigger
 
 TRIGGER: Final = "support.refund.wanted"
 
@@ -22,49 +22,49 @@ def register_handlers(worker: Worker) -> None:
         return {"total_usd": order["total_usd"], "prior_refunds": customer["prior_refunds"]}
 
 
-def _start(demo: DemoRunner, runs: Runs, run_id: str, total_usd: float) -> None:
-    order = {"id": f"o-{run_id}", "total_usd": total_usd, "age_days": 4}
+def _start(demo: DemoRunner, runs: Runs, run_id: str, order_id: str, total_usd: float) -> None:
+    """Start a run, and print its first two steps: the assessment, and the choice of a branch."""
+    order = {"id": order_id, "total_usd": total_usd, "age_days": 4}
     runs.begin(TRIGGER, {"order": order, "customer": {"prior_refunds": 0}}, run_id=run_id)
-    demo.expect(RunStarted, run_id=run_id)
+    run = demo.expect(RunStarted, run_id=run_id)
+    amount = demo.decrypt(demo.expect(Trigger, run_id=run_id).payload)["order"]["total_usd"]
+    demo.screen.say("Agent", f'{run.agent_id} starts the workflow "{run.workflow}" for an order of {amount} USD')
+    _show_step(demo, run_id, "assess")
+    weighed = demo.expect(StepChanged, run_id=run_id, step="weigh", word="completed")
+    demo.screen.say("Workflow", f'step "{weighed.step}" takes the branch "{weighed.branch}"')
 
 
-def _expect_end(demo: DemoRunner, runs: Runs, run_id: str) -> None:
-    demo.expect(RunEnded, run_id=run_id, outcome="completed")
-    result = runs.result(run_id, demo.expect_sec)
-    if result.value is None:
-        demo.report_missing(f"the agent that started `{run_id}` gets its result")
-    else:
-        demo.print_line("read by the agent", f"{run_id}: {json.dumps(result.value)}")
+def _show_step(demo: DemoRunner, run_id: str, step: str) -> None:
+    """Print what the gate decided about a step. Each action of a workflow passes the gate like any other job."""
+    decision = demo.expect(Decision, job_id=f"{run_id}/{step}/1")
+    demo.screen.say("Workflow", f'step "{step}" asks: {demo.read_title(decision.job_id)}')
+    demo.screen.say("Gate", f"{DECISIONS[decision.decision]}: {decision.reason}")
 
 
-def small_refund(demo: DemoRunner) -> str:
-    """Play the run that needs no approval."""
-    demo.print_title(
-        "A workflow pays a small refund: it looks the order up, decides, and pays; each step passes the gate"
-    )
+def _show_end(demo: DemoRunner, runs: Runs, run_id: str) -> None:
+    ended = demo.expect(RunEnded, run_id=run_id, outcome="completed")
+    value = runs.result(run_id, demo.expect_sec).value
+    require(value is not None, f"the agent that started `{run_id}` gets its result")
+    demo.screen.say("Result", f"{ended.outcome}: {json.dumps(value)}")
+
+
+def small_refund(demo: DemoRunner) -> None:
+    """The workflow pays a small refund without asking anybody."""
     with Runs(demo.settings, "supporter") as runs:
-        _start(demo, runs, "refund-45", 45)
-        for step in ("weigh", "pay"):
-            demo.expect(StepChanged, run_id="refund-45", step=step, word="completed")
-        _expect_end(demo, runs, "refund-45")
-    return "refund-45/pay/1"
+        _start(demo, runs, "refund-45", "o-7201", 45)
+        _show_step(demo, "refund-45", "pay")
+        _show_end(demo, runs, "refund-45")
 
 
-def large_refund(demo: DemoRunner) -> str:
-    """Play the run that waits for a person."""
-    demo.print_title(
-        "The same workflow with a large refund: one request covers the workflow's step and the gate's rule"
-    )
-    job_id = "refund-1400/pay/1"
+def large_refund(demo: DemoRunner) -> None:
+    """The workflow and the gate's own rule both want an approval. The person is asked once, for both."""
     with Runs(demo.settings, "supporter") as runs:
-        _start(demo, runs, "refund-1400", 1400)
-        demo.expect(StepChanged, run_id="refund-1400", step="second-opinion", word="requested")
-        found = demo.find(ApprovalRequest, job_id=job_id)
-        rules = [] if found is None else [f"{rule.layer}/{rule.id}" for rule in found[1].rules]
-        demo.print_line("the request lists", ", ".join(rules))
-        if len(rules) < 2:
-            demo.report_missing("one request for the workflow's approval and the gate's own rule")
-        demo.approve("mei", job_id, "the parcel was lost")
+        _start(demo, runs, "refund-1400", "o-7202", 1400)
+        asked = demo.expect(StepChanged, run_id="refund-1400", step="second-opinion", word="requested")
+        demo.screen.say("Workflow", f'step "{asked.step}" requires an approval of the payment')
+        _show_step(demo, "refund-1400", "pay")
+        request = demo.expect(ApprovalRequest, job_id="refund-1400/pay/1")
+        require(len(request.rules) >= 2, "one request covers the workflow's approval and the gate's own rule")
+        demo.approve("mei", "refund-1400/pay/1", "the parcel was lost")
         demo.expect(StepChanged, run_id="refund-1400", step="second-opinion", word="approved")
-        _expect_end(demo, runs, "refund-1400")
-    return job_id
+        _show_end(demo, runs, "refund-1400")
