@@ -250,9 +250,9 @@ class EmbeddedBroker:
         client_port, controller_port = ports = self._read_last_ports()
         if client_port and not is_port_free(client_port):
             raise Unavailable(
-                f"the embedded Kafka cannot listen on `{HOST}:{client_port}`, its address so far; stop the program "
-                f"that has the port (`lsof -i :{client_port}` names it), or delete `{self.folder / 'ports.json'}` to "
-                "get another port, and then restart agents and workers"
+                f"the embedded Kafka cannot listen on `{HOST}:{client_port}`, the address that it used before; stop "
+                f"the program that has the port (`lsof -i :{client_port}` names it), or delete "
+                f"`{self.folder / 'ports.json'}` to get another port, and then restart agents and workers"
             )
         can_reuse_ports = client_port and controller_port and is_port_free(controller_port)
         if not can_reuse_ports:

@@ -132,8 +132,7 @@ def _fetch(jars: list[LockedJar], folder: Path) -> None:
                 if (digest := _hash_file(path)) != jar.sha256:
                     raise JarRefused(
                         f"`{jar.coordinates}` was downloaded with SHA-256 {digest}, but "
-                        f"{jar.sha256} was expected; it is not used:"
-                        " look into your mirror or proxy"
+                        f"{jar.sha256} was expected; the file is not used; check your mirror or proxy"
                     )
                 path.replace(folder / jar.file)
                 advance(jar.size_bytes)

@@ -359,9 +359,7 @@ class Supervisor:
         if child.is_ready():
             child.ready_at = now
         elif child.ready_at and now - child.ready_at > UNREADY_SEC_MAX:
-            child.write_log(
-                f"not ready for {UNREADY_SEC_MAX:g} s; the supervisor ends this process and starts it again"
-            )
+            child.write_log(f"not ready for {UNREADY_SEC_MAX:g} s; the supervisor restarts this process")
             child.process.kill()
 
     def _spawn(self, child: _Child) -> None:

@@ -262,7 +262,7 @@ def run_in_threads(services: Sequence[RunningService]) -> None:
         try:
             service.run()
         except BaseException as error:  # noqa: BLE001  # the main thread raises it
-            log.warning("`%s` has ended, so the other services of this process stop too", service.name)
+            log.warning("`%s` has stopped, so the other services of this process stop too", service.name)
             ends.put(error)
         else:
             ends.put(None)

@@ -296,7 +296,9 @@ class Settings(BaseSettings):
     @classmethod
     def _content_retention(cls, value: int) -> int:
         if 0 < value < CONTENT_DAYS_MIN:
-            raise ValueError(f"use 0, or at least {CONTENT_DAYS_MIN}, so that raw outputs are archived before they go")
+            raise ValueError(
+                f"use 0, or at least {CONTENT_DAYS_MIN}, so that raw outputs are archived before Kafka deletes them"
+            )
         return value
 
     @field_validator("pools", mode="before")

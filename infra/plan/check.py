@@ -35,7 +35,7 @@ from sluicegate.streams.keys.logins import (
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-REMEDY: Final = "`sluicegate kafka plan` prints what Kafka needs, and `sluicegate kafka check` all that differs"
+REMEDY: Final = "`sluicegate kafka plan` prints what Kafka needs, and `sluicegate kafka check` lists every difference"
 _LOGINS_AT_ONCE: Final = 8
 
 

@@ -43,7 +43,9 @@ def _check_issuer(url: str) -> str:
 
 def _check_claim(name: str) -> str:
     if name in EDITABLE_CLAIMS:
-        raise InvalidValue(f"people can change their `{name}`", "name a claim that only the provider sets")
+        raise InvalidValue(
+            f"people can change their `{name}`, so it cannot identify them", "name a claim that only the provider sets"
+        )
     return name
 
 

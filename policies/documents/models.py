@@ -386,7 +386,9 @@ class FactEntry(StrictModel):
         if self.kind is None and self.optional:
             raise InvalidValue("only a fact with a `kind` can be `optional`", "add `kind`, or remove `optional`")
         if self.kind is None and (ALL_ENTRIES in compile_path(self.path)) != (self.of_many is not None):
-            raise InvalidValue("a path with `[*]` and `of_many` belong together", "write both, or neither")
+            raise InvalidValue(
+                "a path with `[*]` needs `of_many`, and `of_many` needs a path with `[*]`", "write both, or neither"
+            )
         return self
 
     @property
@@ -486,7 +488,7 @@ class ActionEntry(StrictModel):
     def _check_runner(self) -> Self:
         if self.pool == AGENT_POOL or (self.pool and self.run_by == "agent"):
             raise InvalidValue(
-                "what an agent runs itself has no pool of workers", "write `run_by: agent` without `pool`"
+                "a job that the agent runs itself cannot have a pool of workers", "write `run_by: agent` without `pool`"
             )
         return self
 
@@ -592,7 +594,9 @@ class AgentsDocument(StrictModel):
     def _check_subjects(self) -> Self:
         subjects = [subject for agent in self.agents for subject in agent.subjects]
         if subjects and self.oidc is None:
-            raise InvalidValue("an agent has `subjects`, but there is no provider", "describe it under `oidc`")
+            raise InvalidValue(
+                "an agent has `subjects`, but no login provider is configured", "describe it under `oidc`"
+            )
         if twice := [subject for subject, count in Counter(subjects).items() if count > 1]:
             raise InvalidValue(f"the subject `{twice[0]}` is listed twice", "give it to one agent")
         return self
@@ -665,8 +669,15 @@ def parse_model(source: Source) -> BaseModel | None:
     model = detect_source_kind(source)
     if model is None:
         known_keys = [key for required_keys, _ in KINDS_BY_KEYS for key in required_keys]
-        first_key = next(iter(keys - {"version"}), "")
-        fix = suggest(first_key, known_keys) if first_key else "begin with `rules:`"
+        first_key = next((key.value for key, _ in source.root.value if key.value != "version"), "")
+        stem = next((name for name, kind in KINDS_BY_NAME.items() if keys <= kind.model_fields.keys()), None)
+        if not first_key:
+            fix = "begin with `rules:`"
+        elif stem is None:
+            fix = suggest(first_key, known_keys)
+        else:
+            name = stem + PurePosixPath(source.file).suffix
+            fix = f"`{first_key}` is read only from a file named `{name}`, so rename this file or merge the two"
         source.add_fault((first_key,), "the kind of this document is unknown", fix, at_key=True)
         return None
     return validate_source(source, model)

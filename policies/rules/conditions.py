@@ -377,4 +377,4 @@ def _find_value_problems(
         if _normalize_listed(comparison, kind, value, forms.HOME) is None:
             yield place, f"`{value[:80]}`{source} is not a valid {noun}", f"write it like `{example}`"
         elif kind != "text" and "*" in value:
-            yield place, f"`{value[:80]}`{source} has `*`, which is no wildcard here", "use `under` or `pattern`"
+            yield place, f"`{value[:80]}`{source} has `*`, which is not a wildcard here", "use `under` or `pattern`"

@@ -16,6 +16,7 @@ import json
 from collections.abc import Callable, Mapping
 from typing import Any, Final, Self
 
+from sluicegate.processors.notify.delivery_state import BEGIN, CHANNEL, GIVEN_UP
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.topics import SNAPSHOTS
@@ -110,7 +111,6 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.DutyChanged: "duty of {person}: {action}{to: to @}{queues: in @}{until_ms: until @}{reason:, @}",
     ev.Alarm: "oversight raises alarm {code}{queue: in queue @}: {message}",
     ev.Alarmed: "alarm {code}{queue: in queue @}: {message}",
-    ev.Notice: "notice of {subject} to channel {channel}: {status}{request_id: (request @)}{detail:, @}",
     # workflows
     ev.Trigger: "{agent_id} reports {trigger}, to start run {run_id}",
     ev.RunCommand: "request to {action} run {run_id}{step: from step @}{reason:: @}",
@@ -145,9 +145,9 @@ _AGENT_RUN_SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.Decision: f"{SENTENCES[ev.Decision]}; the agent runs such jobs itself, so nothing enforces this",
     ev.Granted: f"the gate permits {JOB}{{constraints: within @}} until {{start_by_ms}}",
     ev.Grant: "the agent API receives the grant of job {job_id}, attempt {attempt}, {topic}{constraints: within @}",
-    ev.Started: "{agent_id} claims the permission for job {job_id}, attempt {attempt}",
-    ev.AttemptStarted: f"the permission for {JOB}, attempt {{attempt}}, is taken",
-    ev.GrantRefused: f"the agent API does not hand out the permission for {JOB} [{{code}}]: {{message}}",
+    ev.Started: "{agent_id} claims the grant for job {job_id}, attempt {attempt}",
+    ev.AttemptStarted: f"the grant for {JOB}, attempt {{attempt}}, is claimed",
+    ev.GrantRefused: f"the agent API does not issue the grant for {JOB} [{{code}}]: {{message}}",
     ev.Output: "{agent_id} reports {output_size_bytes} encrypted bytes as the output of job {job_id}",
     ev.Ended: "{agent_id} reports the end of job {job_id}: {outcome}",
 }
@@ -213,6 +213,16 @@ def _choose_acknowledged(event: ev.Acknowledged) -> str:
     return f"gate {{instance}} accepts {subject} {{command_id}}{{code:, @}}{{policy_snapshot:; active policy @}}"
 
 
+def _choose_notice(event: ev.Notice) -> str:
+    if event.subject == BEGIN:
+        return "notify saves its position in the log for channel {channel}; no message is sent"
+    if event.subject == CHANNEL:
+        return "channel {channel} works again" if event.status == "sent" else "channel {channel} is failing{detail:: @}"
+    if event.subject == GIVEN_UP:
+        return "notify gives up on a message to channel {channel}{request_id: (request @)}{detail:: @}"
+    return "message to channel {channel} ({subject}{request_id:, request @}): {status}{detail:, @}"
+
+
 _TEMPLATE_CHOOSERS: Final[Mapping[type[ev.Event], Callable[[Any], str]]] = {
     ev.Refused: _choose_refused,
     ev.Closed: _choose_closed,
@@ -222,6 +232,7 @@ _TEMPLATE_CHOOSERS: Final[Mapping[type[ev.Event], Callable[[Any], str]]] = {
     ev.AuditDrawn: _choose_audit_drawn,
     ev.SecondReviewDrawn: _choose_second_review,
     ev.Acknowledged: _choose_acknowledged,
+    ev.Notice: _choose_notice,
 }
 """Events whose template depends on a field."""
 _ENUM_FIELDS: Final = frozenset(

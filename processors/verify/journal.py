@@ -320,12 +320,14 @@ class _JournalReplay:
             if output is None:
                 return
             name = type(self._codec.decode(output.value)).__name__
-            self._report.add_fault("missing", position, f"a `{name}` is missing here: the step writes one")
+            self._report.add_fault(
+                "missing", position, f"a `{name}` is missing here: recomputing the step produces one"
+            )
             return
         record, event = recorded
         name = type(event).__name__
         if output is None:
-            self._report.add_fault("extra", record, f"the step does not write this `{name}`")
+            self._report.add_fault("extra", record, f"recomputing the step does not produce this `{name}`")
         elif output.key != record.key:
             self._report.add_fault("differs", record, f"the step writes this `{name}` under another key")
         elif output.value == record.value:

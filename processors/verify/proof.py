@@ -80,7 +80,10 @@ def check_proof(proof: Proof, keys: Sequence[NoteKey]) -> ProofReport:
     """
     head = open_checkpoint(proof.checkpoint, keys)
     if head is None:
-        causes = "the file was changed, or is from another log, or the log has got a new key between the two"
+        causes = (
+            "the file was changed, or is from another log, or the log's key was renewed between making the file and "
+            "exporting this key"
+        )
         return ProofReport(faults=[f"the checkpoint is not signed with this key: {causes}"])
     records = [proven.to_record() for proven in proof.records]
     faults = [

@@ -67,7 +67,7 @@ OTHER_KEY_HOLDERS: Final = (
 )
 NOT_PROVEN: Final = (
     "that the log has no other record about this job, such as a later finding",
-    "that the key's holder has signed no other history; `verify --against` this file, on the whole log, shows that",
+    "that the key's holder has signed no other history; to check, run `verify --against` this file on the whole log",
     "that this policy was in force: it may have been replaced, or have waited for a sign-off",
     "that nothing was paused, and that no reviewer had lost their rights",
     "the hour, facts from the agent's past, such as sums and its level, and risk tags that were read in the arguments",
@@ -322,7 +322,7 @@ class JobChecker:
         elif not self._records.is_signed_by(record, f"person/{accepted.approver_id}"):
             self._fail(f"{name} is not signed with a key that the policy gives them")
         elif any(getattr(verdict, field) != getattr(accepted, field) for field in _SIGNED_FIELDS):
-            self._fail(f"{name} was counted as something else than they signed")
+            self._fail(f"{name} was counted differently from what they signed")
         elif verdict.job_hash not in (None, "", request.job_hash):
             self._fail(f"{name} is about another job than its request")
         elif record.timestamp_ms - get_signed_ms(record.headers) > STALE_AFTER_MS:
@@ -420,7 +420,7 @@ class JobChecker:
         if len(self._records.list_own(ev.Granted)) > 1 or granted.attempt > 1:
             self._report.not_proven.append("that the job had not already run in an earlier attempt")
         if granted.pool == AGENT_POOL:
-            self._report.not_proven.append("that the agent kept to its permission: it runs this job itself")
+            self._report.not_proven.append("that the agent stayed within its grant: the agent runs this job itself")
 
     def _keeps_constraints(self, decision: ev.Decision, granted: ev.Granted) -> bool:
         """Return whether a grant's constraints are at least as tight as those of its decision and of every approval."""
@@ -446,5 +446,5 @@ class JobChecker:
                 self._report.not_proven.append("who stopped the job, and why, unless a verdict says so")
         if self._proof.is_shortened:
             self._report.not_proven.append(
-                "every refusal, alarm and look at a request: the proof has only the first ones"
+                "every refusal, alarm and view of a request: the proof has only the first ones"
             )

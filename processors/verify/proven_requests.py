@@ -34,7 +34,7 @@ def iter_request_faults(records: ProvenRecords) -> Iterator[str]:
     # The desk writes `Resolved` to its journal, and sends a `Resolution` to the step that has asked.
     for resolution in records.list_own(ev.Resolution):
         if not any(_agree(resolved, resolution, "request_id", "outcome", "choice", "kind") for resolved in ends):
-            yield f"request {resolution.request_id} was acted on with another end than the desk has recorded"
+            yield f"request {resolution.request_id} was acted on with a resolution that the desk has not recorded"
     findings = records.list_own(ev.Finding)
     for finding in findings:
         if _count_for_request(findings, finding.request_id) > 1 or not _is_signed(records, finding):
@@ -63,7 +63,10 @@ def _iter_origin_faults(records: ProvenRecords) -> Iterator[str]:
     for opened in records.list_all(ev.RequestOpened):
         sent = records.find_request(opened.request_id)
         if sent is not None and opened.kind != "second_review" and not _agree(opened, sent, *_OPENED_FIELDS):
-            yield f"request {opened.request_id} is told with another queue, reason or deadline than it was sent with"
+            yield (
+                f"request {opened.request_id} is recorded with a different queue, reason or deadline than it was sent "
+                "with"
+            )
     desk_events: list[ev.RequestOpened | ev.VerdictAccepted | ev.Resolved] = [
         *records.list_all(ev.RequestOpened),
         *records.list_all(ev.VerdictAccepted),
@@ -71,7 +74,7 @@ def _iter_origin_faults(records: ProvenRecords) -> Iterator[str]:
     ]
     for event in desk_events:
         if not _matches_request(records, event):
-            yield f"request {event.request_id} is missing, or is told as that of another job or kind"
+            yield f"request {event.request_id} is missing, or is recorded for another job or kind"
 
 
 def _matches_request(records: ProvenRecords, event: ev.RequestOpened | ev.VerdictAccepted | ev.Resolved) -> bool:
@@ -138,7 +141,7 @@ def _find_end_fault(records: ProvenRecords, resolved: ev.Resolved) -> str | None
     if is_approved_by_timeout and (resolved.kind, request.on_timeout) != ("intent", "approve"):
         return "cannot be approved without a person"
     if last_verdict is not None and _is_final(records, request, last_verdict):
-        return f"was decided by {last_verdict.approver_id}, and is told as {resolved.outcome} without them"
+        return f"was decided by {last_verdict.approver_id}, but is recorded as {resolved.outcome} without them"
     return None
 
 

@@ -139,8 +139,8 @@ Assumption = Literal[
     "late_command",
 ]
 ASSUMPTIONS: Final[Mapping[Assumption, str]] = {
-    "content_erased": "what was read in a payload or output that is erased",
-    "content_key": "what was read in an encrypted payload or output; its key is not here",
+    "content_erased": "what was found in a payload or output that is now erased",
+    "content_key": "what was found in an encrypted payload or output; its key is not here",
     "output_expired": "the review of an output that Kafka has deleted by age",
     "master_key": "a hash or salt that is made with the agents' master key, which is not here",
     "agent_signature": "an agent's signature; it is made with a secret that the agent shares with the gate",

@@ -94,7 +94,9 @@ def check_received_copy(report: VerifyReport) -> None:
     if tree.unsigned_until_ms - tree.unsigned_since_ms > UNSIGNED_MS_MAX:
         causes = "the tree was cut off, or the projector was down; ask for a new copy"
         report.add_fault(
-            "unsigned", _WHOLE_TREE, f"no checkpoint covers {tree.unsigned} records of over a minute: {causes}"
+            "unsigned",
+            _WHOLE_TREE,
+            f"no checkpoint covers {tree.unsigned} records that are over a minute old: {causes}",
         )
 
 
@@ -213,7 +215,7 @@ class TreeChecker:
                 self._note_expiry(topic, signed_ms)
             for offset in hashes:  # The records that are left have no leaf.
                 position = (topic, partition, offset)
-                self._report.add_fault("inserted", position, "the tree has passed this record without it")
+                self._report.add_fault("inserted", position, "the tree skips this record")
         self._roots[state.size] = state.root
         if len(self._roots) > ROOTS_MAX:
             self._roots.popitem(last=False)
@@ -240,7 +242,8 @@ class TreeChecker:
             self._counts.earlier_size = self._state.size
         else:
             message = (
-                f"an earlier checkpoint has other first {self._state.size} records: the log was rewritten, or forked"
+                f"the first {self._state.size} records differ from an earlier checkpoint: the log was rewritten, or "
+                "forked"
             )
             self._report.add_fault("rewritten", _WHOLE_TREE, message)
 

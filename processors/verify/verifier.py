@@ -212,7 +212,8 @@ class Verifier:
         if self._history.latest.has_newer_keys:
             raise BadInput(
                 "the log says that the tenant's keys were renewed after those given here; ask for the new key or "
-                "enrolment. If nobody has renewed them, they are stolen: run `sluicegate keys renew --overrule`"
+                "enrolment. If none of your operators renewed the keys, the keys were stolen: run "
+                "`sluicegate keys renew --overrule`"
             )
         msgspec.structs.replace(self._history.latest, unknown_at=None).check_understood()
         records.close()  # each forked process opens the file for itself

@@ -108,7 +108,7 @@ def write_draft(
     policy = compile_bundle(parse_bundle(texts))
     for topic in (*schemas, f"job.{server}.*") if is_first_draft else ():
         if policy.get_action(topic).pool != pool:
-            reason = "a draft would let them run it unasked; narrow that entry of `actions.yaml`"
+            reason = "a draft would let them run it without approval; narrow that entry of `actions.yaml`"
             raise BadInput(f"the policies give `{topic}` to {'others' if by_worker else 'workers'}, and {reason}")
     changed = {name: text for name, text in texts.items() if text != before.get(name)}
     write_texts(folder, changed)
@@ -167,9 +167,9 @@ def _check_name_unused(bundle: Bundle, server: str) -> None:
     reserved = {"actions", "agents", "autonomy", "baseline", "bundle", "output-policy", "reviewers"}
     stems, list_name = {Path(name).stem for name in bundle.documents}, drafting.to_list_name(server)
     if server in reserved | stems:
-        raise BadInput(f"the file `{server}.yaml` has another use; {_RENAME_ADVICE}")
+        raise BadInput(f"the file `{server}.yaml` is already used for something else; {_RENAME_ADVICE}")
     if list_name in stems and list_name not in bundle.lists:
-        raise BadInput(f"the file `{list_name}.yaml` has another use; {_RENAME_ADVICE}")
+        raise BadInput(f"the file `{list_name}.yaml` is already used for something else; {_RENAME_ADVICE}")
     for name, document in bundle.documents.items():
         if re.search(rf"\bjob\.{re.escape(server)}[.*]", str(document)):
             raise BadInput(f"`{name}` already has topics that begin with `job.{server}`; {_RENAME_ADVICE}")

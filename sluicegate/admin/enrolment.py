@@ -125,7 +125,9 @@ def build_enrolment(settings: Settings, state: ControlState, role: str, name: st
         )
     if role == TICKETS and not control.policy.get_ticket_entry(member_id, name).people:
         entry = f"ticket_systems: {{ {member_id}: {{ people: [NAME] }} }}"
-        notes.append(f"it may speak for nobody yet: add `{entry}` to reviewers.yaml and publish it")
+        notes.append(
+            f"the ticket system cannot act for any reviewer yet: add `{entry}` to reviewers.yaml and publish it"
+        )
     if settings.embedded:
         notes.append("the embedded Kafka listens on this machine only; for other hosts set `bootstrap` to your own")
     identity = {"role": role, "name": name, "subject": subject, "member_id": member_id}

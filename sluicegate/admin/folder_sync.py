@@ -109,7 +109,7 @@ class FolderSync:
         if self.has_own_policy and is_built_in(self.folder) and self.written != self.active:
             return "replaces your policy with a built-in one"
         if files := self.list_overwritten_files():
-            return f"undoes what was published in another way in {', '.join(files)}"
+            return f"undoes changes that were published from elsewhere in {', '.join(files)}"
         if self.pending is not None and self.proposed not in (self.base, self.written):
             return f"discards the proposal {self.pending.snapshot.name}, which waits for its sign-off"
         return None

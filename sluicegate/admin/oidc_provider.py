@@ -70,7 +70,9 @@ class OidcProvider:
                 return cached_metadata
         metadata = self.request("GET", f"{issuer.rstrip('/')}/.well-known/openid-configuration", ProviderMetadata)
         if metadata.issuer != issuer:
-            raise Unavailable(f"the provider calls itself `{metadata.issuer[:255]}`; check `oidc.issuer`")
+            raise Unavailable(
+                f"the login provider reports its issuer as `{metadata.issuer[:255]}`; check `oidc.issuer`"
+            )
         if not all(map(is_secure_url, msgspec.structs.astuple(metadata))):
             raise Unavailable(f"`{issuer}` names an address without TLS; correct that at the provider")
         self._cached_metadata = time.monotonic() + METADATA_TTL_SEC, metadata

@@ -171,7 +171,8 @@ def _load_state(settings: Settings, renewal: RenewalPlan | None, operator: str, 
             client.command("upgrade", EVERYTHING, None, logic_version=LOGIC_VERSION, detector_version=DETECTOR_VERSION)
     elif state.can_upgrade:
         out.note(
-            "new detectors count at once; `sluicegate control upgrade` turns on the new logic once all are upgraded"
+            "the new detectors apply immediately; once all processes are upgraded, `sluicegate control upgrade` "
+            "turns on the new logic"
         )
     return state
 
@@ -211,7 +212,10 @@ def _keep_proposal(out: Reporter, settings: Settings, state: ControlState) -> Ac
     if pending is None or state.active is None:
         return None
     if settings.step_settings() not in (state.settings, pending.settings):
-        out.note("warning: changed settings would discard the proposal; start again after its sign-off")
+        out.note(
+            "warning: the changed settings were not applied, because that would discard the proposed policy; start "
+            "again after its sign-off"
+        )
     return ActivationResult(None, state.active.name, pending.snapshot.name)
 
 

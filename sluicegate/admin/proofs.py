@@ -1,7 +1,8 @@
 """Fetch the proof of a job or a signed checkpoint of the log, for `sluicegate audit`.
 
-A *proof* holds a job's records and the hashes that connect them to a signed checkpoint (docs/guides/proofs.md). It comes from
-the projector, or is built from a copy of the log. Encrypted payloads become readable only through `add_payloads`.
+A *proof* holds a job's records and the hashes that connect them to a signed checkpoint (docs/guides/proofs.md). It
+comes from the projector, or is built from a copy of the log. Encrypted payloads become readable only through
+`add_payloads`.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ def fetch_proof(settings: Settings, job_id: str, agent_id: str, copy: Path | Non
     if faults := check_proof(proof, writer.keys).faults:
         raise BadInput(
             f"the signed records of this job in `{copy}` do not fit together ({faults[0]}); its last checkpoint may "
-            "cover only a part of them, so use a newer copy; if this stays, run `sluicegate verify`"
+            "cover only a part of them, so use a newer copy; if the error persists, run `sluicegate verify`"
         )
     return proof
 

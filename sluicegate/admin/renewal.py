@@ -84,7 +84,9 @@ def plan_renewal(settings: Settings, reason: str | None, *, overrule: bool = Fal
     for path in sorted((settings.run_dir / "run").glob("*.lock")):
         with path.open("rb") as lock:
             if not try_lock(lock):
-                raise BadInput(f"`{path.stem}` runs with the present keys; stop all processes, then run this again")
+                raise BadInput(
+                    f"`{path.stem}` is still running with the current keys; stop all processes, then run this again"
+                )
     former_key = base64.b64decode(keys.read_secret(settings, f"operator.{OPERATOR}.key", "restore it from a backup"))
     # If the log has a renewal that this folder lacks, ours would replace it and invalidate all that was signed since.
     with ensure_embedded(settings) if settings.embedded else nullcontext():
@@ -120,13 +122,13 @@ def check_keys_are_current(settings: Settings, state: ControlState | None = None
     state = state or read_control_state(settings, ADMIN if is_self_managed(settings) else AUDITOR_LOGIN)
     if state.has_newer_keys and not overrule:
         raise BadInput(
-            f"the log has a renewal of the keys that `{settings.run_dir}` lacks; restore a backup from after it "
-            "into an empty run folder. Only if none of you has renewed them, they are stolen: then run "
+            f"the log has a renewal of the keys that `{settings.run_dir}` lacks; restore a backup from after the "
+            "renewal into an empty run folder. If none of your operators renewed the keys, the keys were stolen: run "
             "`sluicegate keys renew --overrule`"
         )
     if count_listed_renewals(keys.read_trust_file(settings, keys.OPERATORS)) > len(state.renewals_ms):
         raise BadInput(
-            f"Kafka's data lacks the last renewal of the keys in `{settings.run_dir}`; bring newer data back, or "
+            f"Kafka's data lacks the last renewal of the keys in `{settings.run_dir}`; restore newer Kafka data, or "
             "restore a backup from before that renewal and run `sluicegate keys renew` again"
         )
 
@@ -198,7 +200,10 @@ def finish_renewal(settings: Settings, plan: RenewalPlan) -> None:
                 raise
             time.sleep(RETRY_SEC)
     if len(read_control_state(settings).renewals_ms) < plan.number:
-        raise BadInput("the log refuses the renewal: these were not its present keys; restore the newest backup")
+        raise BadInput(
+            "the log refuses the renewal: this run folder does not have the log's current keys; restore the newest "
+            "backup"
+        )
     (keys.get_keys_dir(settings) / keys.PENDING_RENEWAL).unlink()
 
 

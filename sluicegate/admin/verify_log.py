@@ -125,7 +125,7 @@ def _read_listed_keys(codec: Codec, log: Log[StoredRecords], log_keys: Sequence[
     if LOG_KEY_ID not in public or list_log_keys(log.tenant, public)[-1] != key:
         raise BadInput(
             "nothing in this log is signed with that key: it is another log, a copy from before the keys were renewed, "
-            "or its tree was removed or made anew"
+            "or its Merkle tree was removed or rebuilt"
         )
     return public
 
@@ -184,7 +184,7 @@ def verify_since(
     report = verify_once(previous)[0] if can_resume else None
     if report is None or not report.clean:
         if report is not None:
-            out.note("what is new does not match the checkpoint; reading the whole log")
+            out.note("the new records do not match the checkpoint; reading the whole log")
         report, log = _confirm_faults(verify_once)
         if previous is not None:
             compare_unsigned(previous.tree, log.records, log.starts, report)

@@ -378,7 +378,7 @@ class DeskActions:
         answer = self.desk_view.await_answer(published, timeout_sec)
         if answer is not None:
             return msgspec.structs.replace(answer, request_id=request_id, verdict_id=event_id)
-        message = f"no answer within {timeout_sec:g} s; it is stored and will be processed when the desk runs"
+        message = f"no answer within {timeout_sec:g} s; your action is stored and will be processed when the desk runs"
         return VerdictAnswer(request_id=request_id, verdict_id=event_id, status="unanswered", message=message)
 
 

@@ -267,7 +267,7 @@ def send_run_command(
     Raises BadInput if this machine has no key for them, NotPermitted, or Unavailable if there is no answer.
     """
     if (action == "retry") != bool(step):
-        raise BadInput("give a step to retry from, and only for a retry")
+        raise BadInput("a retry needs the step to retry from, and other actions take no step")
     signer: AgentSigner | Signer = (
         load_agent_signer(settings, agent) if agent else load_operator_signer(settings, operator)
     )

@@ -131,7 +131,9 @@ class GrantConsumer:
             if kafka_error is None:
                 self._add_message(message)
             elif kafka_error.code() == KafkaError.FENCED_INSTANCE_ID:
-                raise ProducerFenced(f"another worker uses the name `{self._member}` now; give each `instance` its own")
+                raise ProducerFenced(
+                    f"another worker uses the name `{self._member}` now; give each worker a different `instance`"
+                )
             elif kafka_error.code() not in _TRANSIENT_CODES and not kafka_error.retriable():
                 raise translate_error(kafka_error, self._user, f"read `{self._topic}`")
         self._errors.check()

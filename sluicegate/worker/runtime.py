@@ -252,7 +252,7 @@ class Worker:
                 except IndeterminateCommit as error:
                     if not self._can_reconnect(error):
                         raise
-                    _LOGGER.warning("worker %s takes a new connection: %s", self.worker_id, error)
+                    _LOGGER.warning("worker %s reconnects: %s", self.worker_id, error)
         finally:
             self._handlers.stop()
             self._running.clear()

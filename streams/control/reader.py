@@ -230,7 +230,7 @@ class ControlReader(Generic[S]):
                 raise self._failure
             if self._stopping or now >= deadline:
                 raise StaleControl(
-                    f"`{COMMANDS}` was not confirmed for {self._config.wait_sec_max:g} s "
+                    f"`{COMMANDS}` could not be confirmed as up to date for {self._config.wait_sec_max:g} s "
                     f"({self._explain_staleness()}); "
                     f"restart the process when Kafka answers"
                 )

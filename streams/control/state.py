@@ -152,9 +152,9 @@ class ControlState(msgspec.Struct, frozen=True):
         """
         if self.has_newer_keys:
             raise BadInput(
-                "the log says that the tenant's keys were renewed; restart this process. If that does not help, enrol "
-                "this host again, or restore a newer backup. If nobody has renewed them, they are stolen: "
-                "run `sluicegate keys renew --overrule`"
+                "the log says that the tenant's keys were renewed; restart this process. If that does not help, "
+                "enrol this host again, or restore a newer backup. If none of your operators renewed the keys, the "
+                "keys were stolen: run `sluicegate keys renew --overrule`"
             )
         if self.logic_version > LOGIC_VERSION or self.detector_version_min > DETECTOR_VERSION:
             raise NewerVersion(

@@ -94,7 +94,9 @@ class LateTimers:
                 wait.ends, wait.deadline = None, now + WAIT_SEC_MAX  # the backlog still grows
             elif now >= wait.check_at and (self._has_caught_up(partition, wait) or now >= wait.deadline):
                 if now >= wait.deadline:
-                    log.warning("partition %d is still behind after %g s; its timers go on", partition, WAIT_SEC_MAX)
+                    log.warning(
+                        "partition %d is still behind after %g s; its timers fire anyway", partition, WAIT_SEC_MAX
+                    )
                 del self._waits[partition]
                 self._read_until_ms[partition] = wait.began_at_ms
                 # The rows of a failed transaction come again, so they may have been kept after later ones.

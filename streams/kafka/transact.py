@@ -301,7 +301,9 @@ class Transactor:
 
     def _make_fatal_error(self, operation: str, error: KafkaError) -> IndeterminateCommit:
         if self._is_fenced(error):
-            return ProducerFenced(f"another process uses the name `{self._id}` now; give each instance its own")
+            return ProducerFenced(
+                f"another process uses the name `{self._id}` now; give each instance a different name"
+            )
         return IndeterminateCommit(f"`{self._id}`: {operation}: {error.str()}")
 
     def _on_error(self, error: KafkaError) -> None:

@@ -5,9 +5,9 @@ The first line describes the log, and each further line is one record:
     {"tenant": "acme", "partitions": 3, "starts": {"job.intents/0": 0, ...}, "schema_ids": {}}
     {"topic": "job.intents", "partition": 0, "offset": 0, "timestamp_ms": 1767225600000, "key": "aGVscGVy", ...}
 
-``schema_ids`` maps the ids of a schema registry to the ids that `docs/reference/protocol.md` computes. ``topic`` is the logical
-name. ``key``, ``value`` and the values of ``headers`` are in base64. If the archive has removed a record's output, the
-record also has ``original_sha256``, in hex.
+``schema_ids`` maps the ids of a schema registry to the ids that `docs/reference/protocol.md` computes. ``topic`` is the
+logical name. ``key``, ``value`` and the values of ``headers`` are in base64. If the archive has removed a record's
+output, the record also has ``original_sha256``, in hex.
 """
 
 from __future__ import annotations
@@ -140,7 +140,10 @@ def read_records(path: Path) -> Iterator[Record]:
                 "or install the newest version"
             ) from None
         if to_json_line(record).strip() != text.strip():
-            raise BadInput(f"line {number} of `{path}` was changed: we write a record otherwise; make the copy again")
+            raise BadInput(
+                f"line {number} of `{path}` was changed: Sluicegate does not write records in this form; make the "
+                "copy again"
+            )
         yield record
 
 

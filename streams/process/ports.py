@@ -143,7 +143,7 @@ def drop_waiting_connections(listener: socket.socket) -> None:
 def advise_on_taken_port(port: int, setting: str) -> str:
     """Say why a server does not take another port, and what to do. ``setting`` is the one that names the port."""
     return (
-        "whatever was given this address, such as hooks or a browser, sends its token to the program that has the "
-        f"port; stop that program (`lsof -i :{port}` names it), or set `{setting}` to another port and update "
-        "everything that names the old one"
+        "Sluicegate does not switch ports, because hooks and browsers would still send their tokens to this one; "
+        f"stop the program that has the port (`lsof -i :{port}` names it), or set `{setting}` to another port and "
+        "update everything that names the old one"
     )

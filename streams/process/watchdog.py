@@ -86,11 +86,11 @@ class Watchdog:
             if stop_by is not None and time.monotonic() > stop_by:
                 _exit_hung(f"this process did not stop within {STOP_SEC_MAX:g} s after a signal")
             if any(iteration_sec() > ITERATION_SEC_MAX for iteration_sec in self._loops):
-                _exit_hung(f"this process hangs: its work has not moved on for {ITERATION_SEC_MAX:g} s")
+                _exit_hung(f"this process hangs: it has made no progress for {ITERATION_SEC_MAX:g} s")
 
 
 def _exit_hung(reason: str) -> None:
     """Dump the stack of every thread and exit at once."""
-    log.critical("%s; it ends now and must be started again", reason)
+    log.critical("%s; it exits now and must be restarted", reason)
     faulthandler.dump_traceback(sys.stderr)
     os._exit(EXIT_HUNG)

@@ -251,7 +251,9 @@ class RequestsSink:
         view.unsaved.clear()
 
     def _give_up_store(self, error: Exception) -> None:
-        log.warning("going on without the stored requests, so older closed ones are unknown until a restart: %s", error)
+        log.warning(
+            "continuing without the stored requests, so older closed requests are unknown until a restart: %s", error
+        )
         self._close_store()
 
     def _close_store(self) -> None:

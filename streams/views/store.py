@@ -46,7 +46,7 @@ CREATE TABLE source(name TEXT, gaps INTEGER);
 _CHECKSUM_BYTES: Final = 4
 _DAMAGE_TEXTS: Final = ("no such table", "no such index", "Could not decode to UTF-8", "malformed JSON")
 """Errors without a code of their own. The first two come from a file that was emptied while it was in use."""
-_REBUILDING: Final = "the local copy of the log is damaged and is being made again; try again in a moment"
+_REBUILDING: Final = "the local copy of the log is damaged and is being rebuilt; try again in a moment"
 
 
 def add_checksum(content: bytes) -> bytes:
@@ -144,7 +144,7 @@ class SqliteStore:
             self.generation += 1
             self._db.close()
             self._remove_file()
-            self._damage = "it could not be made again"  # until it is complete, for example on a full disk
+            self._damage = "it could not be rebuilt"  # until it is complete, for example on a full disk
             self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             try:
                 self._db = sqlite3.connect(self.path, check_same_thread=False)
@@ -243,7 +243,7 @@ class SqliteStore:
         except DamagedState:
             return None
         if name != source or is_ahead:
-            log.warning("`%s` does not fit the log; making it again", self.path)
+            log.warning("`%s` does not match the log; rebuilding it", self.path)
             return None
         self.has_gaps = bool(gaps)
         return known

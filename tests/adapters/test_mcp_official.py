@@ -227,7 +227,7 @@ def test_impact_counts_what_enforce_then_holds(nora: Newcomer) -> None:
     """A read still runs, with its key redacted. The newcomer can approve without a second person."""
     with ApiClient(nora.files["env"]["SLUICEGATE_URL"], nora.files["env"]["SLUICEGATE_TOKEN"]) as api:
         assert api.call("job.files.create_directory", {"path": "before"}, str).ok
-    assert re.search(r"job.files.create_directory\t.*minutes of people: [1-9]", nora.run(nora.impact), re.DOTALL)
+    assert re.search(r"job.files.create_directory\t.*reviewer minutes: [1-9]", nora.run(nora.impact), re.DOTALL)
     nora.run(nora.enforce)
     (nora.work / "keys").write_text(f"region = north\nid = {HELD}\n")
     with ThreadPoolExecutor() as threads:

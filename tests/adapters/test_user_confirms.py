@@ -254,7 +254,7 @@ def test_a_reviewer_remembers_an_approval_on_the_command_line(site: ApiTenant, c
     request_id = site.request(submit("pip install left-pad")).request_id
     assert "pip install left-pad" in cli("approvals", "show", request_id).out
     refused = cli("approvals", "approve", request_id, "--remember", "1")
-    assert (refused.code, "say how long it holds" in refused.err) == (2, True)
+    assert (refused.code, "say how long the permit lasts" in refused.err) == (2, True)
     assert cli("approvals", "approve", request_id, "--remember", "1", "--permit", "2,1h").code == 0
     until(lambda: request_id in cli("permits", "list").out)
     submit("pip install left-pad")

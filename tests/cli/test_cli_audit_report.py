@@ -299,7 +299,7 @@ def test_no_finished_job_is_a_negative_outcome(workspace: Workspace, records: li
     """The command exits with 1 and gives advice. It writes no page, but still lists approvals by timeout."""
     span = ("--since", "2020-01-01..2020-02-01")
     out, err = workspace.report(records, *span, "--html", "page.html", code=1)
-    assert "no audited job finished in this time" in err
+    assert "no audited job finished in this period" in err
     assert "longer --since" in err
     assert not (workspace.folder / "page.html").exists()
     assert out.startswith("approved by time-out")
@@ -311,7 +311,7 @@ def test_the_report_is_refused_without_trusted_operators(workspace: Workspace, r
     """Without their keys, break-glass commands would be silently missing from the report."""
     (workspace.folder / "run" / "keys" / "operators.json").unlink()
     _, err = workspace.report(records, "--since", "30d", code=2)
-    assert "trusts no operator" in err
+    assert "lists no trusted operator" in err
 
 
 def test_a_page_that_cannot_be_written_is_an_error(workspace: Workspace, records: list[Record]) -> None:

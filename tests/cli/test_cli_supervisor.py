@@ -168,7 +168,7 @@ def test_a_process_that_is_no_longer_ready_is_restarted(make: Make, monkeypatch:
     supervisor = make("still", "good")
     until(lambda: supervisor.status()[0].restarts == 1)
     assert supervisor.status()[0].exit_code == -signal.SIGKILL
-    assert "the supervisor ends this process" in Path(supervisor.status()[0].log).read_text()
+    assert "the supervisor restarts this process" in Path(supervisor.status()[0].log).read_text()
     assert supervisor.status()[1].restarts == 0
 
 

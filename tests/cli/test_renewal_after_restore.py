@@ -35,7 +35,10 @@ def test_keys_that_do_not_fit_the_log_are_named_and_not_renewed(tmp_path: Path) 
     shutil.copytree(newer, older, symlinks=True)
     run(newer, "keys", "renew", "--yes")
     swap(newer / ".sluicegate" / "kafka", older / ".sluicegate" / "kafka")
-    for folder, cause in ((older, "restore a backup from after it"), (newer, "Kafka's data lacks the last renewal")):
+    for folder, cause in (
+        (older, "restore a backup from after the renewal"),
+        (newer, "Kafka's data lacks the last renewal"),
+    ):
         before = read_keys(folder)
         for command in (["init"], ["keys", "renew", "--yes"]):
             done = run_outside(folder, *command)

@@ -320,7 +320,7 @@ def test_verify_is_clean_and_can_fail(cli: Cli, tmp_path: Path) -> None:
     (tmp_path / "cut.jsonl").write_text("".join([*lines[:gone], *lines[gone + 1 :]]))
     cut = cli("verify", "--log", str(tmp_path / "cut.jsonl"))
     assert cut.code == 1
-    assert "fault [" in cut.out
+    assert "mismatch [" in cut.out
     assert "cut a copy off" in cut.out
     assert "cut a copy off" not in cli("verify", "--no-clickhouse").out
 

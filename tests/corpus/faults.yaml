@@ -175,6 +175,12 @@ cases:
           - match: { topics: ["*"] }
     faults:
       - 'a.yaml:1:1: error: the kind of this document is unknown; did you mean `rules`?'
+  - name: a document that is known only by its file name
+    files:
+      tools.yaml: |
+        actions: []
+    faults:
+      - 'tools.yaml:1:1: error: the kind of this document is unknown; `actions` is read only from a file named `actions.yaml`, so rename this file or merge the two'
   - name: an unknown key, and the nearest one
     files:
       a.yaml: |
@@ -1074,7 +1080,7 @@ cases:
             target: "a."
     faults:
       - 'actions.yaml:4:12: error: `a..b` is not a valid path; write keys joined by dots, like `order.lines[0].price`; `#` at the end counts the entries'
-      - 'actions.yaml:5:12: error: a path with `[*]` and `of_many` belong together; write both, or neither'
+      - 'actions.yaml:5:12: error: a path with `[*]` needs `of_many`, and `of_many` needs a path with `[*]`; write both, or neither'
       - 'actions.yaml:6:14: error: `lines[-1]` is not a valid path; write keys joined by dots, like `order.lines[0].price`; `#` at the end counts the entries'
       - 'actions.yaml:7:13: error: `#.lines` is not a valid path; write keys joined by dots, like `order.lines[0].price`; `#` at the end counts the entries'
       - 'actions.yaml:8:13: error: a path has 1 to 200 characters; write keys joined by dots, like `order.total`'

@@ -80,8 +80,8 @@ def test_an_amount_in_another_currency_is_missing() -> None:
 @pytest.mark.parametrize(
     ("fact", "says"),
     [
-        ('"refunds[*].amount"', "belong together"),
-        ("{ path: a, of_many: sum }", "belong together"),
+        ('"refunds[*].amount"', "needs `of_many`"),
+        ("{ path: a, of_many: sum }", "needs `of_many`"),
         ("{ path: a, of_many: mean }", "`mean` is not a known value"),
         ("{ path: a, least: 3 }", "unknown key `least`"),
     ],

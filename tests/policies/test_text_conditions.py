@@ -128,7 +128,7 @@ def test_entries_inside_a_list_of_objects_count() -> None:
         ({"link": {"in_domain": "example.com"}}, "there is no list `example.com`"),
         ({"link": {"in_domain": ["https://example.com"]}}, "is not a valid domain"),
         ({"file": {"under": ["src"]}}, "is not a valid path"),
-        ({"file": {"under": ["/etc/*"]}}, "is no wildcard"),
+        ({"file": {"under": ["/etc/*"]}}, "is not a wildcard"),
         ({"name": {"under": ["/a"]}}, "does not apply to `name`"),
         ({"name": {"oneof": ["a"]}}, "unknown key `oneof`"),
         ({"name": {"pattern": "(?=a)"}}, "RE2"),

@@ -51,7 +51,7 @@ def test_a_process_stuck_in_one_iteration_is_ended() -> None:
     ) as process:
         _, stderr = process.communicate(timeout=30)
     assert process.returncode == EXIT_HUNG
-    assert "its work has not moved on for 0.2 s" in stderr
+    assert "it has made no progress for 0.2 s" in stderr
 
 
 IN_A_LOOP = """

@@ -40,10 +40,22 @@ if TYPE_CHECKING:
 
 PERIOD_DAYS: Final = 7
 """How far to look back when the policy names no review period."""
-HISTORY_COLUMNS: Final = (
-    *("at_ms", "agent_id", "number", "domain", "change", "level_before", "level", "successes_count", "errors_count"),
-    *("labelled_correct_count", "labelled_wrong_count", "by", "reason"),
-)
+HISTORY_COLUMNS: Final = {
+    "at_ms": "time",
+    "agent_id": "agent",
+    "number": "number",
+    "domain": "domain",
+    "change": "change",
+    "level_before": "from level",
+    "level": "to level",
+    "successes_count": "successes",
+    "errors_count": "errors",
+    "labelled_correct_count": "found correct",
+    "labelled_wrong_count": "found wrong",
+    "by": "by",
+    "reason": "reason",
+}
+"""The columns of the history in ClickHouse, each with its title."""
 
 
 def level(
@@ -86,7 +98,7 @@ def level(
         if not reason.strip():
             raise BadInput("--reason is empty; say why the agent gets this level")
         where = f" in {escape_line(domain)}" if domain else ""
-        message = f"{escape_line(agent)} is at level {to}{where} from its next intent on"
+        message = f"{escape_line(agent)} is at level {to}{where}, starting with its next intent"
         next_command = f"agents level {agent}"
         send_scope_command(
             "set_level",
@@ -115,9 +127,7 @@ def _print_history(out: Output, agent: str, wait_sec: float) -> None:
     table = auditor.query(sql, raw=True)
     out.print_json({"columns": table.columns, "rows": table.dicts(), "truncated": table.truncated})
     rows = [[format_time(int(row[0])), *row[1:]] for row in table.rows]
-    out.print_table(
-        [name.removesuffix("_count").removesuffix("_ms") for name in table.columns], rows, "no level has changed"
-    )
+    out.print_table(list(HISTORY_COLUMNS.values()), rows, "no level has changed")
     if not table.rows:
         raise typer.Exit(NEGATIVE)
 

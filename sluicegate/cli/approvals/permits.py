@@ -83,7 +83,7 @@ def choose_permit(
 
     agent_id, topic, scopes, maximum = offer
     if not limits and not conversation_only:
-        raise BadInput("say how long it holds: --this-conversation, or for example `--permit 20,7d`")
+        raise BadInput("say how long the permit lasts: give --this-conversation, or for example `--permit 20,7d`")
     if maximum is None:
         raise BadInput("nothing about this job can be remembered; approve it without a permit")
     uses, _, rest = (limits or f"{maximum.uses_max},{maximum.lasts_sec}s").partition(",")
@@ -154,7 +154,7 @@ def list_(
     for status in listed:
         _print_permit(out, status)
     if not listed:
-        out.say("nothing is remembered; an approval can do that with --remember, and --all lists what has ended")
+        out.say("no permit is active; `approvals approve --remember` creates one, and --all lists past permits")
     elif listed[-1].state == "offered":
         out.suggest(f"sluicegate permits give {listed[-1].permit_id} --remember 1 --permit 20,7d")
     else:
@@ -185,7 +185,7 @@ def revoke(
     with open_reviewer(person) as reviewer:
         status = _find_permit(reviewer, permit)
         if status.state != "active":
-            raise BadInput(f"`{permit}` is no active permit ({status.state}); nothing is to be revoked")
+            raise BadInput(f"`{permit}` is not an active permit ({status.state}), so there is nothing to revoke")
         answer = _await_gate(reviewer, status, reviewer.revoke_permit(status.agent_id, permit, reason or None))
     report_answers(out, [answer], "revoked")
 
@@ -210,7 +210,7 @@ def give(
     with open_reviewer(person) as reviewer:
         status = _find_permit(reviewer, permit)
         if status.state != "offered":
-            raise BadInput(f"`{permit}` is no open offer ({status.state}); see `sluicegate permits list`")
+            raise BadInput(f"`{permit}` is not an open offer ({status.state}); see `sluicegate permits list`")
         offer = status.agent_id, status.topic, status.scopes, status.permit
         chosen = choose_permit(out, offer, remember or (), limits, conversation_only=conversation_only)
         sent = reviewer.give_permit(status.agent_id, permit, chosen, queue=status.queue, excluded=status.excluded)
@@ -223,7 +223,9 @@ def _await_gate(reviewer: Reviewer, before: PermitStatus, answer: VerdictAnswer)
     deadline = time.monotonic() + GATE_SEC_MAX
     while answer.status == "accepted" and _find_permit(reviewer, before.permit_id).state == before.state:
         if time.monotonic() > deadline:
-            message = "the desk has passed it on, but the gate has not answered; check `sluicegate permits list`"
+            message = (
+                "the desk has forwarded the command, but the gate has not answered; check `sluicegate permits list`"
+            )
             return msgspec.structs.replace(answer, status="unanswered", message=message)
         time.sleep(POLL_SEC)
     return answer

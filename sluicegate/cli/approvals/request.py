@@ -24,7 +24,7 @@ _PAYLOAD_LABELS: Final = {"output": "output, masked", "level": "the agent's reco
 """The label of the payload, for kinds of request whose payload is not a job to run."""
 _TIMEOUT_TEXTS: Final = {
     "deny": "it expires",
-    "escalate": "it escalates to the next queue",
+    "escalate": "it expires",  # if there is no next queue
     "approve": "it is approved, and the rule is recorded",
 }
 _HISTORY_TEXTS: Final = {
@@ -37,7 +37,7 @@ _HISTORY_TEXTS: Final = {
     "answered": "answered",
     "resolved": "resolved",
     "claim": "claimed",
-    "release": "gave the claim back",
+    "release": "released the claim",
     "hand_over": "handed over",
     "snooze": "snoozed",
     "extend": "extended",
@@ -48,12 +48,15 @@ _HISTORY_TEXTS: Final = {
 }
 
 
-def print_request(out: Output, request: Request) -> None:
-    """Print what is requested, why, what happened so far, and what would run."""
-    for name, value in _list_fields(request):
+def print_request(out: Output, request: Request, next_queue: str | None = None) -> None:
+    """Print what is requested, why, what happened so far, and what would run.
+
+    ``next_queue`` is the queue to which the request escalates at its deadline, if it does.
+    """
+    for name, value in _list_fields(request, next_queue):
         out.say(f"{name:13}{escape_line(value, 600)}")
     if request.effects:
-        print_block(out, "what the gate has read in it", "\n".join(effect.text for effect in request.effects))
+        print_block(out, "what the gate found in the call", "\n".join(effect.text for effect in request.effects))
     for marked in request.marked:
         print_block(
             out,
@@ -103,7 +106,7 @@ def _format_values(values: Iterable[NamedValue]) -> Iterator[str]:
         yield from (f"    {line}" for line in text.splitlines())
 
 
-def _list_fields(request: Request) -> Iterator[tuple[str, str]]:
+def _list_fields(request: Request, next_queue: str | None) -> Iterator[tuple[str, str]]:
     chosen = f" ({request.choice})" if request.choice else ""
     by = f" by {request.by}" if request.by else ""
     ended = f"{request.outcome}{chosen}{by}"
@@ -133,7 +136,8 @@ def _list_fields(request: Request) -> Iterator[tuple[str, str]]:
         yield "due", f"{format_time(request.expires_at_ms)}, overdue {request.escalations} times"
     else:
         yield "expires", format_time(request.expires_at_ms)
-        yield "tier", f"{request.tier}; if nobody decides in time, {_TIMEOUT_TEXTS[request.on_timeout]}"
+        effect = f"it escalates to queue {next_queue}" if next_queue else _TIMEOUT_TEXTS[request.on_timeout]
+        yield "tier", f"{request.tier}; if nobody decides in time, {effect}"
     for rule in sorted({f"{threshold.layer}/{threshold.rule}" for threshold in request.thresholds}):
         alternatives = [
             _format_threshold(threshold)
@@ -163,7 +167,9 @@ def _print_permit_scopes(out: Output, request: Request, maximum: Permit) -> None
     budget = "" if maximum.budget_usd is None else f", {maximum.budget_usd:.10g} USD in all"
     limits = f"at most {maximum.uses_max} times within {format_span(maximum.lasts_sec)}{budget}"
     lines = [f"{scope.number}: {describe_scope(scope, request.topic)}" for scope in request.offered_scopes]
-    print_block(out, f"with --remember NUMBER an approval stops questions about this ({limits})", "\n".join(lines))
+    print_block(
+        out, f"approve with --remember NUMBER to allow one of these without asking again ({limits})", "\n".join(lines)
+    )
 
 
 def _format_facts(request: Request) -> str:

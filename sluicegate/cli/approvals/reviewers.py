@@ -146,7 +146,8 @@ def login(
     out.print_json({"person": person, "token": new_token, "login_sha256": digest})
     out.say(f"token of {escape_line(person)}, shown only now: {new_token}")
     out.say(
-        "add this line to their entry under `people` in reviewers.yaml, and publish it; it replaces an older token:"
+        "add this line to the person's entry under `people` in reviewers.yaml, replacing any older token, and "
+        "publish the policy:"
     )
     out.say(f"    login_sha256: {digest}")
     out.suggest("sluicegate policy publish")

@@ -157,7 +157,9 @@ QUEUE_COLUMNS: Final[Columns] = {
     "time each": lambda queue: f"{format_duration(queue.handling_sec)} ({queue.handling_from})",
     "median wait": lambda queue: _format_wait(queue.median_wait_sec, queue),
     "95 % wait": lambda queue: _format_wait(queue.p95_wait_sec, queue),
-    "capacity per hour": lambda queue: f"{queue.per_hour_max:g}",
+    "capacity per hour": lambda queue: (
+        "0 (busy with other queues)" if queue.busy_elsewhere and not queue.per_hour_max else f"{queue.per_hour_max:g}"
+    ),
     "reviewers needed": "people_needed",
 }
 RULE_COLUMNS: Final[Columns] = {
@@ -228,7 +230,7 @@ def _print_coverage_gaps(out: Output, queue: QueueStaff) -> None:
 def print_workload(out: Output, workload: Workload) -> None:
     """Print how many jobs were held, by which rules, and which rules' requests people always approve."""
     if not workload.jobs:
-        out.say("no job was judged in this time")
+        out.say("no job was judged in this period")
         return
     share = (
         f"{format_percent(workload.held_share, 1)} of {format_count(workload.jobs, 'job')} ({workload.held_rating} 5 "

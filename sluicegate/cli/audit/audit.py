@@ -24,6 +24,7 @@ from sluicegate.cli.log.tail import EventFilter
 from sluicegate.cli.options import JsonOption, LogOption, WaitOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput
+from sluicegate.text.formatting import format_count
 from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
@@ -200,4 +201,5 @@ def _print_freshness(out: Output, table: Table) -> None:
         out.note(f"warning: only the first {len(table.rows)} rows are shown; narrow the query")
     if table.behind is not None:
         up_to = f"up to {table.projected_to}" if table.projected_to else "only in part"
-        out.note(f"ClickHouse holds the log {up_to}; {table.behind} offsets are missing")
+        lag = f"; it is {format_count(table.behind, 'offset')} behind Kafka" if table.behind else ""
+        out.note(f"ClickHouse holds the log {up_to}{lag}")

@@ -6,8 +6,8 @@ A *proof* is a file with the job's records and the hashes that connect them to a
     sluicegate keys public > log.key                           # the operator sends this key separately
     sluicegate verify --proof refund-17.json --key log.key     # the outsider: `verify_proof`
 
-This module reads the files and prints the result. The checks are in `processors/verify/proof.py`, and docs/guides/proofs.md
-describes the format. Slow imports are inside the functions, so that other commands start quickly.
+This module reads the files and prints the result. The checks are in `processors/verify/proof.py`, and
+docs/guides/proofs.md describes the format. Slow imports are inside the functions, so that other commands start quickly.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ def write_proof(out: Output, job: str, file: Path, agent: str, log: Path | None,
         f"{content}"
     )
     out.suggest(
-        "send it, and by another way what `sluicegate keys public` prints; then: "
+        "send the file, and send the output of `sluicegate keys public` through another channel; the recipient runs: "
         "sluicegate verify --proof FILE --key KEY_FILE"
     )
 
@@ -123,14 +123,14 @@ def verify_proof(out: Output, file: Path, key_file: Path | None) -> None:
     from sluicegate.streams.contract.engine import get_position
 
     if key_file is None:
-        raise BadInput("--proof needs --key; ask the log's operator for what `sluicegate keys public` prints")
+        raise BadInput("--proof needs --key; ask the log's operator for the output of `sluicegate keys public`")
     keys, proof = read_keys(key_file), parse_proof(read_file(file), str(file))
     report = check_proof(proof, keys)
     if report.faults:
         out.print_json({"proven": False, "faults": report.faults})
         for fault in report.faults:
-            out.say(f"fault: {fault}")
-        out.say("NOT PROVEN: believe nothing that this file says")
+            out.say(f"mismatch: {fault}")
+        out.say("NOT PROVEN: do not trust anything in this file")
         raise typer.Exit(output.NEGATIVE)
     events = [
         {
@@ -163,7 +163,7 @@ def _print_story(out: Output, report: ProofReport) -> None:
         unchecked_mark = "*" if get_position(record) in report.unchecked else " "
         out.say(f"{time} {unchecked_mark} {describe_event(_shorten(event))}{_format_facts(event)}")
     for payload in report.payloads:
-        whose = "after a reviewer's edit" if payload.is_edited else "in the words of the agent"
+        whose = "after a reviewer's edit" if payload.is_edited else "as the agent sent it"
         out.say(f"\nthe payload, {whose}: {escape_line(json.dumps(payload.value, ensure_ascii=False))}")
     included = (
         f"these {len(report.entries)} records are among the first {report.log_size} of the log, "
@@ -171,7 +171,10 @@ def _print_story(out: Output, report: ProofReport) -> None:
     )
     out.say("\n".join(["\nchecked:", *(f"- {line}" for line in (included, *report.checked))]))
     out.say("\n".join(["\nthis file does not prove:", *(f"- {line}" for line in report.not_proven)]))
-    out.say(f"\nproven: no record was changed, and they fit together; after them the job's state is `{report.state}`")
+    out.say(
+        "\nproven: no record was changed, and the records are consistent; the job's last state in this file is "
+        f"`{report.state}`"
+    )
 
 
 def _shorten(event: Event) -> Event:

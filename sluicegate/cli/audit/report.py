@@ -73,7 +73,10 @@ def _load_operators() -> dict[str, Ed25519Verifier]:
     settings = load_settings()
     operators = load_trusted_operators(settings)
     if not operators:
-        raise BadInput(f"`{get_keys_dir(settings)}` trusts no operator; copy `operators.json` of the gate there")
+        raise BadInput(
+            f"`{get_keys_dir(settings)}` lists no trusted operator; copy `operators.json` from the gate's host into "
+            "that folder"
+        )
     return operators
 
 
@@ -92,7 +95,9 @@ def _write_html(file: Path, report: AuditReport, log: Path | None) -> str:
 def _explain_empty_report(report: AuditReport, html: Path | None) -> str:
     agent = "" if report.agent_id is None else f" of agent `{escape_line(report.agent_id)}`"
     unwritten = "" if html is None else "; no page was written"
-    return f"no audited job{agent} finished in this time{unwritten}; try a longer --since, or publish an `audit` policy"
+    return (
+        f"no audited job{agent} finished in this period{unwritten}; try a longer --since, or publish an `audit` policy"
+    )
 
 
 RATE_COLUMNS: Final[Columns] = {

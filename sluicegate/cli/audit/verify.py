@@ -103,7 +103,7 @@ def verify(
     out = Output(as_json)
     if proof is not None:
         if any((log, copy, use_clickhouse, checkpoint, whole, key_store, against)):
-            raise BadInput("--proof goes with --key and nothing else; remove the other options")
+            raise BadInput("--proof can only be combined with --key; remove the other options")
         verify_proof(out, proof, key)
         return
     from sluicegate.admin.verify_log import Trust, verify_since, verify_whole
@@ -185,7 +185,7 @@ def _check_options(
     if log is not None and clickhouse:
         raise BadInput("ClickHouse is compared with the live log; remove --log")
     if key_store is not None and log is None:
-        raise BadInput("--key-store goes with --log; for the live log the key service is asked")
+        raise BadInput("--key-store needs --log; for the live log, the keys come from the key service")
 
 
 def _read_checkpoints(paths: Iterable[Path]) -> list[str]:
@@ -193,7 +193,7 @@ def _read_checkpoints(paths: Iterable[Path]) -> list[str]:
     from sluicegate.streams.log.notes import find_checkpoints
 
     notes: list[str] = []
-    advice = "give only proofs, and what `sluicegate audit checkpoint` printed"
+    advice = "give only proofs, or files with the output of `sluicegate audit checkpoint`"
     for path in paths:
         files = _list_visible_files(path)
         if path.is_dir() and not files:
@@ -339,11 +339,14 @@ def _print_report(
             out.say(f"taken as recorded, {format_count(report.assumed[code], 'time')}: {explanation}")
     for at_ms in report.overruled_ms:
         out.say(
-            f"a renewal of the keys at {format_time(at_ms)} was overruled: what was written with its keys is a fault, "
-            "but its jobs, approvals, permits and levels were not undone"
+            f"a renewal of the keys at {format_time(at_ms)} was overruled: records written with the overruled keys "
+            "are reported as mismatches, but the resulting jobs, approvals, permits and levels were not undone"
         )
     if report.can_upgrade:
-        out.say("the log still accepts what an earlier version writes; `sluicegate control upgrade` ends that")
+        out.say(
+            "the log still accepts records from an earlier version; run `sluicegate control upgrade` once every "
+            "process is upgraded"
+        )
     if report.tree is not None:
         _print_tree(out, report.tree, is_copy=is_copy, is_clean=report.clean)
     if report.pending:
@@ -359,12 +362,12 @@ def _print_report(
         out.say(f"{store_report.rows} rows in ClickHouse compared{details}")
     for fault in report.faults[:FAULTS_SHOWN]:
         position = fault.topic if fault.offset < 0 else f"{fault.topic}/{fault.partition}/{fault.offset}"
-        out.say(f"fault [{escape_line(fault.kind)}] at {escape_line(position)}: {escape_line(fault.message)}")
+        out.say(f"mismatch [{escape_line(fault.kind)}] at {escape_line(position)}: {escape_line(fault.message)}")
     out.print_omitted(report.faults_count, FAULTS_SHOWN)
     if report.clean:
         out.say(f"clean: everything matches{_format_caveats(report)}")
     else:
-        out.say(format_count(report.faults_count, "fault"))
+        out.say("1 mismatch" if report.faults_count == 1 else f"{report.faults_count:,} mismatches")
 
 
 def _format_caveats(report: VerifyReport) -> str:
@@ -388,21 +391,28 @@ def _print_tree(out: Output, tree: TreeReport, *, is_copy: bool, is_clean: bool)
     else:
         out.say("NO CHECKPOINT covers this log")
     if tree.size and is_copy:
-        out.say("this says nothing about later records: no key is needed to cut a copy off at a checkpoint")
+        out.say("later records may be missing: anybody can cut a copy off at a checkpoint without a key")
     if tree.unsigned:
         since = f", the oldest of {format_time(tree.unsigned_since_ms)}" if tree.unsigned_since_ms else ""
         out.say(
-            f"no checkpoint covers {format_count(tree.unsigned, 'record')} yet{since}: no key is needed to change those"
+            f"no checkpoint covers {format_count(tree.unsigned, 'record')} yet{since}: these could be changed without "
+            "a key"
         )
     if tree.expired:
-        out.say(f"{tree.expired} of its records are missing where Kafka deletes by age; only an archive can show them")
+        out.say(
+            f"{tree.expired} of the checkpoint's records are missing from topics that Kafka deletes by age; they can "
+            "only be checked with an archive"
+        )
     if tree.earlier_count:
         out.say(
-            f"it continues {format_count(tree.earlier_count, 'earlier checkpoint')}: "
-            f"the first {tree.earlier_size} records of its tree are as they were"
+            f"the log continues {format_count(tree.earlier_count, 'earlier checkpoint')}: "
+            f"the first {tree.earlier_size} records of its tree are unchanged"
         )
     elif tree.size and is_clean:
-        out.say("whoever has the log's key could have signed it all anew; --against an earlier checkpoint shows that")
+        out.say(
+            "whoever has the log's key could have rewritten the whole log; to detect that, give an earlier "
+            "checkpoint with --against"
+        )
 
 
 def _format_counts(counts: dict[str, int]) -> str:

@@ -131,7 +131,7 @@ def _print_decision(out: Output, decision: Judged) -> None:
     if decision.constraints:
         out.say(f"within {escape_line(output.to_json(decision.constraints))}")
     if decision.permit_id:
-        out.say(f"runs without a question, under permit {escape_line(decision.permit_id)}")
+        out.say(f"runs without asking a person, under permit {escape_line(decision.permit_id)}")
     if decision.break_glass:
         out.say(
             f"runs without approval during emergency access {escape_line(decision.break_glass)}; it will be reviewed"

@@ -70,7 +70,7 @@ def start(
     with Runs(settings, name) as runs:
         started_id = runs.begin(trigger, trigger_payload, run_id=run_id)
         out.say(f"started run {escape_line(started_id)} for {escape_line(trigger)} as {escape_line(name)}")
-        with out.show_status("waiting for the end"):
+        with out.show_status("waiting for the run to finish"):
             result = runs.result(started_id, wait)
     fields = {"outcome": result.outcome, "refused": result.refused, "reason": result.reason, "value": result.value}
     out.print_json({"run_id": started_id, **fields})

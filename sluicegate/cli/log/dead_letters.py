@@ -50,7 +50,7 @@ def dead_letters(
     out = Output(as_json)
     if not letter:
         if replay:
-            raise BadInput("--replay needs a letter; copy PARTITION/OFFSET from `sluicegate dead-letters`")
+            raise BadInput("--replay needs a dead letter; copy PARTITION/OFFSET from `sluicegate dead-letters`")
         _print_list(out, _read_dead_letters(out))
     elif replay:
         _replay(out, letter, confirm=not yes and not as_json and out.on_terminal)

@@ -138,7 +138,9 @@ def _start_or_find(out: Output, run_dir: Path, options: Sequence[str]) -> None:
         deadline = time.monotonic() + START_SEC_MAX
         while (document := _read_ready_document(run_dir, pid)) is None:
             if find_running_pid(run_dir) != pid or time.monotonic() > deadline:
-                raise Unavailable(f"another `sluicegate up` in `{run_dir}` did not get ready; run this again")
+                raise Unavailable(
+                    f"another `sluicegate up` in `{run_dir}` did not become ready; run this command again"
+                )
         out.print_json(document)
         out.say(f"already running as process {pid}; for changed settings or policies, run `sluicegate down` first")
         if other_version := _describe_other_version(document):
@@ -171,11 +173,11 @@ def _relay_until_ready(process: subprocess.Popen[bytes], run_dir: Path, start_of
             if exit_code is not None and 0 < exit_code < INTERRUPTED:
                 raise typer.Exit(exit_code)  # `up` has already printed the reason
             if exit_code is not None:
-                raise Unavailable("it was stopped before it was ready; run this again")
+                raise Unavailable("Sluicegate was stopped before it was ready; run this command again")
             if document is not None:
                 return document
             time.sleep(POLL_SEC)
-    raise Unavailable(f"it is not ready after {START_SEC_MAX:g} s; see `{run_dir / LOG_FILE}`")
+    raise Unavailable(f"Sluicegate is not ready after {START_SEC_MAX:g} s; see `{run_dir / LOG_FILE}`")
 
 
 def down(as_json: JsonOption = False) -> None:
@@ -201,7 +203,10 @@ def down(as_json: JsonOption = False) -> None:
         deadline = time.monotonic() + STOP_SEC_MAX
         while find_running_pid(run_dir) == pid:
             if time.monotonic() > deadline:
-                raise Unavailable(f"process {pid} still runs after {STOP_SEC_MAX:g} s; `kill -9 {pid}` loses nothing")
+                raise Unavailable(
+                    f"process {pid} still runs after {STOP_SEC_MAX:g} s; stop it with `kill -9 {pid}`, which loses no "
+                    "data"
+                )
         psutil.wait_procs(processes, HELPERS_SEC_MAX)
     out.print_json({"stopped": pid is not None})
     out.say(f"nothing runs in {run_dir}" if pid is None else "stopped; the data is kept")

@@ -50,7 +50,7 @@ ScopeArgument = Annotated[str, Argument(help=f"The jobs to act on: {SCOPES}.", s
 ScopeOrRun = Annotated[
     str, Argument(help=f"The jobs to act on: {SCOPES}. Use `run:ID` for a workflow run.", show_default=False)
 ]
-NOT_UNDONE_NOTE: Final = "what a job did outside before it stopped is not undone"
+NOT_UNDONE_NOTE: Final = "changes that a job made before it stopped are not undone"
 AGENT_RUN_NOTE: Final = "a job that an agent runs itself cannot be stopped, and may not be listed; stop the agent, too"
 _UNITS: Final = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 
@@ -136,7 +136,7 @@ def revoke(
     Jobs that were granted but have not started will never start. Running jobs continue, and new jobs are judged as
     usual. To hold new jobs too, use `control pause`.
     """
-    message = f"revoked every grant of {escape_line(scope)} so far; running jobs continue"
+    message = f"revoked every grant issued so far for {escape_line(scope)}; running jobs continue"
     send_scope_command("revoke", scope, reason, operator, as_json, message)
 
 
@@ -352,7 +352,11 @@ def _print_state(out: Output, state: ControlState, now_ms: int) -> None:
             out.say(f"EMERGENCY ACCESS: {details}: {escape_line(access.reason)}")
     active = None if state.active is None else state.active.name
     out.say(f"policy {active or 'none'}, control offset {state.offset}")
-    upgrade_hint = "; `sluicegate control upgrade` turns on those of this version" if state.can_upgrade else ""
+    upgrade_hint = (
+        "; `sluicegate control upgrade` switches to the logic and detectors of this version"
+        if state.can_upgrade
+        else ""
+    )
     out.say(f"logic {state.logic_version}, detectors {state.detector_version_min}{upgrade_hint}")
     for scope in state.pauses:
         out.say(f"paused: {escape_line(scope)}")

@@ -166,7 +166,9 @@ def _load_tools(
     else:
         tools = asyncio.run(fetch_tools(build_server(server_args, headers)))
     if not tools:
-        raise BadInput(f'`{file or server_args[0]}` gives no tools; a list looks like {{"tools": [{{"name": ...}}]}}')
+        raise BadInput(
+            f'`{file or server_args[0]}` lists no tools; a list of tools looks like {{"tools": [{{"name": ...}}]}}'
+        )
     return [*tools, RESULT_DEFINITION] if server_args and not by_worker else tools
 
 

@@ -37,7 +37,7 @@ ROLES: Final = ("agent", "worker", "reviewer", "tickets", "operator", "auditor",
 
 def _parse_role(text: str) -> str:
     if text not in ROLES:
-        raise typer.BadParameter(f"`{text}` is no role; use one of {', '.join(ROLES)}")
+        raise typer.BadParameter(f"`{text}` is not a role; use one of {', '.join(ROLES)}")
     return text
 
 
@@ -172,7 +172,10 @@ def revoke(
     # Remove the login even if the host was already revoked: an earlier call may have failed after writing to the log.
     script = "" if on_enrolled_host else enrolment.remove_login(settings, member_id, state.members[member_id])
     if read_control_state(settings).members[member_id].is_valid_at(None):
-        raise BadInput(f"the revocation was refused, because the key of `{operator}` does not count; use another")
+        raise BadInput(
+            f"the revocation was refused, because the log does not accept the key of `{operator}`; run this as "
+            "another operator"
+        )
     out.print_json({"member_id": member_id, "login_removed": not (script or on_enrolled_host), "kafka_script": script})
     if script:
         out.note(f"revoked the key of the {role} {name}; its Kafka login works until an administrator runs this:")
@@ -206,7 +209,9 @@ def members(as_json: JsonOption = False) -> None:
         )
         for key, member in members_by_id.items()
     ]
-    out.print_table(("role", "name", "for", "id", "enrolled", "revoked"), rows, "nobody; see `sluicegate enrol --help`")
+    out.print_table(
+        ("role", "name", "for", "id", "enrolled", "revoked"), rows, "nobody is enrolled; see `sluicegate enrol --help`"
+    )
 
 
 def _format_revoked(at_ms: int | None) -> str:

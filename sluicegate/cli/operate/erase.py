@@ -28,7 +28,7 @@ ERASED_TEXT: Final = (
 REMAINING_TEXTS: Final = (
     "hashes, decisions, facts, verdicts and resolutions, from which `sluicegate verify` still checks every decision",
     "the names of the fields that review redacted or a reviewer edited",
-    "what a handler did outside, and what an agent or a person has read and written down",
+    "changes that a handler made in other systems, and copies that an agent or a person has made",
     "copies of `keystore.db` in backups: delete them, because an old copy makes the data readable again",
     "titles in notifications that were sent, and in evidence that was written",
     "keys in the memory of running clients, for up to 60 s",

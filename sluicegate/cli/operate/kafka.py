@@ -57,7 +57,9 @@ def plan(
     out = Output(as_json)
     settings, kafka_plan = _load_plan(out, policies)
     if only and terraform:
-        raise BadInput("Terraform would remove what --only leaves out; print the whole plan")
+        raise BadInput(
+            "--only cannot be used for Terraform, which would remove everything that is left out; print the whole plan"
+        )
     if only:
         users = {to_logical_name(settings.tenant, login): login for login in kafka_plan.logins}
         if unknown := [user for user in only if user not in users]:

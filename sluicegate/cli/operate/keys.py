@@ -93,7 +93,7 @@ def backup(file: Annotated[Path, Argument(help="The ZIP file to create.")], as_j
         raise BadInput(f"`{file}` exists; give a new name, so that no backup is lost")
     out.print_json({"file": str(file), "files": sorted(files)})
     out.say(f"{file} holds the key store and the secrets of tenant {settings.tenant}; keep it safe, on another machine")
-    out.say(f"the log is not in it: back up Kafka's data and {settings.archive_path}, too")
+    out.say(f"the backup does not contain the log: back up Kafka's data and {settings.archive_path}, too")
 
 
 def restore(
@@ -122,18 +122,16 @@ def restore(
         conflicts += settings.run_dir.glob(f"{STORE_FILE}-journal")  # SQLite would apply it to the restored file
         if conflicts:
             raise BadInput(
-                f"nothing was restored: `{conflicts[0]}` is in the way; stop the processes, and move it away"
+                f"nothing was restored: `{conflicts[0]}` already exists; stop all processes, and move it elsewhere"
             )
         for path, content in contents.items():
             write_key(settings, path, content)
     except OSError as error:
-        raise BadInput(
-            f"cannot restore into `{settings.run_dir}` ({error.strerror}); mend that and try again"
-        ) from None
+        raise BadInput(f"cannot restore into `{settings.run_dir}` ({error.strerror}); fix that and try again") from None
     out.print_json({"files": sorted(map(str, contents))})
     out.say(f"restored {'the key store' if key_store_only else 'key store and secrets'} into {settings.run_dir}")
     if not key_store_only and settings.archive_every_sec and not settings.archive_path.exists():
-        out.note(f"`{settings.archive_path}` is missing; bring the archive back before the projector starts")
+        out.note(f"`{settings.archive_path}` is missing; restore the archive before the projector starts")
     out.suggest("start the key service; then: sluicegate keys check")
 
 
@@ -206,7 +204,7 @@ def renew(
     out, settings = Output(as_json), load_settings()
     if not yes:
         raise BadInput(
-            "this ends every enrolment, and changes the keys and passwords of agents and workers; "
+            "renewing the keys revokes every enrolment, and changes the keys and passwords of agents and workers; "
             "stop all processes, then add --yes"
         )
     plan_renewal(settings, reason or None, overrule=overrule)
@@ -217,10 +215,10 @@ def renew(
     out.print_json({"key": key, "passwords_renewed": is_self_managed(settings), "kept": kept})
     out.say(f"the keys are renewed; the log's public key is now\n{key}")
     if not is_self_managed(settings):
-        out.note("Kafka's passwords are as before: have its administrators change them")
+        out.note("Kafka's passwords are unchanged; ask Kafka's administrators to change them")
     if kept:
-        out.note(f"the policy names these keys, so they are as before: {escape_line(', '.join(kept))}")
-    out.suggest("sluicegate backup FILE; enrol your hosts again; after a theft, go on as docs/operations/keys.md says")
+        out.note(f"these keys are unchanged, because the policy names them: {escape_line(', '.join(kept))}")
+    out.suggest("sluicegate backup FILE; enrol your hosts again; if keys were stolen, follow docs/operations/keys.md")
 
 
 @app.command()
@@ -236,7 +234,10 @@ def check(operator: AsOperator = OPERATOR, as_json: JsonOption = False) -> None:
     out.print_json({"units": status.units, "missing_units": status.missing_units, "missing": status.missing})
     out.print_table(("agent", "missing month"), status.missing, "the key store has all keys that the log names")
     if status.missing:
-        out.suggest("restore a newer backup; or give a month up: sluicegate erase --agent NAME --month YYYY-MM")
+        out.suggest(
+            "restore a newer backup, or accept the loss of that month's data: sluicegate erase --agent NAME --month "
+            "YYYY-MM"
+        )
         raise typer.Exit(NEGATIVE)
 
 
@@ -250,11 +251,11 @@ def new_store(as_json: JsonOption = False) -> None:
 
     out, path = Output(as_json), get_key_store_path(load_settings())
     if path.exists():
-        raise BadInput(f"there is a key store `{path}`; if it is of no use, move it away first")
+        raise BadInput(f"the key store `{path}` already exists; to replace it, move it elsewhere first")
     with closing(KeyStore(path, make=True)) as store:
         store.check()
     out.print_json({"file": str(path)})
-    out.say(f"{path} is empty: it opens nothing that is in the log")
+    out.say(f"{path} is an empty key store, so it cannot decrypt anything that is already in the log")
     out.suggest("start the key service; then: sluicegate keys check")
 
 

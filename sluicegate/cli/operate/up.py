@@ -226,7 +226,7 @@ def _print_all_ready(out: Output, prepared: PreparedTenant, supervisor: Supervis
         clickhouse_url = (settings.run_dir / ENDPOINT_FILE).read_text().strip()
     except FileNotFoundError:
         log = settings.run_dir / "logs" / "projector.0.log"
-        out.note(f"warning: ClickHouse does not answer, and is tried again; jobs go on; {log} says why")
+        out.note(f"warning: ClickHouse does not answer; Sluicegate keeps trying, and jobs are not affected; see {log}")
     else:
         out.say(f"ClickHouse: {clickhouse_url}; user auditor, with the password in {settings.run_dir / TOKEN_FILE}")
     if activated.awaiting:
@@ -327,6 +327,6 @@ def prepare_for_command(
     elif not folder_option and prefer is None and is_gone(settings, folder):
         out.note(f"warning: the policy folder `{folder}` is gone or empty; name its new place with --policies")
         prefer = "active"
-    unless = " unless others are active" if prefer == "active" else ""
+    unless = " unless a policy is already active" if prefer == "active" else ""
     out.say(f"starting in {settings.run_dir}, policies from {folder}{unless}")
     return prepare(settings, folder, operator, prefer=prefer, out=out)

@@ -24,7 +24,7 @@ from sluicegate.schemas.errors import BadInput
 _METHODS: Final = {
     "worker": "by the worker",
     "argument": "by the worker, which checks an argument",
-    "handler": "by the server, as you say",
+    "handler": "by the server, as you declared",
 }
 LimitOption = Annotated[
     list[str] | None,
@@ -100,7 +100,8 @@ def worker(
     manifest = running.manifest()
     out.print_json(manifest)
     out.say(
-        f"worker of pool {running.pool} for {len(tools)} tools, as job.{name}.*; it refuses other constraints than:"
+        f"worker of pool {running.pool} for {len(tools)} tools, as job.{name}.*; it enforces these constraints and "
+        "refuses jobs with any other:"
     )
     for constraint, method in manifest["handles"][0]["constraints"].items():
         out.say(f"  {constraint}: {_METHODS[method]}")

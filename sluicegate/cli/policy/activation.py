@@ -88,8 +88,7 @@ def publish(
             sync.record_published()
         if not is_policy_folder(settings, source_folder):
             out.note(
-                f"other commands still take `{resolve_policy_folder(settings)}`; `sluicegate up --policies` "
-                "changes that"
+                f"other commands still use `{resolve_policy_folder(settings)}`; `sluicegate up --policies` changes that"
             )
     report_result(out, result, fields, message, fields["difference"])
     warn_of_observe_mode(out, settings, bundle, source_folder)
@@ -108,7 +107,7 @@ def _read_publishable(out: Output, settings: Settings, named: str) -> tuple[Bund
     folder = resolve_policy_folder(settings, named)
     advice = "name one: `sluicegate policy publish FOLDER`"
     if not named and is_built_in(folder) and folder != settings.policies:
-        raise BadInput(f"`{settings.run_dir}` knows no policy folder of yours; {advice}")
+        raise BadInput(f"`{settings.run_dir}` has no record of your policy folder; {advice}")
     if not named and is_gone(settings, folder):
         raise BadInput(f"the policy folder `{folder}` is gone or empty; {advice}")
     bundle = read_bundle(settings, folder)
@@ -142,7 +141,9 @@ def publish_edit(
     try:
         bundle = parse_documents(edit(json.loads(state.active.documents)))
     except PolicyFaults as faults:
-        raise BadInput(f"{faults}\nthis needs other edits of `{sync.folder}`; publish the folder first") from None
+        raise BadInput(
+            f"{faults}\nthis change depends on unpublished edits in `{sync.folder}`; publish the folder first"
+        ) from None
     result, fields = _activate(out, sync.settings, state, bundle, state.settings, reason, operator, (None, False))
     if not result.refused:
         sync.record_edit(edit, bundle.snapshot_digest)

@@ -117,12 +117,12 @@ def _plan_edit(sync: FolderSync, files: Sequence[str]) -> Edit:
     added_actions = [] if select_actions(sync.active) else select_actions(written)
     if not added_actions and select_actions(written) not in (select_actions(base), select_actions(sync.active)):
         if select_actions(written, related=False) != select_actions(sync.active, related=False):
-            raise BadInput(f"`{actions}` differs from the active policy in these and other actions; publish it first")
+            raise BadInput(f"`{actions}` also has unpublished changes to other actions; publish the folder first")
         edited.append(actions)
     if conflicts := [file for file in sync.list_overwritten_files() if file in edited]:
         raise BadInput(
             f"nothing was enforced: the active policy has changes in {', '.join(conflicts)} that `{sync.folder}` lacks"
-            f"; publish what you want first\n{sync.export_active()}"
+            f"; merge the two versions and publish the result first\n{sync.export_active()}"
         )
 
     def edit(before: Documents) -> Documents:

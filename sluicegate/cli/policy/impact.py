@@ -125,7 +125,7 @@ def impact(
         basis = f"one person and {request_sec:g} s each"
         if not handling_sec:
             basis += " (assumed; see --handling-sec)"
-        out.say(f"minutes of people: {minutes:g}, for {format_count(report.after.held, 'request')} with {basis}")
+        out.say(f"reviewer minutes: {minutes:g}, for {format_count(report.after.held, 'request')} with {basis}")
     if report.only_observed:
         folder_option = f" --policies {quote_path(policies[0])}" if policies else ""
         out.suggest(f"sluicegate policy enforce{folder_option}")
@@ -169,7 +169,7 @@ def _compute_baseline(out: Output, log: Path | None, since: str) -> LearnedBasel
 
     parse_since_ms(since, 0)
     codec, records = read_topics(out, log, REQUIRED_TOPICS)
-    with out.show_status("learning what is usual"):
+    with out.show_status("computing the baseline"):
         return learn_baseline(records, codec, parse_since_ms(since, find_newest_ms(records)) or 0)
 
 

@@ -34,9 +34,10 @@ def print_impact(out: Output, report: ImpactReport, *, recorded: bool) -> None:
         out.say(f"skipped {count}: {escape_line(reason)}")
     for note in _collect_notes(report, recorded):
         out.say(f"note: {note}")
-    _print_before_after(out, report)
-    held_columns: dict[str, Any] = {"rule": "rule", "after": lambda rule: _format_share(rule.share_after, rule.place)}
-    if report.before is not None:
+    before, title = (None, "if enforced") if _observes_same_rules(report) else (report.before, "after")
+    _print_summaries(out, {"before": before, title: report.after})
+    held_columns: dict[str, Any] = {"rule": "rule", title: lambda rule: _format_share(rule.share_after, rule.place)}
+    if before is not None:
         held_columns["before"] = lambda rule: f"{rule.share_before:.1%}"
     out.print_list("rules that hold jobs", len(report.held_rules), report.held_rules, held_columns)
     if topics := list(report.held_topics.items()):
@@ -46,7 +47,7 @@ def print_impact(out: Output, report: ImpactReport, *, recorded: bool) -> None:
     if report.refused:
         refused_columns = {"agent": "agent_id", "intents": "intents", "reason": "why"}
         out.print_list("refused agents", len(report.refused), report.refused, refused_columns)
-    if report.before is not None:
+    if before is not None:
         if report.new:
             out.say(f"without an earlier decision: {report.new}")
         print_widened(out, report.widened_count, report.widened)
@@ -57,23 +58,31 @@ def print_impact(out: Output, report: ImpactReport, *, recorded: bool) -> None:
         out.say(f"now wait for approval: {format_counts(report.newly_asked)}")
 
 
+def _observes_same_rules(report: ImpactReport) -> bool:
+    """Check whether the policy only observes, and decides as the earlier policy did, so there is nothing to compare."""
+    has_changes = report.widened_count or report.tightened_count or report.new
+    return bool(report.only_observed) and report.before == report.after and not has_changes
+
+
 def _collect_notes(report: ImpactReport, recorded: bool) -> list[str]:
     notes = []
     if report.enrols_nobody and report.intents:
         notes.append("the policies name no agent, so the gate would refuse everything; judged as if it accepted all")
     if recorded:
-        notes.append("a file holds no results, so every action counts as a first time and no anomaly is known")
+        notes.append("a file of intents has no results, so every action counts as a first time and no anomaly is known")
     if report.without_time:
         notes.append(f"{format_count(report.without_time, 'intent')} without a time, each judged as the agent's first")
     if report.only_observed:
         notes.append(
             f"{format_count(report.only_observed, 'intent')} would be held or denied if every rule was enforced"
         )
+        if report.before is not None and not _observes_same_rules(report):
+            notes.append("an intent that was only observed counts, before and after, as if the rules were enforced")
     return notes
 
 
-def _print_before_after(out: Output, report: ImpactReport) -> None:
-    sides = {name: side for name, side in (("before", report.before), ("after", report.after)) if side is not None}
+def _print_summaries(out: Output, summaries: Mapping[str, PolicySummary | None]) -> None:
+    sides = {name: side for name, side in summaries.items() if side is not None}
     rows: list[list[object]] = [
         ["held", *[_format_share(side.held_share, side.held_rating) for side in sides.values()]],
         ["requests an hour", *[side.requests_per_hour_mean for side in sides.values()]],

@@ -86,7 +86,8 @@ def load_policy(out: Output, named_paths: Sequence[Path] | None) -> tuple[Bundle
         out.note(escape_line(str(fault), 2_000))
     if bundle is None:
         out.note(
-            f"{format_count(len(faults), 'fault')} in {format_paths(paths)}; run `sluicegate policy check` for details"
+            f"{format_count(len(faults), 'problem')} in {format_paths(paths)}; run `sluicegate policy check` for "
+            "details"
         )
         out.print_json({"ok": False, "faults": faults})
         raise typer.Exit(output.NEGATIVE)
@@ -143,7 +144,7 @@ def check_workflows(files: Sequence[Path], as_json: bool) -> None:
     ]
     out.print_json({"ok": bool(valid), "faults": faults, "workflows": valid})
     if not valid:
-        out.say(format_count(len(workflows.faults), "fault"))
+        out.say(format_count(len(workflows.faults), "problem"))
         raise typer.Exit(output.NEGATIVE)
     for definition in workflows.definitions.values():
         out.say(

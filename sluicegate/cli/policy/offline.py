@@ -102,7 +102,7 @@ def check(
     if bundle is None or not is_valid or failed:
         problems = []
         if faults:
-            problems.append(format_count(len(faults), "fault"))
+            problems.append(format_count(len(faults), "problem"))
         if failed:
             problems.append(format_count(len(failed), "failed case"))
         out.say(f"{' and '.join(problems)} in {format_paths(policy_paths)}")

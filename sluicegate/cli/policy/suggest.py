@@ -178,15 +178,23 @@ def _print_report(
             out.say(f"It breaks your case `{escape_line(case)}`. Change that case, or leave this suggestion out.")
         for line in (entry["error"] or entry["diff"]).splitlines():
             out.say(f"    {escape_line(line, 1_200)}")
-    out.say("" if entries else "no suggestion: a change needs agreement in two conversations, and in a later question")
+    out.say(
+        ""
+        if entries
+        else "no suggestion: a change needs approvals from two conversations, and a later approval that confirms it"
+    )
     if is_recorded:
         out.say(f"note: {NOBODY_DECIDED}")
     if count := report.opinions.get("none", 0):
-        why = "nobody answered, or not after seeing all of it, or only with changes"
+        why = "nobody answered, the reviewer did not see the full request, or the approval changed the job"
         out.say(f"note: no evidence from {format_count(count, 'question')}: {why}")
     if report.rejected:
         out.say(
-            f"note: left out {format_count(report.rejected, 'change')} against an objection or another agent's rule"
+            f"note: left out {format_count(report.rejected, 'change')} that would conflict with an objection or with "
+            "another agent's rule"
         )
     if count := report.unreadable_objections:
-        out.say(f"note: not tried on {format_count(count, 'job')} that people objected to: erased, or not in the log")
+        out.say(
+            f"note: the suggestions were not tested on {format_count(count, 'job')} that people objected to, because "
+            "the data is erased or not in the log"
+        )

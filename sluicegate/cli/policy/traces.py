@@ -45,7 +45,7 @@ def resolve_trace_policies(out: Output, policies: list[Path] | None) -> list[Pat
     paths = resolve_paths(policies)
     if policies or not is_built_in(paths[0]):
         return paths
-    out.note("you have no policies yet, so these are those of the bundle `coding`")
+    out.note("you have no policies yet, so the built-in bundle `coding` is used")
     return [get_built_in_folder().with_name("coding")]
 
 
@@ -132,8 +132,8 @@ def _print_notes(out: Output, report: TraceReport, bundle: Bundle, policy: Compi
         out.say(f"\nnote: no rule matches {format_count(sum(topics.values()), 'call')} of {servers}; {advice}")
     if report.runs_without_workspace and any(entry.workspace == ADAPTER for entry in bundle.actions.actions):
         count = format_count(report.runs_without_workspace, "run")
-        out.say(f"note: `workspace` is missing in {count}, so no path counts as inside there")
+        out.say(f"note: `workspace` is missing in {count}, so none of their paths counts as inside the workspace")
     if policy.levels is not None:
-        out.say("note: the agent stays at its initial autonomy level here")
+        out.say("note: the agent stays at its initial autonomy level in this simulation")
     if any(window.over != "agent" for window in policy.windows):
-        out.say("note: a sum over several agents holds only the call itself here")
+        out.say("note: in this simulation, a sum over several agents counts only the current call")

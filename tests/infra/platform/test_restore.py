@@ -112,7 +112,7 @@ def test_jobs_continue_after_all_hosts_were_lost(
         before_the_loss(settings)
     monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(tmp_path / "new"))
     assert run(["restore", "old.zip"]) == 0
-    assert "bring the archive back" in capsys.readouterr().err
+    assert "restore the archive before" in capsys.readouterr().err
     shutil.move("lost/kafka", "new/kafka")
     shutil.rmtree("lost")
     store = Path("new/keystore.db")

@@ -351,7 +351,8 @@ def test_the_command_line_says_how_fresh_it_is(
     """It goes to stderr, or into the document with `--json`."""
     monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(api.run_dir))
     assert run(["audit", "query", "SELECT 1 AS one"]) == 0
-    assert "ClickHouse holds the log up to 2026-01-01T00:00:00.000Z; 7 offsets are missing" in capsys.readouterr().err
+    note = "ClickHouse holds the log up to 2026-01-01T00:00:00.000Z; it is 7 offsets behind Kafka"
+    assert note in capsys.readouterr().err
     assert run(["audit", "query", "SELECT 1 AS one", "--json"]) == 0
     document = json.loads(capsys.readouterr().out)
     assert (document["rows"], document["projected_to"], document["behind"]) == (

@@ -221,7 +221,7 @@ def test_a_step_asks_once_for_all_jobs_of_a_month(service: Service) -> None:
 
 @pytest.mark.parametrize(
     ("files", "expected"),
-    [({"keys/../../x": ""}, "was not made by"), ({"tenant": "acme"}, "of tenant `acme`"), ({}, "is in the way")],
+    [({"keys/../../x": ""}, "was not made by"), ({"tenant": "acme"}, "of tenant `acme`"), ({}, "already exists")],
 )
 def test_restore_harms_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, files: dict[str, str], expected: str

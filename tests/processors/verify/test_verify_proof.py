@@ -94,7 +94,7 @@ def test_the_story_comes_from_the_proven_bytes(
     assert '"amount": 1400' in j2.out
     assert (
         less.out
-        == "fault: a payload in the file is not that of this job\nNOT PROVEN: believe nothing that this file says\n"
+        == "mismatch: a payload in the file is not that of this job\nNOT PROVEN: do not trust anything in this file\n"
     )
     assert Cli(capsys)("verify", "--proof", "j1").code == 2
     assert sorted(path.name for path in tmp_path.iterdir()) == ["j1", "j2", "key", "less"]
@@ -175,7 +175,7 @@ def replace(**changes: Any) -> Callable[[Any], Any]:
         (ev.Decision, replace(job_hash="0" * 64), "not about the job that the agent has submitted"),
         (ev.Verdict, replace(reason="looks fine"), "is not signed with a key that the policy gives them"),
         (ev.VerdictAccepted, replace(approver_id="mia"), "is not signed with a key that the policy gives them"),
-        (ev.VerdictAccepted, replace(reason="looks fine"), "counted as something else"),
+        (ev.VerdictAccepted, replace(reason="looks fine"), "counted differently"),
         (ev.ApprovalRequest, replace(job_hash="0" * 64), "about another job"),
         (ev.Granted, replace(job_hash="0" * 64), "without a decision that allows this job"),
         (ev.Granted, replace(constraints="{}"), "wider constraints"),
