@@ -135,16 +135,18 @@ def _complete_oidc_login(ctx: RequestContext, accounts: OidcSessions, oidc: Oidc
     content = ctx.app_state.sessions.unseal(LOGIN_COOKIE, ctx.request.cookies.get(ctx.cookie_names[LOGIN_COOKIE], ""))
     attempt = None if content is None else from_json(content, _LoginAttempt)
     if attempt is None or attempt.until_ms <= ctx.now_ms or attempt.state != ctx.query_param("state"):
-        raise BadInput(N_("this login did not begin in this browser, or took too long; try again"))
+        raise BadInput(N_("this login was not started in this browser, or it took too long; try again"))
     if attempt.issuer != oidc.issuer or ctx.query_param("iss") not in ("", oidc.issuer):
-        raise BadInput(N_("this login comes from another provider; try again"))
+        raise BadInput(N_("this login came from a different identity provider; try again"))
     if not ctx.query_param("code"):
-        raise BadInput(_("the provider did not log you in (`{code}`); try again", code=ctx.query_param("error")[:60]))
+        raise BadInput(
+            _("the identity provider did not log you in (`{code}`); try again", code=ctx.query_param("error")[:60])
+        )
     identity = accounts.provider.redeem(oidc, ctx.query_param("code"), *_derive_nonce_and_verifier(ctx, attempt))
     person = accounts.record_login(oidc, identity, ctx.now_ms)
     if person is None:
         raise BadInput(
-            _("you are in no group that may review; ask to be added to one (your id is {id})", id=identity.subject)
+            _("you are not in a group that may review; ask to be added to one (your id is {id})", id=identity.subject)
         )
     session, cookie = ctx.app_state.sessions.begin(person, OIDC_BINDING, ctx.now_ms)
     accounts.begin(session, oidc, identity, ctx.now_ms)

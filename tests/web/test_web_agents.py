@@ -99,7 +99,7 @@ def test_refusals_are_counted_and_quoted_and_push_no_command_out(web_ui: WebUi) 
         web_ui.desk.apply(Refused(**at, **same, code="in_flight_max", message=HOSTILE, authenticated=True))
     web_ui.desk.apply(Refused(**journal(now_ms), **same, code="unsigned", message="call me", authenticated=False))
     text = web_ui.browser("ken").get("/agents/deployer").text
-    assert all(item in text for item in ("It loops", "Refused 20 times", "without proof", "Show older ones"))
+    assert all(item in text for item in ("It loops", "Refused 20 times", "could not be verified", "Show older ones"))
     assert not any(item in text for item in ("call me", "<script>alert", "\u202e"))
 
 
@@ -109,7 +109,7 @@ def test_a_level_that_waits_for_the_next_job_is_shown(web_ui: WebUi) -> None:
 
     def shown() -> tuple[list[str], bool]:
         text = ken.get("/agents/apprentice").text
-        return re.findall(r"Level (\d)</h2>", text), "from its next job" in text
+        return re.findall(r"Level (\d)</h2>", text), "counted from zero" in text
 
     web_ui.desk.apply(level_changed(1, "promoted", 1, "signed off", agent_version="old"))
     assert shown() == (["0"], True)
@@ -137,8 +137,8 @@ def test_the_page_puts_the_gates_figures_into_words(web_ui: WebUi) -> None:
     web_ui.app_state.clock = lambda: world.log.clock_ms
     text = web_ui.browser("ken").get("/agents/deployer").text.replace("&nbsp;", " ")
     assert re.search(
-        "(?s)About 50 %.*between 25 % and 75 %.*Level 1 waits for a sign-off.*Level 1 in pay.*"
-        "3 more successful jobs for level 2.*0 of 10.*2 more errors in a row lower it to level 0.*more than 30 %",
+        "(?s)About 50 %.*between 25 % and 75 %.*level 1 is waiting for a sign-off.*Level 1 in pay.*"
+        "3 more successful jobs for level 2.*0 of 10.*2 more errors in a row would demote.*to level 0.*more than 30 %",
         text,
     )
 
@@ -219,6 +219,36 @@ def test_each_line_leads_to_as_many_jobs_as_it_shows(web_ui: WebUi) -> None:
     assert len({line for line, _, _ in ends}) >= 10
     for line, span, count in ends:
         assert mei.get(html.unescape(line + span)).text.count('class="name" href="/jobs/') == int(count), line
+
+
+@pytest.mark.parametrize(
+    ("minutes_ago", "query", "first_tick", "points"),
+    [
+        (0, "", "12:28", 3),
+        (10, "", "12:20", 11),
+        (59, "", "11:31", 60),
+        (60, "", "10:00", 3),
+        (5 * 60, "", "07:00", 6),
+        (3 * 24 * 60, "", "22 Dec", 4),
+        (20 * 24 * 60, "", "5 Dec", 21),
+        (10, "?period=hour", "11:31", 60),
+        (10, "?period=week", "19 Dec", 7),
+    ],
+)
+def test_the_charts_begin_with_the_data_unless_a_period_is_chosen(
+    web_ui: WebUi, minutes_ago: int, query: str, first_tick: str, points: int
+) -> None:
+    """A job that is too old for any chart does not stretch the range."""
+    now_ms, history = (
+        int(datetime.datetime(2026, 12, 25, 12, 30, 30, tzinfo=datetime.UTC).timestamp()) * 1000,
+        History(),
+    )
+    web_ui.app_state.clock = lambda: now_ms
+    for name, at_ms in (("too-old", now_ms - 40 * DAY_MS), ("first", now_ms - minutes_ago * 60_000)):
+        web_ui.desk.apply(*history.job(name, scenario="approved", at_ms=at_ms, waited_ms=1_000))
+    first_chart = web_ui.browser("mei").get(f"/board{query}").text.partition("<tbody>")[2].partition("</tbody>")[0]
+    ticks = re.findall(r'data-tick="([^"]+)"', first_chart)
+    assert (ticks[0], len(ticks)) == (first_tick, points)
 
 
 def test_days_and_hours_follow_the_users_time_zone() -> None:

@@ -194,7 +194,7 @@ def test_a_member_of_the_queue_is_told_whom_the_rules_ask_for(web_ui: WebUi) -> 
     web_ui.desk.ask(
         "r1", thresholds=[Threshold(layer="safety", rule="hold", approve=1, deny=1, groups="cfo")], rules=[]
     )
-    assert "The rules ask for people of cfo." in web_ui.browser("ken").get("/requests/r1").text
+    assert "The rules require a reviewer from cfo." in web_ui.browser("ken").get("/requests/r1").text
 
 
 # --- requests from other sites

@@ -155,8 +155,8 @@ def test_a_timeline_shows_each_step_of_this_job_only(auditor: TestClient) -> Non
     assert "Several agents" in auditor.get("/jobs/person").text
     text = auditor.get("/jobs/person?agent=deployer&events=yes").text
     assert steps(text) == [
-        *("Asked by deployer", "Policy asks for approval", "Sent to reviewers", "Approved by Ken Adeyemi"),
-        *("Permitted to run", "A worker reported the start", "Output reviewed and passed on", "Succeeded"),
+        *("Submitted by deployer", "Policy asks for approval", "Sent to reviewers", "Approved by Ken Adeyemi"),
+        *("Allowed to run", "A worker reported the start", "Output reviewed and passed on", "Succeeded"),
     ]
     assert "about the other agent" not in text
     assert re.search("Before this job.*/jobs/raised.*After this job.*/jobs/permit", text, re.DOTALL)

@@ -55,7 +55,7 @@ def test_a_choice_counts_only_after_its_own_sentence_was_shown(web_ui: WebUi, br
 @pytest.mark.parametrize(
     ("fields", "message"),
     [
-        ({"lasts": "3600"}, "Tick what should no longer ask"),
+        ({"lasts": "3600"}, "Tick what should no longer need approval"),
         ({"scope": "1"}, "Choose how long"),
         ({"scope": "1", "lasts": "86400"}, "Choose how long"),
         ({"scope": "1", "lasts": "conversation"}, "Choose how long"),

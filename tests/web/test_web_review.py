@@ -166,7 +166,7 @@ def test_several_are_approved_only_as_they_were_shown(web_ui: WebUi) -> None:
         )
     names = ["r1", refund(web_ui, 3, tier="high")]
     proof = seen(web_ui, "id=r1&id=r3")
-    assert "no high risk" in send(web_ui, "ken", "/several", id=names, word="approve", reason="x", seen=proof).text
+    assert "none is high-risk" in send(web_ui, "ken", "/several", id=names, word="approve", reason="x", seen=proof).text
     assert web_ui.done == []
 
 

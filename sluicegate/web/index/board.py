@@ -62,6 +62,17 @@ def query_held_share(index: Index, from_ms: int) -> float | None:
     return share
 
 
+def find_first_activity_ms(index: Index, from_ms: int) -> int | None:
+    """Return the first time since ``from_ms`` at which a job arrived, or a request opened or ended; None if never."""
+    sql = """SELECT min(first) FROM (
+        SELECT min(at_ms) AS first FROM jobs WHERE at_ms >= :from
+        UNION ALL SELECT min(opened_ms) FROM requests WHERE opened_ms >= :from
+        UNION ALL SELECT (SELECT min(ended_ms) FROM requests WHERE outcome = value AND ended_ms >= :from)
+        FROM json_each('["approved", "denied", "expired", "withdrawn"]'))"""
+    first_ms: int | None = index.rows(sql, {"from": from_ms})[0][0]
+    return first_ms
+
+
 class BoardQueries:
     """Queries over consecutive spans of time, each (from, to) in ms, with the end exclusive.
 

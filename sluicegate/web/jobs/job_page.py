@@ -33,7 +33,7 @@ from sluicegate.web.site.request_context import HttpError, RequestContext
 NEIGHBOURS: Final = 3
 """How many of the agent's jobs are shown before this one, and after it."""
 BLIND_REVIEW_NOTICE: Final = N_(
-    "This job waits for a second review. Until then, only its reviewers and auditors see its story."
+    "This job is waiting for a second review. Until then, only its reviewers and auditors can see its history."
 )
 
 
@@ -119,7 +119,7 @@ def _download_proof(ctx: RequestContext, job_id: str, agent: str) -> Response:
         proof = fetch_proof(ctx, job_id, agent)
     except NoSuchJob:
         raise HttpError(
-            HTTPStatus.NOT_FOUND, _("this address names no single job; open the job from the list")
+            HTTPStatus.NOT_FOUND, _("this address does not identify exactly one job; open the job from the list")
         ) from None
     # Check this only after the proof has been made, because a first verdict may have arrived meanwhile.
     if any(hidden_id == job_id and agent in ("", hidden_agent) for hidden_agent, hidden_id in find_hidden_jobs(ctx)):

@@ -20,7 +20,7 @@ from sluicegate.web.site.request_context import RequestContext
 PAGE_SIZE: Final = 50
 PRESET_FILTERS: Final = {
     N_("All jobs"): {},
-    N_("Waits for a person"): {"outcome": "waiting"},
+    N_("Waiting for a person"): {"outcome": "waiting"},
     N_("Denied"): {"outcome": "denied"},
     N_("Failed"): {"outcome": "failed"},
     N_("Payments that nobody approved"): {"approved": "nobody", "amount_above": "0"},

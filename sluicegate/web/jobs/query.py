@@ -80,19 +80,19 @@ def _build_unknown_error(text: str, allowed: str) -> BadInput:
 
 def _parse_cursor(text: str) -> Cursor:
     if (match := _CURSOR.fullmatch(text)) is None:
-        raise BadInput(_("`{text}` is no place in the list; search again", text=text))
+        raise BadInput(_("`{text}` is not a valid position in the list; search again", text=text))
     return float(match[1]), int(match[2]), int(match[3]), int(match[4])
 
 
 def _parse_amount(text: str) -> float:
     if (match := _AMOUNT.fullmatch(text)) is None:
-        raise BadInput(_("`{text}` is no amount; write a number such as 5000", text=text))
+        raise BadInput(_("`{text}` is not an amount; write a number such as 5000", text=text))
     return float(f"{re.sub('[., ]', '', match[1])}.{match[2] or 0}")
 
 
 def _parse_time_ms(text: str) -> int:
     if not re.fullmatch(r"[0-9]{1,14}", text):
-        raise BadInput(_("`{text}` is no time; give milliseconds since 1970, or choose a day", text=text))
+        raise BadInput(_("`{text}` is not a time; give milliseconds since 1970, or choose a day", text=text))
     return int(text)
 
 
@@ -101,4 +101,4 @@ def _parse_midnight_ms(day: str, days_later: int) -> int:
         date = datetime.date.fromisoformat(day) + datetime.timedelta(days_later)
         return max(0, int(datetime.datetime.combine(date, datetime.time(), get_locale().zone).timestamp()) * 1000)
     except (ValueError, OverflowError):
-        raise BadInput(_("`{text}` is no day; write it like 2026-12-24", text=day)) from None
+        raise BadInput(_("`{text}` is not a date; write it like 2026-12-24", text=day)) from None

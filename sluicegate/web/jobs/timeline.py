@@ -2,10 +2,10 @@
 
 For example, a job that waits for approval has entries with these headings:
 
-    Asked by supporter
+    Submitted by supporter
     Policy asks for approval
     Sent to reviewers
-    Waits for a person
+    Waiting for a person
 
 Most entries come from the index, so there is a timeline even without ClickHouse.
 """
@@ -26,20 +26,20 @@ from sluicegate.web.site.language import N_, _
 
 _REQUEST_HEADINGS: Final = {
     "output": N_("Output quarantined"),
-    "audit": N_("Drawn for an audit"),
-    "second_review": N_("Drawn for a second review"),
+    "audit": N_("Sampled for an audit"),
+    "second_review": N_("Selected for a second review"),
     "break_glass": N_("Sent for review after emergency access"),
     "lost_attempt": N_("Its worker was lost, so a person was asked"),
 }
 _OUTPUT_HEADINGS: Final = {"ALLOW": N_("Output reviewed and passed on"), "REDACT": N_("Output reviewed and redacted")}
 _OBSERVED_HEADINGS: Final = {
-    "REDACT": N_("Output passed on; once enforced, review would redact it"),
-    "QUARANTINE": N_("Output passed on; once enforced, review would hold it"),
+    "REDACT": N_("Output passed on in observe mode; review would otherwise have redacted it"),
+    "QUARANTINE": N_("Output passed on in observe mode; review would otherwise have held it"),
 }
 _PENDING_HEADINGS: Final = {
-    "paused": N_("Waits for the gate"),
-    "waiting": N_("Waits for a person"),
-    "queued": N_("Waits for its result"),
+    "paused": N_("Waiting for the gate"),
+    "waiting": N_("Waiting for a person"),
+    "queued": N_("Waiting for the result"),
 }
 
 
@@ -64,7 +64,7 @@ def build_timeline(details: JobDetails, records: AuditRecords, name_of: Callable
     """Return the entries in order. Workers, escalations and the output review come only from ``records``."""
     job = details.job
     entries = [
-        TimelineEntry(job.at_ms, _("Asked by {agent}", agent=job.agent)),
+        TimelineEntry(job.at_ms, _("Submitted by {agent}", agent=job.agent)),
         *map(_describe_decision, details.judgements),
         *_describe_reviews(details, name_of),
         *_describe_hold_and_grant(job),
@@ -122,7 +122,7 @@ def _describe_hold_and_grant(job: JobRow) -> Iterator[TimelineEntry]:
             permit_id=job.request_id if job.basis == "permit" else None,
         )
     elif job.granted_ms:
-        yield TimelineEntry(job.granted_ms, _("Permitted to run"), "good")
+        yield TimelineEntry(job.granted_ms, _("Allowed to run"), "good")
 
 
 def _describe_execution(records: AuditRecords) -> Iterator[TimelineEntry]:
@@ -132,7 +132,7 @@ def _describe_execution(records: AuditRecords) -> Iterator[TimelineEntry]:
         if event_type == "Started" and body["grant_id"] in runner_ids:
             yield TimelineEntry(at_ms, _("A worker reported the start"), "accent", quote=body["worker_id"])
         elif event_type == "AttemptStarted" and runner_ids.get(body["grant_id"]) == body["worker_id"]:
-            yield TimelineEntry(body["at_ms"], _("The agent took the permission"), "accent")
+            yield TimelineEntry(body["at_ms"], _("The agent started the job itself"), "accent")
         elif event_type == "AttemptEnded":
             heading = _("Attempt {number} ended without an output", number=body["attempt"])
             yield TimelineEntry(at_ms, heading, "bad", quote=body["detail"])

@@ -29,7 +29,7 @@ _COMMANDS: Final = {
     "resume": (N_("Resumed"), "good"),
     "stop": (N_("Stopped"), "bad"),
     "revoke": (N_("Allowed jobs revoked"), "bad"),
-    "set_level": (N_("Level {level} ordered"), "accent"),
+    "set_level": (N_("An operator set level {level}"), "accent"),
     "break_glass": (N_("Emergency access opened"), "accent"),
 }
 _CHANGES: Final = {
@@ -124,7 +124,12 @@ def _list_troubles(ctx: RequestContext, agent_id: str, kind: str, count: int) ->
             for row in rows
         ]
     headings = [
-        ngettext("Refused {count} time at a limit", "Refused {count} times at a limit", row["n"]) for row in rows
+        ngettext(
+            "Refused {count} time because a limit was reached",
+            "Refused {count} times because a limit was reached",
+            row["n"],
+        )
+        for row in rows
     ]
     return [
         HistoryEntry(row["at_ms"], heading, "wait", row["text"]) for row, heading in zip(rows, headings, strict=True)

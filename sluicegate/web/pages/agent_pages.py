@@ -164,7 +164,7 @@ def show_agent(ctx: RequestContext, **context: Any) -> Response:
     agent = _collect_agents(ctx).get(agent_id)
     latest = list_jobs(ctx, JobQuery(agent=agent_id), SHORT_LIST_MAX, hidden_pairs).jobs
     if agent is None and not (agent_id and latest):
-        message = _("there is no agent `{agent}`; look for it on the page Agents", agent=agent_id[:LONG_LIST_MAX])
+        message = _("there is no agent `{agent}`; look for it on the Agents page", agent=agent_id[:LONG_LIST_MAX])
         raise HttpError(HTTPStatus.NOT_FOUND, message)
     matches_scope = make_scope_matcher(ctx, agent_id)
     from_ms = build_day_buckets(ctx.now_ms, 7)[0].from_ms

@@ -16,7 +16,7 @@ from urllib.parse import urlencode
 from starlette.responses import Response
 
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.web.index.board import BoardQueries, query_held_share
+from sluicegate.web.index.board import BoardQueries, find_first_activity_ms, query_held_share
 from sluicegate.web.index.permits import list_question_weeks
 from sluicegate.web.index.search import load_jobs
 from sluicegate.web.index.store import HOUR_MS
@@ -24,17 +24,29 @@ from sluicegate.web.pages.metrics import WaitMetric, compute_median_and_p95
 from sluicegate.web.pages.paging import PAGE_ROWS, parse_int_param, parse_page_number
 from sluicegate.web.pages.people_pages import collect_board_metrics
 from sluicegate.web.site import ui_text
-from sluicegate.web.site.charts import LINES_MAX, Chart, Line, TimeBucket, build_day_buckets, build_hour_buckets
+from sluicegate.web.site.charts import (
+    LINES_MAX,
+    Chart,
+    Line,
+    TimeBucket,
+    build_day_buckets,
+    build_hour_buckets,
+    build_minute_buckets,
+)
 from sluicegate.web.site.jobs import find_hidden_jobs
 from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.request_context import RequestContext
 
 PERIODS: Final[dict[str, tuple[str, Callable[[int, int], list[TimeBucket]], int]]] = {
+    "hour": (N_("1 hour"), build_minute_buckets, 60),
     "day": (N_("24 hours"), build_hour_buckets, 24),
     "week": (N_("7 days"), build_day_buckets, 7),
     "month": (N_("30 days"), build_day_buckets, 30),
 }
 """For each value of the parameter `period`: its label, the function that builds its time buckets, and their number."""
+AUTOMATIC: Final = "auto"
+"""The default value of `period`: the charts cover the time that has data."""
+BUCKETS_MIN: Final = 3
 DECISIONS: Final = {
     "ALLOW": (N_("Allowed"), "good"),
     "ALLOW_WITH_CONSTRAINTS": (N_("Allowed with limits"), "accent"),
@@ -99,17 +111,29 @@ def _build_charts(ctx: RequestContext, buckets: Sequence[TimeBucket], waits: Seq
     ]
     return {
         "waiting": Chart(
-            _("Waiting requests"), _("What came in, and what was left at the end."), buckets, waiting_lines
+            _("Waiting requests"),
+            _("New requests, and requests still waiting at the end of each interval."),
+            buckets,
+            waiting_lines,
         ),
         "times": Chart(
-            _("Service levels"), _("Time to decide. Thin lines are the targets."), buckets, wait_lines, True
+            _("Service levels"),
+            _("How long requests waited for a decision. Thin lines are the targets."),
+            buckets,
+            wait_lines,
+            True,
         ),
         "decisions": Chart(
-            _("Decisions of the policy"), _("Jobs, by when they were asked for."), buckets, decision_lines
+            _("Policy decisions"), _("Jobs, counted at the time they were submitted."), buckets, decision_lines
         ),
-        "outcomes": Chart(_("How requests ended"), _("Requests, by when they ended."), buckets, outcome_lines),
+        "outcomes": Chart(
+            _("How requests ended"), _("Requests, counted at the time they ended."), buckets, outcome_lines
+        ),
         "load": Chart(
-            _("Load by reviewer"), _("Decided requests. For others, choose a name below."), buckets, load_lines
+            _("Load by reviewer"),
+            _("Requests decided by the busiest reviewers. To see somebody else, choose their name under Reviewers."),
+            buckets,
+            load_lines,
         ),
         "quarantines": Chart(_("Quarantines"), _("Results that were held for a person."), buckets, quarantine_lines),
     }
@@ -121,25 +145,41 @@ def _format_wait_label(wait: WaitMetric) -> str:
     return _("{name} (target {time})", name=_(wait.name), time=ui_text.format_duration(wait.target_sec))
 
 
+def _choose_buckets(ctx: RequestContext, period: str) -> list[TimeBucket]:
+    """Return the time buckets of a period.
+
+    `AUTOMATIC` takes the shortest period that holds all data of the longest one, and leaves out its empty beginning.
+    """
+    if period != AUTOMATIC:
+        _name, build_buckets, count = PERIODS[period]
+        return build_buckets(ctx.now_ms, count)
+    candidates = [_choose_buckets(ctx, name) for name in PERIODS]
+    first_ms = find_first_activity_ms(ctx.app_state.index, candidates[-1][0].from_ms)
+    if first_ms is None:
+        return candidates[-1]
+    buckets = next(buckets for buckets in candidates if buckets[0].from_ms <= first_ms)
+    return buckets[-max(BUCKETS_MIN, sum(bucket.to_ms > first_ms for bucket in buckets)) :]
+
+
 def show_board(ctx: RequestContext) -> Response:
     """Show the board. Raises BadInput for an unknown period.
 
     A live update leaves the charts out. If the index is unavailable, the current metrics are still shown.
     """
-    period = ctx.query_param("period") or "week"
-    if period not in PERIODS:
-        raise BadInput(_("`{name}` in the address must be one of {words}", name="period", words=", ".join(PERIODS)))
+    period = ctx.query_param("period") or AUTOMATIC
+    labels = {AUTOMATIC: N_("Automatic")} | {name: label for name, (label, _build, _count) in PERIODS.items()}
+    if period not in labels:
+        raise BadInput(_("`{name}` in the address must be one of {words}", name="period", words=", ".join(labels)))
     context: dict[str, Any] = {**collect_board_metrics(ctx), "charts": {}, "held_share": None, "weeks": [], "fault": ""}
-    _name, build_buckets, count = PERIODS[period]
     try:
         context["held_share"] = query_held_share(ctx.app_state.index, ctx.now_ms - 24 * HOUR_MS)
         if not ctx.query_param("live"):
             with ctx.app_state.index.reading():
-                context["charts"] = _build_charts(ctx, build_buckets(ctx.now_ms, count), context["waits"])
+                context["charts"] = _build_charts(ctx, _choose_buckets(ctx, period), context["waits"])
                 context["weeks"] = list_question_weeks(ctx.app_state.index, ctx.now_ms, WEEKS_SHOWN)
     except Unavailable as error:
         context["fault"] = ui_text.to_sentence(str(error))
-    return ctx.render("board.html", period=period, periods=PERIODS, progress=ctx.app_state.index.progress, **context)
+    return ctx.render("board.html", period=period, periods=labels, progress=ctx.app_state.index.progress, **context)
 
 
 def show_point_requests(ctx: RequestContext) -> Response:

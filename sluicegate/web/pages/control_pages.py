@@ -28,7 +28,7 @@ EFFECTS: Final[Mapping[ControlAction, str]] = {
     "pause": N_("Nothing in this scope starts until you resume it. Running jobs continue."),
     "resume": N_("Jobs that were held are checked again within a minute."),
     "stop": N_("Nothing in this scope starts, and running jobs are told to stop. Their changes are not undone."),
-    "revoke": N_("Allowed jobs that have not started never will. Running jobs continue."),
+    "revoke": N_("Jobs that are allowed but have not started will never start. Running jobs continue."),
 }
 _DONE_LABELS: Final[Mapping[ControlAction, str]] = {
     "pause": N_("Paused"),

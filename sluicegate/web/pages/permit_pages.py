@@ -112,14 +112,14 @@ def handle_revoke_form(ctx: RequestContext) -> Response:
     """Revoke a permit."""
     status = _get_permit(ctx)
     answer = _revoke(ctx, status, ctx.form_field("reason"))
-    return _redirect_with_result(ctx, status, answer, _("Revoked. Such calls ask again."))
+    return _redirect_with_result(ctx, status, answer, _("The permit is revoked. These calls need approval again."))
 
 
 def handle_give_form(ctx: RequestContext) -> Response:
     """Turn an offer into a permit, once the person has seen its sentence."""
     status = _get_permit(ctx)
     if status.state != "offered":
-        raise BadInput(_("this offer has ended"))
+        raise BadInput(_("this call can no longer be remembered; its offer has expired or was already used"))
     try:
         permit = permit_form.require_permit(ctx.form, _to_offer(status))
     except BadInput as error:

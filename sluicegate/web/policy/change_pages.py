@@ -185,7 +185,9 @@ def sign_off(ctx: RequestContext) -> Response:
         result = ctx.app_state.publishing.sign_off(ctx.me.id, ctx.form_field("shown"), _read_reason(ctx))
     except SluicegateError as error:
         return show_proposal(ctx, **_build_error_context(error))
-    return _redirect_with_result(ctx, result, _("You signed off {name}. It waits for others.", name=result.name))
+    return _redirect_with_result(
+        ctx, result, _("You signed off {name}. It still needs sign-offs from other people.", name=result.name)
+    )
 
 
 def _read_reason(ctx: RequestContext) -> str:
@@ -204,7 +206,7 @@ def _redirect_with_result(ctx: RequestContext, result: PublishResult, pending_te
     sentences += map(ui_text.to_sentence, result.warnings)
     if result.active:
         sentences.append(
-            _("Its files belong in the folder of policies, or the next start can bring the old ones back.")
+            _("Copy its files into your policy folder, so that later edits there do not conflict with this change.")
         )
     notice = Notice(clip(" ".join(sentences), NOTICE_CHARS_MAX), "bad" if result.warnings else "good")
     return ctx.redirect("/policy" if result.active else "/policy/proposal", notice)
@@ -218,8 +220,10 @@ def download_proposal(ctx: RequestContext) -> Response:
     """Download the proposal whose `digest` is in the query. Comments are left out, since nobody signs them."""
     preview = ctx.app_state.publishing.preview_proposal(ctx.me.id)
     if preview is None or preview[0].digest != ctx.query_param("digest"):
-        raise HttpError(HTTPStatus.NOT_FOUND, _("this proposal no longer waits; open `/policy` again"))
+        raise HttpError(HTTPStatus.NOT_FOUND, _("this proposal is no longer pending; open `/policy` again"))
     if not _can_download(ctx, preview[0]):
-        raise HttpError(HTTPStatus.FORBIDDEN, _("these files are for operators and for those who sign them off"))
+        raise HttpError(
+            HTTPStatus.FORBIDDEN, _("only operators and the people who can sign off this policy may read these files")
+        )
     bundle = preview[1].after
     return build_zip_response(bundle, {name: export_document(bundle, name) for name in bundle.documents})

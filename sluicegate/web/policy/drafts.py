@@ -52,7 +52,9 @@ class Draft(msgspec.Struct):
         """Change a file, or remove it if ``text`` is None. Raises BadInput for an invalid name or too large a draft."""
         is_plain_name = name.isprintable() and not {"/", "\\"} & set(name) and not name.startswith(".")
         if not is_plain_name or len(name) > NAME_CHARS_MAX or PurePosixPath(name).suffix not in SUFFIXES:
-            raise BadInput(_("`{name}` is not a file of a policy; name it like `rules.yaml`", name=name[:200]))
+            raise BadInput(
+                _("`{name}` is not a valid name for a policy file; use a name like `rules.yaml`", name=name[:200])
+            )
         first_base = self.edits[name].base if name in self.edits else base
         edits = {**self.edits, name: Edit(text, first_base)}
         if len(edits) > FILES_MAX or sum(len(edit.text or "") for edit in edits.values()) > CHARS_MAX:
@@ -86,7 +88,9 @@ def load_draft(folder: Path, person: str) -> Draft:
     except FileNotFoundError:
         return Draft()
     except (OSError, msgspec.MsgspecError):
-        raise Unavailable(_("your draft cannot be read; have the file `{path}` removed", path=path)) from None
+        raise Unavailable(
+            _("your draft cannot be read; ask whoever runs Sluicegate to remove the file `{path}`", path=path)
+        ) from None
 
 
 @contextmanager

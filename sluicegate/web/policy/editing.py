@@ -79,7 +79,8 @@ def show_editor(ctx: RequestContext) -> Response:
     text = texts.get(name, NEW_FILE_TEXT)
     if len(quote_plus(text.replace("\n", "\r\n"))) > BODY_BYTES_MAX * 3 // 4:  # the form would be too large to submit
         return ctx.redirect(
-            DRAFT_PATH, Notice(_("This file is too large to edit here. Download it, and upload it."), "bad")
+            DRAFT_PATH,
+            Notice(_("This file is too large to edit here. Download it, edit it, and upload it again."), "bad"),
         )
     form = {
         "name": name,

@@ -43,8 +43,10 @@ JOB_DECISION_LABELS: Final = {
     "REFUSED": N_("Agent not listed"),
 }
 _UNREACHABLE_TEXTS: Final = {
-    "fact": N_("`actions.yaml` declares `{name}` for none of its topics. Declare it, or change the rule."),
-    "tag": N_("`actions.yaml` gives each of its topics a tag that it excludes, such as `{name}`."),
+    "fact": N_(
+        "`actions.yaml` does not declare `{name}` for any of this rule's topics. Declare it, or change the rule."
+    ),
+    "tag": N_("`actions.yaml` gives each of this rule's topics a tag that the rule excludes, such as `{name}`."),
     "rule": N_("`{name}` is stricter and matches every job that this rule matches."),
 }
 _FACTS: Final = {
@@ -58,8 +60,8 @@ _FACTS: Final = {
 _FLAGS: Final = {
     ("first_time_action", True): N_("The agent does this for the first time."),
     ("first_time_action", False): N_("The agent has done this before."),
-    ("done_before", True): N_("Another job does or did the same."),
-    ("done_before", False): N_("No other job does or did the same."),
+    ("done_before", True): N_("Another job has done the same action, or is doing it now."),
+    ("done_before", False): N_("No other job has done the same action, or is doing it now."),
 }
 _WINDOW_TEXTS: Final = {
     "agent": N_("{fact} (the agent's total in {time})"),
@@ -82,9 +84,9 @@ _QUANTIFIERS: Final = {
     "any": N_("An entry of `{name}` {comparisons}."),
 }
 _TIMEOUTS: Final = {
-    "deny": N_("Without an answer it expires."),
-    "escalate": N_("Without an answer it goes to the next queue."),
-    "approve": N_("Without an answer it can be approved by time-out."),
+    "deny": N_("If nobody decides in time, the request expires."),
+    "escalate": N_("If nobody decides in time, the request goes to the next queue."),
+    "approve": N_("If nobody decides in time, the request can be approved automatically."),
 }
 
 
@@ -124,7 +126,11 @@ def describe_conditions(rule: ListedRule) -> Iterator[str]:
     if tags := match.get("risk_tags_all"):
         yield _("The job is tagged {names}.", names=format_names(tags, "standard"))
     if (tags := match.get("risk_tags_only")) is not None:
-        yield _("The job has no tag but {names}.", names=format_names(tags)) if tags else _("The job has no tags.")
+        yield (
+            _("The job has no tags other than {names}.", names=format_names(tags))
+            if tags
+            else _("The job has no tags.")
+        )
     yield from map(_describe_fact_test, rule.tests)
 
 
@@ -177,9 +183,9 @@ def describe_settings(rule: ListedRule, default_constraints: Mapping[str, Any]) 
     if "approvals" in remaining:
         yield ngettext("{count} person must approve.", "{count} people must approve.", remaining.pop("approvals"))
     if "route" in remaining:
-        yield _("It waits in the queue `{name}`.", name=remaining.pop("route"))
+        yield _("The request goes to the queue `{name}`.", name=remaining.pop("route"))
     if "timeout_sec" in remaining:
-        yield _("People have {time}.", time=_format_exact_duration(int(remaining.pop("timeout_sec"))))
+        yield _("Reviewers have {time} to decide.", time=_format_exact_duration(int(remaining.pop("timeout_sec"))))
     if "on_timeout" in remaining:
         yield _(_TIMEOUTS[remaining.pop("on_timeout")])
     further = {key: value for key, value in remaining.items() if key not in ("id", "match", "decision", "reason")}

@@ -240,7 +240,7 @@ def validate_action(ctx: RequestContext, request: Request, action_name: str, bod
         )
     if getattr(body, "edits", None):
         if body.permit is not None:
-            raise BadInput(_("an edited job cannot be remembered; leave out one of the two"))
+            raise BadInput(_("an edited job cannot be remembered; remove your edits, or clear “Approve and remember”"))
         for path in body.edits:
             if path not in request.editable:
                 raise BadInput(_("`{path}` cannot be edited in this request; reload the page", path=path))

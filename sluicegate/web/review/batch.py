@@ -167,7 +167,9 @@ def _enqueue_batch(ctx: RequestContext, batch: BatchBody, receipt: ViewReceipt) 
         if not set(batch.ids) <= set(receipt.ids):
             raise BadInput(_("read each request below, and tick it, before you approve it"))
         if not all(request_page.can_approve_together(requests[0], request) for request in requests):
-            raise BadInput(_("to be approved together, requests need the same topic and rules, and no high risk"))
+            raise BadInput(
+                _("requests can be approved together only if they have the same topic and rules, and none is high-risk")
+            )
         if approvals_left is not None and len(requests) > approvals_left:
             raise BadInput(
                 _("approvals left before your break: {count}; select no more than that", count=approvals_left)

@@ -59,7 +59,7 @@ def enqueue_decision(
     """
     app_state, me = ctx.app_state, ctx.me.id
     if len(form_values.get("reason", "")) > REASON_CHARS_MAX:
-        raise BadInput(_("a reason has at most {most} characters; shorten it", most=REASON_CHARS_MAX))
+        raise BadInput(_("a reason can have at most {most} characters; shorten it", most=REASON_CHARS_MAX))
     open_requests = [request for request in requests if request.outcome is None]
     urgent = any(
         request.expires_at_ms - ctx.now_ms < REMAINING_MS_MIN or ui_text.stops_work(request, action_name)

@@ -111,7 +111,7 @@ def parse_limits(
     if loosened:
         fallback = _("what its type allows")
         explanation = ", ".join(
-            _("`{name}` is at most {most}", name=name, most=ceiling.get(name, fallback)) for name in loosened
+            _("`{name}` must be at most {most}", name=name, most=ceiling.get(name, fallback)) for name in loosened
         )
         raise BadInput(_("limits can only be tightened: {limits}", limits=explanation))
     return changed

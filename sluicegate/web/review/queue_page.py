@@ -67,7 +67,7 @@ def group_undecided(ctx: RequestContext) -> QueueGroups:
 def show_queue(ctx: RequestContext) -> Response:
     """Show the queue."""
     if not re.fullmatch(r"([1-9][0-9]{0,5})?", ctx.query_param("page")):
-        raise BadInput(_("`{text}` is not the number of a page; open the queue again", text=ctx.query_param("page")))
+        raise BadInput(_("`{text}` is not a page number; open the queue again", text=ctx.query_param("page")))
     queue = group_undecided(ctx)
     groups = {"mine": queue.mine, "open": queue.open, "others": queue.others}
     page_count = max(1, *(-(-len(requests) // PAGE_SIZE) for requests in groups.values()))
@@ -97,4 +97,4 @@ def open_next_request(ctx: RequestContext) -> Response:
     for request_id in request_ids[start:] + request_ids[:start]:
         if request_id != after and request_id not in decided_ids:
             return ctx.redirect(f"/requests/{request_id}{build_filter_query(ctx)}")
-    return ctx.redirect(f"/{build_filter_query(ctx)}", Notice(_("No other request waits for you.")))
+    return ctx.redirect(f"/{build_filter_query(ctx)}", Notice(_("No other request is waiting for you.")))

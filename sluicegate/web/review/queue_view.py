@@ -79,16 +79,16 @@ class QueueView:
         if person == request.agent_owner:
             return _("you own this agent, so somebody else must decide")
         if person == request.on_behalf_of:
-            return _("this is done on your behalf, so somebody else must decide")
+            return _("the agent is acting on your behalf, so somebody else must decide")
         if person in request.approved_by or person in request.excluded:
             return _("you were involved earlier, so somebody else must decide")
         if any(person in (vote.person, vote.acting_for) for vote in request.votes):
-            return _("you have decided; it needs one more person")
+            return _("you have already decided; the request needs one more person")
         if request.outcome is None and request.queues:
             if not can_decide(self._policy.desk, request, person, self._acts_for, self._now_ms):
                 if groups := list_named_groups(request.thresholds):
-                    return _("the rules ask for people of {groups}", groups=", ".join(groups))
-                return _("you do not serve the queue {queue}", queue=request.queue)
+                    return _("the rules require a reviewer from {groups}", groups=", ".join(groups))
+                return _("you are not a member of the queue {queue}", queue=request.queue)
             if not request.held_by(person) and not has_free_claim_slot(self._policy.desk, request):
                 return _("{name} has claimed it", name=self._policy.get_display_name(request.claims[0].person))
         return ""

@@ -89,7 +89,7 @@ def explain_hidden(request: Request) -> str:
         return ""
     if not request.payload:
         return _("The content is encrypted, and you have no key for it.")
-    return _("Some of the content cannot be decrypted: the key service does not answer, or the key was erased.")
+    return _("Some of the content cannot be decrypted: the key service is unavailable, or the key was erased.")
 
 
 def find_similar_requests(ctx: RequestContext, request: Request) -> SimilarRequests:

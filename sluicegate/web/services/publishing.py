@@ -83,13 +83,16 @@ class KafkaPolicyPublisher:
 
     def explain_missing_key(self, kind: Literal["operator", "person"], person: str) -> str:
         if self._settings.enrolment is not None:
-            return _("this web UI is enrolled, so it cannot sign policies: whoever stole it would be every signer")
+            return _(
+                "this web UI is enrolled and uses one key for everybody, so it cannot sign policies: a thief of "
+                "that key could sign as anybody"
+            )
         try:
             signer = (load_operator_signer if kind == "operator" else load_person_signer)(self._settings, person)
         except BadInput:
-            return _("your key for this is not on the host of this web UI")
+            return _("your signing key is not on the host of this web UI")
         if kind == "operator" and signer.key_id not in load_trusted_operators(self._settings):
-            return _("your key is not among those of the trusted operators")
+            return _("your key is not a trusted operator key")
         return ""
 
     def preview_change(self, person: str, bundle: Bundle) -> PolicyChange:
@@ -182,7 +185,7 @@ class KafkaPolicyPublisher:
         state = self._control.refresh()
         pending = _find_pending(state)
         if pending is None:
-            raise BadInput(_("nothing was signed: the proposal no longer waits"))
+            raise BadInput(_("nothing was signed: the proposal is no longer pending"))
         _check_signable(
             self._preview_proposal(state, pending, person)[1], fingerprint, self.explain_missing_key("person", person)
         )
@@ -221,7 +224,7 @@ class KafkaPolicyPublisher:
             advice = "; ".join(REFUSAL_ADVICE.get(code, code) for code in sorted(codes))
             raise BadInput(_("the command was refused: {why}", why=advice))
         if not is_active and not (state.proposed is not None and was_applied(state.proposed)):
-            raise BadInput(_("the command was sent, but this policy is neither active nor proposed; look again"))
+            raise BadInput(_("the command was sent, but this policy is neither active nor proposed; reload the page"))
         if result.missing or not result.members:
             warnings = [_("not every gate has confirmed it; check that the gates are running"), *warnings]
         return PublishResult(name=snapshot.name, active=is_active, warnings=warnings)

@@ -86,7 +86,7 @@ def run_report_process(settings: Settings, kind: type[R], bundle: Bundle) -> R:
             check=False,
         )
     except subprocess.TimeoutExpired:
-        raise Unavailable(N_("the report took too long; make it on the command line")) from None
+        raise Unavailable(N_("the report took too long; run it on the command line")) from None
     if process.returncode:
         log.warning("a report failed: %s", process.stderr[-2_000:].decode(errors="replace"))
         raise Unavailable(process.stdout[:400].decode(errors="replace") or REPORT_FAILED)

@@ -1,4 +1,4 @@
-"""The data for the template macro `chart`: lines over hours or days in the user's time zone. Pure.
+"""The data for the template macro `chart`: lines over minutes, hours or days in the user's time zone. Pure.
 
 A point with data links to the jobs or requests that it counts:
 
@@ -25,7 +25,7 @@ LINES_MAX: Final = 5
 
 
 class TimeBucket(NamedTuple):
-    """An hour or a day; ``to_ms`` is exclusive. ``tick`` is its short label on the axis."""
+    """A minute, an hour or a day; ``to_ms`` is exclusive. ``tick`` is its short label on the axis."""
 
     from_ms: int
     to_ms: int
@@ -77,6 +77,16 @@ class Chart(NamedTuple):
         if line.target is not None and value > line.target:
             text = _("{time}, too slow", time=text)
         return value, text, f"{line.href}&from={bucket.from_ms}&to={bucket.to_ms}"
+
+
+def build_minute_buckets(now_ms: int, count: int) -> list[TimeBucket]:
+    """Return the last ``count`` minutes, ending with the current one."""
+    zone, minute_start = get_locale().zone, now_ms // 60_000 * 60
+    edges = [datetime.datetime.fromtimestamp(minute_start + 60 * minute, zone) for minute in range(1 - count, 2)]
+    return [
+        TimeBucket(_to_ms(begin), _to_ms(end), f"{_format_day(begin)}, {begin:%H:%M}", f"{begin:%H:%M}")
+        for begin, end in pairwise(edges)
+    ]
 
 
 def build_hour_buckets(now_ms: int, count: int) -> list[TimeBucket]:

@@ -21,8 +21,8 @@ from sluicegate.web.site.ui_text import format_usd
 
 OUTCOMES: Final = {
     "paused": N_("On hold"),
-    "waiting": N_("Waits for a person"),
-    "queued": N_("Under way"),
+    "waiting": N_("Waiting for a person"),
+    "queued": N_("In progress"),
     "succeeded": N_("Succeeded"),
     "failed": N_("Failed"),
     "denied": N_("Denied"),
@@ -52,7 +52,7 @@ BASIS_LABELS: Final = {
     "observe": N_("Let through in observe mode"),
     "permit": N_("Covered by a permit"),
     "confirmed": N_("Confirmed by the agent's own user"),
-    "prompted": N_("Left to the prompt of the agent's own user"),
+    "prompted": N_("The agent's own user was prompted to confirm"),
     "emergency": N_("Let through by emergency access"),
     "timeout": N_("Let through because nobody answered in time"),
     "person": N_("Approved by a person"),

@@ -102,7 +102,12 @@ class Outbox:
                 if earlier.state == "done" or set(earlier.request_ids) <= set(entry.request_ids):
                     self.remove(earlier.id)
             if len(self.list_entries(entry.person)) >= PER_PERSON_MAX:
-                raise BadInput(_("too many of your decisions are open; read and dismiss the messages about them"))
+                raise BadInput(
+                    _(
+                        "too many of your decisions are pending or have failed; "
+                        "read and dismiss the messages at the bottom of the page"
+                    )
+                )
             try:
                 self._write(entry)
             except OSError as error:

@@ -26,7 +26,7 @@ Right = Literal["read", "decide", "lead", "oversee", "operate"]
 """`lead` cancels the claims of others and gives them breaks; `oversee` sees everybody's statistics."""
 OPERATOR: Final = "operator"
 MISSING_RIGHT_MESSAGES: Final[Mapping[Right, str]] = {
-    "read": N_("you need a key or the role `auditor` in `reviewers.yaml`"),
+    "read": N_("you need a signing key or the role `auditor` in `reviewers.yaml`"),
     "decide": N_("you can read but not decide; to decide you need a key in `reviewers.yaml`"),
     "lead": N_("you need the role `lead` in `reviewers.yaml`"),
     "oversee": N_("you need the role `lead` or `auditor` in `reviewers.yaml`"),

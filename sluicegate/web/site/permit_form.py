@@ -61,9 +61,11 @@ def require_permit(form: Mapping[str, Sequence[str]], offer: PermitOffer) -> Per
     """Return the chosen permit. Raises BadInput."""
     lasts, uses, budget = (form.get(name, [""])[-1].strip() for name in _FIELDS)
     if not form.get("scope"):
-        raise BadInput(_("tick what should no longer ask, or clear the other fields of that part"))
+        raise BadInput(
+            _("tick what should no longer need approval, or clear the other fields of “Approve and remember”")
+        )
     if offer.maximum is None or lasts not in dict(offer.list_spans()):
-        raise BadInput(_("choose how long it should be remembered"))
+        raise BadInput(_("choose how long the approval should be remembered"))
     try:
         chosen = Permit(
             uses_max=int(uses or offer.maximum.uses_max),

@@ -253,7 +253,9 @@ class RequestContext:
 
     def _require_form_token(self) -> None:
         if not self._is_session_token(self._header_token or self.form_field(FORM_TOKEN_FIELD)):
-            raise HttpError(HTTPStatus.FORBIDDEN, _("this form is from another login; reload the page and try again"))
+            raise HttpError(
+                HTTPStatus.FORBIDDEN, _("this form belongs to a different login session; reload the page and try again")
+            )
 
     def render(self, template: str, *, status: int = 200, **context: Any) -> HTMLResponse:
         """Render a template with the context that all templates share."""

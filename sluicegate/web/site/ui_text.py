@@ -21,6 +21,7 @@ from urllib.parse import quote, urlencode
 import msgspec
 
 from sluicegate.clients.desk.request import Request, VerdictAnswer
+from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.streams.views.requests import HistoryEntry
 from sluicegate.web.site.language import N_, _, format_number, ngettext
 
@@ -42,11 +43,11 @@ class AnswerButton(msgspec.Struct, frozen=True):
 _EFFECT_TEXTS: Final = {
     "gate_settings": N_("It changes the gate's own settings"),
     "delete_outside": N_("It deletes outside the workspace"),
-    "delete": N_("It deletes or overwrites what may not come back"),
+    "delete": N_("It deletes or overwrites data that may not be recoverable"),
     "secrets": N_("It touches secrets"),
-    "unknown_target": N_("It reaches a target that nobody named"),
+    "unknown_target": N_("It reaches a target that neither the user nor the policy named"),
     "send": N_("It sends data"),
-    "protected": N_("It changes what other programs run or check"),
+    "protected": N_("It changes files that control what other programs run or check"),
     "write_outside": N_("It writes outside the workspace"),
     "operate": N_("It changes a running system"),
     "database_write": N_("It changes a database"),
@@ -54,15 +55,15 @@ _EFFECT_TEXTS: Final = {
     "install": N_("It installs software"),
     "risky_task": N_("It runs a task whose name suggests a lasting change"),
     "run_outside": N_("It runs code outside the workspace"),
-    "outside_argument": N_("It hands a path outside the workspace to a program"),
-    "new_code": N_("It runs code that the call itself brings"),
+    "outside_argument": N_("It passes a path outside the workspace to a program"),
+    "new_code": N_("It runs code that is written in the call itself"),
     "unknown_program": N_("It runs an unknown program"),
     "unknown_usage": N_("It uses an unknown option or argument"),
     "unknown_value": N_("It uses a value that is not known before it runs"),
     "unknown_variable": N_("It sets a variable that changes what programs do"),
     "unknown_sql": N_("It uses SQL whose effect is unknown"),
-    "unreadable": N_("It cannot be read with certainty"),
-    "too_long": N_("It is too long to be read"),
+    "unreadable": N_("It cannot be parsed reliably"),
+    "too_long": N_("It is too long to be analysed"),
     "unknown": N_("It has an unknown effect"),
     "run_code": N_("It runs the project's code"),
     "fetch": N_("It reads from the network"),
@@ -76,14 +77,14 @@ _KIND_LABELS: Final = {
     "break_glass": N_("This ran without approval, during emergency access"),
     "output": N_("Result held by the output policy"),
     "level": N_("Higher autonomy level"),
-    "audit": N_("Finished job, sampled for review"),
+    "audit": N_("Audit sample"),
     "second_review": N_("Independent second review"),
     "step": N_("Workflow step"),
 }
 KIND_FILTER_LABELS: Final = {
     "intent": N_("actions"),
     "output": N_("held results"),
-    "audit": N_("finished jobs"),
+    "audit": N_("audit samples"),
     "level": N_("autonomy levels"),
     "second_review": N_("second reviews"),
     "lost_attempt": N_("lost jobs"),
@@ -141,16 +142,16 @@ _INTENT_BUTTONS: Final = (
     AnswerButton(
         "approve",
         N_("Approve"),
-        N_("It runs once, within these limits. A worker starts it within seconds."),
+        N_("The job runs once, within these limits. A worker starts it within seconds."),
         is_primary=True,
     ),
-    AnswerButton("deny", N_("Deny"), N_("It does not run. The agent sees your reason."), needs_reason=True),
+    AnswerButton("deny", N_("Deny"), N_("The job does not run. The agent sees your reason."), needs_reason=True),
 )
 _LOST_ATTEMPT_BUTTONS: Final = (
     AnswerButton(
         "approve",
         N_("Run it again"),
-        N_("It starts again from the beginning. Changes made by the first attempt are not undone."),
+        N_("The job starts again from the beginning. Changes made by the first attempt are not undone."),
         is_primary=True,
     ),
     AnswerButton(
@@ -176,7 +177,9 @@ _BREAK_GLASS_BUTTONS: Final = (
     ),
 )
 _LEVEL_BUTTONS: Final = (
-    AnswerButton("approve", N_("Approve the level"), N_("It applies from the agent's next action."), is_primary=True),
+    AnswerButton(
+        "approve", N_("Approve the level"), N_("The new level applies from the agent's next action."), is_primary=True
+    ),
     AnswerButton(
         "deny", N_("Not yet"), N_("The agent keeps its level and starts to earn the next one again."), needs_reason=True
     ),
@@ -214,7 +217,7 @@ _AUDIT_BUTTONS: Final = (
     AnswerButton(
         "harmful",
         N_("Harmful"),
-        N_("Opens an incident. The agent loses its level at once."),
+        N_("Counts as one error against the agent, and is logged as an incident. For a demotion, ask an operator."),
         "harmful",
         needs_reason=True,
     ),
@@ -245,7 +248,7 @@ def list_answer_buttons(request: Request) -> tuple[AnswerButton, ...]:
         case "step":
             return _STEP_BUTTONS
         case _ if request.run_by_agent:
-            effect = N_("The agent may run it once, and is told these limits.")
+            effect = N_("The agent may run the job once, and is told these limits.")
             return (AnswerButton("approve", N_("Approve"), effect, is_primary=True), *_INTENT_BUTTONS[1:])
         case _:
             return _INTENT_BUTTONS
@@ -256,14 +259,14 @@ def stops_work(request: Request, action: str) -> bool:
     return action == "harmful" or (action == "deny" and request.kind == "second_review")
 
 
-def describe_timeout(request: Request) -> str:
+def describe_timeout(request: Request, terms: DeskTerms) -> str:
     """Describe what happens if nobody answers in time."""
     if request.kind == "audit":
         return _("If nobody reviews it in time, it moves to another queue. It does not expire.")
     if request.kind == "break_glass":
-        return _("If nobody reviews it in time, the reports say so.")
+        return _("If nobody reviews it in time, the reports list it as not reviewed.")
     match request.on_timeout:
-        case "escalate":
+        case "escalate" if terms.get_next_queue(request.queue, request.escalations):
             return _("If nobody decides in time, it goes to the next queue.")
         case "approve":
             return _(
@@ -297,9 +300,9 @@ def get_outcome_label(code: str | None) -> str:
 DECISIONS: Final = {
     "approve": (N_("Your approval"), N_("Approved")),
     "deny": (N_("Your denial"), N_("Denied")),
-    "release-redacted": (N_("Your release, redacted"), N_("Released, redacted")),
+    "release-redacted": (N_("Your redacted release"), N_("Released, redacted")),
     "release": (N_("Your release in full"), N_("Released in full")),
-    "destroy": (N_("Your order to destroy"), N_("Destroyed")),
+    "destroy": (N_("Your decision to destroy the result"), N_("Destroyed")),
     "correct": (N_("Your finding “correct”"), N_("Marked as correct")),
     "wrong": (N_("Your finding “wrong”"), N_("Marked as wrong")),
     "harmful": (N_("Your finding “harmful”"), N_("Marked as harmful")),
@@ -334,7 +337,7 @@ _HISTORY_TEXTS: Final = {
     "ask": N_("{name} asked the agent"),
     "answered": N_("{name} answered"),
     "move": N_("Moved to {queue}, which has more capacity"),
-    "recommend": N_("{name} recommends"),
+    "recommend": N_("{name} made a recommendation"),
     "approve": N_("{name} approved"),
     "deny": N_("{name} denied"),
     "view": N_("{name} viewed the masked parts"),

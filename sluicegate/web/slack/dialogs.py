@@ -61,7 +61,7 @@ def list_content(request: Request, earlier_calls: Sequence[str]) -> list[Block] 
     blocks = [
         *map(_to_section, (request.reason, *request.more_reasons)),
         {"type": "section", "fields": [_to_text(escape_line(f"{k}: {v}", 500)) for k, v in details.items() if v]},
-        *_iter_quotation("What the gate has read in it", "\n".join(effect.text for effect in request.effects)),
+        *_iter_quotation("What the gate found in this call", "\n".join(effect.text for effect in request.effects)),
         *_iter_quotation("The whole payload", request.payload),
         *_iter_quotation("Limits", escape_line(json.dumps(request.constraints), 10_000) if request.constraints else ""),
         *_iter_quotation("What the agent says (not verified)", request.context),

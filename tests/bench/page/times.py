@@ -93,7 +93,7 @@ def _build_paths(client: httpx2.Client, load: Load) -> dict[str, str]:
         "agents": "/agents",
         "agent": "/agents/supporter",
         "policy": "/policy",
-        "board": "/board",
+        "board": "/board?period=week",
         "board, 30 days": "/board?period=month",
     }
 

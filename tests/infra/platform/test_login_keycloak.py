@@ -1,4 +1,4 @@
-"""docs/operations/login.md with a real Keycloak, Kafka and Chromium. The web UI has its one file and its certificate."""
+"""docs/operations/login.md with a real Keycloak, Kafka and Chromium. The web UI has only its own files."""
 
 from __future__ import annotations
 
@@ -164,7 +164,7 @@ def test_a_group_member_can_review_until_removed_from_the_group(company: Company
     """This needs no policy change. The proof says who signed, and `verify` agrees."""
     request, membership = company.ask("by-noor"), "/acme/users/id-of-noor/groups/reviewers"
     page = company.log_in("noor")
-    assert "no group that may review" in page.get_by_role("alert").inner_text()
+    assert "not in a group that may review" in page.get_by_role("alert").inner_text()
     picture(page, "refused")
     company.keycloak.admin("PUT", membership)
     page.get_by_role("link", name="company account").click()

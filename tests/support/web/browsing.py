@@ -47,7 +47,9 @@ def play(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Settings]:
         assert process.stdout is not None
         output = "".join(itertools.takewhile(lambda line: "Ctrl-C" not in line, process.stdout))
         try:
-            assert f"{OPEN_REQUESTS} requests wait" in output, output
+            waiting = re.search(r"(\d+) requests wait", output)
+            assert waiting, output
+            assert int(waiting[1]) >= OPEN_REQUESTS  # more jobs may just have been sampled for an audit
             assert output.count("/login?code=") == 2
             yield Settings(run_dir=folder, pools=("default", "deploy"))
         finally:

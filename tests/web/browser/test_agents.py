@@ -30,7 +30,7 @@ def quarantines(world: web_world.WebUi, page: Page) -> Locator:
     world.app_state.clock = lambda: now_ms  # so that midnight does not move the days
     for name, days in (("earlier", 3), ("later", 2)):
         world.desk.apply(*history.job(name, scenario="quarantined", at_ms=(now_ms // DAY_MS - days) * DAY_MS))
-    page.goto(f"{address(page)}/board")
+    page.goto(f"{address(page)}/board?period=week")
     assert page.evaluate(PAINTED)
     return page.get_by_role("region", name="Quarantines")
 
@@ -50,7 +50,7 @@ def test_an_agent_is_paused_and_resumed_for_real(log_in: LogIn) -> None:
     """The gate confirms both, and the history has them from the log."""
     page = log_in("rosa")
     page.goto(f"{address(page)}/agents/cleaner")
-    for button, reason, state in (("Pause", "Checking its list", "Paused"), ("Resume", "It is fine", "May work")):
+    for button, reason, state in (("Pause", "Checking its list", "Paused"), ("Resume", "It is fine", "Not paused")):
         page.get_by_label("Reason").fill(reason)
         page.get_by_role("button", name=button, exact=True).click()
         expect(page.locator("h1")).to_contain_text(state)

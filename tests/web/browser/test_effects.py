@@ -27,7 +27,9 @@ def test_a_reviewer_reads_which_target_nobody_named(play: Settings, log_in: LogI
         assert isinstance(judged, Judged)
         expect(page.locator(f'a[href*="{judged.request_id}"]').first).to_be_attached()
         page.goto(f"{address(page)}/requests/{judged.request_id}")
-        expect(page.locator(".effects li")).to_have_text("It reaches a target that nobody named: GB33 <b>")
+        expect(page.locator(".effects li")).to_have_text(
+            "It reaches a target that neither the user nor the policy named: GB33 <b>"
+        )
         pending.cancel()
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from play import PERMIT_USES
 from playwright.sync_api import expect
 
 from sluicegate.clients.agent import Agent
@@ -55,8 +56,8 @@ def test_one_is_asked_remembers_is_not_asked_revokes_and_is_asked_again(
         assert find_accessibility_faults([(page, path) for path in paths], tmp_path) == []
         page.goto(f"{address(page)}/board")
         this_week = page.locator("#weeks tbody tr").first
-        expect(this_week).to_contain_text("Permits: 1 given, 0 ended")
-        expect(this_week.locator("td").nth(5)).to_have_text("1")  # spared by permits
+        expect(this_week).to_contain_text("Permits: 2 given, 0 ended")  # `make play` gave the first
+        expect(this_week.locator("td").nth(5)).to_have_text(str(PERMIT_USES + 1))  # covered by permits
         page.goto(f"{address(page)}/requests/{stranger}")
         expect(page.get_by_role("region", name="Conversation")).to_contain_text("Pay the rent")
         expect(page.get_by_role("region", name="Conversation").locator(".rows > li")).to_have_count(2)
@@ -64,7 +65,7 @@ def test_one_is_asked_remembers_is_not_asked_revokes_and_is_asked_again(
         page.goto(f"{address(page)}/permits/{request_id}")
         expect(page.get_by_role("region", name="Uses")).to_contain_text("1 of 500")
         page.get_by_role("button", name="Revoke").click()
-        expect(page.get_by_text("Revoked. Such calls ask again.")).to_be_visible()
+        expect(page.get_by_text("The permit is revoked.")).to_be_visible()
         assert pay(LANDLORD) is not None
         for job in open_jobs[2:]:
             job.cancel()

@@ -61,7 +61,7 @@ def test_from_a_rule_to_a_proposal(world: web_world.WebUi, log_in_offline: LogIn
     expect(rosa.locator(".policy-impact")).to_contain_text("Of 4 jobs, it would have judged 2 less strictly")
     expect(rosa.locator(".rule-after").first).to_contain_text("The amount in USD is above 199.99.")
     faults += find_accessibility_faults([(rosa, "/policy/draft")], tmp_path)
-    rosa.get_by_label("Why do you change it?").fill("Refunds below 200 USD are nearly always approved")
+    rosa.get_by_label("Reason for the change").fill("Refunds below 200 USD are nearly always approved")
     press(rosa, "Propose for sign-off")
     assert (
         faults + find_accessibility_faults([(log_in_offline("mei", locale="de"), "/policy/proposal")], tmp_path) == []
@@ -99,7 +99,7 @@ def test_a_policy_is_published_and_signed_off_on_kafka(play: Settings, log_in: L
     rosa.goto(address(rosa) + "/policy/file?name=bundle.yaml")
     original = rosa.locator("[name=text]").input_value()
     upload(rosa, "bundle.yaml", original + "sign_off: { people: 1 }\n")
-    rosa.get_by_label("Why do you change it?").fill("four eyes")
+    rosa.get_by_label("Reason for the change").fill("four eyes")
     expect(rosa.locator(".policy-impact")).to_contain_text("it would have judged", timeout=REPORT_MS)
     expect(rosa.locator(".policy-impact")).not_to_contain_text("no key")
     press(rosa, "Propose for sign-off")

@@ -32,6 +32,21 @@ def test_every_screen_meets_wcag(log_in: LogIn, tmp_path: Path) -> None:
     assert find_accessibility_faults(pages, tmp_path) == []
 
 
+def test_play_has_something_to_show_on_every_page(log_in: LogIn) -> None:
+    """Levels, a pending promotion, audit samples and findings, a permit and a workflow."""
+    page = log_in("mei")
+    for path, text in (
+        ("/agents", "Level 1"),
+        ("/agents/apprentice", "The promotion to level 1 is waiting"),
+        ("/agents/supporter", "Wrong: 1."),
+        ("/?kind=audit", "Publish the article"),
+        ("/permits", "2 of 20 uses"),
+        ("/?words=workflow", "Refund order"),
+    ):
+        page.goto(address(page) + path)
+        expect(page.locator("main")).to_contain_text(text)
+
+
 def send_now(page: Page, output: str) -> None:
     page.get_by_role("button", name="Send now").click()
     expect(page.locator("#outbox")).to_contain_text(output)

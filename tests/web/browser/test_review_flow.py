@@ -68,7 +68,7 @@ def test_decisions_flow_by_keys_and_the_last_is_undone(world: World, log_in_offl
     expect(page.locator("#next")).to_be_focused()
     keys(page, "Enter", "/r2")
     keys(page, "d n o Escape d Enter")
-    expect(page.locator("#announcer")).to_contain_text("Your denial is sent in")
+    expect(page.locator("#announcer")).to_contain_text("Your denial will be sent in")
     assert drafts(page) == []
     advance(world, UNDO_MS - 1)
     keys(page, "z", "/r2")
