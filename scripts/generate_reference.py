@@ -166,13 +166,12 @@ def _describe_typer_parameter(parameter: Any) -> Parameter:
         notes.append(f"Environment variable: `{parameter.envvar}`.")
     default = _format_value(parameter.default)
     if parameter.param_type_name == "argument":
-        name = (parameter.metavar or parameter.name.upper()).strip("[.]") + ("..." if parameter.nargs != 1 else "")
+        name = parameter.metavar + ("..." if parameter.nargs != 1 else "")
     elif parameter.is_flag:
         name = " / ".join([*parameter.opts, *parameter.secondary_opts])
         default = f"`{parameter.opts[0]}`" if parameter.default else ""
     else:
-        metavar = parameter.metavar or {int: "N", float: "NUMBER", Path: "PATH"}.get(annotation, "TEXT")
-        name = f"{', '.join(parameter.opts)} {metavar}"
+        name = f"{', '.join(parameter.opts)} {parameter.metavar or 'TEXT'}"
     if isinstance(parameter.show_default, str):
         default = parameter.show_default
     return Parameter(name, "required" if parameter.required else default, parameter.help, notes)

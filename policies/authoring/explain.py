@@ -192,7 +192,7 @@ def collect_notes(
 def format_fact(value: FactValue) -> str:
     """Format a fact's value for display."""
     if value is None:
-        return "absent"
+        return "missing or invalid"
     if isinstance(value, bool):
         return str(value).lower()
     return str(int(value)) if float(value).is_integer() and abs(value) < 1e15 else str(value)
@@ -345,7 +345,7 @@ def _trace_fact_test(test: FactTest, facts: Mapping[str, Any]) -> tuple[Literal[
     if test.condition is not None:
         return ("holds", f"`{name}` holds") if value else ("failed", f"`{name}` does not hold")
     if value is None:
-        return "unknown", f"{name} is absent"
+        return "unknown", f"{name} is missing or invalid"
     if test.operator == "is":
         if not isinstance(value, bool):
             return "unknown", f"{name} is {format_fact(value)}, not true or false"

@@ -173,6 +173,10 @@ class DeskTerms:
         entry = self._queues.get(queue)
         return None if entry is None else entry.escalates_to
 
+    def get_next_queue(self, queue: str, escalations: int) -> str | None:
+        """Return where a request with `on_timeout: escalate` goes at its deadline; None if the request expires."""
+        return self.get_escalation_queue(queue) if escalations < ESCALATION_CHAIN_MAX else None
+
     @property
     def people(self) -> Iterable[ReviewerEntry]:
         """All people who have a signing key."""

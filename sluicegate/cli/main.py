@@ -7,7 +7,6 @@ functions, so that a command pays only for what it uses.
 from __future__ import annotations
 
 import gc
-import re
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
@@ -23,6 +22,7 @@ from sluicegate.cli.adapter_commands import ADAPTER_COMMANDS, INTERRUPTED, forma
 from sluicegate.cli.approvals import approvals, autonomy, permits, reviewers
 from sluicegate.cli.audit import audit, clickhouse
 from sluicegate.cli.audit.verify import verify
+from sluicegate.cli.help import HELP_OPTIONS, tidy_help
 from sluicegate.cli.jobs import job, workflow
 from sluicegate.cli.log.archive import archive
 from sluicegate.cli.log.dead_letters import dead_letters
@@ -60,7 +60,7 @@ app = typer.Typer(
     no_args_is_help=True,
     add_completion=False,
     pretty_exceptions_enable=False,
-    context_settings={"help_option_names": ["-h", "--help"]},
+    context_settings={"help_option_names": HELP_OPTIONS},
     help="A gate between AI agents and the systems they can change.",
     epilog="Settings are read from sluicegate.yaml and from environment variables that begin with SLUICEGATE_. "
     "The exit code is 0 for success, 1 for a negative result such as a denied job, 2 for invalid input, 3 "
@@ -130,15 +130,8 @@ def build_command_tree() -> typer.core.TyperGroup:
     """Build the Click command tree once; Typer would rebuild it for every command line."""
     root = typer.main.get_command(app)
     assert isinstance(root, typer.core.TyperGroup)
-    _unwrap_help(root)
+    tidy_help(root)
     return root
-
-
-def _unwrap_help(command: Any) -> None:
-    """Join the lines of each paragraph of help. Typer keeps a docstring's line breaks and adds its own."""
-    command.help = command.help and re.sub(r"(?<=\S)\n(?=\S)", " ", command.help)
-    for subcommand in getattr(command, "commands", {}).values():
-        _unwrap_help(subcommand)
 
 
 def _warn_of_full_disk(error: Unavailable) -> None:

@@ -41,6 +41,10 @@ Columns = Mapping[str, str | Callable[[Any], Any]]
 JOB_COLUMNS: Final = {"time": "at_ms", "job": "job_id", "agent": "agent_id", "topic": "topic"}
 """The first columns of a table of jobs."""
 PROGRESS_SEC: Final = 10.0
+GAP: Final = "  "
+"""What separates two columns."""
+WRAPPED_WIDTH_MIN: Final = 20
+"""A table does not wrap text into a narrower column than this. A date with its time just fits."""
 
 
 def to_exit_code(error: SluicegateError) -> int:
@@ -199,11 +203,60 @@ def _format_cell(value: Any) -> str:
 
 
 def _print_table(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> None:
+    """Print a table that cuts no word, because people copy ids from it. Print a list if no such table fits."""
     from rich.console import Console
     from rich.table import Table
     from rich.text import Text
 
-    table = Table(*columns, box=None, header_style="bold", pad_edge=False)
-    for row in rows:
-        table.add_row(*[Text(_format_cell(value)) for value in row])  # Text: markup in untrusted text has no effect
-    Console().print(table)
+    console = Console()
+    cells = [[_format_cell(value) for value in row] for row in rows]
+    widths = _fit_columns(columns, cells, console.width)
+    if widths is None:
+        for row in cells:
+            _print_row_as_list(columns, row, console.width)
+        return
+    table = Table(box=None, header_style="bold", pad_edge=False)
+    for title, width in zip(columns, widths, strict=True):
+        table.add_column(Text(title), width=width, overflow="fold")
+    for row in cells:
+        table.add_row(*map(Text, row))  # Text: markup in untrusted text has no effect
+    console.print(table)
+
+
+def _fit_columns(columns: Sequence[str], rows: Sequence[Sequence[str]], line_width: int) -> list[int] | None:
+    """Return the width of each column, or None if the line is too short for a readable table."""
+    from rich.cells import cell_len
+
+    widths, full_widths = [], []
+    for title, *cells in zip(columns, *rows, strict=True):
+        longest_cell = max(map(cell_len, cells))
+        words = [word for text in (title, *cells) for word in text.split()]
+        widths.append(max(1, min(longest_cell, WRAPPED_WIDTH_MIN), *map(cell_len, words)))
+        full_widths.append(max(1, longest_cell, cell_len(title)))
+    spare = line_width - sum(widths) - len(GAP) * (len(columns) - 1)
+    if spare < 0:
+        return None
+    while spare and (wrapped := [index for index, width in enumerate(widths) if width < full_widths[index]]):
+        widths[min(wrapped, key=widths.__getitem__)] += 1
+        spare -= 1
+    return widths
+
+
+def _print_row_as_list(columns: Sequence[str], row: Sequence[str], line_width: int) -> None:
+    """Print the first cell on its own line, and below it the cells that are not empty, each after its title."""
+    from rich.cells import cell_len
+
+    lines: list[str] = []
+    used = line_width
+    for title, cell in zip(columns, row, strict=True):
+        label = f"{title}: " if title else ""
+        field, width = typer.style(label, bold=True) + cell, cell_len(GAP + label + cell)
+        if not lines:
+            lines.append(field)
+        elif cell and used + width <= line_width:
+            lines[-1] += GAP + field
+            used += width
+        elif cell:
+            lines.append(GAP + field)
+            used = width
+    typer.echo("\n".join(lines))

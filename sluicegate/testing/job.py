@@ -11,7 +11,8 @@ from collections.abc import Mapping
 from typing import Any, Protocol, TypeVar
 
 from sluicegate.clients.jobs.outcomes import Handle, JobFold
-from sluicegate.schemas.events import ApprovalRequest, Decision, Event, RunEnded, StepChanged
+from sluicegate.schemas.errors import SluicegateError
+from sluicegate.schemas.events import ApprovalRequest, Decision, Event, GrantRefused, RunEnded, StepChanged
 from sluicegate.schemas.sealing import NoKeyring
 
 E = TypeVar("E")
@@ -172,8 +173,16 @@ class Run:
 
     @property
     def errors(self) -> list[BaseException]:
-        """What the handlers of its steps raised, with tracebacks."""
-        return [error for job_id, error in self._gate.errors.items() if job_id.startswith(f"{self.id}/")]
+        """What the handlers of its steps raised, with tracebacks, and an error for each step that the worker refused.
+
+        The worker refuses a step if, for example, the handler does not declare one of the step's constraints.
+        """
+        refusals = {
+            event.job_id: SluicegateError(f"the worker refused job {event.job_id}: {event.message}")
+            for event in self._gate.events(GrantRefused)
+        }
+        errors = {**self._gate.errors, **refusals}
+        return [error for job_id, error in errors.items() if job_id.startswith(f"{self.id}/")]
 
     @property
     def request(self) -> ApprovalRequest | None:

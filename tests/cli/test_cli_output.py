@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -212,3 +213,31 @@ def test_a_table_that_is_piped_has_no_formula(capsys: pytest.CaptureFixture[str]
     """It is tab-separated, so people open it in a spreadsheet. Numbers and the dash for a missing value stay."""
     Output(False).print_table(["job"], [["=A1", "+A1", "-A1", "@A1", "a;=A1", -5, -0.5, None]])
     assert capsys.readouterr().out == "job\n'=A1\t'+A1\t'-A1\t'@A1\ta;'=A1\t-5\t-0.5\t-\n"
+
+
+def test_help_names_values_as_the_reference_does(capsys: pytest.CaptureFixture[str]) -> None:
+    """Typer's own help has `<list[str]>`, `<bool>` for a flag, and `{topic}` for a required argument."""
+    for words in (("job", "submit"), ("agents", "level"), ("approvals", "approve"), ("policy", "check"), ("up",), ()):
+        assert run([*words, "--help"]) == 0
+    text = capsys.readouterr().out
+    assert not re.findall(r"<(?:str|bool|int|float|path|list)\b.*", text)
+    for usage in ("submit [OPTIONS] TOPIC [PAYLOAD] ", "[OPTIONS] [AGENT] [LEVEL] ", "[OPTIONS] REQUEST... "):
+        assert usage in text
+
+
+@pytest.mark.parametrize("width", [60, 100, 116, 160, 250])
+def test_a_table_on_a_terminal_cuts_no_word(
+    width: int, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """People copy ids from tables. A table that is too wide for the terminal becomes a list."""
+    monkeypatch.setenv("COLUMNS", str(width))
+    columns = ["request", "queue", "agent", "topic", "job", "time left", "reason"]
+    reason = "A person approves every change to production"
+    row = [f"request-{'e3' * 16}", "security-approvers", "deployer", "job.deploy.web", "j" * 30, "3 h", reason]
+    out = Output(as_json=False)
+    out.on_terminal = True
+    out.print_table(columns, [row])
+    text = capsys.readouterr().out
+    assert set(" ".join([*columns, *row]).split()) <= set(text.replace(":", "").split())
+    assert max(map(len, text.splitlines())) <= width
+    assert text.startswith("request  ") == (width >= 160)

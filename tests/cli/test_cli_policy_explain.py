@@ -256,6 +256,15 @@ def test_explain_tells_a_person_why(workspace: PolicyWorkspace) -> None:
     assert "missing facts: confidence" in out
     assert "amount_usd 50 (payload)" in out
     assert "failed  large (REQUIRE_APPROVAL): amount_usd 50 is not above 100" in out
-    assert "open    money/1 (REQUIRE_APPROVAL): confidence is absent; counts, because it is stricter" in out
+    assert "open    money/1 (REQUIRE_APPROVAL): confidence is missing or invalid; counts, because it is stricter" in out
     assert "matched small (ALLOW): topic `pay.bill` matches `pay.*`" in out
     assert "\u202e" not in out
+
+
+def test_an_amount_in_quotes_is_not_called_absent(workspace: PolicyWorkspace) -> None:
+    """The user can see the amount in the payload, so the explanation must allow that the amount is invalid."""
+    file = workspace.write("quoted.json", {**INTENT, "payload": {"order": {"total": "250"}}})
+    assert run(["policy", "explain", "--policies", "p", "--intent", file]) == 0
+    out = workspace.capsys.readouterr().out
+    assert "amount_usd missing or invalid (payload)" in out
+    assert "amount_usd is missing or invalid" in out

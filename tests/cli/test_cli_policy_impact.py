@@ -208,3 +208,14 @@ def test_a_log_without_enough_results_gives_no_baseline(workspace: PolicyWorkspa
     answer, _ = workspace.json("impact", "--baseline", "--log", copied(workspace), code=1)
     assert (answer["ok"], answer["file"], answer["topics"]) == (False, None, {})
     assert not (workspace.root / "baseline.json").exists()
+
+
+def test_unchanged_rules_in_observe_mode_are_not_compared_with_themselves(workspace: PolicyWorkspace) -> None:
+    """Equal columns and "now wait for approval: 0" read as if enforcing the rules would hold nothing."""
+    workspace.write("p/bundle.yaml", "mode: observe\n")
+    file = workspace.write("i.jsonl", lines(intent("a", 500), intent("b", 5)))
+    assert run(["policy", "impact", "--policies", "p", "--against", "p", "--intents", file]) == 0
+    out = workspace.capsys.readouterr().out
+    assert "\tif enforced\nheld\t50.0%" in out
+    assert "before" not in out
+    assert "now wait" not in out

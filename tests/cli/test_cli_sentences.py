@@ -166,3 +166,19 @@ def test_a_payload_is_printed_in_full(capsys: pytest.CaptureFixture[str]) -> Non
     """A reviewer at a terminal must not get a truncated payload."""
     print_block(Output(as_json=False), "payload", "x" * 400_000 + "rm -rf /")
     assert "rm -rf /" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("subject", "status", "sentence"),
+    [
+        ("begin", "sent", "notify saves its position in the log for channel pager; no message is sent"),
+        ("channel", "sent", "channel pager works again"),
+        ("channel", "refused", "channel pager is failing"),
+        ("given_up", "refused", "notify gives up on a message to channel pager"),
+        ("opened", "sent", "message to channel pager (opened): sent"),
+    ],
+)
+def test_only_a_notice_of_a_message_says_that_something_was_sent(subject: str, status: str, sentence: str) -> None:
+    """Notify also writes notices for its own records, and those have the status `sent` too."""
+    notice = sample_struct(EVENT_TYPES["Notice"], "pager", whole=False)
+    assert describe_event(msgspec.structs.replace(notice, subject=subject, status=status)) == sentence

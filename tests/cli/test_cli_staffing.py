@@ -91,3 +91,11 @@ def test_a_bundle_with_a_fault_is_exit_1(workspace: PolicyWorkspace) -> None:
     """`--json` still prints one object."""
     workspace.write("p/broken.yaml", BROKEN)
     assert answer_of(workspace, code=1)["ok"] is False
+
+
+def test_a_capacity_of_zero_is_explained(workspace: PolicyWorkspace) -> None:
+    """The reviewers are at work, but another queue takes all their time."""
+    queues = {name: {"members": ["ann", "ben", "cat"]} for name in ("ops", "money")}
+    workspace.write("p/reviewers.json", {"people": [person(name) for name in ("ann", "ben", "cat")], "queues": queues})
+    out, _ = check_staffing(workspace, "--arrivals-per-hour", "80", "--handling-sec", "240", code=1)
+    assert "\t0 (busy with other queues)\t" in out

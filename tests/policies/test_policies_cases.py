@@ -74,7 +74,7 @@ def test_the_reason_of_a_failure_tells_why_policy_decided_so() -> None:
     reason = _reason("decision: ALLOW", "intent: { topic: pay.bill }")
     assert reason == (
         "expected ALLOW, got REQUIRE_APPROVAL; REQUIRE_APPROVAL is by `a/large` (much); "
-        "`a/large` is open: amount is absent"
+        "`a/large` is open: amount is missing or invalid"
     )
 
 

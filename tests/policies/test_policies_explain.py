@@ -57,7 +57,7 @@ def test_each_rule_says_at_which_comparison_it_failed_or_why_it_is_open() -> Non
     assert _steps(explanation, "a") == {
         "shaky": ("failed", "confidence 0.9 is not below 0.7"),
         "fresh": ("failed", "first_time_action is true, not false"),
-        "fence": ("open", "amount_usd is absent"),
+        "fence": ("open", "amount_usd is missing or invalid"),
         "tagged": ("failed", "has none of the tags `red`, `blue`; its tags are `hot`"),
         "both": ("failed", "does not have the tag `wet`; its tags are `hot`"),
         "pass": ("matched", "topic `pay.bill` matches `pay.*`"),

@@ -252,6 +252,17 @@ def test_a_workflow_runs_through_the_gate(gate: Gate) -> None:
     assert unusual.result is not None
 
 
+def test_a_run_says_why_the_worker_refused_a_step() -> None:
+    """The handler does not declare the step's constraint, so the handler never runs and raises nothing."""
+    with Gate(DEMO) as gate:
+        gate.handles("job.support.assess")(lambda _: {"total_usd": 40, "prior_refunds": 0})
+        gate.handles("job.support.refund")(refund)
+        run = gate.start("support.refund.wanted", ORDER, agent="supporter")
+        assert run.outcome == "failed"
+        (error,) = run.errors
+        assert "max_amount_usd" in str(error)
+
+
 def test_policies_without_people_and_agents() -> None:
     """A folder of rules alone is enough: the test names who acts. The article's files work as they are."""
     rules = 'rules: [{id: reads, match: {topics: ["job.*.read"]}, decision: allow}]'

@@ -151,17 +151,22 @@ def show(
             print_block(out, "output, unmasked", raw)
             return
         approval_request = reviewer.show(request)
+    next_queue = None
+    if approval_request.on_timeout == "escalate" and not as_json:
+        next_queue = load_desk_terms().get_next_queue(approval_request.queue, approval_request.escalations)
     if approval_request.outcome is None and approval_request.kind == "level" and approval_request.level is not None:
         preview = _try_preview(out, approval_request, approval_request.level + 1)
         out.print_json({**msgspec.to_builtins(approval_request), "preview": preview})
-        print_request(out, approval_request)
+        print_request(out, approval_request, next_queue)
         if preview is not None:
             print_preview(out, preview, approval_request.level + 1)
     else:
         out.print_json(approval_request)
-        print_request(out, approval_request)
+        print_request(out, approval_request, next_queue)
     if approval_request.outcome is None:
-        choice = f" --choice {approval_request.choices[0]}" if approval_request.choices else ""
+        # People paste this command, and the first choice for a held output would release its secret.
+        choices = sorted(approval_request.choices, key=lambda choice: choice != "release_redacted")
+        choice = f" --choice {choices[0]}" if choices else ""
         out.suggest(f"sluicegate approvals approve {request}{choice}, or deny {request} --reason '...'")
     else:
         level = f"sluicegate agents level {approval_request.agent_id}"
