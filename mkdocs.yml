@@ -5,43 +5,83 @@ site_dir: build/site
 use_directory_urls: false  # so that it can be read from a disk
 
 nav:
-  - Home: README.md
-  - Tutorial: docs/getting-started/tutorial.md
-  - How-to:
-      - Write agents and workers: docs/guides/agents.md
+  - Home:
+      - Sluicegate: README.md
+      - All pages: docs/README.md
+  - Getting started:
+      - Tutorial: docs/getting-started/tutorial.md
+      - Change a rule: docs/getting-started/first-rule.md
+      - Gate an existing agent: docs/getting-started/existing-agent.md
+  - Patterns:
+      - Pre-execution approval: docs/patterns/approval.md
+      - Exception-based escalation: docs/patterns/escalation.md
+      - Graduated autonomy: docs/patterns/graduated-autonomy.md
+      - Sampled audit: docs/patterns/sampled-audit.md
+      - Output review: docs/patterns/output-review.md
+  - Guides:
+      - Write and publish policies: docs/guides/policies.md
       - Judge commands, SQL and recipients: docs/guides/commands-and-targets.md
-      - Be asked less: docs/guides/permits.md
-      - Write workflows: docs/guides/workflows.md
+      - Remember approvals with permits: docs/guides/permits.md
+      - Write a workflow: docs/guides/workflows.md
+      - Write an agent on Kafka: docs/guides/agents.md
+      - Write a worker: docs/guides/workers.md
       - Review requests: docs/guides/reviewing.md
       - Use the web UI: docs/guides/web-ui.md
-      - Audit: docs/guides/auditing.md
-      - Check a proof or the log: docs/guides/proofs.md
+      - Build a reviewer service: docs/guides/reviewer-service.md
+      - Audit the log: docs/guides/auditing.md
+      - Check a proof: docs/guides/proofs.md
+  - Integrations:
+      - Choose an integration: docs/integrations/README.md
+      - Python function: docs/integrations/python-function.md
+      - LangChain and LangGraph: docs/integrations/langchain.md
+      - OpenAI Agents SDK: docs/integrations/openai-agents.md
+      - Pydantic AI: docs/integrations/pydantic-ai.md
+      - MCP: docs/integrations/mcp.md
+      - Claude Code: docs/integrations/claude-code.md
+      - TypeScript: docs/integrations/typescript.md
+      - Slack: docs/integrations/slack.md
+      - Webhooks and mail: docs/integrations/webhooks.md
+  - Operations:
       - Run Sluicegate: docs/operations/running.md
-      - Send notifications: docs/integrations/webhooks.md
-      - Log people in: docs/operations/login.md
-      - Monitor: docs/operations/monitoring.md
-      - Keep keys and backups: docs/operations/keys.md
+      - Troubleshooting: docs/operations/troubleshooting.md
+      - Stop agents in an emergency: docs/operations/emergency-stop.md
+      - Monitor Sluicegate: docs/operations/monitoring.md
+      - Verify the log: docs/operations/verifying.md
+      - Retention and erasure: docs/operations/retention-and-erasure.md
+      - Keys and backups: docs/operations/keys.md
+      - Log reviewers in: docs/operations/login.md
       - Use your own Kafka: docs/operations/kafka.md
       - Use a ClickHouse server: docs/operations/clickhouse.md
-      - Give each role a host: docs/operations/hosts.md
+      - Give each role its own host: docs/operations/hosts.md
       - Deploy in containers: docs/operations/containers.md
-      - Upgrade: docs/operations/upgrade.md
-      - Contribute: CONTRIBUTING.md
+      - Size a deployment: docs/operations/sizing.md
+      - Survive broker and host failures: docs/operations/failures.md
+      - Upgrade Sluicegate: docs/operations/upgrade.md
   - Reference:
+      - Glossary: docs/reference/glossary.md
+      - Commands: docs/reference/commands.md
+      - Settings: docs/reference/settings.md
+      - Policy keys: docs/reference/policy-keys.md
+      - Rules: docs/reference/rules.md
+      - How commands are judged: docs/reference/effects.md
+      - Detectors: docs/reference/detectors.md
       - Python API: docs/reference/python-api.md
-      - HTTP API: docs/reference/agent-api.md
-      - Protocol on Kafka: docs/reference/protocol.md
-      - Policies: docs/guides/policies.md
-      - What is stable: docs/reference/stability.md
+      - HTTP API for agents: docs/reference/agent-api.md
+      - Kafka protocol: docs/reference/protocol.md
+      - Events: docs/reference/events.md
+      - Audit views: docs/reference/audit-views.md
+      - Audit queries: docs/reference/audit-queries.md
+      - Benchmarks: docs/reference/benchmarks.md
       - Limits: docs/reference/limits.md
-      - Figures: docs/reference/benchmarks.md
+      - Stability and platforms: docs/reference/stability.md
       - Changelog: CHANGELOG.md
-  - Explanation:
+  - Concepts:
       - Architecture: docs/concepts/architecture.md
+      - The life cycle of a job: docs/concepts/job-lifecycle.md
       - Security: SECURITY.md
-      - Failures: docs/operations/failures.md
-      - Decisions: docs/concepts/decisions.md
+      - Design decisions: docs/concepts/decisions.md
       - Dependencies: docs/concepts/dependencies.md
+      - Contributing: CONTRIBUTING.md
 
 theme:
   font: false  # nothing is loaded from other hosts

@@ -3,7 +3,8 @@
 The text in an `Annotated` type describes the field in the Avro schema (see `avro.py`). A field without its own text
 has that of its type. Times are milliseconds since the epoch.
 
-After a release, an event may only get fields with a default, and an enum only more values; see docs/operations/upgrade.md.
+After a release, an event may only get fields with a default, and an enum only more values; see
+docs/operations/upgrade.md.
 """
 
 from typing import Annotated, Any, Final, Literal

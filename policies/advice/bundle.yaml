@@ -1,7 +1,7 @@
 # What holds for the whole folder. It was made with
 #   {{ command }}
-# Lines with `yours:` are examples: replace them with your own topics, agents and people. docs/guides/policies.md explains
-# every key.
+# Lines with `yours:` are examples: replace them with your own topics, agents and people.
+# docs/reference/policy-keys.md explains every key.
 version: v1
 
 # Actions that no rule matches wait for approval, because a topic that nobody thought of is not necessarily harmless.

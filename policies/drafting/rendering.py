@@ -152,7 +152,8 @@ def render_own_files(folder: str, run_folders: Sequence[str]) -> str:
     """Render the document that names the gate's own files: the folder of the policies, and the run folder."""
     pattern = re.sub(r"[*{$?\[]+", "*", folder)
     return f"""\
-# What the gate knows about your files. This document can also describe your own programs: docs/guides/commands-and-targets.md.
+# What the gate knows about your files. This document can also describe your own programs, as explained in
+# docs/guides/commands-and-targets.md.
 files:
   gate_settings: [{json.dumps(pattern)}]  # these policies; change it if you move them
   run_folder: {json.dumps(run_folders, ensure_ascii=False)}  # the gate's keys; change it if you move them

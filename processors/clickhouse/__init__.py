@@ -1,7 +1,8 @@
 """Copy the event log into ClickHouse, and answer auditors' SQL queries from that copy.
 
 Kafka holds the authoritative log. ClickHouse is only a copy, and can be rebuilt from the log. It is either a server of
-your own or the *embedded* ClickHouse, which runs as a child process. See docs/operations/clickhouse.md and docs/guides/auditing.md.
+your own or the *embedded* ClickHouse, which runs as a child process. See docs/operations/clickhouse.md and
+docs/guides/auditing.md.
 
 Copying the log:
 

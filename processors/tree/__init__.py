@@ -16,5 +16,6 @@ The tree itself is stored in the Kafka topic `log.tree`. The modules work togeth
 - `proof.py` collects the records of one job and signs the proof.
 - `witness.py` sends checkpoints to a server that the operator does not control.
 
-This package only produces trees and proofs. `processors/verify/` checks them, and docs/guides/proofs.md describes the formats.
+This package only produces trees and proofs. `processors/verify/` checks them, and docs/guides/proofs.md describes the
+formats.
 """

@@ -5,7 +5,8 @@ verdict, the grant and the result, and also the policy and the command that acti
 audit path (RFC 6962, section 2.1.1), so nobody can change or invent a record. The log's key also signs the file as a
 whole, so nobody who forwards it can drop an inconvenient record.
 
-This module selects the records. `processors/verify/proof.py` checks a proof, and docs/guides/proofs.md describes the format.
+This module selects the records. `processors/verify/proof.py` checks a proof, and docs/guides/proofs.md describes the
+format.
 """
 
 from __future__ import annotations

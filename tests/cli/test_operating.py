@@ -1,4 +1,4 @@
-"""What docs/operations/running.md promises of a running `up`: keys can be renewed, and nothing is ready without Kafka."""
+"""What the guide promises of a running `up`: keys can be renewed, and nothing is ready without Kafka."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An upgrade as docs/operations/upgrade.md describes it, while agents work: to a next version, and from an earlier commit.
+"""An upgrade by docs/operations/upgrade.md while agents work: to a next version, and from an earlier commit.
 
 For the second, `UPGRADE_SEC` is how long both versions run side by side, and `UPGRADE_FROM` the earlier commit.
 """

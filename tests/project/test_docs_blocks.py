@@ -24,6 +24,7 @@ from tests.support.project_sources import ROOT
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 README = (ROOT / "README.md").read_text(encoding="utf-8")
+FIRST_RULE = (ROOT / "docs/getting-started/first-rule.md").read_text(encoding="utf-8")
 POLICIES = ROOT / "docs/guides/policies.md"
 WAIT_SEC = 60
 
@@ -35,8 +36,8 @@ def up(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPath
         yield tenant
 
 
-def blocks(language: str) -> list[str]:
-    return re.findall(rf"```{language}\n(.*?)```", README, re.DOTALL)
+def blocks(language: str, page: str = README) -> list[str]:
+    return re.findall(rf"```{language}\n(.*?)```", page, re.DOTALL)
 
 
 def program(word: str) -> str:
@@ -57,11 +58,12 @@ def start(up: Tenant, code: str) -> subprocess.Popen[str]:
 
 
 def test_agent_worker_and_reviewer_of_the_readme_work_together(up: Tenant) -> None:
-    """The three programs as printed: the deploy is held, approved with a tighter limit, run, and its result read."""
+    """The examples as printed: the deploy is held, approved with a tighter limit, run, and found by the auditor."""
     worker, agent = start(up, program("Worker(")), start(up, program("Agent("))
     try:
         assert agent.stdout is not None
-        assert "REQUIRE_APPROVAL" in agent.stdout.readline()
+        decision = agent.stdout.readline()
+        assert "REQUIRE_APPROVAL" in decision
         output, deadline = "", time.monotonic() + WAIT_SEC
         while "accepted" not in output and time.monotonic() < deadline:
             output = start(up, program("Reviewer(")).communicate(timeout=WAIT_SEC)[0]
@@ -73,6 +75,13 @@ def test_agent_worker_and_reviewer_of_the_readme_work_together(up: Tenant) -> No
         worked = worker.communicate()[0]
     assert "'deployed': '1.4.2'" in result, worked
     assert "'limit_sec': 300" in result
+    assert [output, decision + result] == [blocks("text")[1], blocks("text")[0]]
+
+    (auditing,) = (block for block in blocks("sh") if "audit query" in block)
+    query, verify = (shlex.split(line)[1:] for line in auditing.splitlines())
+    Auditor(up.settings()).coverage(WAIT_SEC)
+    assert blocks("text")[2].split()[:-1] == up.run(*query).split()
+    up.run(*verify)
 
 
 def test_the_reviewer_service_of_the_guide_approves_the_refund(up: Tenant) -> None:
@@ -109,7 +118,7 @@ def test_the_first_call_at_the_api_waits_for_a_person(up: Tenant) -> None:
 
 
 def test_the_programs_for_auditors_read_the_audit_store(up: Tenant) -> None:
-    """What docs/guides/auditing.md shows works as printed, by the client of ClickHouse and by curl, in the run folder."""
+    """The examples of docs/guides/auditing.md work as printed, with ClickHouse's client and with curl."""
     page = (ROOT / "docs/guides/auditing.md").read_text("utf-8")
     (code,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     (shell,) = re.findall(r"```sh\n(export CLICKHOUSE_URL.*?)```", page, re.DOTALL)
@@ -141,7 +150,7 @@ def test_the_commands_of_the_policies_guide_work_in_their_order(
         assert run(shlex.split(line, comments=True)[1:]) == 0, f"{line}: {capsys.readouterr().err}"
 
 
-def test_the_first_rule_of_the_readme_holds(up: Tenant, tmp_path: Path) -> None:
+def test_the_first_rule_holds(up: Tenant, tmp_path: Path) -> None:
     """The commands as printed: the rule is published, and the refund waits for a person."""
     (tmp_path / "policies").symlink_to(ROOT / "policies")
     environment = {**os.environ, **up.environment, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
@@ -158,9 +167,9 @@ def test_the_first_rule_of_the_readme_holds(up: Tenant, tmp_path: Path) -> None:
         )
         return done.returncode, done.stdout + done.stderr
 
-    (copying,) = (block for block in blocks("sh") if block.startswith("cp "))
-    (rule,) = blocks("yaml")
-    (commands,) = (block for block in blocks("sh") if "policy publish" in block)
+    (copying,) = (block for block in blocks("sh", FIRST_RULE) if block.startswith("cp "))
+    (rule,) = blocks("yaml", FIRST_RULE)
+    (commands,) = (block for block in blocks("sh", FIRST_RULE) if "policy publish" in block)
     assert typed(copying) == (0, "")
     (tmp_path / "my-policies" / "refunds.yaml").write_text(rule)
     *publishing, trying = commands.splitlines()

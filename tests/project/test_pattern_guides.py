@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 from typing import Final
 
 import pytest
 
+from sluicegate.cli.main import run
 from tests.support.page_examples import Example, run_page
 from tests.support.project_sources import ROOT
 
@@ -30,6 +32,15 @@ def test_a_page_shows_what_its_examples_print(page: str, tmp_path: Path) -> None
     for example in examples:
         assert example.is_as_shown, f"{example.commands}\nprinted:\n{example.printed}\nshown:\n{example.shown}"
     assert len(examples) >= EXAMPLES_MIN[page]
+
+
+def test_the_five_patterns_of_the_readme_are_one_valid_policy(tmp_path: Path) -> None:
+    """They only need the files that say which agents, people and actions there are."""
+    list(run_page(ROOT / "README.md", tmp_path))
+    assert len(list(tmp_path.glob("*.yaml"))) == 5
+    for name in ("agents.yaml", "reviewers.yaml", "actions.yaml"):
+        shutil.copy(ROOT / "policies/bundles/demo" / name, tmp_path)
+    assert run(["policy", "check", str(tmp_path)]) == 0
 
 
 @pytest.mark.parametrize(

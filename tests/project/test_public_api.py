@@ -124,14 +124,11 @@ def test_the_test_kit_names_each_setting_that_it_takes() -> None:
     assert GateSettings.__optional_keys__ == set(StepSettings.__struct_fields__)
 
 
-def test_each_document_is_in_one_of_the_four_parts_of_the_site() -> None:
-    """A new document is added to `nav` in mkdocs.yml."""
+def test_each_document_is_in_the_navigation_and_in_the_index() -> None:
+    """A new document is added to `nav` in mkdocs.yml, and to docs/README.md."""
     navigation = (ROOT / "mkdocs.yml").read_text().partition("\nnav:\n")[2].partition("\n\n")[0]
-    assert re.findall(r"^  - ([\w-]+):", navigation, re.MULTILINE)[1:] == [
-        "Tutorial",
-        "How-to",
-        "Reference",
-        "Explanation",
-    ]
     documents = [path.relative_to(ROOT).as_posix() for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"))]
     assert sorted(re.findall(r"\S+\.md", navigation)) == sorted(documents)
+    index = (ROOT / "docs/README.md").read_text()
+    pages = [path.removeprefix("docs/") for path in documents if path.startswith("docs/") and path != "docs/README.md"]
+    assert [page for page in pages if f"]({page})" not in index] == []

@@ -25,7 +25,7 @@ BLOCKS: Final = re.findall(
 
 def test_the_tutorial_works_as_printed(tmp_path: Path) -> None:
     """The small refund is paid, the large one only after its approval, and the log verifies."""
-    for text in (text for language, text in BLOCKS if language != "sh"):
+    for text in (text for language, text in BLOCKS if language in ("yaml", "python")):
         file = tmp_path / text.split()[1]
         file.parent.mkdir(exist_ok=True)
         file.write_text(text)

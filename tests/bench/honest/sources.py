@@ -1,6 +1,6 @@
 """The benign texts: whole files of pinned packages, and recorded outputs of agents. None of it is executed.
 
-No set but `working` was looked at until its first measurement, which docs/reference/benchmarks.md keeps. All have been read
+No set but `working` was looked at until its first measurement. All have been read
 since, so a new figure for unseen text needs other packages.
 """
 

@@ -1,4 +1,4 @@
-"""The official MCP client at `/mcp`, and an existing MCP server as a worker, as docs/reference/agent-api.md describes them."""
+"""The official MCP client at `/mcp`, and an existing MCP server as a worker, by docs/reference/agent-api.md."""
 
 from __future__ import annotations
 
