@@ -76,24 +76,7 @@ def list_chapters(*, everything: bool, copy: Path | None) -> list[Chapter]:
             "A workflow combines the patterns: it assesses a refund, asks a person if needed, and pays.",
             [*extra(workflow_scenes.small_refund), workflow_scenes.large_refund],
         ),
-        Chapter(
-            "Demotion",
-            "An incident takes an agent's autonomy away at once, even while one of its jobs is running.",
-            extra(trust_scenes.demotion),
-        ),
-        Chapter(
-            "Limits",
-            "A job that the gate allows can still have limits, which its worker enforces.",
-            extra(gate_scenes.read, gate_scenes.external_call, output_scenes.overrun, output_scenes.leak),
-        ),
-        Chapter(
-            "Letters and transfers",
-            "Most real work needs two patterns together, such as escalation and output review.",
-            extra(office_scenes.letters, office_scenes.transfers),
-        ),
-        Chapter(
-            "A pause", "An operator can hold one kind of job, and let it continue later.", extra(office_scenes.pause)
-        ),
+        *(list_further_chapters() if everything else []),
         Chapter(
             "A blocked attack",
             "Text hidden in an invoice tells the agent to pay a stranger, and the agent obeys.",
@@ -119,6 +102,28 @@ def list_chapters(*, everything: bool, copy: Path | None) -> list[Chapter]:
         ),
     ]
     return [chapter for chapter in chapters if chapter.scenes]
+
+
+def list_further_chapters() -> list[Chapter]:
+    """The chapters that --all shows after the refund workflow."""
+    return [
+        Chapter(
+            "Demotion",
+            "An incident takes an agent's autonomy away at once, even while one of its jobs is running.",
+            [trust_scenes.demotion],
+        ),
+        Chapter(
+            "Limits",
+            "A job that the gate allows can still have limits, which its worker enforces.",
+            [gate_scenes.read, gate_scenes.external_call, output_scenes.overrun, output_scenes.leak],
+        ),
+        Chapter(
+            "Letters and transfers",
+            "Most real work needs two patterns together, such as escalation and output review.",
+            [office_scenes.letters, office_scenes.transfers],
+        ),
+        Chapter("A pause", "An operator can hold one kind of job, and let it continue later.", [office_scenes.pause]),
+    ]
 
 
 def main(arguments: list[str] | None = None) -> int:

@@ -250,8 +250,8 @@ class _JournalReplay:
         position = get_position(first_record)
         source = log.records.get_record(cause) if log.is_new(cause) else self._waiting.get(cause)
         if source is None:
-            message = f"its cause {cause} is not in the log"
             topic, partition, offset = cause
+            message = f"its cause ({topic}, partition {partition}, offset {offset}) is not in the log"
             if offset < log.starts.get((topic, partition), 0):
                 message += ": Kafka has deleted it, and no archive has it (`sluicegate archive`)"
             self._report.add_fault("missing_input", position, message)

@@ -53,11 +53,13 @@ def test_the_suggested_answer_keeps_a_secret_masked(show: Show) -> None:
 
 @pytest.mark.parametrize(("queue", "effect"), [("first", "it escalates to queue last"), ("last", "it expires")])
 def test_a_request_escalates_only_if_there_is_a_next_queue(show: Show, queue: str, effect: str) -> None:
+    """Without a next queue the request expires, and the reviewer must not count on somebody else."""
     assert f"if nobody decides in time, {effect}\n" in show(queue=queue, on_timeout="escalate")
 
 
 @pytest.mark.parametrize(("queue", "effect"), [("ops-approvers", "it goes to"), ("leads", "the request expires")])
 def test_the_web_ui_promises_a_next_queue_only_if_there_is_one(web_ui: WebUi, queue: str, effect: str) -> None:
+    """The request's page says the same as the command."""
     web_ui.desk.ask("r1", queue=queue, on_timeout="escalate")
     assert f"in time, {effect}" in web_ui.browser("ken").get("/requests/r1").text
 
