@@ -269,7 +269,7 @@ def _trace_layer(
     )
 
 
-_EFFECT_STRICTER: Final = "counts, because it is stricter than the rule that matches"
+_EFFECT_STRICTER: Final = "counts, because it is stricter than the decision without it"
 _EFFECT_ADDS: Final = "adds its constraints"
 _EFFECT_NONE: Final = "has no effect"
 

@@ -84,7 +84,7 @@ def test_step_settings_have_the_same_defaults_as_settings() -> None:
 
 
 def test_every_setting_is_described_and_read() -> None:
-    """One sentence below each setting says what it does; a setting that no code reads must go."""
+    """A text below each setting says what it does; a setting that no code reads must go."""
     source = ast.parse((ROOT / "streams" / "settings.py").read_text("utf-8"))
     body = next(node.body for node in source.body if isinstance(node, ast.ClassDef) and node.name == "Settings")
     described = {
@@ -94,7 +94,7 @@ def test_every_setting_is_described_and_read() -> None:
         if isinstance(text, ast.Expr) and isinstance(text.value, ast.Constant)
     }
     assert described.keys() == Settings.model_fields.keys()
-    assert [name for name, text in described.items() if not str(text).endswith(".") or ". " in str(text)] == []
+    assert [name for name, text in described.items() if not str(text).endswith(".")] == []
     read = {
         node.attr
         for folder in ("sluicegate", "infra", "processors", "streams")

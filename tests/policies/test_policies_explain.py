@@ -89,8 +89,8 @@ def test_the_effect_of_an_open_rule_is_shown() -> None:
     explanation = _explained({"a.yaml": LAYER}, {"amount_usd": None, "first_time_action": None})
     effects = {step.id: step.effect for step in explanation.steps[0].rules if step.outcome == "open"}
     assert effects == {
-        "shaky": "counts, because it is stricter than the rule that matches",
-        "fresh": "counts, because it is stricter than the rule that matches",
+        "shaky": "counts, because it is stricter than the decision without it",
+        "fresh": "counts, because it is stricter than the decision without it",
         "fence": "adds its constraints",
     }
     assert explanation.decision == "DENY"
@@ -100,7 +100,7 @@ def test_the_effect_of_an_open_rule_is_shown() -> None:
 @pytest.mark.parametrize(
     ("opened", "sure", "effect"),
     [
-        ("deny", "require_approval", "counts, because it is stricter than the rule that matches"),
+        ("deny", "require_approval", "counts, because it is stricter than the decision without it"),
         ("require_approval", "require_approval", "adds its constraints"),
         ("require_approval", "deny", "has no effect"),
         ("allow_with_constraints", "deny", "adds its constraints"),

@@ -226,6 +226,8 @@ def _print_all_ready(out: Output, prepared: PreparedTenant, supervisor: Supervis
         clickhouse_url = (settings.run_dir / ENDPOINT_FILE).read_text().strip()
     except FileNotFoundError:
         log = settings.run_dir / "logs" / "projector.0.log"
+        if not log.exists():  # By default, the projector shares the key service's process and its log.
+            log = log.with_name("keys.0.log")
         out.note(f"warning: ClickHouse does not answer; Sluicegate keeps trying, and jobs are not affected; see {log}")
     else:
         out.say(f"ClickHouse: {clickhouse_url}; user auditor, with the password in {settings.run_dir / TOKEN_FILE}")

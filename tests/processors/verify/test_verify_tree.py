@@ -141,7 +141,7 @@ def test_a_stranger_checks_a_copy_against_a_folder_of_checkpoints(
     cli, options = Cli(capsys), ("--key", "key", "--against", "kept")
     good, bad = cli("verify", "--log", "log.jsonl", *options), cli("verify", "--log", "other.jsonl", *options)
     assert (good.code, bad.code) == (0, 1)
-    assert "it continues 1 earlier checkpoint" in good.out
+    assert "the log continues 1 earlier checkpoint" in good.out
     assert "the log was rewritten, or forked" in bad.out
     assert not Path(".sluicegate").exists()
     Path("kept/later.txt").write_text("The checkpoint is in the picture.")
