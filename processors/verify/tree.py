@@ -96,7 +96,7 @@ def check_received_copy(report: VerifyReport) -> None:
         report.add_fault(
             "unsigned",
             _WHOLE_TREE,
-            f"no checkpoint covers {tree.unsigned} records that are over a minute old: {causes}",
+            f"no checkpoint covers {tree.unsigned} records that span more than a minute: {causes}",
         )
 
 
