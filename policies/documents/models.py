@@ -530,7 +530,7 @@ class ActionsDocument(StrictModel):
     """The entries, in order.
 
     Every matching entry adds its `risk_tags`, `facts`, `effects`, `targets`, `known_targets` and `references`. Each
-    other key comes from the first matching entry that sets it.
+    other key comes from the first matching entry that sets it, but `phrases` is on if any matching entry turns it on.
     """
 
 

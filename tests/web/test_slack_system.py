@@ -154,7 +154,7 @@ def test_being_in_the_channel_gives_no_right(chat: Chat) -> None:
     """A stranger and a person of another queue see nothing, and the agent's owner cannot approve."""
     button = chat.ask("job.medium.post", {"text": "private"})
     assert "no reviewer has the Slack id UNOBODY" in read_text(chat.interact(build_click("UNOBODY", button)))
-    assert "you are not a member" in read_text(chat.interact(build_click("UEVE", button)))
+    assert "you are not an eligible reviewer" in read_text(chat.interact(build_click("UEVE", button)))
     view = chat.interact(build_click("UROSA", button))
     assert "was refused" in read_text(chat.interact(build_submission("UROSA", view, "approve")))
 

@@ -132,7 +132,7 @@ def _describe_execution(records: AuditRecords) -> Iterator[TimelineEntry]:
         if event_type == "Started" and body["grant_id"] in runner_ids:
             yield TimelineEntry(at_ms, _("A worker reported the start"), "accent", quote=body["worker_id"])
         elif event_type == "AttemptStarted" and runner_ids.get(body["grant_id"]) == body["worker_id"]:
-            yield TimelineEntry(body["at_ms"], _("The agent started the job itself"), "accent")
+            yield TimelineEntry(body["at_ms"], _("The agent claimed its grant"), "accent")
         elif event_type == "AttemptEnded":
             heading = _("Attempt {number} ended without an output", number=body["attempt"])
             yield TimelineEntry(at_ms, heading, "bad", quote=body["detail"])

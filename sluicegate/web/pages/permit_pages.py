@@ -119,7 +119,7 @@ def handle_give_form(ctx: RequestContext) -> Response:
     """Turn an offer into a permit, once the person has seen its sentence."""
     status = _get_permit(ctx)
     if status.state != "offered":
-        raise BadInput(_("this call can no longer be remembered; its offer has expired or was already used"))
+        raise BadInput(_("this call can no longer be remembered; its offer has ended"))
     try:
         permit = permit_form.require_permit(ctx.form, _to_offer(status))
     except BadInput as error:

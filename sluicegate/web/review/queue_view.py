@@ -88,7 +88,7 @@ class QueueView:
             if not can_decide(self._policy.desk, request, person, self._acts_for, self._now_ms):
                 if groups := list_named_groups(request.thresholds):
                     return _("the rules require a reviewer from {groups}", groups=", ".join(groups))
-                return _("you are not a member of the queue {queue}", queue=request.queue)
+                return _("you are not an eligible reviewer for the queue {queue}", queue=request.queue)
             if not request.held_by(person) and not has_free_claim_slot(self._policy.desk, request):
                 return _("{name} has claimed it", name=self._policy.get_display_name(request.claims[0].person))
         return ""

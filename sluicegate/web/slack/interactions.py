@@ -134,7 +134,7 @@ class SlackInteractions:
         if not policy.compiled.may_decide_in_chat(request.kind, request.tier):
             raise BadInput(f"the policy does not let chat decide this request of tier {request.tier}; use the web UI")
         if not any(policy.desk.can_serve(reviewer.person_id, queue) for queue in (request.queue, *request.queues)):
-            raise BadInput(f"you are not a member of the queue `{request.queue}`")
+            raise BadInput(f"you are not an eligible reviewer for the queue `{request.queue}`")
         request = reviewer.desk_view.find(request_id, reviewer.keys, reader=reviewer.person_id) or request
         content = dialogs.list_content(request, self._list_earlier_calls(reviewer.person_id, request))
         if content is not None:
