@@ -94,7 +94,7 @@ def test_every_setting_is_described_and_read() -> None:
         if isinstance(text, ast.Expr) and isinstance(text.value, ast.Constant)
     }
     assert described.keys() == Settings.model_fields.keys()
-    assert [name for name, text in described.items() if not str(text).endswith(".")] == []
+    assert [name for name, text in described.items() if not str(text).rstrip().endswith(".")] == []
     read = {
         node.attr
         for folder in ("sluicegate", "infra", "processors", "streams")
