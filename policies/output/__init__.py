@@ -8,7 +8,8 @@ Start reading at `review`, which makes the decision, and then `scan`, which find
 - The decision: `policy` compiles `output-policy.yaml`, `faults` checks that file, and `redaction` edits the output.
   `marks` recognises `[REDACTED]` when an agent writes it back, and `binary` summarises images and other files.
 - Preparing the text: `decodings`, `hex_dumps` and `tables` turn encoded or tabular text into text that patterns match.
-  `drawings` gives all drawn tables the same plain form first.
+  `drawings` gives all drawn tables the same plain form first, `margins` hides the prefixes of lines, and
+  `log_messages` joins the lines of a structured log.
 - Values with a known format: `detectors` runs the patterns in `policies/detectors/`, and `wrapped` repeats the search
   across line breaks. The functions in `validators`, `secret_validators`, `assignments` and `phones` confirm a match.
 - Secrets with a revealing name: `structured_secrets` reads JSON and `text_secrets` reads plain text. They ask

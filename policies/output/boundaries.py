@@ -1,6 +1,6 @@
-"""Check whether a matched number is only a part of something longer.
+"""Find the end of a line, and check whether a matched number is only a part of something longer.
 
-Without these checks, review would damage harmless output, for example by redacting the decimal places of
+Without the latter, review would damage harmless output, for example by redacting the decimal places of
 `3.4111111111111111` as a card number.
 
     >>> is_continuation(b"3.")
@@ -11,10 +11,18 @@ Without these checks, review would damage harmless output, for example by redact
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 DIGITS: Final = frozenset(b"0123456789")
 WORD: Final = frozenset(b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz_")
+_LINE_END: Final = re.compile(rb"[\n\x00\x01]")
+
+
+def find_line_end(data: bytes, position: int) -> int:
+    """Return where the line at a position of the scan text ends. It also ends with its key or its entry."""
+    end = _LINE_END.search(data, position)
+    return len(data) if end is None else end.start()
 
 
 def is_continuation(preceding: bytes) -> bool:

@@ -18,6 +18,7 @@ ways to decode a layer, and the scan applies them again to the layers that they 
   blank fillers and colour codes.
 - *escapes* decodes percent-encoding (where a plus is a space), JSON and C escapes (`\u0040`, `\x40`, `\"`), and HTML
   character references. A layer in which only escapes such as `\"` and `\n` changed has the kind *backslashes*.
+  A text that mentions a password also gets such a layer beside the full one, since a password may contain `%40`.
 - *runs* decodes base64 (both alphabets, with or without padding, in MIME lines, starting anywhere in a run), hex and
   hex dumps, UTF-16 inside those, and Unicode tag characters.
 
@@ -47,12 +48,15 @@ from typing import Any, Final
 import re2
 
 from sluicegate.policies.output.hex_dumps import find_hex_dumps
+from sluicegate.policies.output.margins import blank_margins
 from sluicegate.policies.output.secret_validators import decode_base64
 
 ENTRY_SEPARATOR: Final = b"\x00"
 """Separates the entries of a document; the built-in patterns never match across it."""
 KEY_SEPARATOR: Final = b"\x01"
 """Separates a key from its value."""
+REARRANGING_KINDS: Final = ("backslashes", "cells", "messages")
+"""The kinds of layers that only rearrange a text. Unlike an encoding, they are common in harmless output."""
 RUN_CHARS_MIN: Final = 12
 MEMO_SIZE_MAX: Final = 20_000
 SEGMENT_CHARS_MIN: Final = 6
@@ -82,6 +86,7 @@ class Layer:
         "_parent_starts",
         "_pieces",
         "_starts",
+        "_without_margins",
         "data",
         "depth",
         "kind",
@@ -100,13 +105,21 @@ class Layer:
         if parent is not None:
             self.steps = parent.steps + 1
             self.depth = parent.depth
-            if kind not in ("backslashes", "cells", "visible"):
+            if kind not in (*REARRANGING_KINDS, "visible"):
                 self.depth += 1
         # Segment i starts at `_starts[i]` in this layer. It came from `_parent_starts[i]:_parent_ends[i]`.
         # `_starts` has one more item, the end of the last segment. Arrays keep millions of segments small.
         self._pieces: list[bytes] = []
         self._starts, self._parent_starts, self._parent_ends = array("i", [0]), array("i"), array("i")
         self._is_exact = bytearray()
+        self._without_margins: bytes | None = None
+
+    @property
+    def without_margins(self) -> bytes:
+        """The text with spaces in place of line numbers and the prefixes of logs. Several readers share it."""
+        if self._without_margins is None:
+            self._without_margins = blank_margins(self.data)
+        return self._without_margins
 
     def add(self, piece: bytes, start: int, end: int, *, exact: bool) -> None:
         """Append a segment that came from this span of the parent; ``exact`` if it is an unchanged copy."""
@@ -208,6 +221,9 @@ _ESCAPE: Final = re.compile(b"(%b)" % _ESCAPES)
 _FORM_ESCAPE: Final = re.compile(rb"(%b|\+(?<=[A-Za-z0-9]\+)(?=[A-Za-z0-9]))" % _ESCAPES)
 """Also matches the plus in `Ann+Lee`, which is a space in a URL-encoded form."""
 _PERCENT: Final = re.compile(rb"%[0-9A-Fa-f]{2}")
+JSON_ESCAPE: Final = re.compile(rb'(\\(?:["\\/nrt]|u[0-9A-Fa-f]{4}))')
+_ESCAPE_WITHOUT_BACKSLASH: Final = re.compile(rb"%u?[0-9A-Fa-f]{2}|&#?\w{2,8};")
+_PASSWORD: Final = _compile_bytewise(rb"(?i)passw|passphrase")
 _LETTER_ESCAPES: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"", b"f": b""}
 
 
@@ -311,7 +327,7 @@ def _decode_character(encoded: bytes) -> bytes:
     return "".join(_normalize_character(ord(char)) for char in chars).encode("utf-8", "surrogateescape")
 
 
-def _decode_escape(escape: bytes) -> bytes:
+def decode_escape(escape: bytes) -> bytes:
     """Return the bytes that an escape stands for, without our separators; the escape itself if it is invalid."""
     if escape == b"+":
         return b" "
@@ -328,7 +344,7 @@ def _decode_escape(escape: bytes) -> bytes:
 
 
 _DECODED_CHARACTERS: Final = _Memo(_decode_character)
-_DECODED_ESCAPES: Final = _Memo(_decode_escape)
+_DECODED_ESCAPES: Final = _Memo(decode_escape)
 
 
 @cache
@@ -426,6 +442,18 @@ def _decode_escapes(layer: Layer) -> Iterator[Layer]:
     if has_encoding:
         child.kind, child.depth = "escapes", child.depth + 1
     yield from child.finish()
+    if has_encoding and layer.depth == 0 and _PASSWORD.search(layer.data):
+        yield from _decode_only_backslashes(layer, windows)
+
+
+def _decode_only_backslashes(layer: Layer, windows: list[tuple[int, int]]) -> Iterator[Layer]:
+    """Yield the layer with only the escapes of JSON decoded. In the password `x7%BD&lt;q`, the rest is not an escape."""
+    child = Layer(b"", layer, "backslashes")
+    for start, end in windows:
+        text = layer.data[start:end]
+        if _ESCAPE_WITHOUT_BACKSLASH.search(text):
+            child.add_edited(start, JSON_ESCAPE.split(text), _DECODED_ESCAPES.__getitem__)
+    return child.finish()
 
 
 def _decode_runs(layer: Layer) -> Iterator[Layer]:

@@ -22,6 +22,8 @@ from typing import Final
 
 import re2
 
+from sluicegate.policies.output.boundaries import find_line_end
+
 MARGIN_BYTES_MAX: Final = 200
 LINE_BYTES_MAX: Final = 2000
 """No margin is inferred from a line that has more bytes before the word "password"."""
@@ -38,7 +40,6 @@ _LINE_START: Final = rb"(?:\A|(?<=[\n\x00\x01])|(?<=\": \"))"
 """If the text is a decoded string of JSON, a key precedes its first line."""
 _KNOWN_MARGIN: Final = re.compile(rb"%b(?:%b)" % (_LINE_START, b"|".join(_KNOWN_MARGINS.values())))
 _BEFORE_LINE: Final = re.compile(rb"(?s).*(?:[\n\x00\x01]|\": \")")
-_LINE_END: Final = re.compile(rb"[\n\x00]|\Z")
 _PASSWORD: Final = re2.compile(rb"(?i)passw(?:or)?d")
 _PIECE: Final = re.compile(rb"([0-9a-f]{8,40}\b|[0-9]+|DEBUG|INFO|WARN(?:ING)?|ERROR)|( +)|[A-Za-z]+|[^\n\x00]")
 """Matches a number, an id or a log's level (group 1), a gap (group 2), a word or one other byte."""
@@ -54,11 +55,11 @@ def blank_margins(data: bytes) -> bytes:
         window_start = max(position, word.start() - LINE_BYTES_MAX)
         before_line = _BEFORE_LINE.match(data, window_start, word.start())
         start = before_line.end() if before_line else window_start
-        position = _find_line_end(data, word.end())
+        position = find_line_end(data, word.end())
         shape = _infer_margin(data, start, word.start(), position + 1)
         while shape and (margin_end := _match_shape(data, start, shape)):
             blanked[start:margin_end] = b" " * (margin_end - start)
-            position = _find_line_end(data, margin_end)
+            position = find_line_end(data, margin_end)
             start = position + 1
     return bytes(blanked)
 
@@ -87,8 +88,3 @@ def _to_shape(piece: re.Match[bytes]) -> bytes:
     if piece[1]:
         return b"0"
     return b" " if piece[2] else piece[0]
-
-
-def _find_line_end(data: bytes, position: int) -> int:
-    end = _LINE_END.search(data, position)
-    return end.start() if end else len(data)

@@ -9,8 +9,8 @@ package and reports where each finding is, so that `review` can redact it.
 
 An *entry* is one value together with its key. All entries are joined into one byte string, the scan text, so that the
 patterns run once per document and not once per value. Each decoding (see `decodings`) gives another such text, and so
-do the cells of tables inside strings (see `tables`). A finding in base64 or hex covers the whole encoded run. A value
-that is split over several entries is not found.
+do the cells of tables inside strings (see `tables`) and the messages of a log (see `log_messages`). A finding in base64
+or hex covers the whole encoded run. A value that is split over several entries is not found.
 
 A hostile output must not be able to stall the scan, so `ScanLimits` bounds the work. At the first limit the scan
 stops and reports that limit, and the caller must not release the document. The scan uses no clock: the same document,
@@ -27,8 +27,16 @@ from typing import Any, Final, TypeGuard
 
 import msgspec
 
-from sluicegate.policies.output.decodings import ENTRY_SEPARATOR, KEY_SEPARATOR, NEAR_BYTES, Layer, decode_layer
+from sluicegate.policies.output.decodings import (
+    ENTRY_SEPARATOR,
+    KEY_SEPARATOR,
+    NEAR_BYTES,
+    REARRANGING_KINDS,
+    Layer,
+    decode_layer,
+)
 from sluicegate.policies.output.detectors import Detectors, Hit
+from sluicegate.policies.output.log_messages import extract_message_layer
 from sluicegate.policies.output.structured_secrets import find_named_secrets
 from sluicegate.policies.output.tables import extract_table_layer
 from sluicegate.policies.output.text_secrets import find_in_text
@@ -398,10 +406,10 @@ def _search(
             for index, finding in entries.locate_hit(hit, *layer.to_original_span(hit.start, hit.end)):
                 findings.setdefault(finding, index)
             entries.check_findings(len(findings))
-        for child in chain(decode_layer(layer), extract_table_layer(layer)):
+        for child in chain(decode_layer(layer), extract_table_layer(layer), extract_message_layer(layer)):
             if child.data in seen:
                 continue
-            if child.steps > limits.decodings_max and child.kind in ("backslashes", "cells"):
+            if child.steps > limits.decodings_max and child.kind in REARRANGING_KINDS:
                 continue  # these steps decode no encoding, so a long chain of them is no reason to fail the scan
             if child.depth > limits.decodings_max:
                 raise _LimitExceeded(f"decodings more than {limits.decodings_max} deep")
@@ -418,6 +426,6 @@ def _find_layer_hits(
     """Yield the hits of the detectors, then secrets found by name in plain text, then line-wrapped values."""
     yield from detectors.find_hits(layer.data, tenant, allowed, decoded=layer.parent is not None)
     if detectors.detects_by_name:
-        spans = chain(find_in_text(layer.data), find_unnamed_passwords(layer))
+        spans = chain(find_in_text(layer), find_unnamed_passwords(layer))
         yield from (Hit(NAMED_SECRET, CREDENTIAL, start, end) for start, end in spans)
         yield from find_wrapped(layer.data)

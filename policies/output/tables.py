@@ -21,9 +21,9 @@ from typing import Final
 
 import re2
 
+from sluicegate.policies.output.boundaries import find_line_end
 from sluicegate.policies.output.decodings import ENTRY_SEPARATOR, KEY_SEPARATOR, Layer
 from sluicegate.policies.output.drawings import simplify_drawings
-from sluicegate.policies.output.margins import blank_margins
 from sluicegate.policies.output.secret_validators import GENERATED_CHARS_MAX, Span, is_generated, is_random
 
 HEADER_BYTES_MAX: Final = 2000
@@ -56,7 +56,6 @@ _VALUE_WITH_DIGIT: Final = re.compile(rb"(?=[^0-9]*+[0-9])[^/.]++")
 _JSON_KEY: Final = re.compile(rb'.*": ?"')
 """Matches a line up to the start of its last JSON string after a key: `{"content": "`."""
 _PADDING: Final = b" \r\"'"
-_LINE_END: Final = re.compile(rb"[\n\x00\x01]")
 _CELL_TEMPLATE: Final = rb'(?:\A|%s)("(?:[^"]|"")*"(?=[ \r]*(?:%s|\Z))|[^%s]*)'
 """A pattern for one cell, with or without quotes, after the delimiter that replaces `%s`."""
 _CELLS: Final = {
@@ -109,8 +108,8 @@ def extract_table_layer(layer: Layer) -> Iterator[Layer]:
     if not _SENSITIVE_WORD.search(data):  # One search rules out every table for most texts.
         return child.finish()
     cells = list(_find_cells(data, had_margins=False))
-    if (without_margins := blank_margins(data)) != data:
-        cells += _find_cells(without_margins, had_margins=True)
+    if layer.without_margins != data:
+        cells += _find_cells(layer.without_margins, had_margins=True)
     for (name_start, name_end), (cell_start, cell_end) in dict.fromkeys(cells):
         if cell_end - cell_start < CELL_BYTES_MIN:
             continue
@@ -218,7 +217,7 @@ def _read_rows(
     cells: list[tuple[Span, Span]] = []
     end, odd_rows = position, 0
     while data[end : end + 1] == b"\n" and odd_rows <= ODD_ROWS_MAX:
-        start, end = end + 1, _find_line_end(data, end + 1)
+        start, end = end + 1, find_line_end(data, end + 1)
         if not data[start:end].strip(b" -+=:|\r") and (len(names) > 1 or start < end):
             continue  # A rule under the header has only punctuation.
         row = _split_cells(data, start, end, delimiter, has_border=has_border)
@@ -299,7 +298,7 @@ def _find_in_aligned_tables(data: bytes) -> _Cells:
             continue
         offset = match.end(1) - 1 - start  # This is the last letter, since characters of several bytes shift a row.
         while data[position : position + 1] == b"\n":
-            start, position = position + 1, _find_line_end(data, position + 1)
+            start, position = position + 1, find_line_end(data, position + 1)
             if start == position:
                 break
             word = next((word for word in _WORD.finditer(data, start, position) if word.end() > start + offset), None)
@@ -336,12 +335,7 @@ def _find_line(data: bytes, position: int) -> Span:
     start = max(0, position - HEADER_BYTES_MAX - 1)
     for separator in (b"\n", ENTRY_SEPARATOR, KEY_SEPARATOR):
         start = max(start, data.rfind(separator, start, position) + 1)
-    return start, _find_line_end(data, position)
-
-
-def _find_line_end(data: bytes, position: int) -> int:
-    end = _LINE_END.search(data, position)
-    return len(data) if end is None else end.start()
+    return start, find_line_end(data, position)
 
 
 def _split_cells(data: bytes, start: int, end: int, delimiter: bytes, *, has_border: bool) -> list[Span]:

@@ -4,7 +4,7 @@ When an agent prints a configuration file, the file arrives as a single string. 
 other word, and its name may be on another line:
 
     >>> manifest = b"env:\n  - name: DB_PASS\n    value: sunshine\n  - name: TZ\n    value: Asia"
-    >>> [manifest[start:end] for start, end in find_in_text(manifest)]
+    >>> [manifest[start:end] for start, end in find_in_text(Layer(manifest))]
     [b'sunshine']
 
 YAML, JSON, HCL, TOML, XML and `.env` files are not parsed. They are read by their lines and indentation, so a
@@ -22,11 +22,12 @@ from typing import Final, NamedTuple
 import re2
 
 from sluicegate.policies.output import naming
+from sluicegate.policies.output.boundaries import find_line_end
+from sluicegate.policies.output.decodings import Layer
 from sluicegate.policies.output.drawings import simplify_drawings
 from sluicegate.policies.output.generated import find_generated, read_generated
 from sluicegate.policies.output.key_tails import KEY_END, find_key_lines
 from sluicegate.policies.output.literals import is_literal, is_source_code
-from sluicegate.policies.output.margins import blank_margins
 from sluicegate.policies.output.naming import SecretValidator, choose_child_validator, choose_validator, is_secret
 from sluicegate.policies.output.secret_validators import (
     Span,
@@ -98,7 +99,6 @@ _INLINE_DATA: Final = re.compile(rb"\b(?:data|stringData)\"?: ?\{([^{}]*)")
 """Matches the data of a Kubernetes Secret in one line: `data: {pw: aHVudGVyMg==`."""
 _INLINE_VALUE: Final = re.compile(rb": ?(?:\"((?>[^\"\\]|\\.)*+)|([^\s,]+))")
 """Matches one value in that data, in quotes (group 1) or without (group 2): `: aHVudGVyMg==`."""
-_LINE: Final = re.compile(rb"[^\n\x00\x01]*")
 _COLUMN: Final = re2.compile(rb"(?im)(?:%b)s?[ \t]*\|(?:[^|]|$)|\|[\w .-]*(?:%b)s?[ \t\r]*$" % (_HINT, _HINT))
 """Matches a cell of a printed table that suggests a secret: `password | `, `| api_key`."""
 _CODE_WITH_BARS: Final = re2.compile(
@@ -171,22 +171,18 @@ class _Line(NamedTuple):
     """Where the field's value starts. It equals ``content_start`` if the line is not a field."""
 
 
-def find_in_text(data: bytes) -> Iterator[Span]:
+def find_in_text(layer: Layer) -> Iterator[Span]:
     """Yield the spans of the secrets. They may overlap."""
+    data = layer.data
     return chain(
         _find_in_settings(data),
         _find_in_keyed_assignments(data),
         _find_in_records(data),
-        _find_in_tables(data),
+        _find_in_tables(layer),
         _find_in_commands(data),
         _find_in_key_tails(data),
         find_generated(data),
     )
-
-
-def _find_line_end(data: bytes, position: int) -> int:
-    match = _LINE.match(data, position)
-    return match.end() if match else position
 
 
 def _find_line_start(data: bytes, position: int, reach: int = NEAR_BYTES) -> int | None:
@@ -201,7 +197,7 @@ def _find_line_start(data: bytes, position: int, reach: int = NEAR_BYTES) -> int
 
 def _read_line(data: bytes, start: int) -> _Line:
     """Parse the line that starts at this offset."""
-    end = _find_line_end(data, start)
+    end = find_line_end(data, start)
     indent, starts_item, content_start = 0, False, start
     if margin := _MARGIN.match(data, start, end):
         indent, starts_item, content_start = len(margin["indent"]), bool(margin["dash"]), margin.end()
@@ -322,7 +318,7 @@ def _find_in_settings(data: bytes) -> Iterator[Span]:
     """Find secrets in lines `name = value` and `name: value`, and in lines nested under a name without a value."""
     position = read_to = 0
     while (match := _SETTING.search(data, position)) is not None:
-        start, position = _find_line_start(data, match.end()), _find_line_end(data, match.end())
+        start, position = _find_line_start(data, match.end()), find_line_end(data, match.end())
         if start is None:
             continue
         line = _read_line(data, start)
@@ -363,7 +359,7 @@ def _find_in_key_tails(data: bytes) -> Iterator[Span]:
     """Find the lines of a private key above its END line."""
     position = 0
     while (match := KEY_END.search(data, position)) is not None:
-        start, position = _find_line_start(data, match.start()), _find_line_end(data, match.end())
+        start, position = _find_line_start(data, match.start()), find_line_end(data, match.end())
         if start is None:
             continue
         # The lines are read lazily and needed twice: for their text, and to turn spans into offsets in the scan text.
@@ -387,7 +383,7 @@ def _find_in_records(data: bytes) -> Iterator[Span]:
         if is_kubernetes_secret:
             if start >= read_to:
                 whole_line_start = _find_line_start(data, start, reach=len(data)) or 0
-                read_to = _find_line_end(data, end)
+                read_to = find_line_end(data, end)
                 yield from _find_in_inline_data(data, whole_line_start, read_to)
         elif value := _find_value_in_line(data, start, end):
             yield from _check_value(data, *value, validator)
@@ -426,7 +422,7 @@ def _find_value_in_line(data: bytes, start: int, end: int) -> Span | None:
     search_start = _find_line_start(data, start)
     if search_start is None:
         search_start = start - NEAR_BYTES
-    search_end = end + _find_line_end(data[end : end + NEAR_BYTES], 0)
+    search_end = end + find_line_end(data[end : end + NEAR_BYTES], 0)
 
     field_after = _VALUE_FIELD.search(data, end, search_end)
     if field_after and not _OTHER_RECORD.search(data, end, field_after.end()):
@@ -497,13 +493,13 @@ def _iter_siblings_in_direction(data: bytes, origin: _Line, *, forwards: bool) -
             return
 
 
-def _find_in_tables(text: bytes) -> Iterator[Span]:
+def _find_in_tables(layer: Layer) -> Iterator[Span]:
     """Find secrets in a printed table: the column under a secret's name, and the cell beside one."""
-    data, position = simplify_drawings(text), 0
-    if _COLUMN.search(data):
-        data = simplify_drawings(blank_margins(text))
+    data, position = simplify_drawings(layer.data), 0
+    if _COLUMN.search(data) and layer.without_margins != layer.data:
+        data = simplify_drawings(layer.without_margins)
     while (match := _COLUMN.search(data, position)) is not None:
-        start, position = _find_line_start(data, match.start()), _find_line_end(data, match.end() - 1) + 1
+        start, position = _find_line_start(data, match.start()), find_line_end(data, match.end() - 1) + 1
         if start is None:
             continue
         first = _read_line(data, start)

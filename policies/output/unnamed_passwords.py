@@ -34,7 +34,6 @@ import re2
 from sluicegate.policies.output.decodings import ENTRY_SEPARATOR, Layer
 from sluicegate.policies.output.generated import is_in_escaped_text, is_in_program
 from sluicegate.policies.output.literals import is_appended_variable
-from sluicegate.policies.output.margins import blank_margins
 from sluicegate.policies.output.public_values import NAMED_DIGEST, is_public_value
 from sluicegate.policies.output.randomness import RandomPart, find_random_part
 from sluicegate.policies.output.secret_validators import GENERATED_CHARS_MIN, Span, is_generated
@@ -189,17 +188,17 @@ def find_unnamed_passwords(layer: Layer) -> Iterator[Span]:
                 yield start, end
     if not is_decoded:
         yield from _find_series(data, find_candidate)
-        yield from _find_lists(data, find_candidate)
+        yield from _find_lists(layer, find_candidate)
 
 
-def _find_lists(text: bytes, find_candidate: Callable[[bytes], RandomPart | None]) -> Iterator[Span]:
+def _find_lists(layer: Layer, find_candidate: Callable[[bytes], RandomPart | None]) -> Iterator[Span]:
     """Yield the values of each list below the word "password", such as a CSV file with one column.
 
     The values need no symbol, because the list has nothing else that the heading could mean.
     """
-    if not _LIST_HEADING.search(text):
+    if not _LIST_HEADING.search(layer.data):
         return
-    data, position = blank_margins(text), 0
+    data, position = layer.without_margins, 0
     while heading := _LIST_HEADING.search(data, position):
         position = heading.end()
         line_end = _LINE_END.search(data, position - 1, position + NEAR_BYTES)

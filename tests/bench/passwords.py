@@ -250,6 +250,12 @@ FORMATS: Final = {
     "list of logins": "ann@corp.io:«RAW»\n",
     "CSV with one column, ninth row": "password\n" + _write_rows("Zq#xK4vW#rT8m\n") + "«RAW»\n",
     "list with bullets, ninth row": "Generated passwords:\n\n" + _write_rows("- Zq#xK4vW#rT8m\n") + "- «RAW»\n",
+    "Docker's JSON log, ninth row": '{"log":"Generated passwords:\\n","stream":"stdout"}\n'
+    + _write_rows('{"log":"- Zq#xK4vW#rT8m\\n","stream":"stdout"}\n')
+    + '{"log":"- «IN_JSON»\\n","stream":"stdout"}\n',
+    "logfmt, ninth row": 'level=info msg="id  password"\n'
+    + _write_rows('level=info msg="#   -"\n')
+    + 'level=info msg="9   «IN_JSON»"\n',
     "token before a host": "oauth2:«RAW»@git.corp.io/shop/api",
 }
 UNSEEN: Final = {

@@ -1,0 +1,56 @@
+r"""Join the messages of a structured log into the text that the program has printed. Pure.
+
+Docker, journald and most log services store each line of a program's output in a record of its own. A table or a list
+of passwords is then spread over many records, with times and other fields between its rows. This module puts the lines
+together again, so that every reader of plain text also works on such a log.
+
+    >>> log = Layer(rb'{"log":"password\n","time":"10:11"} {"log":"tiger\u003c3\n","time":"10:12"}')
+    >>> [messages] = extract_message_layer(log)
+    >>> messages.data
+    b'password\ntiger<3\n'
+
+The records may be JSON or logfmt inside a text, or objects of the document itself.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+import re2
+
+from sluicegate.policies.output import naming
+from sluicegate.policies.output.decodings import JSON_ESCAPE, Layer, decode_escape
+
+_FIELDS: Final = rb"(?:log|msg|@?message|Message|MESSAGE|textPayload|event|line|body|@m)"
+"""The names under which log formats and log services store a line."""
+_STRING: Final = rb'"((?>[^"\\\n\x00]+|\\[^\n\x00])*+)"'
+_MESSAGE: Final = re.compile(
+    rb'(?:"%b" ?: ?|(?<![\w.-])%b=)%b|(?<![^\s])%b=([^\s"\x00]+)|(?<![^\x00])%b\x01([^\x00]*)'
+    % (_FIELDS, _FIELDS, _STRING, _FIELDS, _FIELDS)
+)
+"""Matches a message in quotes (group 1), a bare one of logfmt (group 2), or the value of an entry (group 3)."""
+_FIELD: Final = re2.compile(rb'%b(?:" ?:|=|\x01)' % _FIELDS)
+_HINT: Final = re2.compile(rb"(?i)%b" % naming.HINT.encode())
+
+
+def extract_message_layer(layer: Layer) -> Iterator[Layer]:
+    """Yield a layer with one line for each message, if there are several and one of them mentions a secret."""
+    data, child = layer.data, Layer(b"", layer, "messages")
+    if not _FIELD.search(data) or not _HINT.search(data):  # Two quick searches rule out most texts.
+        return child.finish()
+    messages = list(_MESSAGE.finditer(data))
+    if len(messages) < 2 or not _HINT.search(b"\n".join(message[0] for message in messages)):
+        return child.finish()
+    for message in messages:
+        start, end = message.span(message.lastindex or 0)
+        is_quoted, last_piece = message.lastindex == 1, b""
+        for escape in JSON_ESCAPE.finditer(data, start, end) if is_quoted else ():
+            child.add(data[start : escape.start()], start, escape.start(), exact=True)
+            start, last_piece = escape.end(), decode_escape(escape[0])
+            child.add(last_piece, *escape.span(), exact=False)
+        child.add(data[start:end], start, end, exact=True)
+        if not (data[start:end] or last_piece).endswith(b"\n"):
+            child.add(b"\n", end - 1, end, exact=False)
+    return child.finish()

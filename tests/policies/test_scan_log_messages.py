@@ -1,0 +1,71 @@
+"""Output review reads a structured log as the text that the program has printed."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from sluicegate.policies.output.detectors import Detectors
+from sluicegate.policies.output.scan import scan
+from tests.bench.honest.alterations import review_document
+from tests.support.growth import scales_linearly
+
+PASSWORDS = ("1O0CFaaJy%BDISS", 'q7"<Vb$x(2\\k9', "TpS1ji2Cy4naQoJe", "Zr4&kT9wXe")
+TIME = "2026-12-30T10:11:12.123456789Z"
+
+
+def write_docker_log(lines: list[str]) -> str:
+    """Write the lines as Docker's driver `json-file` does. Go escapes the characters that are special in HTML."""
+    records = (json.dumps({"log": line + "\n", "stream": "stdout", "time": TIME}) for line in lines)
+    return "\n".join(records).replace("<", "\\u003c").replace("&", "\\u0026")
+
+
+def write_logfmt(lines: list[str]) -> str:
+    """Write the lines as logfmt, which has quotes only where a value needs them."""
+    values = (line if line.isalnum() else json.dumps(line) for line in lines)
+    return "\n".join(f"time={TIME} level=info msg={value} service=seed" for value in values)
+
+
+def build_events(lines: list[str]) -> dict[str, Any]:
+    """Return the lines as CloudWatch's API does."""
+    return {"events": [{"timestamp": 17, "message": line, "logStreamName": "app/web/seed"} for line in lines]}
+
+
+LOGS: dict[str, Callable[[list[str]], Any]] = {
+    "Docker": write_docker_log,
+    "Docker, in a text": lambda lines: json.dumps({"content": write_docker_log(lines)}),
+    "logfmt": write_logfmt,
+    "objects": build_events,
+    "indented JSON": lambda lines: json.dumps(build_events(lines), indent=2),
+}
+
+
+@pytest.mark.parametrize("log", LOGS)
+@pytest.mark.parametrize(
+    ("header", "row"),
+    [("Generated passwords:", "- %s"), ("password", "%s"), ("id\tpassword", "7\t%s"), ("ID  PASSWORD", "7   %s")],
+)
+def test_a_list_or_table_is_found_across_records(log: str, header: str, row: str) -> None:
+    """Nothing of a password stays, however it is escaped and however far it is from the header."""
+    document = LOGS[log]([header, *[row % password for password in PASSWORDS] * 5])
+    released = review_document(document).document or b""
+    assert released.count(b"[REDACTED]") == 20
+    assert [part for part in (b"CFaa", b"Vb$x", b"ji2C", b"kT9w") if part in released] == []
+
+
+@pytest.mark.parametrize("log", LOGS)
+def test_an_ordinary_log_stays_as_it_is(log: str) -> None:
+    """Its messages mention passwords and tokens, and have none."""
+    lines = ["password", "reset requested", "token:", "refreshing", "login ok", "GET /orders/7f3aK9xQ2mZp 200"]
+    assert review_document(LOGS[log](lines * 3)).decision == "ALLOW"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("unit", ['"msg":"password', 'msg="a\\"', "msg=password ", '"log":"\\n\\n",', "msg=" * 4])
+def test_joining_messages_takes_linear_time(unit: str) -> None:
+    """A quote that is never closed must not make the search read the rest of the text again and again."""
+    detectors = Detectors.build()
+    assert scales_linearly(lambda size: scan("msg=password " + unit * size, detectors), 200)
