@@ -15,7 +15,7 @@ import pytest
 from sluicegate.integrations.claude_code.hook_script import CONTEXT_SWITCHES, MOD_FOLDER
 from sluicegate.integrations.claude_code.hooks import ATTACHMENT_WITHHELD, CONTEXT_EXPOSED, NOTIFICATION_WITHHELD
 from sluicegate.integrations.claude_code.install import build_hook, main, write_hooks
-from tests.support.adapters.claude_code import Use, claude
+from tests.support.adapters.claude_code import Use, claude, interactive
 from tests.support.adapters.claude_code_project import ALLOWED, MANAGED, Project, bash, project
 from tests.support.fixtures.api import HELD, REDACTED
 
@@ -248,6 +248,28 @@ def test_a_missing_mod_blocks_the_prompt(project: Project) -> None:
     model, result = claude(project.folder, project.site.environment)
     assert model.read == ""
     assert "sluicegate hooks install" in str(result)
+
+
+def test_a_missing_mod_is_shown_when_a_session_starts(project: Project) -> None:
+    """The user may begin with `/btw` or `!command`, which no hook can block."""
+    shutil.rmtree(project.folder / "home/.claude" / MOD_FOLDER)
+    with interactive(project.folder, project.site.environment, prompt=None) as after:
+        after("missing;", "")
+
+
+@pytest.mark.parametrize("flags", ["", MANAGED], ids=["alone", "organisation"])
+@pytest.mark.parametrize("file", [None, "home/.claude/settings.json"])
+def test_a_missing_mod_blocks_compaction(project: Project, file: str | None, flags: str) -> None:
+    """`/compact` sends the context to the model without passing the hook for prompts."""
+    if file is not None:
+        assert main(["install", f"--settings={file}"]) == 0
+    project.run(flags=f"go {flags}")
+    assert "summary" in project.run(flags=f"/compact --continue {flags}").read
+    project.run(flags=f"go --continue {flags}")
+    commit_secret(project.folder)
+    shutil.rmtree(project.folder / "home/.claude" / MOD_FOLDER)
+    model, result = claude(project.folder, project.site.environment, flags=f"/compact --continue {flags}")
+    assert (model.read, "sluicegate hooks install" in json.dumps(result)) == ("", True)
 
 
 @pytest.mark.parametrize("flags", ["go", f"go {MANAGED}"], ids=["alone", "organisation"])

@@ -69,11 +69,11 @@ check_settings() {
 }
 
 forward() {
-  case $event in ConfigChange | UserPromptSubmit)
+  case $event in ConfigChange | PreCompact | SessionStart | UserPromptSubmit)
     [ -f "${0%/hooks/*}/@MOD@" ] || block "its mod for Claude Code is missing; run: sluicegate hooks install"
     for place in "$start" "${checkout:-$1}" "$1"; do check_settings "$place"; done
   esac
-  [ "$event" = ConfigChange ] && exit 0
+  case $event in ConfigChange | PreCompact | SessionStart) exit 0 ;; esac
   [ "$event" = Locate ] && printf '%s\n' "$3@PATH@" "$6" && exit 0  # for the mod, which then sends its own request
   # The token is not an argument, because every user of the machine can read those.
   answer=$(curl -q --silent --show-error --fail --globoff --max-time @TIMEOUT@ ${7:+--cacert "$7"} \

@@ -515,6 +515,16 @@ async def user_prompt_submit(ctx: RequestContext, event: PromptEvent) -> HookAns
     return _mark_turn_ended(HookAnswer())
 
 
+async def pre_compact(ctx: RequestContext, event: HookEvent) -> HookAnswer:
+    """Claude Code's hook `PreCompact`: block `/compact` if the mod does not run, as the header `Sluicegate-Mod` says.
+
+    That command sends the git status and CLAUDE.md to the model, and does not pass `UserPromptSubmit`.
+    """
+    if _parse_options(ctx).has_unreviewed_context:
+        return HookAnswer(decision="block", reason=MOD_MISSING)
+    return HookAnswer()
+
+
 async def review_attachment(ctx: RequestContext, event: AttachmentEvent) -> AttachmentAnswer:
     """Review a text that Claude Code adds to the conversation by itself, such as the git status.
 
@@ -605,6 +615,7 @@ HOOK_OPERATIONS: Final = (
     Operation("POST", f"{_PATH}/PostToolUseFailure", post_tool_use_failure, ToolEvent, HookAnswer, submits_output=True),
     Operation("POST", f"{_PATH}/PostToolBatch", post_tool_batch, BatchEvent, HookAnswer, submits_output=True),
     Operation("POST", f"{_PATH}/UserPromptSubmit", user_prompt_submit, PromptEvent, HookAnswer),
+    Operation("POST", f"{_PATH}/PreCompact", pre_compact, HookEvent, HookAnswer),
     Operation("POST", f"{_PATH}/Stop", end_turn, HookEvent, HookAnswer, submits_output=True),
     Operation("POST", f"{_PATH}/SessionEnd", end_session, HookEvent, HookAnswer, submits_output=True),
     Operation("POST", f"{_PATH}/Attachment", review_attachment, AttachmentEvent, AttachmentAnswer),

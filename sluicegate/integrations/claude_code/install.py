@@ -40,7 +40,13 @@ __all__ = ["EVENTS", "PATH", "build_hook", "main", "read_projects", "write_hooks
 
 LOCAL_SETTINGS: Final = ".claude/settings.local.json"
 """Where 0.3.0 put a project's hooks."""
-EVENTS: Final = "PreToolUse PostToolUse PostToolUseFailure PostToolBatch UserPromptSubmit Stop SessionEnd".split()
+EVENTS: Final = (
+    "PreToolUse PostToolUse PostToolUseFailure PostToolBatch UserPromptSubmit PreCompact Stop SessionEnd".split()
+)
+_MATCHERS: Final = {
+    "ConfigChange": "project_settings|local_settings",  # A change of the user's own settings is deliberate.
+    "PreCompact": "manual",  # An automatic compaction follows a prompt, which has passed the same checks.
+}
 WAIT_SEC_MAX: Final = 45
 """The agent API ends a request after 59 s, and needs part of that time after the wait."""
 TIMEOUT_SEC: Final = 60
@@ -69,10 +75,14 @@ def build_hook(
 
 
 def _build_script_hooks(script: Path) -> dict[str, dict[str, Any]]:
-    """Build the hook entries that run the script, by event. The script answers `ConfigChange` itself."""
+    """Build the hook entries that run the script, by event.
+
+    For `ConfigChange`, `PreCompact` and `SessionStart`, the script only checks the installation. `SessionStart` cannot
+    block, but it warns the user before they type `/btw` or `!command`, for which Claude Code runs no hook.
+    """
     return {
         event: {"type": "command", "command": shlex.join(["/bin/sh", str(script), event]), **_build_limits(event)}
-        for event in (*EVENTS, "ConfigChange")
+        for event in (*EVENTS, "ConfigChange", "SessionStart")
     }
 
 
@@ -121,8 +131,7 @@ def write_hooks(file: Path, new_hooks: dict[str, dict[str, Any]]) -> None:
     """Replace Sluicegate's hooks in a settings file with these, by event; keep the rest. Raises BadInput, OSError."""
     settings, hooks = _read_settings(file, needs_hooks=bool(new_hooks))
     for event, entry in new_hooks.items():
-        # A change of the user's own settings is deliberate, and is never blocked.
-        matcher = {"matcher": "project_settings|local_settings"} if event == "ConfigChange" else {}
+        matcher = {"matcher": _MATCHERS[event]} if event in _MATCHERS else {}
         hooks.setdefault(event, []).append({**matcher, "hooks": [entry]})
     settings["hooks"] = {event: groups for event, groups in hooks.items() if groups}
     if not settings["hooks"]:
@@ -290,9 +299,10 @@ def _install_in_file(url: str, args: argparse.Namespace) -> list[str]:
     workspace = _find_workspace(args.settings)
     hooks = {event: build_hook(url, event, args.wait, args.enforces, workspace) for event in EVENTS}
     # The agent API cannot see whether the mod runs, so the hook passes on a variable that the mod sets.
-    prompt_hook, variables = hooks["UserPromptSubmit"], ("SLUICEGATE_MOD", *CONTEXT_SWITCHES)
-    prompt_hook["headers"]["Sluicegate-Mod"] = ",".join(f"${name}" for name in variables)
-    prompt_hook["allowedEnvVars"] += variables
+    variables = ("SLUICEGATE_MOD", *CONTEXT_SWITCHES)
+    for hook in (hooks["UserPromptSubmit"], hooks["PreCompact"]):
+        hook["headers"]["Sluicegate-Mod"] = ",".join(f"${name}" for name in variables)
+        hook["allowedEnvVars"] += variables
     about_mod = _write_settings_file(args.settings, hooks)
     lines = [f"wrote the hooks to {args.settings}", about_mod]
     lines.append(f"the workspace is {workspace or 'the folder in which you start Claude Code'}")

@@ -118,8 +118,10 @@ def claude(folder: Path, variables: Mapping[str, str], *steps: Step, flags: str 
 
 
 @contextmanager
-def interactive(folder: Path, variables: Mapping[str, str], *steps: Step) -> Iterator[Callable[[str, str], None]]:
-    """Run `claude go` in a terminal. Yield a function that waits for a word on the screen and then types keys."""
+def interactive(
+    folder: Path, variables: Mapping[str, str], *steps: Step, prompt: str | None = "go"
+) -> Iterator[Callable[[str, str], None]]:
+    """Run `claude` in a terminal. Yield a function that waits for a word on the screen and then types keys."""
     answered = {
         "hasCompletedOnboarding": True,
         "customApiKeyResponses": {"approved": ["scripted"]},
@@ -138,7 +140,7 @@ def interactive(folder: Path, variables: Mapping[str, str], *steps: Step) -> Ite
 
     with scripted(folder, *steps) as (_, environment):
         own: dict[str, Any] = {"cwd": folder, "env": {**environment, **variables}, "stdin": theirs, "stdout": theirs}
-        with subprocess.Popen(["claude", "go", "--permission-mode=default"], **own) as process:
+        with subprocess.Popen(["claude", *([prompt] if prompt else []), "--permission-mode=default"], **own) as process:
             try:
                 yield after
                 process.terminate()
