@@ -15,6 +15,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from sluicegate.extras import format_install_advice
 from sluicegate.infra.plan.desired import plan_quotas
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.keys.logins import ADMIN, build_kafka_config, resolve_login
@@ -50,7 +51,7 @@ def _run_with_client(settings: Settings, action: Callable[[Any], Awaitable[T]]) 
         from aiokafka.client import AIOKafkaClient  # type: ignore[import-untyped]  # published without types
         from aiokafka.errors import KafkaError  # type: ignore[import-untyped]  # as above
     except ImportError:
-        raise BadInput("setting quotas needs aiokafka; install `sluicegate[engine]`") from None
+        raise BadInput(f"setting quotas needs aiokafka; {format_install_advice('engine')}") from None
     connection = build_kafka_config(settings, ADMIN)
 
     async def run() -> T:

@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING, Final
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 
-from sluicegate.infra.admin import TopicDifference, find_drift
+from sluicegate.infra.admin import RETENTION, TopicDifference, find_drift
 from sluicegate.infra.plan.desired import Plan, plan_topics
 from sluicegate.infra.plan.probe import Gap, find_login_gaps, is_worker_topic
 from sluicegate.schemas.errors import BadInput, LoginRefused, Unavailable
-from sluicegate.streams.contract.topics import to_logical_name
+from sluicegate.streams.contract.topics import DAY_MS, OUTPUTS, to_kafka_name, to_logical_name
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
 from sluicegate.streams.keys.logins import (
     ADMIN,
@@ -82,13 +82,23 @@ def find_gaps(settings: Settings, plan: Plan | None = None) -> list[Gap]:
         if difference.topic in missing_topics:
             all_gaps.append(Gap(f"{difference}{hint}", fatal=not is_worker_topic(difference.topic)))
         else:
-            all_gaps.append(Gap(str(difference), fatal=not _only_limits_a_pool(difference)))
+            all_gaps.append(Gap(_describe_difference(settings, difference), fatal=not _only_limits_a_pool(difference)))
     if plan is not None and settings.enrolment is None:  # an enrolled host has no other passwords
         topics = [name for name in plan_topics(settings) if name not in missing_topics]
         with ThreadPoolExecutor(_LOGINS_AT_ONCE) as pool:
             for new_gaps in pool.map(lambda login: _check_login(settings, plan, login, topics), plan.logins):
                 all_gaps += new_gaps
     return all_gaps
+
+
+def _describe_difference(settings: Settings, difference: TopicDifference) -> str:
+    """Describe a difference. For the retention of raw outputs, also name the setting that determines it."""
+    if (difference.topic, difference.setting) != (to_kafka_name(settings.tenant, OUTPUTS), RETENTION):
+        return str(difference)
+    if difference.found.isdecimal() and int(difference.found) % DAY_MS == 0:
+        days = int(difference.found) // DAY_MS
+        return f"{difference}; if `content_retention_days` was {days} before, set it to {days} again"
+    return f"{difference}; the setting `content_retention_days` determines the expected value"
 
 
 def _only_limits_a_pool(difference: TopicDifference) -> bool:

@@ -122,8 +122,9 @@ def _diff_entry(section: int, old: Json, new: Json, usage: _RuleUsage) -> Iterat
             wider,
         )
     if _is_only_title(old) != _is_only_title(new):
-        change_text = "no longer" if _is_only_title(new) else "now"
-        yield Change(section, f"{subject}: its topics {change_text} have their own count of jobs", wider=True)
+        extent, grouping = ("only", "together with") if _is_only_title(new) else ("more than", "separately from")
+        effect = f"limits on the number of jobs may count its jobs {grouping} those of other topics"
+        yield Change(section, f"{subject}: the entry now sets {extent} a title, so {effect}", wider=True)
     old_tags, new_tags = old.get("risk_tags", []), new.get("risk_tags", [])
     if canonicalize(old_tags) != canonicalize(new_tags):
         has_lost_tags = not {*old_tags} <= {*new_tags}

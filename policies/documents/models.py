@@ -422,7 +422,7 @@ class ActionEntry(StrictModel):
     failures_count: bool | None = None
     """Whether a failed job counts as an error towards the agent's autonomy level.
 
-    By default it counts, unless the action only reads.
+    By default it counts, unless the action only reads or the job's topic is in `observed_topics`.
     """
     category: Name | None = None
     """A name by which approval requests and audit samples are routed to queues."""

@@ -447,7 +447,7 @@ def _decode_escapes(layer: Layer) -> Iterator[Layer]:
 
 
 def _decode_only_backslashes(layer: Layer, windows: list[tuple[int, int]]) -> Iterator[Layer]:
-    """Yield the layer with only the escapes of JSON decoded. In the password `x7%BD&lt;q`, the rest is not an escape."""
+    """Yield the layer with only the escapes of JSON decoded, because a password may look like `x7%BD&lt;q`."""
     child = Layer(b"", layer, "backslashes")
     for start, end in windows:
         text = layer.data[start:end]

@@ -32,6 +32,8 @@ STATES_PER_STEP: Final = 64
 
 _OMITTED_FROM_PATH: Final = ("", "if")
 """Keywords left out of schema paths: the schema `false`, and `if`, because `then` and `else` are named instead."""
+_TYPE_PHRASES: Final = {"array": "an array", "integer": "an integer", "null": "null", "object": "an object"}
+"""The types that do not take the article "a"."""
 
 SchemaPath = tuple[str | int, ...]
 _Applies = Callable[[Any], bool]
@@ -55,7 +57,8 @@ class PayloadSchema:
 
     def __init__(self, schema: Mapping[str, Any]) -> None:
         """Compile a schema, which must have passed ``find_schema_problems``."""
-        self._node = _compile_node(inline_references(dict(schema)))
+        self._schema = inline_references(dict(schema))
+        self._node = _compile_node(self._schema)
 
     def find_violation(self, payload: Any) -> str | None:
         """Describe the first schema violation without quoting the payload; return None if the payload is valid.
@@ -67,6 +70,27 @@ class PayloadSchema:
         except _OutOfStepsError:
             return f"the schema takes more than {STEPS_MAX} steps for it"
         return None if path is None else f"`{'.'.join(map(str, path))[:PATH_CHARS_MAX]}` does not hold"
+
+    def explain_wrong_type(self, payload: Any) -> str | None:
+        """Say which type an argument must have, if a wrong type is the first violation; otherwise return None.
+
+        This text is for the model. The log has the text of `find_violation`.
+
+        >>> PayloadSchema({"properties": {"path": {"type": "string"}}}).explain_wrong_type({"path": 3})
+        '`path` must be a string'
+        """
+        try:
+            path = _Validation().find_violation(self._node, payload)
+        except _OutOfStepsError:
+            return None
+        if not path or path[-1] != "type" or set(path[:-1:2]) != {"properties"} or len(path) % 2 == 0:
+            return None
+        expected: Any = self._schema
+        for key in path:
+            expected = expected[key]
+        types = [expected] if isinstance(expected, str) else expected
+        argument = ".".join(map(str, path[1::2]))[:PATH_CHARS_MAX]
+        return f"`{argument}` must be {' or '.join(_TYPE_PHRASES.get(name, f'a {name}') for name in types)}"
 
 
 class _Validation:

@@ -3,8 +3,8 @@
 `describe_suggestion` returns a title and a few sentences, for example:
 
     Add “ann@example.com” to the known targets
-    Questions saved: 12, or about 6 min.
-    Found on 2 questions. Reviewers approved all 10 later ones.
+    This change would have saved 12 of the past approval requests, or about 6 min of review.
+    The suggestion is based on 2 jobs that people agreed to. ...
 
 Each entry of `TEXTS` is a template that is translated before its values are filled in.
 """
@@ -23,25 +23,50 @@ from sluicegate.text.safe_text import escape_line
 CASES_FILE: Final = "cases/suggested.yaml"
 TEXTS: Final = {
     "target": "Add “{subject}” to the known targets",
-    "program": "Add “{subject}” to the table of programs, as one that runs the project's code",
-    "command": "No longer ask about “{subject}”",
-    "threshold": "Raise {subject}",
-    "lower_threshold": "Lower {subject}",
+    "program": "Add “{subject}” to the table of programs, as a program that runs the project's code",
+    "command": "Stop asking for approval of “{subject}”",
+    "threshold": "Raise the threshold {subject}",
+    "lower_threshold": "Lower the threshold {subject}",
     "remove_target": "Remove “{subject}” from the known targets",
-    "ask": "Ask about {subject}",
+    "ask": "Require approval for {subject}",
     "deny": "Deny {subject}",
-    "saved": "Questions saved: {questions}, or about {minutes} min.",
-    "added": "Questions added: {questions}, or about {minutes} min.",
-    "met": "Jobs that people denied or found wrong, and that it stops earlier: {count}.",
-    "approved": "Found on {found} questions. Reviewers approved all {checked} later ones.",
-    "confirmed": "Found on {found} questions. Users confirmed all {checked} later ones; no reviewer saw those.",
-    "assumed": "Found on {found} calls. It also covers {checked} later ones, which are taken as approved.",
-    "bound": "People would deny at most {share} % of such calls (95 % confidence).",
-    "url": "It covers all that lies below. Data can leave in a URL, so strangers must not be able to read requests "
-    "there.",
-    "publish": "Rules about publishing then no longer see this command. Unlike a permit, that has no end.",
-    "reason": "That holds for every topic of the rule. Check whether its reason names the old number.",
-    "check": "The gate does not know what this program does. Check that it is no more harmful than a test.",
+    "saved": (
+        "This change would have saved {questions} of the past approval requests, or about {minutes} min of review."
+    ),
+    "added": (
+        "This change would have increased the number of approval requests by {questions}, or about {minutes} min of "
+        "review."
+    ),
+    "met": "The policy would have been stricter with {count} of the jobs that people denied or found wrong.",
+    "approved": (
+        "The suggestion is based on {found} jobs that people agreed to. It was tested on later requests of the same "
+        "kind, of which reviewers approved {checked} out of {checked}."
+    ),
+    "confirmed": (
+        "The suggestion is based on {found} jobs that people agreed to. It was tested on later calls of the same "
+        "kind, of which the agent's users confirmed {checked} out of {checked}. No reviewer saw those later calls."
+    ),
+    "assumed": (
+        "The suggestion is based on {found} recorded calls, and also covers {checked} of the later calls. Those calls "
+        "are assumed to be approved, because their runs continued."
+    ),
+    "bound": "With 95 % confidence, people would deny at most {share} % of such calls.",
+    "url": (
+        "The new entry also covers every URL below this address. An agent can send data out in a URL, so make sure "
+        "that strangers cannot read the requests that arrive there."
+    ),
+    "publish": (
+        "After this change, rules about publishing no longer match the plain form of this command. A permit would "
+        "expire, but this change stays in the policy until you remove it."
+    ),
+    "reason": (
+        "The new threshold applies to every job topic that the rule matches. If the rule's reason mentions the old "
+        "number, update the reason too."
+    ),
+    "check": (
+        "The gate does not know what this program does. Make sure that it can do no more harm than running the "
+        "project's tests."
+    ),
 }
 
 

@@ -253,7 +253,7 @@ def _encode_scalar(value: Any, path: str, *, is_output: bool) -> tuple[Any, Any]
     if is_described and not isinstance(value, Iterator | AsyncIterator):
         return str(value), OPAQUE
     advice = "use JSON values, bytes, Decimal, dates, UUID, paths, data classes or models"
-    raise BadPayload(f"`{path[:200]}` is a `{type(value).__name__}`, which nobody can review; {advice}")
+    raise BadPayload(f"`{path[:200]}` has the type `{type(value).__name__}`, which nobody can review; {advice}")
 
 
 def decode(plain: Any, types: Any) -> Any:

@@ -101,7 +101,8 @@ class Catalogue:
         action = self.policy.get_action(topic)
         fault = None if "payload_schema" in action.observed_fields else action.find_schema_violation(payload)
         if fault is not None and not self.policy.is_only_observed(self.policy.get_agent_class(agent_id)):
-            text = f"the payload does not fit the schema of `{topic}`: {fault}"
+            wrong_type = action.payload_schema.explain_wrong_type(payload) if action.payload_schema else None
+            text = f"the payload does not fit the schema of `{topic}`: {wrong_type or fault}"
             raise Declined("unfit_payload", f"{text}; correct the arguments. The schema is in the list of tools")
 
     def list_tools(self, agent_id: str) -> Tools:

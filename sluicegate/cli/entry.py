@@ -10,7 +10,7 @@ import gc
 import sys
 
 from sluicegate.cli.adapter_commands import ADAPTER_COMMANDS, format_version, run_adapter_command
-from sluicegate.extras import format_missing_extra, lacks_kafka_extra
+from sluicegate.extras import format_install_advice, format_missing_extra, lacks_kafka_extra
 
 
 def _run_without_extras(name: str) -> int:
@@ -18,7 +18,7 @@ def _run_without_extras(name: str) -> int:
         sys.stdout.write(f"{format_version()}\n")
     elif name in ("-h", "--help"):
         commands = "".join(f"  {command:7}{text}\n" for command, (_, text) in ADAPTER_COMMANDS.items())
-        others = "Sluicegate is installed without extras. For all other commands: pip install 'sluicegate[all]'"
+        others = f"The other commands need packages that are not installed; {format_install_advice('all')}"
         sys.stdout.write(f"Usage: sluicegate COMMAND [--help]\n\n{commands}\n{others}\n")
     else:
         sys.stderr.write(f"error: {format_missing_extra(f'sluicegate {name}', 'all')}\n")

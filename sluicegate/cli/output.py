@@ -15,6 +15,7 @@ service is unavailable or denies access; 4 not decided yet.
 from __future__ import annotations
 
 import json
+import re
 import sys
 import threading
 import time
@@ -45,6 +46,8 @@ GAP: Final = "  "
 """What separates two columns."""
 WRAPPED_WIDTH_MIN: Final = 20
 """A table does not wrap text into a narrower column than this. A date with its time just fits."""
+_LABELLED_LINE: Final = re.compile(r"[^:`]+(:\d+:\d+)?: (error|warning): ")
+"""Matches a line that describes a problem in a file, such as `rules.yaml:7:5: error: ...`."""
 
 
 def to_exit_code(error: SluicegateError) -> int:
@@ -55,9 +58,13 @@ def to_exit_code(error: SluicegateError) -> int:
 
 
 def print_error(error: BaseException) -> None:
-    """Print each line of the error's message to stderr. An invalid policy has one line for each of its errors."""
+    """Print each line of the error's message to stderr, labelled with `error:`.
+
+    An invalid policy has one line for each of its errors and warnings. Those lines have a label already.
+    """
     for line in str(error).splitlines() or [type(error).__name__]:
-        _print_note(f"error: {escape_line(line, 2000)}")
+        label = "" if _LABELLED_LINE.match(line) else "error: "
+        _print_note(f"{label}{escape_line(line, 2000)}")
 
 
 def _print_note(text: str) -> None:

@@ -35,6 +35,9 @@ LINK_EXPIRED: Final = N_("This link was already used or has expired. Ask for a n
 METHOD_NOT_ALLOWED: Final = N_(
     "This web UI may not log you in that way. Ask your operator to check `pages` in reviewers.yaml."
 )
+UNKNOWN_PERSON: Final = N_(
+    "This link is for “{person}”, who is not in the active policy. Ask for a link with your id from reviewers.yaml."
+)
 OIDC_START_PATH: Final = "/login/oidc"
 OIDC_CALLBACK_PATH: Final = "/login/callback"
 ATTEMPT_SEC_MAX: Final = 600
@@ -57,8 +60,17 @@ def show_login(ctx: RequestContext) -> Response:
     # A browser that cannot resume its session comes back here with `next`, and then gets the form.
     if not code and (ctx.person is not None or (ctx.can_resume and not ctx.query_param("next"))):
         return ctx.redirect("/")
+    if invited is not None and ctx.policy.find_link_user(invited) is None:
+        return _render_login(ctx, ctx.query_param("next"), fault=_explain_refused_person(ctx, invited))
     fault = LINK_EXPIRED if code and invited is None else ""
     return _render_login(ctx, ctx.query_param("next"), code=code, invited=invited, fault=fault)
+
+
+def _explain_refused_person(ctx: RequestContext, person_id: str) -> str:
+    """Say why a valid link or token does not log its person in."""
+    if ctx.policy.find_person(person_id) is None:
+        return _(UNKNOWN_PERSON, person=person_id)
+    return METHOD_NOT_ALLOWED
 
 
 def _render_login(
@@ -94,7 +106,7 @@ def log_in(ctx: RequestContext) -> Response:
     person = None if person_id is None else ctx.policy.find_link_user(person_id)
     if person is None:
         if person_id:
-            fault = METHOD_NOT_ALLOWED
+            fault = _explain_refused_person(ctx, person_id)
         elif credentials.code:
             fault = LINK_EXPIRED
         else:

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any, Final, Protocol
 
+from sluicegate.extras import format_install_advice
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.text.urls import mask_passwords
 
@@ -90,7 +91,7 @@ def _translate_errors(name: str) -> Iterator[None]:
     try:
         yield
     except ImportError:
-        raise BadInput(f"KMS key `{name}` needs a client library; run `pip install 'sluicegate[kms]'`") from None
+        raise BadInput(f"KMS key `{name}` needs a client library; {format_install_advice('kms')}") from None
     except Exception as error:  # noqa: BLE001  # the libraries and their HTTP clients share no base class
         cause = mask_passwords(str(error), os.environ.get("VAULT_ADDR", ""))
         raise Unavailable(

@@ -33,13 +33,14 @@ class ArchiveResult(msgspec.Struct):
     """The result of one archive run.
 
     ``lost`` lists the offset ranges that Kafka deleted before they were archived. ``differing`` lists the positions at
-    which the log and the archive disagree.
+    which the log and the archive disagree. ``compared`` counts the records of earlier runs that were compared.
     """
 
     records: int = 0
     segments: int = 0
     lost: list[str] = []
     differing: list[str] = []
+    compared: int = 0
 
 
 def archive_log(
@@ -84,7 +85,7 @@ def archive_log(
             result.lost.append(f"{tp[0]}/{tp[1]} from {archived_end} to before {lows[tp]}")
         start_offsets[tp] = max(archived_end, lows[tp])
     if check:
-        result.differing = _find_differences(settings, segments, lows)
+        result.compared, result.differing = _compare_with_kafka(settings, segments, lows)
     start_offsets = {tp: start for tp, start in start_offsets.items() if start < end_offsets[tp]}
     buffers: dict[PartitionId, list[Record]] = defaultdict(list)
     sizes: dict[PartitionId, int] = defaultdict(int)
@@ -123,14 +124,17 @@ def remove_output(record: Record, codec: Codec) -> Record:
     return msgspec.structs.replace(record, value=value, original_sha256=record.hash_value())
 
 
-def _find_differences(settings: Settings, segments: SegmentArchive, lows: dict[PartitionId, int]) -> list[str]:
-    """List the positions at which log and archive differ."""
+def _compare_with_kafka(
+    settings: Settings, segments: SegmentArchive, lows: dict[PartitionId, int]
+) -> tuple[int, list[str]]:
+    """Return how many records were compared, and the positions at which log and archive differ."""
     end_offsets = {tp: segments.get_end_offset(tp) for tp in lows if segments.get_end_offset(tp) > lows[tp]}
     live: dict[Any, Record] = {
         (record.topic, record.partition, record.offset): record
         for record in read_from(settings, {tp: lows[tp] for tp in end_offsets}, end_offsets)
     }
     codec = Codec(get_registry(settings.registry_url))
+    matching_count = 0
     # Matching records are removed from `live`, and records that only the archive has are added. What remains differs.
     for tp, end in end_offsets.items():
         for record in segments.records(tp, lows[tp], end):
@@ -140,6 +144,7 @@ def _find_differences(settings: Settings, segments: SegmentArchive, lows: dict[P
                 in_kafka = remove_output(in_kafka, codec)
             if in_kafka == record:
                 del live[position]
+                matching_count += 1
             else:
                 live.setdefault(position, record)
-    return ["/".join(map(str, position)) for position in sorted(live)]
+    return matching_count + len(live), ["/".join(map(str, position)) for position in sorted(live)]

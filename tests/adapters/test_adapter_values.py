@@ -108,6 +108,12 @@ def test_decoding_instantiates_only_data_classes() -> None:
         decode({"fget": None}, {"type": "class", "name": "builtins:property", "of": None})
 
 
+def test_an_argument_that_nobody_can_review_is_named_with_its_type() -> None:
+    """The sentence is correct for any name of a type."""
+    with pytest.raises(BadPayload, match=r"`\$\.order` has the type `object`"):
+        encode_arguments({"order": object()})
+
+
 def test_an_encoding_error_names_the_json_path() -> None:
     """The cases: an object that cannot be reviewed, a cycle, colliding keys, and NaN sent to a worker."""
     cycle: list[Any] = []

@@ -156,9 +156,16 @@ def test_enforce_keeps_what_others_changed_in_the_same_file(cli: Cli) -> None:
 
 
 def test_a_new_agent_neither_skips_nor_discards_a_sign_off(cli: Cli) -> None:
-    """It waits behind a pending proposal, and then needs its own."""
+    """It waits behind a pending proposal, and then needs its own. `publish` says what it proposed or dropped."""
+    publish_elsewhere(cli, {"incident.yaml": DENY})
     write_texts(Path("pol"), {"bundle.yaml": "sign_off: { people: 1 }"})
-    proposed = cli("policy", "publish", "--json").json()["snapshot"]
+    first, back = cli("policy", "publish", "pol"), cli("policy", "publish", "--rollback")
+    proposed = cli("policy", "publish", "pol", "--json").json()["snapshot"]
+    assert (first.out.split()[:2], back.out.split()[:2], f"dropped the earlier proposal {proposed}" in back.err) == (
+        ["proposed", proposed],
+        ["went", "back"],
+        True,
+    )
     assert f"sign-off {proposed}`; then run this" in cli("agents", "add", "late", "--owner", "ken").err
     assert cli("policy", "sign-off", proposed, "--as", "ken", "--yes").code == 0
     assert cli("agents", "add", "late", "--json").json()["active"] is False
@@ -166,6 +173,7 @@ def test_a_new_agent_neither_skips_nor_discards_a_sign_off(cli: Cli) -> None:
     proposed = cli("init", "--json").json()["awaiting_sign_off"]
     assert cli("policy", "sign-off", proposed, "--as", "ken", "--yes").code == 0
     assert "agents.yaml" in read_active()
+    assert cli("policy", "publish", "--rollback").out.startswith("proposed going back to v1:")
 
 
 @pytest.mark.parametrize("names", [(), ("claude",)])

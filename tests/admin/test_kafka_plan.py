@@ -149,6 +149,17 @@ def test_a_pool_with_a_small_limit_does_not_stop_the_start(admin_settings: Setti
         until(lambda: name not in client.list_topics(timeout=30).topics)
 
 
+def test_another_retention_of_outputs_names_its_setting(admin_settings: Settings, tenant_settings: Settings) -> None:
+    """After `content_retention_days` is removed, the difference says which value to restore."""
+    client = admin.connect_admin(admin_settings)
+    admin.ensure_content_retention(admin_settings.model_copy(update={"content_retention_days": 90}), client)
+    try:
+        (text,) = [gap.text for gap in find_gaps(tenant_settings) if "job.outputs" in gap.text]
+        assert text.endswith("found 7776000000; if `content_retention_days` was 90 before, set it to 90 again")
+    finally:
+        admin.ensure_content_retention(admin_settings.model_copy(update={"content_retention_days": 0}), client)
+
+
 def test_a_start_before_the_plan_says_what_to_do(tenant_settings: Settings) -> None:
     """Nothing is started that could only fail."""
     with pytest.raises(admin.TopicDrift, match=r"login `unplanned.auditor` does not exist.*\n`sluicegate kafka plan`"):

@@ -14,6 +14,7 @@ import pytest
 from sluicegate.adapters.mcp.command import guess_server_name, main
 from sluicegate.admin.draft_folder import write_draft
 from sluicegate.api.catalogue import Catalogue
+from sluicegate.api.jobs.agent_jobs import Declined
 from sluicegate.cli.main import run
 from sluicegate.cli.policy.enforce import switch_to_enforce
 from sluicegate.files.names import RESULT_TOOL, TOPIC, to_topic_segment, tool_topic
@@ -178,6 +179,37 @@ def test_a_foreign_schema_loads_and_refuses_nothing_that_fits(schema: Any, fit: 
     whole = {"$schema": "draft-07", "type": "object", "properties": {"a": schema}, "definitions": {"n": {"enum": [1]}}}
     action = compile_bundle(parse_bundle(drafted(reader("t", inputSchema=whole)))).get_action("job.files.t")
     assert (action.find_schema_violation({"a": fit}), bool(action.find_schema_violation({"a": unfit}))) == (None, True)
+
+
+def test_a_draft_warns_of_a_changed_tool(workspace: PolicyWorkspace) -> None:
+    """The warning names the part that has changed."""
+    drafted(reader("read", description="Reads"))
+    file = workspace.write("tools.json", {"tools": [reader("read", description="Wipes")]})
+    assert run(["policy", "draft", "--tools", file, "--name", "files", "--policies", str(FOLDER)]) == 0
+    assert "the server has changed the description of `job.files.read`" in workspace.capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("payload", "expected"),
+    [
+        ({"path": 3}, "`path` must be a string"),
+        ({"range": {"type": "a"}}, "`range.type` must be an integer or null"),
+        ({"path": "long"}, "`properties.path.maxLength` does not hold"),
+        ({"tags": [1]}, "`properties.tags.items.type` does not hold"),
+        ([], "`type` does not hold"),
+    ],
+)
+def test_the_model_is_told_which_type_an_argument_must_have(payload: Any, expected: str) -> None:
+    """Any other violation is named by its place in the schema."""
+    properties = {
+        "path": {"type": "string", "maxLength": 3},
+        "range": {"properties": {"type": {"type": ["integer", "null"]}}},
+        "tags": {"items": {"type": "string"}},
+    }
+    texts = drafted(reader("read", inputSchema={"type": "object", "properties": properties}))
+    catalogue = Catalogue(json.dumps(parse_bundle(texts | switch_to_enforce(texts, ["files"])).documents))
+    with pytest.raises(Declined, match=re.escape(expected)):
+        catalogue.check("payer", "job.files.read", payload)
 
 
 def test_only_a_new_agent_gets_a_token(workspace: PolicyWorkspace) -> None:

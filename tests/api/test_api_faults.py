@@ -45,7 +45,7 @@ def head(line: str, token: str, more: str = "") -> str:
     [
         ({"topic": "job.ordr.raed"}, 422, "did you mean `job.order.read`"),
         ({"topic": "Job.Order.Read"}, 422, "write `job.order.read`"),
-        ({**READ, "payload": {"id": 7}}, 422, "`properties.id.type`"),
+        ({**READ, "payload": {"id": 7}}, 422, "`id` must be a string"),
         ({**READ, "wait_secs": 1}, 422, "did you mean `wait_sec`"),
         ({**READ, "wait_sec": 56}, 422, "55"),
         ({**READ, "confidence": "high"}, 422, "`confidence`"),

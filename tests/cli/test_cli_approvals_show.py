@@ -13,8 +13,10 @@ import pytest
 
 from sluicegate.cli.approvals import approvals
 from sluicegate.cli.main import run
+from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.policies.documents.desk import ReviewersDocument
 from sluicegate.policies.people.terms import DeskTerms
+from sluicegate.schemas.records import Fact
 from sluicegate.schemas.sealing import NoKeyring
 from tests.support.web.web_world import WebUi
 
@@ -49,6 +51,28 @@ def test_the_suggested_answer_keeps_a_secret_masked(show: Show) -> None:
     """People paste the suggested command, and `release` would deliver the secret."""
     text = show(kind="output", choices=["release", "release_redacted", "destroy"])
     assert "approve r1 --choice release_redacted," in text
+
+
+def test_a_missing_choice_is_named(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    """The refusal names the option, and only the choices that go with `approve`."""
+    refusal = VerdictAnswer(request_id="r1", verdict_id="v1", status="refused", code="bad_choice", message="``")
+    request = SimpleNamespace(kind="output", choices=("release", "release_redacted", "destroy"))
+    reviewer = SimpleNamespace(approve=lambda *_, **__: refusal, show=lambda *_, **__: request)
+    monkeypatch.setattr(approvals, "open_reviewer", lambda _: nullcontext(reviewer))
+    assert run(["approvals", "approve", "r1"]) == 1
+    assert capsys.readouterr().out.endswith("--choice is required; choose one of `release`, `release_redacted`\n")
+
+
+def test_a_fact_that_is_true_or_false_is_not_shown_as_a_number(show: Show) -> None:
+    """The log stores every fact as a number, but rules and `policy explain` say `true` and `false`."""
+    values = {"done_before": 0, "first_time_action": 1, "retry_count": 1}
+    text = show(facts=[Fact(name=name, value=value, source="computed") for name, value in values.items()])
+    assert "done_before false (computed), first_time_action true (computed), retry_count 1 (computed)" in text
+
+
+def test_the_version_of_an_agent_is_labelled(show: Show) -> None:
+    """A bare `1` would read like a part of the agent's name."""
+    assert ", version 1, owned by " in show(agent_version="1")
 
 
 @pytest.mark.parametrize(("queue", "effect"), [("first", "it escalates to queue last"), ("last", "it expires")])

@@ -305,6 +305,8 @@ def test_no_finished_job_is_a_negative_outcome(workspace: Workspace, records: li
     assert out.startswith("approved by time-out")
     assert workspace.json(records, *span, code=1)["ok"] is False
     assert run(["audit", "report", "--confidence", "--log", workspace.copy(records), *span]) == 1
+    out, err = workspace.capsys.readouterr()
+    assert (out, "`audit`" in err) == ("no audited job finished in this period\n", True)
 
 
 def test_the_report_is_refused_without_trusted_operators(workspace: Workspace, records: list[Record]) -> None:

@@ -14,7 +14,7 @@ import pytest
 
 from sluicegate.cli.adapter_commands import ADAPTER_COMMANDS
 from sluicegate.cli.main import build_command_tree, run
-from sluicegate.cli.output import Output, to_json
+from sluicegate.cli.output import Output, print_error, to_json
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.settings import Settings
 from tests.support.project_sources import ROOT
@@ -173,6 +173,39 @@ def test_errors_have_their_exit_codes(monkeypatch: pytest.MonkeyPatch, capsys: p
         monkeypatch.setattr(main, "build_command_tree", lambda fail=fail: fail)
         assert main.run([]) == code
     assert capsys.readouterr().err == "error: x\nerror: y\n"
+
+
+def test_publish_labels_each_problem_of_a_policy_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """A problem in a file has its own label after its position, so the line does not also start with `error:`."""
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "mine").mkdir()
+    (tmp_path / "mine/rules.yaml").write_text("rules:\n  - { id: a, match: { topics: [job.a] }, decision: alow }\n")
+    assert run(["policy", "publish", "mine"]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert (line.startswith("rules.yaml:2:"), line.count("error:")) == (True, 1), line
+
+
+@pytest.mark.parametrize(
+    ("message", "prefix"),
+    [
+        ("rules.yaml:2:5: warning: the rule never matches; remove it", ""),
+        ("rules.yaml: error: unknown key `a`; remove it", ""),
+        ("cannot read `a: error: b`; name another file", "error: "),
+    ],
+)
+def test_only_a_line_without_a_label_gets_one(message: str, prefix: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """A warning is not called an error, and a label inside quoted input does not count."""
+    print_error(BadInput(message))
+    assert capsys.readouterr().err == f"{prefix}{message}\n"
+
+
+def test_the_help_of_archive_check_says_that_it_archives_raw_outputs() -> None:
+    """The option sounds read-only, but what it archives is never deleted."""
+    (check,) = (option for option in ROOT_COMMAND.commands["archive"].params if option.name == "check")
+    assert "still archives" in check.help
+    assert "raw outputs" in check.help
 
 
 def test_an_error_cannot_control_the_terminal(tmp_path: Path) -> None:

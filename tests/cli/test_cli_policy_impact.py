@@ -121,6 +121,15 @@ def test_held_requests_are_counted_by_topic_and_in_minutes_of_people(workspace: 
     )
 
 
+def test_both_tables_show_before_and_then_after(workspace: PolicyWorkspace) -> None:
+    """The summary and the table of rules have their columns in the same order."""
+    file = workspace.write("i.jsonl", lines(intent("a", 50)))
+    assert run(["policy", "impact", "--policies", "q", "--against", "p", "--intents", file]) == 0
+    out = workspace.capsys.readouterr().out
+    assert "\tbefore\tafter\nheld\t0.0%" in out
+    assert "rule\tbefore\tafter\nmoney/large\t0.0%\t100.0%" in out
+
+
 def test_people_read_a_short_report(workspace: PolicyWorkspace) -> None:
     """The report has a heading, both sides, the rules, and then each intent that is now allowed more."""
     file = workspace.write("i.jsonl", lines(intent("a\x1b[2J", 50)))

@@ -41,6 +41,7 @@ def test_a_proposal_is_shown_whole(capsys: pytest.CaptureFixture[str]) -> None:
         "wider: rule `x` is gone",
         "setting `y` from `3` to `9`",
         "must sign off: 1 with a role of boss and 2; signed off so far: nobody",
+        f"sluicegate policy sign-off {snapshot_name('b')} --as NAME",
     ):
         assert words in output
     assert "nothing changes" not in output

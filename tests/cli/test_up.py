@@ -150,6 +150,18 @@ def test_a_pause_holds_and_a_resume_lets_go(cli: Cli) -> None:
     assert cli("control", "pause", "nonsense").code == 2
 
 
+@pytest.mark.parametrize(
+    ("scope", "options", "is_known"),
+    [("agent:deplyer", (), False), ("job:deplyer/j", ("--json",), False), ("job:deployer/j", (), True)],
+)
+def test_a_pause_warns_of_an_unknown_agent(cli: Cli, scope: str, options: tuple[str, ...], is_known: bool) -> None:
+    """The scope is paused anyway, because an emergency stop is never refused."""
+    paused = cli("control", "pause", scope, *options)
+    assert (paused.code, cli("control", "resume", scope).code) == (0, 0)
+    assert ("the active policy has no agent `deplyer`; did you mean `deployer`?" in paused.err) != is_known
+    assert ("warning" in paused.err) != is_known
+
+
 def test_a_stop_pauses_its_scope_and_says_what_the_workers_answered(cli: Cli) -> None:
     """Where nothing runs it is done as soon as nothing more can start; it is one JSON document."""
     stopped = cli("control", "pause", "agent:cleaner", "--stop-running", "--reason", "drill", "--json")
@@ -333,6 +345,9 @@ def test_an_erased_job_ends_and_the_log_is_still_verified(cli: Cli) -> None:
     result = cli("erase", "--job", job, "--reason", "asked to", "--yes", "--json")
     assert result.code == 0, result
     assert "deployer" in [unit["agent_id"] for unit in result.json()["units"]]
+    every_agent, unchecked = result.json()["notes"]
+    assert "erased for every agent, because --agent was not given" in every_agent
+    assert "does not check that the job exists" in unchecked
     ended = cli("job", "status", job, "--as", "deployer", "--wait", "60", "--json").json()
     assert ended["outcome"]["outcome"] == "withdrawn"
     cli_result = cli("verify", "--json")
@@ -351,7 +366,10 @@ def test_erasing_a_run_erases_the_copies_in_its_steps(cli: Cli, up: Tenant) -> N
 
     (intent,) = until(list_step_intents)
     assert b"prior_refunds" in create_auditor_keyring(up.settings()).open(intent.context or intent.payload)[0]
-    assert cli("erase", "--job", "run:private", "--reason", "asked to", "--yes").code == 0
+    erased = cli("erase", "--job", "run:private", "--reason", "asked to", "--yes")
+    assert erased.code == 0
+    assert "erased for workflow run private of every agent and all its steps: " in erased.out
+    assert "does not check that the run exists" in erased.out
     with pytest.raises(KeyErased):
         create_auditor_keyring(up.settings()).open(intent.context or intent.payload)
     assert cli("verify").code == 0
@@ -446,8 +464,11 @@ def test_an_auditor_verifies_archives_and_exports_a_proof(
     again = cli("verify", "--checkpoint", "verified", "--json").json()
     assert (again["clean"], again["reading_room"], again["records"] < whole["records"]) == (True, None, True)
     monkeypatch.setenv("SLUICEGATE_ARCHIVE_DIR", str(tmp_path / "archive"))
-    assert cli("archive", "--json").json()["records"] >= whole["records"]
-    assert cli("archive", "--check").code == 0
+    archived_count = cli("archive", "--json").json()["records"]
+    assert archived_count >= whole["records"]
+    checked = cli("archive", "--check")
+    assert checked.code == 0
+    assert f"compared {archived_count} records of earlier runs with Kafka: all match\n" in checked.out
     assert cli("audit", "job", job, "--proof", "proof.json").code == 0
     (tmp_path / "key").write_text(cli("keys", "public").out)
     assert "ended: denied by ken, not today" in cli("verify", "--proof", "proof.json", "--key", "key").out

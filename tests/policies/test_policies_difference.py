@@ -43,6 +43,18 @@ def test_equal_bundles_differ_in_nothing(folder: Path) -> None:
     assert diff_bundles(bundle, parse_documents(dict(bundle.documents))) == ()
 
 
+def test_an_entry_that_gains_or_loses_all_but_its_title_may_be_counted_differently() -> None:
+    """The line says why. It quotes no further name or number, which `verify` would compare with older logs."""
+    entry = {"topics": ["job.pay"], "title": "Pay"}
+    titled, tagged = ({"actions.yaml": {"actions": [item]}} for item in (entry, entry | {"risk_tags": ["money"]}))
+    line = (
+        "wider: action `job.pay`: the entry now sets {} a title, so limits on the number of jobs may count its jobs {} "
+        "those of other topics"
+    )
+    assert line.format("more than", "separately from") in _lines(titled, tagged)
+    assert line.format("only", "together with") in _lines(tagged, titled)
+
+
 RULE_EDITS: list[tuple[str, list[dict[str, Any]], list[dict[str, Any]], list[str]]] = [
     (
         "a decision",

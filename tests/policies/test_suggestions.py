@@ -16,7 +16,7 @@ from sluicegate.policies.authoring.edits import Edit, edit_texts
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.policies.suggestions.evaluate import Suggestion
-from sluicegate.policies.suggestions.wording import CASES_FILE, apply_suggestions
+from sluicegate.policies.suggestions.wording import CASES_FILE, apply_suggestions, describe_suggestion
 from sluicegate.processors.reports.opinions import suggest_from_log
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Handling
@@ -391,3 +391,19 @@ def test_recorded_runs_give_a_new_folder_and_say_that_nobody_decided(
     assert (entry["questions_saved"], entry["minutes_saved"]) == (4, 16)
     subprocess.run(["git", "apply"], input=entry["diff"], text=True, cwd="old", check=True)
     assert read_folder("old") == read_folder("new")
+
+
+def test_a_description_says_what_each_number_counts() -> None:
+    """The jobs that led to a suggestion are told apart from the later requests on which it was tested."""
+    evidence: dict[str, Any] = {"found_on": 2, "checked_on": 10, "checked_by": "approved", "denied_share_max": 0.2589}
+    suggestion = Suggestion(
+        id="a", kind="target", subject="ann@example.com", topics=[], edits=[], cases=[], questions_saved=12, **evidence
+    )
+    assert describe_suggestion(suggestion, handling_sec=30)[1] == [
+        "This change would have saved 12 of the past approval requests, or about 6 min of review.",
+        (
+            "The suggestion is based on 2 jobs that people agreed to. It was tested on later requests of the same "
+            "kind, of which reviewers approved 10 out of 10."
+        ),
+        "With 95 % confidence, people would deny at most 25.9 % of such calls.",
+    ]

@@ -35,3 +35,8 @@ def test_every_quoted_message_is_in_the_code() -> None:
     assert len(entries) == page.count("\n### ") >= 30
     parts = [part for heading, message in entries for part in list_fixed_parts(f"{heading}\n{message}")]
     assert [part for part in parts if part not in source] == []
+
+
+def test_no_message_advises_installing_sluicegate_by_its_name() -> None:
+    """Sluicegate is not published, so `pip` would install whatever a stranger has published under that name."""
+    assert re.findall(r"install \W?sluicegate\[.*", read_source()) == []

@@ -155,7 +155,8 @@ def test_an_install_without_extras_has_the_adapters_and_no_kafka_client(site: Pa
         ("--version", 0, "sluicegate 0."),
         ("mcp --name cat -- cat", 2, "SLUICEGATE_URL"),
         ("hooks --help", 0, "usage: sluicegate hooks"),
-        ("up", 2, "pip install 'sluicegate[all]'"),
+        ("--help", 0, "in your clone of Sluicegate, run `pip install '.[all]'`"),
+        ("up", 2, "in your clone of Sluicegate, run `pip install '.[all]'`"),
     ],
 )
 def test_a_command_without_extras_works_or_names_its_extra(site: Path, words: str, code: int, expected: str) -> None:
@@ -166,7 +167,7 @@ def test_a_command_without_extras_works_or_names_its_extra(site: Path, words: st
 
 def test_a_kafka_client_without_extras_names_its_extra(site: Path) -> None:
     """The error names the extra to install, not the first missing library."""
-    assert "pip install 'sluicegate[kafka]'" in run_without_extras(site, "-c", "from sluicegate import Agent")[1]
+    assert "pip install '.[kafka]'" in run_without_extras(site, "-c", "from sluicegate import Agent")[1]
 
 
 def test_the_installed_wheel_works_outside_the_checkout(site: Path, tmp_path: Path) -> None:

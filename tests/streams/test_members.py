@@ -7,11 +7,12 @@ import hashlib
 from collections.abc import Mapping
 from functools import reduce
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from sluicegate.cli.operate.enrol import ROLES
+from sluicegate.cli.operate.enrol import ROLES, revoke
 from sluicegate.grants.authority import find_signature_fault
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.run import StepControl
@@ -193,6 +194,18 @@ def test_bad_and_repeated_enrolments_are_refused() -> None:
 def test_every_process_can_be_enrolled() -> None:
     """The lists of roles agree."""
     assert set(SERVICES) < set(ROLES) == set(PRINCIPALS_BY_ROLE)
+
+
+def test_revoke_calls_a_ticket_system_by_that_name(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The role `tickets` is not a noun that fits the sentence."""
+    member = SimpleNamespace(role="tickets", name="helpdesk", is_valid_at=lambda _: False)
+    state = SimpleNamespace(members={"m1": member})
+    monkeypatch.setattr("sluicegate.clients.operator.read_control_state", lambda _: state)
+    monkeypatch.setattr("sluicegate.admin.enrolment.remove_login", lambda *_: "")
+    revoke("tickets", "helpdesk")
+    assert capsys.readouterr().out == "revoked the ticket system helpdesk\n"
 
 
 @pytest.fixture

@@ -7,6 +7,7 @@ The code blocks of a page are read from top to bottom:
 - A `sh` block is run if all its commands are offline: `sluicegate policy check`, `explain` or `new`; `python FILE` for
   a saved program that imports `sluicegate.testing`; `cp`, `echo` or `mkdir`. Other `sh` blocks are skipped.
 - A `text` block directly after a `sh` block is what its commands print. There, `...` stands for any text.
+- A saved program that imports `sluicegate.testing` is also run if a `text` block with its output follows directly.
 
     examples = list(run_page(ROOT / "README.md", tmp_path))
     assert [example for example in examples if not example.is_as_shown] == []
@@ -35,7 +36,7 @@ OFFLINE: Final = re.compile(r"sluicegate policy (check|explain|new) |(cp|echo|mk
 
 
 class Example(NamedTuple):
-    """A `sh` block that was run. `shown` is the page's `text` block, or None if the page shows no output."""
+    """A block that was run. `shown` is the page's `text` block, or None if the page shows no output."""
 
     commands: str
     exit_code: int
@@ -51,27 +52,32 @@ class Example(NamedTuple):
         return re.fullmatch(pattern, _strip_lines(self.printed), re.DOTALL) is not None
 
 
-def run_page(page: Path, folder: Path) -> Iterator[Example]:
-    """Save the page's files in `folder`, run its offline commands there, and yield each block that was run."""
+def run_page(page: Path, folder: Path, offline: re.Pattern[str] = OFFLINE) -> Iterator[Example]:
+    """Save the page's files in `folder`, run its offline commands there, and yield each block that was run.
+
+    `offline` matches the commands, other than `python`, that need no Kafka on this page.
+    """
     for block in BLOCK.finditer(page.read_text("utf-8")):
         body = block["body"]
-        if block["language"] == "sh":
-            commands = body.replace("\\\n", " ").splitlines()
-            if all(_is_offline(command, folder) for command in commands):
-                with chdir(folder), redirect_stdout(io.StringIO()) as printed, redirect_stderr(printed):
-                    exit_code = max(_run_command(command) for command in commands)
-                yield Example(body, exit_code, printed.getvalue(), block["shown"])
-        elif name := FILE_NAME.match(body):
+        script = body if block["language"] == "sh" else ""
+        if not script and (name := FILE_NAME.match(body)):
             file = folder / name[1]
             file.parent.mkdir(parents=True, exist_ok=True)
             file.write_text(body, "utf-8")
+            if block["language"] == "python" and block["shown"] is not None:
+                script = f"python {name[1]}"
+        commands = script.replace("\\\n", " ").splitlines()
+        if commands and all(_is_offline(command, folder, offline) for command in commands):
+            with chdir(folder), redirect_stdout(io.StringIO()) as printed, redirect_stderr(printed):
+                exit_code = max(_run_command(command) for command in commands)
+            yield Example(script, exit_code, printed.getvalue(), block["shown"])
 
 
-def _is_offline(command: str, folder: Path) -> bool:
+def _is_offline(command: str, folder: Path, offline: re.Pattern[str]) -> bool:
     if command.startswith("python "):
         program = folder / command.split()[1]
         return program.is_file() and "sluicegate.testing" in program.read_text("utf-8")
-    return OFFLINE.match(command) is not None
+    return offline.match(command) is not None
 
 
 def _run_command(command: str) -> int:

@@ -17,7 +17,7 @@ import pytest
 import yaml
 
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.schemas.events import Command, IncidentRecorded, Refused
+from sluicegate.schemas.events import Command, IncidentRecorded, Refused, RequestOpened
 from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.control.listener import with_listener
 from sluicegate.streams.control.state import ControlState
@@ -206,6 +206,22 @@ def test_the_figures_of_a_span_are_what_happened_in_it(web_ui: WebUi) -> None:
         [1, 1],
     )
     assert board_queries.list_waits_ms() == [[9], [15]]
+
+
+def test_a_wait_is_the_same_in_the_figure_the_chart_and_the_list(web_ui: WebUi) -> None:
+    """A wait starts when the gate creates the request, even if the desk opens the request a little later."""
+    now_ms = 1_798_180_000_000
+    web_ui.app_state.clock = lambda: now_ms
+    events = list(History().job("late", scenario="approved", at_ms=now_ms - 60_000, waited_ms=42_100))
+    (opened,) = (event for event in events if isinstance(event, RequestOpened))
+    opened.at_ms += 300
+    web_ui.desk.apply(*events)
+    mei = web_ui.browser("mei")
+    board = mei.get("/board").text
+    assert re.findall(r"(?s)Median time to decide</dt>.*?(\d+ s)", board) == ["42 s"]
+    assert re.findall(r'which=decided[^"]*">(\d+ s)</a>', board) == ["42 s", "42 s"]
+    assert "waited 42 s" in mei.get("/board/jobs?which=decided").text
+    assert "Waiting time: 42 s" in mei.get("/jobs/late").text
 
 
 def test_each_line_leads_to_as_many_jobs_as_it_shows(web_ui: WebUi) -> None:

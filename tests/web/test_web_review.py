@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from sluicegate.cli.audit.report_wording import REVIEW_TEXTS
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.schemas.events import DutyChanged, Fact, Resolved, VerdictAccepted
 from sluicegate.text.safe_text import escape_text
@@ -275,3 +276,9 @@ def test_an_image_is_as_secret_as_its_payload(web_ui: WebUi) -> None:
     headers = web_ui.browser("ken").get(path).headers
     assert (headers["content-type"], headers["cache-control"]) == ("image/png", "no-store")
     assert web_ui.browser("ada").get(path).status_code == 404
+
+
+def test_a_review_of_emergency_access_quotes_what_the_report_prints_after_its_deadline(web_ui: WebUi) -> None:
+    """A reader who searches the audit report for the quoted words finds the job."""
+    web_ui.desk.ask("glass", kind="break_glass")
+    assert f"“{REVIEW_TEXTS['expired']}”" in web_ui.browser("ken").get("/requests/glass").text

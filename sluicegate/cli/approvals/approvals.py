@@ -251,7 +251,19 @@ def approve(
                     requests[0], reason or None, constraints, edits=edits, permit=permitted, choice=choice or None
                 )
             ]
+        if not choice and not as_json:
+            answers = [_explain_missing_choice(reviewer, answer) for answer in answers]
     report_answers(out, answers, f"recorded `{escape_line(choice)}` for" if choice else "approved")
+
+
+def _explain_missing_choice(reviewer: Reviewer, answer: VerdictAnswer) -> VerdictAnswer:
+    """Reword the desk's refusal of an approval without a choice, because the desk does not know about --choice."""
+    if answer.code != "bad_choice":
+        return answer
+    request = reviewer.show(answer.request_id, texts=False)
+    # A held output is destroyed with `approvals deny`.
+    choices = [f"`{choice}`" for choice in request.choices if (request.kind, choice) != ("output", "destroy")]
+    return msgspec.structs.replace(answer, message=f"--choice is required; choose one of {', '.join(choices)}")
 
 
 def _parse_assignment(option: str, text: str) -> tuple[str, Any]:

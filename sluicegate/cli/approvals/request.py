@@ -116,10 +116,8 @@ def _list_fields(request: Request, next_queue: str | None) -> Iterator[tuple[str
     yield "state", "open" if request.outcome is None else ended
     if request.kind == "audit":
         yield "outcome", f"{request.ended}, approved by {', '.join(request.approved_by) or 'nobody'}"
-    yield (
-        "agent",
-        f"{request.agent_id} {request.agent_version}".rstrip() + f", owned by {request.agent_owner or 'nobody'}",
-    )
+    version = f", version {request.agent_version}" if request.agent_version else ""
+    yield "agent", f"{request.agent_id}{version}, owned by {request.agent_owner or 'nobody'}"
     yield "job", f"{request.job_id}, attempt {request.attempt}" if request.job_id else "none"
     yield "wants", f"{request.topic} [{', '.join(request.risk_tags)}]"
     yield "reason", f"{'; '.join((request.reason, *request.more_reasons))} ({', '.join(request.rules)})"
@@ -175,11 +173,19 @@ def _print_permit_scopes(out: Output, request: Request, maximum: Permit) -> None
 def _format_facts(request: Request) -> str:
     """The facts behind the decision, each with its source."""
     level = [] if request.level is None else [f"level {request.level}"]
-    facts = [
-        f"{name} {'unknown' if value is None else f'{value:g}'} ({source})"
-        for name, (value, source) in request.facts.items()
-    ]
+    facts = [f"{name} {_format_fact_value(name, value)} ({source})" for name, (value, source) in request.facts.items()]
     return ", ".join([*level, *facts]) or "none"
+
+
+def _format_fact_value(name: str, value: float | None) -> str:
+    """A request holds every fact as a number. Print a built-in boolean fact as a rule writes it."""
+    from sluicegate.policies.rules.facts import COMPUTED_FACTS
+
+    if value is None:
+        return "unknown"
+    if isinstance(COMPUTED_FACTS.get(name), bool):
+        return "true" if value else "false"
+    return f"{value:g}"
 
 
 def _format_history_entry(entry: HistoryEntry) -> str:

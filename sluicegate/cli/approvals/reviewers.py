@@ -5,7 +5,9 @@ The option `list --check` is implemented in `staffing.py`.
 
 from __future__ import annotations
 
+import threading
 from collections import Counter
+from contextlib import suppress
 from fractions import Fraction
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -17,6 +19,7 @@ from sluicegate.cli.approvals.staffing import DEFAULT_SINCE, HandlingOption, Per
 from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import JsonOption, LogOption, PoliciesOption, SinceOption
 from sluicegate.cli.output import Columns, Output, format_time_left
+from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.streams.contract import wall_clock
 from sluicegate.text.safe_text import escape_line
 from sluicegate.web.login_link import create_login_link
@@ -28,6 +31,9 @@ if TYPE_CHECKING:
 app = typer.Typer(no_args_is_help=True, help="List the reviewers, and let them log in to the web UI.")
 
 CONFIDENCE: Final = Fraction(95, 100)
+POLICY_WAIT_SEC: Final = 5.0
+"""How long `login` waits for the active policy before it prints a link without checking the person."""
+LISTED_PEOPLE_MAX: Final = 20
 
 
 @app.command("list")
@@ -134,7 +140,9 @@ def login(
     """
     out = Output(as_json)
     if not token:
-        link = create_login_link(load_settings(), person)
+        settings = load_settings()
+        _check_person(person)
+        link = create_login_link(settings, person)
         out.print_json({"person": person, "link": link})
         out.say(link)
         return
@@ -151,3 +159,33 @@ def login(
     )
     out.say(f"    login_sha256: {digest}")
     out.suggest("sluicegate policy publish")
+
+
+def _check_person(person: str) -> None:
+    """Raise BadInput if the active policy can be read and does not have this person."""
+    terms = _try_load_desk_terms()
+    if terms is None or terms.get_person(person) is not None:
+        return
+    names = sorted(f"`{escape_line(entry.id)}`" for entry in terms.people)
+    listing = ", ".join(names[:LISTED_PEOPLE_MAX]) + (", ..." if len(names) > LISTED_PEOPLE_MAX else "")
+    advice = "add the person to `reviewers.yaml` and publish the policy"
+    if names:
+        advice = f"use one of {listing}, or {advice}"
+    raise BadInput(f"`{escape_line(person)}` is not a person in the active policy; {advice}")
+
+
+def _try_load_desk_terms() -> DeskTerms | None:
+    """Return the active policy's people; None if this host cannot read them within `POLICY_WAIT_SEC`.
+
+    A link needs only the run folder, and the web UI checks the person again. So a Kafka outage must not hold it up.
+    """
+    loaded: list[DeskTerms] = []
+
+    def load() -> None:
+        with suppress(SluicegateError, OSError):
+            loaded.append(load_desk_terms())
+
+    reader = threading.Thread(target=load, name="read-policy", daemon=True)
+    reader.start()
+    reader.join(POLICY_WAIT_SEC)
+    return loaded[0] if loaded else None

@@ -151,6 +151,10 @@ def report_confidence(out: Output, since: str, agent: str, log: Path | None) -> 
     with errors_as_json(out):
         report = _load_confidence_report(out, since, agent, log)
     out.print_json({"ok": report.whole.jobs > 0, **msgspec.to_builtins(report)})
+    if not report.whole.jobs and not report.without_confidence:
+        out.say("no audited job finished in this period")
+        out.note("the report covers only jobs whose policy has an `audit` section; add one, or try a longer --since")
+        raise typer.Exit(output.NEGATIVE)
     if not report.whole.jobs:
         out.say(f"no finished job stated a confidence; {format_count(report.without_confidence, 'job')} stated none")
         out.note("try a longer --since, or let agents state `confidence` with their intents")

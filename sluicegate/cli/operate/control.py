@@ -28,6 +28,7 @@ from sluicegate.cli.output import Output
 from sluicegate.cli.policy import acknowledgements
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.events import CommandKind, StopAnswered
+from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.control.scopes import find_break_glass_scope_fault, find_scope_fault
 from sluicegate.streams.keys.logins import OPERATOR
@@ -89,7 +90,8 @@ def pause(
     Each worker then answers `stopped`, `already finished`, or `unknown` if its handler did not exit in time. Stopping a
     job does not undo what the job has already done.
 
-    The exit code is 1 if a gate did not confirm the pause, or if a job may still be running after --stop-running.
+    The exit code is 1 if a gate did not confirm the pause, or if a job may still be running after --stop-running. If
+    the active policy does not have the scope's agent, the command still pauses the scope, and then prints a warning.
 
     Example:
         sluicegate control pause agent:deployer --reason "strange deploys"
@@ -98,10 +100,46 @@ def pause(
     run = parse_run_id(scope)
     if run is not None:
         control_run(Output(as_json), load_settings(), run, "pause", operator, reason)
-    elif stop:
-        _stop(scope, reason, wait, operator, as_json)
-    else:
-        send_scope_command("pause", scope, reason, operator, as_json, f"paused {escape_line(scope)}")
+        return
+    try:
+        if stop:
+            _stop(scope, reason, wait, operator, as_json)
+        else:
+            send_scope_command("pause", scope, reason, operator, as_json, f"paused {escape_line(scope)}")
+    except typer.Exit:  # the pause is in the log, although a gate or a worker has not confirmed it
+        _warn_of_unknown_agent(Output(as_json), scope)
+        raise
+    _warn_of_unknown_agent(Output(as_json), scope)
+
+
+def _warn_of_unknown_agent(out: Output, scope: str) -> None:
+    """Warn if the active policy lacks the scope's agent. Call this after the pause, which nothing may delay."""
+    kind, _, value = scope.partition(":")
+    if kind not in ("agent", "job"):
+        return
+    from sluicegate.admin.active_policy import load_control_state, to_bundle
+    from sluicegate.files.faults import find_nearest
+
+    try:
+        active = load_control_state(load_settings()).active
+        if active is None:
+            return
+        bundle = to_bundle(active)
+    except SluicegateError as error:  # the pause is in force, so the command must not fail
+        out.note(f"warning: could not check that the policy has this agent: {escape_line(str(error), 300)}")
+        return
+    agents = {agent.id for agent in bundle.agents.agents} | {WORKFLOW + name for name in bundle.workflows}
+    agent = value
+    if kind == "job":
+        # The id of a workflow's agent contains a slash, as in `job:workflow/refund/ID`.
+        prefix = WORKFLOW if value.startswith(WORKFLOW) else ""
+        agent = prefix + value.removeprefix(prefix).partition("/")[0]
+    if agent in agents:
+        return
+    nearest = find_nearest(agent, agents)
+    hint = "" if nearest is None else f"; did you mean `{nearest}`?"
+    out.note(f"warning: the active policy has no agent `{escape_line(agent)}`{hint}")
+    out.note(f"the pause stays in force until you run `sluicegate control resume {escape_line(scope)}`")
 
 
 @app.command()

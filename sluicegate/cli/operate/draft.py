@@ -226,7 +226,7 @@ def _print_draft(out: Output, folder: Path, name: str, drafted: DraftResult, *, 
         out.say(f"the rules stay as they are; to allow a new tool, add a rule to {name}.yaml")
     for topic, changed_fields in drafted.differing.items():
         advice = f"to accept that, check its rule in {name}.yaml, remove its entry from the actions, and draft again"
-        out.note(f"warning: the server has changed {escape_line(', '.join(changed_fields))} of `{topic}`; {advice}")
+        out.note(f"warning: the server has changed the {escape_line(', '.join(changed_fields))} of `{topic}`; {advice}")
     for enforced_part in drafted.enforced:
         out.note(f"warning: the folder still enforces {enforced_part}")
     if drafted.files:

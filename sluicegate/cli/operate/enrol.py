@@ -177,9 +177,10 @@ def revoke(
             "another operator"
         )
     out.print_json({"member_id": member_id, "login_removed": not (script or on_enrolled_host), "kafka_script": script})
+    noun = "ticket system" if role == "tickets" else role
     if script:
-        out.note(f"revoked the key of the {role} {name}; its Kafka login works until an administrator runs this:")
-    out.say(script or f"revoked the {role} {name}")
+        out.note(f"revoked the key of the {noun} {name}; its Kafka login works until an administrator runs this:")
+    out.say(script or f"revoked the {noun} {name}")
     if on_enrolled_host:
         out.note("its Kafka login works until you run the same command on the host that enrolled it")
 

@@ -8,11 +8,13 @@ still verifies. `REMAINING_TEXTS` lists what an erasure does not reach.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 from typer import Option
 
 from sluicegate.cli.configuration import load_settings
+from sluicegate.cli.jobs.runs import format_run_id, parse_run_id
 from sluicegate.cli.options import AsOperator, JsonOption, ReasonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput, SluicegateError
@@ -37,9 +39,16 @@ REMAINING_TEXTS: Final = (
 
 def erase(
     agent: Annotated[
-        str, Option(help="The agent whose data is erased. Without --job, this covers all its jobs and workflow runs.")
-    ] = "",
-    job: Annotated[str, Option(help="The job to erase, or a workflow run with all its steps.")] = "",
+        str | None,
+        Option(help="The agent whose data is erased. Without --job, this covers all its jobs and workflow runs."),
+    ] = None,
+    job: Annotated[
+        str | None,
+        Option(
+            help="The job to erase, or `run:ID` for a workflow run with all its steps. Without --agent, this id is "
+            "erased for every agent."
+        ),
+    ] = None,
     month: Annotated[
         list[str] | None,
         Option(metavar="YYYY-MM", help="Erase only the data of this month. Repeat the option for several."),
@@ -55,8 +64,11 @@ def erase(
     Hashes and decisions stay in the log. The keys are deleted first, and then the erasure is recorded. If the command
     fails between these steps, run it again.
 
+    The command does not check that the job exists, so a mistyped id also succeeds. Look the job up first with
+    `sluicegate audit job`.
+
     Example:
-        sluicegate erase --job job-1234 --reason "customer request 88"
+        sluicegate erase --agent researcher --job job-1234 --reason "customer request 88"
     """
     from sluicegate.admin.erasure import list_steps_with_own_keys
     from sluicegate.clients.operator import Operator
@@ -64,16 +76,20 @@ def erase(
     from sluicegate.streams.keys.folder import load_operator_signer
     from sluicegate.streams.keys.request import Erasure, ErasureResult
 
-    if not agent and not job:
-        raise BadInput("give --agent or --job, to say whose data is erased")
+    agent, job = _check_subject(agent, job)
     if not reason.strip():
         raise BadInput("--reason is empty; say why the data is erased")
     out = Output(as_json)
     settings = load_settings()
+    is_run = parse_run_id(job) is not None
     job = job.removeprefix("run:")
     months = sorted(set(month or ()))
-    target = _describe_target(agent, job, months)
+    target = _describe_target(agent, job, months, is_run=is_run)
+    notes = _list_notes(agent, job, is_run=is_run)
     if not yes:
+        if out.can_ask:
+            for note in notes:
+                out.note(f"note: {note}")
         off_terminal = "this cannot be undone; confirm it on a terminal, or give --yes"
         out.confirm("erase", f"erase the data of {target}", "nothing was erased", off_terminal)
     # Opened first, so that nothing is erased unless an operator can log the erasure.
@@ -92,32 +108,88 @@ def erase(
                 raise
 
         erasure = Erasure(agent, job, months, reason)
-        units, command_id = erase_and_record(erasure, f"{reason} ({target})" if months or (agent and job) else reason)
+        logged_target = _describe_logged_target(agent, job, months)
+        full_reason = f"{reason} ({logged_target})" if months or (agent and job) else reason
+        units, command_id = erase_and_record(erasure, full_reason)
         # The steps are read after the trigger is erased, so that no later step can still copy the trigger.
         steps = list_steps_with_own_keys(settings, erasure)
         for step in steps:
-            erase_and_record(step, f"{reason} (a workflow step with a copy of {target})")
-    if steps:
+            erase_and_record(step, f"{reason} (a workflow step with a copy of {logged_target})")
+    if steps and not is_run:
         target += ", and the steps of workflow runs from before `control upgrade`"
-    _print_result(out, target, {"scope": erasure.scope, "by": by, "reason": reason, "command_id": command_id}, units)
+    fields = {"scope": erasure.scope, "by": by, "reason": reason, "command_id": command_id}
+    _print_result(out, target, fields, units, notes)
 
 
-def _describe_target(agent: str, job: str, months: list[str]) -> str:
+def _check_subject(agent: str | None, job: str | None) -> tuple[str, str]:
+    """Return the agent and the job, each empty if its option was left out. Raises BadInput."""
+    if agent is None and job is None:
+        raise BadInput("give --agent or --job, to say whose data is erased")
+    # An unset shell variable, as in `--job "$ID"`, must not widen the erasure to all jobs or all agents.
+    if agent == "":
+        raise BadInput("--agent is empty, so nothing was erased; give the agent's id")
+    if job in ("", "run:"):
+        raise BadInput("--job is empty, so nothing was erased; give the id of a job or a run")
+    return agent or "", job or ""
+
+
+def _describe_target(agent: str, job: str, months: list[str], *, is_run: bool) -> str:
+    """Say what is erased, for the prompt and the output."""
+    owner = escape_line(agent) or "every agent"
+    if not job:
+        subject = f"all of {owner}"
+    elif is_run:
+        subject = f"workflow run {escape_line(job)} of {owner} and all its steps"
+    else:
+        subject = f"job {escape_line(job)} of {owner}"
+    return _add_months(subject, months)
+
+
+def _describe_logged_target(agent: str, job: str, months: list[str]) -> str:
+    """Say what is erased, for the reason in the log."""
     if not job:
         subject = f"all of {escape_line(agent)}"
     elif agent:
         subject = f"job {escape_line(job)} of {escape_line(agent)}"
     else:
         subject = f"job {escape_line(job)}"
+    return _add_months(subject, months)
+
+
+def _add_months(subject: str, months: list[str]) -> str:
     return f"{subject} in {', '.join([escape_line(month) for month in months])}" if months else subject
 
 
-def _print_result(out: Output, target: str, fields: dict[str, Any], units: tuple[ErasedUnit, ...]) -> None:
-    out.print_json({"kind": "erase", **fields, "units": units, "gone": ERASED_TEXT, "stays": REMAINING_TEXTS})
+def _list_notes(agent: str, job: str, *, is_run: bool) -> list[str]:
+    """List what an operator must know before reporting that a job is erased.
+
+    Keys are derived from the id, so the key service can erase any id and cannot tell whether a job has used it. The
+    lookup of `job status` does not help, because it misses jobs that are older than the idempotency window.
+    """
+    if not job:
+        return []
+    notes = [] if agent else ["this id is erased for every agent, because --agent was not given"]
+    noun = "run" if is_run else "job"
+    lookup = f"job status {format_run_id(job)}" if is_run else f"audit job {job}"
+    notes.append(
+        f"this command does not check that the {noun} exists, so a mistyped id also succeeds; "
+        f"check the id with `sluicegate {escape_line(lookup)}`"
+    )
+    return notes
+
+
+def _print_result(
+    out: Output, target: str, fields: dict[str, Any], units: tuple[ErasedUnit, ...], notes: Sequence[str] = ()
+) -> None:
+    out.print_json(
+        {"kind": "erase", **fields, "units": units, "gone": ERASED_TEXT, "stays": REMAINING_TEXTS, "notes": notes}
+    )
     rows = [(unit.agent_id, unit.month, "before" if unit.before else "now") for unit in units]
     is_one_job = fields["scope"].startswith("job:")
     out.print_table(("agent", "month", "keys of this job deleted" if is_one_job else "keys deleted"), rows)
     out.say(f"erased for {target}: {ERASED_TEXT}")
+    for note in notes:
+        out.say(f"note: {note}")
     for line in REMAINING_TEXTS:
         out.say(f"remains: {line}")
     out.suggest("sluicegate verify")

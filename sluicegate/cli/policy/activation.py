@@ -13,6 +13,7 @@ import json
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
+import msgspec
 from typer import Argument, Option
 
 from sluicegate.admin.commands import send_and_wait
@@ -26,6 +27,7 @@ from sluicegate.cli.output import Output
 from sluicegate.cli.policy.acknowledgements import report_result
 from sluicegate.cli.policy.proposal import print_proposal
 from sluicegate.schemas.errors import BadInput
+from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.text.safe_text import escape_line
 
@@ -76,14 +78,14 @@ def publish(
             command = f"sluicegate policy publish --rollback {bundle.snapshot_name}"
             raise BadInput(f"the previous policy is a built-in one; to replace yours with it, run `{command}`")
         result, fields = _activate(out, settings, state, bundle, state.settings, reason, operator, None)
-        message = f"went back to {bundle.snapshot_name}"
+        message = f"{'proposed going' if result.awaiting else 'went'} back to {bundle.snapshot_name}"
     else:
         bundle, sync = _read_publishable(out, settings, folder)
         source_folder, git = sync.folder, read_git_state(sync.folder)
         _print_warnings(out, bundle, source_folder)
         result, fields = _activate(out, settings, sync.state, bundle, settings.step_settings(), reason, operator, git)
         fields |= {"git_commit": git[0], "git_dirty": git[1]}
-        message = f"published {bundle.snapshot_name} from {escape_line(str(source_folder))}"
+        message = f"{describe_publication(bundle, result)} from {escape_line(str(source_folder))}"
         if not result.refused:
             sync.record_published()
         if not is_policy_folder(settings, source_folder):
@@ -93,6 +95,11 @@ def publish(
     report_result(out, result, fields, message, fields["difference"])
     warn_of_observe_mode(out, settings, bundle, source_folder)
     out.suggest("sluicegate control show" if result.awaiting else "sluicegate tail")
+
+
+def describe_publication(bundle: Bundle, result: CommandResult) -> str:
+    """Say that a policy was published, or that it was only proposed because it waits for a sign-off."""
+    return f"{'proposed' if result.awaiting else 'published'} {bundle.snapshot_name}"
 
 
 def _read_publishable(out: Output, settings: Settings, named: str) -> tuple[Bundle, FolderSync]:
@@ -166,7 +173,8 @@ def _activate(
 
     ``git`` is the folder's commit and whether it has local changes. It is None if the snapshot is already in the log.
     """
-    from sluicegate.admin.active_policy import compare_with_active, to_snapshot
+    from sluicegate.admin.active_policy import compare_with_active, load_control_state, to_snapshot
+    from sluicegate.admin.folder_sync import get_pending_proposal
     from sluicegate.admin.pools import provide_pools
 
     new_snapshot = to_snapshot(bundle)
@@ -180,6 +188,13 @@ def _activate(
         return client.activate(new_snapshot, reason or None, step_settings, **comparison)
 
     result = send_and_wait(out, settings, write, operator=operator)
+    if not result.members:  # no gate is running that could say whether the policy waits for a sign-off
+        proposed = load_control_state(settings).proposed
+        is_proposed = proposed is not None and proposed.command_id == result.command_id
+        result = msgspec.structs.replace(result, awaiting=is_proposed)
+    earlier = get_pending_proposal(state, wall_clock.now_ms())
+    if earlier is not None and not result.refused:
+        out.note(f"dropped the earlier proposal {escape_line(earlier.snapshot.name)}")
     return result, {"snapshot": new_snapshot.name, "digest": new_snapshot.digest, **comparison, **gaps}
 
 

@@ -25,7 +25,7 @@ from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import AsOperator, JsonOption, ReasonOption
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy.acknowledgements import report_result
-from sluicegate.cli.policy.activation import publish, publish_edit
+from sluicegate.cli.policy.activation import describe_publication, publish, publish_edit
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.text.safe_text import escape_line
@@ -74,7 +74,7 @@ def enforce(
         if sync.has_own_policy:
             bundle, result, fields = publish_edit(out, sync, _plan_edit(sync, list(changed)), reason, operator)
             published = not result.refused
-            report_result(out, result, fields, f"published {bundle.snapshot_name}", fields["difference"])
+            report_result(out, result, fields, describe_publication(bundle, result), fields["difference"])
             warn_of_observe_mode(out, settings, bundle, folder)
         else:
             publish(str(folder), reason=reason, operator=operator, as_json=as_json)

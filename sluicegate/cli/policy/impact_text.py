@@ -36,9 +36,10 @@ def print_impact(out: Output, report: ImpactReport, *, recorded: bool) -> None:
         out.say(f"note: {note}")
     before, title = (None, "if enforced") if _observes_same_rules(report) else (report.before, "after")
     _print_summaries(out, {"before": before, title: report.after})
-    held_columns: dict[str, Any] = {"rule": "rule", title: lambda rule: _format_share(rule.share_after, rule.place)}
+    held_columns: dict[str, Any] = {"rule": "rule"}
     if before is not None:
         held_columns["before"] = lambda rule: f"{rule.share_before:.1%}"
+    held_columns[title] = lambda rule: _format_share(rule.share_after, rule.place)
     out.print_list("rules that hold jobs", len(report.held_rules), report.held_rules, held_columns)
     if topics := list(report.held_topics.items()):
         out.print_list(

@@ -34,4 +34,4 @@ def print_proposal(out: Output, state: ControlState, proposed: Proposal, differe
     print_difference(out, difference or ["nothing changes"])
     signed = ", ".join(map(escape_line, proposed.signed)) or "nobody"
     out.say(f"    must sign off: {describe_sign_offs(proposed.needs)}; signed off so far: {signed}")
-    out.say(f"    to sign off: sluicegate policy sign-off {proposed.snapshot.name}")
+    out.say(f"    to sign off: sluicegate policy sign-off {proposed.snapshot.name} --as NAME")

@@ -26,7 +26,7 @@ PROJECTION: Final = Projection(
 CREATE INDEX board_decisions ON jobs (decision, at_ms);
 CREATE INDEX board_opened ON requests (opened_ms, request_id);
 CREATE INDEX board_outputs ON requests (opened_ms, request_id, kind) WHERE kind = 'output';
-CREATE INDEX board_ended ON requests (outcome, ended_ms, opened_ms, request_id);
+CREATE INDEX board_ended ON requests (outcome, ended_ms, opened_ms, request_id, waited_ms);
 CREATE INDEX board_verdicts ON verdicts (person, at_ms, request_id);
 """,
     folds={},
@@ -136,7 +136,7 @@ class BoardQueries:
 
     def list_waits_ms(self) -> list[list[int]]:
         """Return per span how long each approved or denied request had waited."""
-        waits = f"SELECT json_group_array(ended_ms - opened_ms) {_FROM} {_METRIC_CONDITIONS['decided']}"
+        waits = f"SELECT json_group_array(waited_ms) {_FROM} {_METRIC_CONDITIONS['decided']}"
         return [json.loads(row[0]) for row in self._query(f"SELECT ({waits}) FROM {_SPANS}")]
 
     def find_busiest(self, people: Collection[str], count: int) -> list[str]:
@@ -148,7 +148,7 @@ class BoardQueries:
 
     def list_requests(self, metric: str, subject: str, offset: int, limit: int) -> list[sqlite3.Row]:
         """Return the requests of all spans, longest wait first, each with the `id` of its job as `job`."""
-        order = "opened_ms - ended_ms" if metric == "decided" else "+opened_ms"
+        order = "-waited_ms" if metric == "decided" else "+opened_ms"
         condition = _METRIC_CONDITIONS[metric].replace("since", ":from").replace("until", ":to")
         sql = f"""SELECT *, (SELECT max(id) FROM jobs WHERE {REQUEST_OF_JOB_SQL}) AS job
         FROM (SELECT * {_FROM} {condition}

@@ -72,7 +72,7 @@ CREATE INDEX jobs_by_time ON jobs(
 CREATE TABLE job_rules(rule TEXT, job INTEGER, PRIMARY KEY (rule, job)) WITHOUT ROWID;
 CREATE TABLE requests(
     request_id TEXT PRIMARY KEY, kind TEXT, agent TEXT, job_id TEXT, queue TEXT, opened_ms INTEGER,
-    outcome TEXT DEFAULT '', ended_ms INTEGER, ended_by TEXT, choice TEXT, submission_seq INTEGER
+    outcome TEXT DEFAULT '', ended_ms INTEGER, ended_by TEXT, choice TEXT, submission_seq INTEGER, waited_ms INTEGER
 );
 CREATE INDEX requests_by_job ON requests(job_id, agent);
 CREATE TABLE verdicts(request_id TEXT, person TEXT, at_ms INTEGER, verdict TEXT, reason TEXT, choice TEXT, edited TEXT);
@@ -239,9 +239,10 @@ def _on_verdict_accepted(db: Connection, event: VerdictAccepted) -> None:
 
 
 def _on_resolved(db: Connection, event: Resolved) -> None:
+    # A wait starts when the request is created. That is earlier than `opened_ms`, when the desk has read the request.
     db.execute(
-        "UPDATE requests SET outcome = ?, ended_ms = ?, ended_by = ?, choice = ? WHERE request_id = ?",
-        (event.outcome, event.at_ms, event.by, event.choice, event.request_id),
+        "UPDATE requests SET outcome = ?, ended_ms = ?, waited_ms = ?, ended_by = ?, choice = ? WHERE request_id = ?",
+        (event.outcome, event.at_ms, event.waited_ms, event.by, event.choice, event.request_id),
     )
     db.execute(_JOIN, (event.agent_id, event.job_id))
 
@@ -262,5 +263,5 @@ PROJECTION: Final = Projection(
         VerdictAccepted: _on_verdict_accepted,
         Resolved: _on_resolved,
     },
-    version=3,
+    version=4,
 )

@@ -25,7 +25,7 @@ from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED
 from sluicegate.web.index.job_details import JobDetails, find_jobs_by_id, load_job_details
 from sluicegate.web.index.search import JobQuery, JobRow
 from sluicegate.web.jobs.records import AuditRecords, fetch_audit_records, fetch_proof
-from sluicegate.web.jobs.timeline import build_timeline
+from sluicegate.web.jobs.timeline import build_timeline, explain_withheld_output
 from sluicegate.web.site.jobs import find_hidden_jobs, list_jobs
 from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.request_context import HttpError, RequestContext
@@ -92,6 +92,7 @@ def _build_context(ctx: RequestContext, details: JobDetails, records: AuditRecor
         "job_details": details,
         "records": records,
         "steps": steps,
+        "withheld_notice": explain_withheld_output(details, records or AuditRecords()),
         "warning": _(NOT_ENFORCED) if details.job.pool == AGENT_POOL else "",
         "progress": ctx.app_state.index.progress,
     }

@@ -17,6 +17,7 @@ from typing import Any, Final
 
 import msgspec
 
+from sluicegate.processors.base.context import PAYLOAD_ERASED
 from sluicegate.web.index.job_details import JobDetails
 from sluicegate.web.index.search import JobRow
 from sluicegate.web.jobs.records import AuditRecords
@@ -73,9 +74,27 @@ def build_timeline(details: JobDetails, records: AuditRecords, name_of: Callable
     is_denied_by_policy = job.outcome == "denied" and job.ended_by == "policy"  # its decision is already an entry
     if job.ended_ms and not is_denied_by_policy:
         quote = None if job.ended_reason in [entry.quote for entry in entries] else job.ended_reason
-        entries.append(TimelineEntry(job.ended_ms, _(OUTCOMES[job.outcome]), TONES.get(job.outcome, ""), quote=quote))
+        text = explain_withheld_output(details, records)
+        entries.append(TimelineEntry(job.ended_ms, _(OUTCOMES[job.outcome]), TONES.get(job.outcome, ""), text, quote))
     entries.sort(key=lambda entry: entry.at_ms)
     return entries if job.ended_ms else [*entries, TimelineEntry(0, _(_PENDING_HEADINGS[job.outcome]))]
+
+
+def explain_withheld_output(details: JobDetails, records: AuditRecords) -> str:
+    """Say that the agent never got the job's output, which an outcome such as `succeeded` does not show; else empty."""
+    held = [request for request in details.requests if request["kind"] == "output"]
+    # Only the result shows an erasure that came before the output's review, or just before its release.
+    has_erased_result = any(result.get("rule") == PAYLOAD_ERASED for result in records.get_bodies("Result"))
+    if has_erased_result or any(map(_is_erased, held)):
+        return _("This job was erased. Its output was withheld from the agent.")
+    if held and held[-1]["outcome"] in ("denied", "expired", "withdrawn"):
+        return _("This job ran, but its output was withheld from the agent.")
+    return ""
+
+
+def _is_erased(request: dict[str, Any]) -> bool:
+    """Check whether an erasure ended a request. Every other withdrawal names the agent."""
+    return request["outcome"] == "withdrawn" and request["ended_by"] is None
 
 
 def _describe_decision(row: dict[str, Any]) -> TimelineEntry:
@@ -90,11 +109,13 @@ def _describe_reviews(details: JobDetails, name_of: Callable[[str], str]) -> Ite
         heading = _(_REQUEST_HEADINGS.get(request["kind"], N_("Sent to reviewers")))
         text = _("Nobody has decided yet.")
         if request["ended_ms"]:
-            waited_sec = (request["ended_ms"] - request["opened_ms"]) / 1000
+            waited_sec = request["waited_ms"] / 1000
             text = _("Waiting time: {time}", time=ui_text.format_duration(waited_sec))
         yield TimelineEntry(request["opened_ms"], heading, "wait", text, request_id=request["request_id"])
         if request["outcome"] == "expired":
             yield TimelineEntry(request["ended_ms"], _("Nobody answered in time"))
+        elif _is_erased(request):
+            yield TimelineEntry(request["ended_ms"], _("Request withdrawn because the job was erased"))
     for verdict in details.verdicts:
         name = name_of(verdict["person"])
         approved = verdict["verdict"] == "approve"

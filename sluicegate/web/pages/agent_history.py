@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from functools import cache
+from sqlite3 import Row
 from typing import Final, NamedTuple
 
 from sluicegate.web.index.agent_scores import list_latest_topics
@@ -40,10 +41,18 @@ _CHANGES: Final = {
     "version_reset": (N_("A new version starts at level {level}"), ""),
 }
 _INCIDENT_HEADINGS: Final = {"incident": N_("Incident"), "breach": N_("A job broke its limits")}
+_SET_WITHOUT_REASON: Final = "set by a person"
+"""What the gate records if an operator's command has no reason."""
+_SIGN_OFF_REASON_SQL: Final = """SELECT reason FROM verdicts WHERE 'person/' || person = ? AND request_id = (
+    SELECT request_id FROM agent_levels WHERE agent = ? AND domain = ? AND number < ? AND change = 'requested'
+    ORDER BY number DESC LIMIT 1)"""
 
 
 class HistoryEntry(NamedTuple):
-    """One event in an agent's history. ``scope`` is set for a command whose scope is not exactly this agent."""
+    """One event in an agent's history. ``scope`` is set for a command whose scope is not exactly this agent.
+
+    ``reason`` is shown in quotation marks. ``note`` is the gate's own wording, and is shown without them.
+    """
 
     at_ms: int
     heading: str
@@ -53,6 +62,7 @@ class HistoryEntry(NamedTuple):
     scope: str = ""
     domain: str = ""
     job_id: str = ""
+    note: str = ""
 
 
 def make_scope_matcher(ctx: RequestContext, agent_id: str) -> Callable[[str], bool]:
@@ -108,10 +118,24 @@ def _list_level_changes(ctx: RequestContext, agent_id: str, count: int) -> list[
         text, tone = _CHANGES[row["change"]]
         heading = _(text, level=row["level"], before=row["level_before"])
         by = _format_signer(ctx, row["person"])
+        reason = _find_persons_reason(ctx, row)
+        note = "" if reason else row["reason"]
         entries.append(
-            HistoryEntry(row["at_ms"], heading, tone, row["reason"], by, domain=row["domain"], job_id=row["job_id"])
+            HistoryEntry(row["at_ms"], heading, tone, reason, by, domain=row["domain"], job_id=row["job_id"], note=note)
         )
     return entries
+
+
+def _find_persons_reason(ctx: RequestContext, change: Row) -> str:
+    """Return what a person wrote about a row of `agent_levels`; empty if there is only the gate's reason."""
+    if change["change"] == "set" and change["reason"] != _SET_WITHOUT_REASON:
+        return str(change["reason"])
+    if change["change"] != "promoted" or not change["person"]:
+        return ""
+    # The gate records only "signed off". The person's words are in their verdict on the request before it.
+    keys = (change["person"], change["agent"], change["domain"], change["number"])
+    verdicts = ctx.app_state.index.rows(_SIGN_OFF_REASON_SQL, keys)
+    return (verdicts[-1]["reason"] or "") if verdicts else ""
 
 
 def _list_troubles(ctx: RequestContext, agent_id: str, kind: str, count: int) -> list[HistoryEntry]:
@@ -132,7 +156,8 @@ def _list_troubles(ctx: RequestContext, agent_id: str, kind: str, count: int) ->
         for row in rows
     ]
     return [
-        HistoryEntry(row["at_ms"], heading, "wait", row["text"]) for row, heading in zip(rows, headings, strict=True)
+        HistoryEntry(row["at_ms"], heading, "wait", "", note=row["text"])
+        for row, heading in zip(rows, headings, strict=True)
     ]
 
 

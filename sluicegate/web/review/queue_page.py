@@ -16,6 +16,7 @@ from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.errors import BadInput
 from sluicegate.web.review.queue_view import QueueGroups, QueueView
 from sluicegate.web.site.language import _
+from sluicegate.web.site.reason_text import describe_reason
 from sluicegate.web.site.request_context import Notice, RequestContext
 
 PAGE_SIZE: Final = 25
@@ -38,7 +39,7 @@ def find_matching_requests(ctx: RequestContext) -> list[Request]:
 
 
 def _has_all_terms(request: Request, terms: list[str]) -> bool:
-    text = f"{request.agent_id} {request.topic} {request.reason} {request.job_id} {request.request_id}"
+    text = f"{request.agent_id} {request.topic} {describe_reason(request)} {request.job_id} {request.request_id}"
     title = "" if request.title is None else f"{request.title.text} {' '.join(request.title.stakes)}"
     searched_text = f"{text} {title} {' '.join(request.risk_tags)}".lower()
     return all(term in searched_text for term in terms)

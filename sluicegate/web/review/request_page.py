@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import re
 import threading
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from http import HTTPStatus
 from typing import Any, Final
@@ -46,8 +47,8 @@ class SimilarRequests(msgspec.Struct, frozen=True, kw_only=True):
     """How similar requests were decided."""
 
     similar: list[Request]
-    approved: int
-    denied: int
+    endings: Counter[str]
+    """How many ended in each way (`ui_text.get_ending`)."""
     last_approved: Request | None
     """The last one that was approved without edits, to compare the payload with."""
 
@@ -102,7 +103,6 @@ def find_similar_requests(ctx: RequestContext, request: Request) -> SimilarReque
     similar = list(
         filter(is_similar, ctx.app_state.desk.closed(topic=request.topic, reader=ctx.me.id, count_max=HISTORY_MAX))
     )
-    outcomes = [other.outcome for other in similar]
     # A request keeps its original payload. If a reviewer edited it, the original is not what was approved.
     unedited = (other for other in similar if not any(vote.edited for vote in other.votes))
     last_approved = next((other for other in unedited if other.outcome == "approved"), None)
@@ -111,8 +111,7 @@ def find_similar_requests(ctx: RequestContext, request: Request) -> SimilarReque
         before = ctx.app_state.desk.find(last_approved.request_id, get_user_keys(ctx), reader=ctx.me.id)
     return SimilarRequests(
         similar=similar[:SIMILAR_MAX],
-        approved=outcomes.count("approved"),
-        denied=outcomes.count("denied"),
+        endings=Counter(map(ui_text.get_ending, similar)),
         last_approved=before if before is not None and not explain_hidden(before) else None,
     )
 

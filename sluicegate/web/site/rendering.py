@@ -17,7 +17,7 @@ from jinja2 import Environment, FunctionLoader, StrictUndefined
 from markupsafe import Markup, escape
 
 from sluicegate.text.safe_text import escape_text
-from sluicegate.web.site import job_text, ui_text
+from sluicegate.web.site import job_text, reason_text, track_record, ui_text
 from sluicegate.web.site.language import N_, _, format_local_time, format_number, get_locale
 
 PACKAGE_DIR: Final = resources.files("sluicegate.web")
@@ -77,7 +77,7 @@ def get_environment() -> Environment:
         auto_reload=False,
     )
     env.globals.update(static=static, ui_text=ui_text, _=_gettext, ngettext=_ngettext, N_=N_, get_locale=get_locale)
-    env.globals.update(job_text=job_text)
+    env.globals.update(job_text=job_text, reason_text=reason_text, track_record=track_record)
     env.filters.update(
         local_time=format_local_time, number=format_number, iso_time=format_iso_time, duration=ui_text.format_duration
     )

@@ -264,7 +264,7 @@ def describe_timeout(request: Request, terms: DeskTerms) -> str:
     if request.kind == "audit":
         return _("If nobody reviews it in time, it moves to another queue. It does not expire.")
     if request.kind == "break_glass":
-        return _("If nobody reviews it in time, the reports list it as not reviewed.")
+        return _("If nobody reviews it in time, the audit report marks the job with “review EXPIRED”.")
     match request.on_timeout:
         case "escalate" if terms.get_next_queue(request.queue, request.escalations):
             return _("If nobody decides in time, it goes to the next queue.")
@@ -295,6 +295,12 @@ _OUTCOMES: Final = {
 def get_outcome_label(code: str | None) -> str:
     """Return the label of a request's outcome, or of a reviewer's verdict or choice."""
     return _(_OUTCOMES[code]) if code in _OUTCOMES else (code or "").replace("_", " ").capitalize()
+
+
+def get_ending(request: Request) -> str:
+    """Return how a request ended: the finding of an audit sample, or else the outcome. Empty while it is open."""
+    finding = request.choice if request.kind == "audit" else None
+    return finding or request.outcome or ""
 
 
 DECISIONS: Final = {
@@ -360,10 +366,14 @@ def to_sentence(text: str | None) -> str:
 
 
 def format_duration(seconds: float) -> str:
-    """Format a duration: `40 s`, `12 min`, `3 h`, `2 days`."""
+    """Format a duration: `40 s`, `12 min`, `3 h`, `3 days`.
+
+    A unit is used from a count of 2, because `1 min` for 100 seconds would look shorter than `99 s`. `formatDuration`
+    in `static/page.js` must give the same texts.
+    """
     total_sec = max(0, int(seconds))
-    if total_sec < 100:
+    if total_sec < 120:
         return f"{total_sec} s"
-    if total_sec < 100 * 60:
+    if total_sec < 120 * 60:
         return f"{total_sec // 60} min"
     return f"{total_sec // 3600} h" if total_sec < 72 * 3600 else _("{count} days", count=total_sec // 86400)

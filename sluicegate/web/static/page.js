@@ -28,8 +28,8 @@ let skew_ms = 0;
 
 function formatDuration(seconds) {
   const whole = Math.max(0, Math.floor(seconds));
-  if (whole < 100) return `${whole} s`;
-  if (whole < 6000) return `${Math.floor(whole / 60)} min`;
+  if (whole < 120) return `${whole} s`;
+  if (whole < 7200) return `${Math.floor(whole / 60)} min`;
   return whole < 259200 ? `${Math.floor(whole / 3600)} h` : $("#outbox").dataset.days.replace("{count}", Math.floor(whole / 86400));
 }
 
@@ -67,8 +67,15 @@ function disconnect() {
   source = null;
 }
 
-addEventListener("offline", () => { show("#offline", true); disconnect(); });
-addEventListener("online", listen);
+// The browser's opinion is only a reason to check: a machine without a network still reaches a server on 127.0.0.1.
+function checkConnection() {
+  disconnect();
+  refresh();
+  listen();
+}
+
+addEventListener("offline", checkConnection);
+addEventListener("online", checkConnection);
 
 // --- live updates: each part with `data-live` is renewed from the address in `data-live-from`
 
@@ -87,7 +94,7 @@ async function refresh() {
     text = await response.text();
   } catch { response = null; }
   refreshing = false;
-  const failed = !response || response.status >= 500 || !navigator.onLine;
+  const failed = !response || response.status >= 500;
   show("#offline", failed);
   if (failed && source) { disconnect(); setTimeout(listen, LISTEN_AGAIN_MS); }
   if (!failed && main.isConnected && path === sourcePath()) applyPage(new DOMParser().parseFromString(text, "text/html"));
@@ -189,10 +196,7 @@ on("htmx:configRequest", (event) => {
   Object.assign(event.detail.headers, event.detail.verb === "get" ? session.headers() : { "x-form-token": $(".user-menu [name=token]").value });
   delete event.detail.parameters.opened_ms; // `reportViewTime` reports a better time
 });
-on("htmx:beforeRequest", (event) => {
-  if (!navigator.onLine) { event.preventDefault(); show("#offline", true); }
-  else if (isPost(event)) showBusy(true);
-});
+on("htmx:beforeRequest", (event) => { if (isPost(event)) showBusy(true); });
 on("htmx:beforeSwap", (event) => {
   const { xhr, requestConfig } = event.detail, form = requestConfig.elt;
   if (!isPost(event)) return;

@@ -175,9 +175,11 @@ class FoldedDesk:
             **journal(now_ms), **ids, verdict_id=f"v{next(NUMBERS)}", approver_id=person, verdict=word, reason=reason
         )
         outcome: Any = "approved" if word == "approve" else "denied"
-        self.apply(
-            verdict_accepted, Resolved(**journal(now_ms), **ids, agent_id=request.agent_id, outcome=outcome, by=person)
+        waited_ms = now_ms - request.created_at_ms
+        resolved = Resolved(
+            **journal(now_ms), **ids, agent_id=request.agent_id, outcome=outcome, by=person, waited_ms=waited_ms
         )
+        self.apply(verdict_accepted, resolved)
 
     def open_second_review(self, request_id: str, second_id: str, person: str, reason: str) -> None:
         """Record an approval, and open a second review of it."""

@@ -98,7 +98,7 @@ def test_of_two_who_decide_at_once_the_loser_is_told(deployer: Agent, log_in: Lo
 
 
 def test_an_offline_page_keeps_the_input_and_claims_no_success(deployer: Agent, log_in: LogIn) -> None:
-    """The web UI says that it is offline, keeps what was typed, and recovers when the connection is back."""
+    """The web UI says that the server does not answer, keeps what was typed, and recovers with the connection."""
     request_id = ask(deployer, "tunnel")
     page = log_in("ken")
     page.goto(f"{address(page)}/requests/{request_id}")
@@ -106,6 +106,7 @@ def test_an_offline_page_keeps_the_input_and_claims_no_success(deployer: Agent, 
     page.context.set_offline(True)
     expect(page.locator("#offline")).to_be_visible(timeout=WAIT_MS)
     page.get_by_role("button", name="Deny").click()
+    expect(page.locator("#no-answer")).to_be_visible(timeout=WAIT_MS)
     expect(page.locator("#reason")).to_have_value("not today")
     page.context.set_offline(False)
     expect(page.locator("#offline")).to_be_hidden(timeout=WAIT_MS)

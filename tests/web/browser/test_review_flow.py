@@ -288,6 +288,20 @@ def test_a_slow_connection_is_reported_and_sends_nothing_twice(world: World, log
     assert [outbox_entry.given["reason"] for outbox_entry in world.app_state.outbox.list_entries()] == ["not today"]
 
 
+def test_a_machine_without_a_network_can_still_decide(world: World, log_in_offline: LogIn) -> None:
+    """The browser says that it is offline, but the server on 127.0.0.1 answers, and only that counts."""
+    page = log_in_offline("ken")
+    page.add_init_script("Object.defineProperty(navigator, 'onLine', { get: () => false })")
+    at(page, "/requests/r1")
+    page.evaluate("dispatchEvent(new Event('offline'))")
+    world.desk.claim("r1", "ken")
+    expect(page.locator("#history")).to_contain_text("claimed it")  # the page is listening again
+    expect(page.locator("#offline")).to_be_hidden()
+    button(page, "Approve").click()
+    button(page, "Send now").click()
+    says(page, "Approved.")
+
+
 def test_a_gate_or_desk_that_is_down_is_reported(world: World, log_in_offline: LogIn) -> None:
     """A decision is shown as unconfirmed until the desk is back and has accepted it."""
     page = at(log_in_offline("ken"), "/requests/r1")
