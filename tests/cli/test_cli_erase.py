@@ -47,6 +47,14 @@ def test_a_scope_and_a_reason_are_required(store: KeyStore) -> None:
     assert store.leaf(KEY)
 
 
+@pytest.mark.parametrize(("agent", "job"), [("support", ""), ("support", "run:"), ("", "j")])
+def test_an_empty_option_does_not_widen_the_erasure(store: KeyStore, agent: str, job: str) -> None:
+    """An unset shell variable gives an empty option, which once meant all jobs or all agents."""
+    with pytest.raises(BadInput, match="is empty, so nothing was erased"):
+        erase(agent=agent, job=job, reason="asked to", yes=True)
+    assert store.leaf(KEY)
+
+
 def test_non_interactive_use_requires_yes(store: KeyStore) -> None:
     """Erasing is irreversible, so it needs confirmation. Without a terminal or `--yes`, nothing is erased."""
     for as_json in (False, True):
