@@ -67,6 +67,8 @@ _NEXT_FIELD: Final = re.compile(
     rb"</[A-Za-z][\w:.-]{2,}+>|\\?\"[\]}]*+,[{\[]?\\?\"[A-Za-z_][\w-]{2}|\\?\"[\]}]++,?\Z"
 )
 """Matches the start of whatever follows an unquoted value: `;Database=`, `</password>`, `","user`."""
+_NEXT_ROW: Final = re.compile(rb"\\?\"(?:\]++,\[++|\}++,\{)\\?\"")
+"""Matches the boundary between two rows of compact JSON, which no password contains by chance: `"],["`, `"},{"`."""
 _QUERY_VALUE: Final = re.compile(rb"[\w.~%+/=-]{8,}+(?=&(?:amp;)?[\w.\[\]-]+=)")
 """Matches a properly encoded value in a URL, up to the next parameter, however short that parameter's name is.
 
@@ -362,7 +364,7 @@ def read_generated(data: bytes, start: int, *, is_expected: bool = False) -> Spa
 
 def _find_unquoted_end(run: bytes) -> int:
     """Return where an unquoted value ends: at the next field, before a final delimiter, or at the end of the run."""
-    if next_field := _NEXT_FIELD.search(run, UNCUT_BYTES):
+    if next_field := _NEXT_ROW.search(run) or _NEXT_FIELD.search(run, UNCUT_BYTES):
         return next_field.start()
     if run.endswith((b'"', b"'", b",", b";", b"&")):
         return len(run) - 1

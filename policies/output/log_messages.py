@@ -23,15 +23,30 @@ import re2
 from sluicegate.policies.output import naming
 from sluicegate.policies.output.decodings import JSON_ESCAPE, Layer, decode_escape
 
-_FIELDS: Final = rb"(?:log|msg|@?message|Message|MESSAGE|textPayload|event|line|body|@m)"
+_FIELDS: Final = rb"(?:log|msg|@?message|Message|MESSAGE|textPayload|line|body|@m)"
 """The names under which log formats and log services store a line."""
 _STRING: Final = rb'"((?>[^"\\\n\x00]+|\\[^\n\x00])*+)"'
+_LOKI_TIME: Final = rb"1[0-9]{18}"
+"""Loki stores each line as a pair with its time in nanoseconds."""
+_BEFORE_STRING: Final = {
+    "JSON": rb'"%b" ?: ?' % _FIELDS,
+    "logfmt": rb"(?<![\w.-])%b=" % _FIELDS,
+    "CloudWatch Logs Insights": rb'"@message",\s{0,80}"value": ?',
+    "Loki": rb'"%b",\s{0,80}' % _LOKI_TIME,
+}
+"""Patterns for what precedes a message in quotes. The keys only document the patterns."""
+_LOGRUS_LEVEL: Final = rb"(?:DEBU|INFO|WARN|ERRO)\[[0-9]{4}\] "
+_BARE_MESSAGES: Final = {
+    "logfmt": rb'(?<![^\s])%b=([^\s"\x00]+)' % _FIELDS,
+    "an entry of the document": rb"(?<![^\x00])(?:%b|values\x01%b\x00values)\x01([^\x00]*)" % (_FIELDS, _LOKI_TIME),
+    "logrus on a terminal, up to its fields": rb"%b((?>(?! [a-z_]{2,30}=)[^\n\x00])*)" % _LOGRUS_LEVEL,
+}
+"""Patterns for a message without quotes, which is their only group."""
 _MESSAGE: Final = re.compile(
-    rb'(?:"%b" ?: ?|(?<![\w.-])%b=)%b|(?<![^\s])%b=([^\s"\x00]+)|(?<![^\x00])%b\x01([^\x00]*)'
-    % (_FIELDS, _FIELDS, _STRING, _FIELDS, _FIELDS)
+    rb"(?:%b)%b|%b" % (b"|".join(_BEFORE_STRING.values()), _STRING, b"|".join(_BARE_MESSAGES.values()))
 )
-"""Matches a message in quotes (group 1), a bare one of logfmt (group 2), or the value of an entry (group 3)."""
-_FIELD: Final = re2.compile(rb'%b(?:" ?:|=|\x01)' % _FIELDS)
+"""Matches a message in quotes (group 1), or one without quotes (a later group)."""
+_FIELD: Final = re2.compile(rb'%b(?:" ?[:,]|=|\x01)|["\x01]%b["\x00]|%b' % (_FIELDS, _LOKI_TIME, _LOGRUS_LEVEL))
 _HINT: Final = re2.compile(rb"(?i)%b" % naming.HINT.encode())
 
 
@@ -46,11 +61,13 @@ def extract_message_layer(layer: Layer) -> Iterator[Layer]:
     for message in messages:
         start, end = message.span(message.lastindex or 0)
         is_quoted, last_piece = message.lastindex == 1, b""
+        if data.endswith(b"\n", start, end):
+            end -= 1  # It is added below as a new segment, because the scan skips text that is only copied.
         for escape in JSON_ESCAPE.finditer(data, start, end) if is_quoted else ():
             child.add(data[start : escape.start()], start, escape.start(), exact=True)
             start, last_piece = escape.end(), decode_escape(escape[0])
             child.add(last_piece, *escape.span(), exact=False)
         child.add(data[start:end], start, end, exact=True)
-        if not (data[start:end] or last_piece).endswith(b"\n"):
+        if start < end or last_piece != b"\n":
             child.add(b"\n", end - 1, end, exact=False)
     return child.finish()

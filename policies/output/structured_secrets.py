@@ -37,6 +37,7 @@ _MASKS: Final = {"values": "sensitive_values", "before": "before_sensitive", "af
 """Maps a field of a Terraform plan to its mask: a document of the same shape, with `true` at each sensitive value."""
 _MARKABLE: Final = frozenset({*naming.VALUE_FIELDS, *_MASKS, "data", "stringdata", "attributes", "auth"})
 """Fields whose own name is harmless, but which another field of the same record can declare secret."""
+TIMESTAMP_DIGITS_MIN: Final = 10
 _JSON_START: Final = re.compile(r"\s*[\[{]")
 """Matches the start of a JSON object or array: ` {`."""
 _JSON_LINE: Final = re.compile(r'(?m)^(?:[^\n"\[{]{0,200}[0-9][\t:|\u2192-]|[+-])?(\[?\{".*[\]}])\r?$')
@@ -195,6 +196,8 @@ def _is_header(names: Any) -> bool:
     """Check whether a list holds column names, at least one of which is the name of a secret."""
     if not isinstance(names, list) or len(names) < 2 or not all(isinstance(name, str) for name in names):
         return False
+    if names[0].isdigit() and len(names[0]) >= TIMESTAMP_DIGITS_MIN:
+        return False  # This is a log's record, such as `["1798550765179000000", "missing password"]`.
     if len(names) == 2:
         # `["password", "hunter2"]` is a name and its value, so only the second item can make a pair a header.
         return choose_validator(names[1]) is not None

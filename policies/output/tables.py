@@ -55,6 +55,8 @@ _VALUE_WITH_DIGIT: Final = re.compile(rb"(?=[^0-9]*+[0-9])[^/.]++")
 """Matches a value that is no word, path or file name: `Summer2024`."""
 _JSON_KEY: Final = re.compile(rb'.*": ?"')
 """Matches a line up to the start of its last JSON string after a key: `{"content": "`."""
+_REST_OF_RECORD: Final = re.compile(rb'", ?"[\w@.-]+": ?["0-9\[{tfn]')
+"""Matches the end of a JSON string and the next key: `","stream":"`."""
 _PADDING: Final = b" \r\"'"
 _CELL_TEMPLATE: Final = rb'(?:\A|%s)("(?:[^"]|"")*"(?=[ \r]*(?:%s|\Z))|[^%s]*)'
 """A pattern for one cell, with or without quotes, after the delimiter that replaces `%s`."""
@@ -220,6 +222,8 @@ def _read_rows(
         start, end = end + 1, find_line_end(data, end + 1)
         if not data[start:end].strip(b" -+=:|\r") and (len(names) > 1 or start < end):
             continue  # A rule under the header has only punctuation.
+        if _REST_OF_RECORD.match(data, start, end):
+            break  # The table was inside a string of JSON, which has ended. `log_messages` finds its other rows.
         row = _split_cells(data, start, end, delimiter, has_border=has_border)
         if len(row) > len(names):
             row = _join_split_password(data, row, columns, len(row) - len(names))

@@ -165,6 +165,7 @@ _OTHER_VALUES: Final = {
     "a call": rb"\A\w+\(+[\w,*]+\)+\.?\Z|\w\)\.[A-Z][a-z]+\(|\A:\w+\(\*?[a-z]+\)",
     "other code": rb"\A\+?\\[a-z]{3,}\\|\A<[\w/]+\.h>|<[uif](?:8|16|32|64)>|\"=>|\A\\\"\w+\\?\Z",
     "a constant": rb"\A[A-Z]{3,}_[A-Z0-9_]+\b|[A-Z]{3},[A-Z]{3}|\A\$?[A-Z]{3,}\.[A-Z]{3}",
+    "a pod and its container": rb"pod/[a-z0-9.-]+/[a-z]",
     "an identifier": rb"[a-z]{3}_[a-z0-9]{3,}_|\A[a-z]{3,}_[A-Za-z0-9]{14,}\Z",
     "a standard's name": rb"RFC[0-9]{3}|IPv[46]|-SHA[0-9]|\A[a-z]{3,}[0-9]{2,}-[a-z]{2,}[0-9]*\Z",
 }

@@ -12,7 +12,7 @@ from typing import Final
 
 import pytest
 
-from sluicegate.integrations.claude_code.hook_script import CONTEXT_SWITCHES, MOD_FOLDER
+from sluicegate.integrations.claude_code.hook_script import CONTEXT_SWITCHES, MOD_FILE, MOD_FOLDER
 from sluicegate.integrations.claude_code.hooks import ATTACHMENT_WITHHELD, CONTEXT_EXPOSED, NOTIFICATION_WITHHELD
 from sluicegate.integrations.claude_code.install import build_hook, main, write_hooks
 from tests.support.adapters.claude_code import Use, claude, interactive
@@ -132,14 +132,12 @@ def test_the_changed_lines_of_a_file_are_redacted(project: Project) -> None:
     assert REDACTED not in read
 
 
-@pytest.mark.parametrize("is_off", [False, True])
-def test_without_the_mod_only_variables_keep_the_context_from_the_model(project: Project, is_off: bool) -> None:
+def test_without_the_mod_variables_keep_the_context_from_the_model(project: Project) -> None:
     """`hooks install` names these variables. The notes of our own hooks still arrive with them."""
     project.turn_mod_off()
     commit_secret(project.folder)
-    names = ("CLAUDE_CODE_DISABLE_ATTACHMENTS", "CLAUDE_CODE_DISABLE_GIT_INSTRUCTIONS")
-    read = change_secret_file(project, **dict.fromkeys(names, "1" if is_off else ""))
-    assert (f"fix {REDACTED}" in read, f"card = {REDACTED}" in read) == (not is_off, not is_off)
+    read = change_secret_file(project)
+    assert REDACTED not in read
     assert "PostToolUse:Read hook additional context" in read
 
 
@@ -248,6 +246,19 @@ def test_a_missing_mod_blocks_the_prompt(project: Project) -> None:
     model, result = claude(project.folder, project.site.environment)
     assert model.read == ""
     assert "sluicegate hooks install" in str(result)
+
+
+@pytest.mark.parametrize("is_damaged", [False, True], ids=["turned off", "damaged"])
+def test_a_mod_that_does_not_run_blocks_the_prompt(project: Project, is_damaged: bool) -> None:
+    """Its file is there. The same holds for a session that was started before the mod was installed again."""
+    if is_damaged:
+        (project.folder / "home/.claude" / MOD_FILE).write_text("")
+    else:
+        file = project.folder / "home/.claude/settings.json"
+        settings = json.loads(file.read_text()) | {"enabledPlugins": {"sluicegate@skills-dir": False}}
+        file.write_text(json.dumps(settings))
+    model, result = claude(project.folder, project.site.environment)
+    assert (model.read, "restart Claude Code" in json.dumps(result)) == ("", True)
 
 
 def test_a_missing_mod_is_shown_when_a_session_starts(project: Project) -> None:

@@ -190,7 +190,7 @@ def test_the_hooks_of_an_earlier_version_are_moved(machine: Machine) -> None:
     assert (blocked.returncode, "hooks remove --settings" in blocked.stderr) == (2, True)
     assert main(["install"]) == 0
     assert json.loads(local.read_text()) == own
-    assert machine.call_hook(machine.shop, "UserPromptSubmit").returncode == 0
+    assert machine.call_hook(machine.shop, "UserPromptSubmit", SLUICEGATE_MOD="script").returncode == 0
 
 
 def test_hooks_for_all_projects_replace_those_of_one_and_not_the_reverse(machine: Machine) -> None:

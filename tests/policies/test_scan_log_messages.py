@@ -34,12 +34,28 @@ def build_events(lines: list[str]) -> dict[str, Any]:
     return {"events": [{"timestamp": 17, "message": line, "logStreamName": "app/web/seed"} for line in lines]}
 
 
+def build_loki_response(lines: list[str]) -> dict[str, Any]:
+    """Return the lines as Loki's HTTP API does."""
+    return {"values": [[str(1798550765179000000 + 9913 * number), line] for number, line in enumerate(lines)]}
+
+
+def write_insights_response(lines: list[str]) -> str:
+    """Write the lines as `aws logs get-query-results` prints them."""
+    rows = [[{"field": "@timestamp", "value": TIME}, {"field": "@message", "value": line}] for line in lines]
+    return json.dumps({"results": rows}, indent=4)
+
+
 LOGS: dict[str, Callable[[list[str]], Any]] = {
     "Docker": write_docker_log,
     "Docker, in a text": lambda lines: json.dumps({"content": write_docker_log(lines)}),
     "logfmt": write_logfmt,
     "objects": build_events,
     "indented JSON": lambda lines: json.dumps(build_events(lines), indent=2),
+    "Docker, as objects": lambda lines: [{"log": line + "\n", "stream": "stdout", "time": TIME} for line in lines],
+    "logrus on a terminal": lambda lines: "\n".join(f"INFO[0001] {line:44} job=seed" for line in lines),
+    "Loki": build_loki_response,
+    "Loki, as text": lambda lines: json.dumps(build_loki_response(lines), separators=(",", ":")),
+    "CloudWatch Logs Insights": write_insights_response,
 }
 
 
@@ -63,8 +79,28 @@ def test_an_ordinary_log_stays_as_it_is(log: str) -> None:
     assert review_document(LOGS[log](lines * 3)).decision == "ALLOW"
 
 
+@pytest.mark.parametrize(
+    "document",
+    [
+        '{"values":[["1798550765179000000","Running password tests"],["1798550765179009913","ok"]]}',
+        build_loki_response(["Login failed, missing password", "Retrying, attempt 2"]),
+        "[pod/seed-7d9f8b6c5-x2k4q/app] invalid password\n[pod/seed-7d9f8b6c5-x2k4q/app] retrying\n",
+        [{"event": name} for name in ("password", "login", "2fa_sent", "s3_upload")],
+    ],
+)
+def test_what_follows_a_message_about_a_password_stays(document: Any) -> None:
+    """The next record, or its prefix, is not that password."""
+    assert review_document(document).decision == "ALLOW"
+
+
+def test_the_other_fields_of_a_record_stay() -> None:
+    """This is the example in docs/reference/detectors.md."""
+    log = '{"log":"id,password\\n","stream":"stdout"}\n{"log":"7,Sunshine4711\\n","stream":"stdout"}\n'
+    assert json.loads(review_document(log).document or b"") == log.replace("Sunshine4711", "[REDACTED]")
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("unit", ['"msg":"password', 'msg="a\\"', "msg=password ", '"log":"\\n\\n",', "msg=" * 4])
+@pytest.mark.parametrize("unit", ['"msg":"password', 'msg="a\\"', "msg=password ", '"log":"\\n\\n",', "INFO[0001]  a"])
 def test_joining_messages_takes_linear_time(unit: str) -> None:
     """A quote that is never closed must not make the search read the rest of the text again and again."""
     detectors = Detectors.build()

@@ -19,6 +19,11 @@ CONTEXT_SWITCHES: Final = tuple(
 )
 """The variables that turn off the context which only the mod can review."""
 WITHOUT_MOD: Final = "export " + " ".join(f"{name}=1" for name in CONTEXT_SWITCHES)
+MOD_NOT_RUNNING: Final = (
+    "its mod for Claude Code does not run, so the git status and CLAUDE.md would pass no review. Run `sluicegate hooks "
+    "install` as before, check `enabledPlugins` in your settings, and restart Claude Code. If mods cannot run here, "
+    f"use: {WITHOUT_MOD}"
+)
 MOD_FOLDER: Final = "skills/sluicegate"
 """Below the folder of the user's settings. Claude Code loads each plugin in `skills`, without a marketplace."""
 MOD_FILE: Final = f"{MOD_FOLDER}/hooks/register.js"
@@ -70,8 +75,13 @@ check_settings() {
 
 forward() {
   case $event in ConfigChange | PreCompact | SessionStart | UserPromptSubmit)
-    [ -f "${0%/hooks/*}/@MOD@" ] || block "its mod for Claude Code is missing; run: sluicegate hooks install"
+    [ -f "${0%/hooks/*}/@MOD@" ] ||
+      block "its mod for Claude Code is missing; run \`sluicegate hooks install\`, and restart Claude Code"
     for place in "$start" "${checkout:-$1}" "$1"; do check_settings "$place"; done
+  esac
+  # The mod sets this variable. Its file proves nothing: it may be damaged, turned off, or newer than the session.
+  case $event in PreCompact | UserPromptSubmit)
+    [ -n "$SLUICEGATE_MOD" ] || [ "@SWITCHES@" = 1,1,1 ] || block '@MOD_NOT_RUNNING@'
   esac
   case $event in ConfigChange | PreCompact | SessionStart) exit 0 ;; esac
   [ "$event" = Locate ] && printf '%s\n' "$3@PATH@" "$6" && exit 0  # for the mod, which then sends its own request
@@ -151,7 +161,8 @@ _MOVED: Final = (
 def render_script(projects: Iterable[Project], timeout_sec: float) -> str:
     """Return the script for at least one project. No field may have a line break."""
     script = _TEMPLATE.replace("@PATH@", PATH).replace("@TIMEOUT@", f"{timeout_sec:g}").replace("@MOVED@", _MOVED)
-    script = script.replace("@MOD@", MOD_FILE)
+    script = script.replace("@MOD@", MOD_FILE).replace("@MOD_NOT_RUNNING@", MOD_NOT_RUNNING)
+    script = script.replace("@SWITCHES@", ",".join(f"${name}" for name in CONTEXT_SWITCHES))
     return script.replace("@PROJECTS@", "\n".join(_ENTRY + shlex.join(project) for project in projects))
 
 

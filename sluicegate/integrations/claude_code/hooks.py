@@ -51,7 +51,7 @@ from sluicegate.integrations.claude_code.hook_models import (
     extract_output,
     normalize_edit,
 )
-from sluicegate.integrations.claude_code.hook_script import WITHOUT_MOD
+from sluicegate.integrations.claude_code.hook_script import MOD_NOT_RUNNING
 from sluicegate.integrations.claude_code.tools import MCP, UNREVIEWED_TOPICS, derive_topic
 from sluicegate.policies.output.review import Review
 from sluicegate.policies.snapshot.subject import build_subject
@@ -74,11 +74,7 @@ ATTACHMENT_WITHHELD: Final = "Sluicegate has withheld a text here, because it di
 NOTIFICATION_WITHHELD: Final = (
     "The rest of this notification did not pass output review. Read the task's output with a tool, which is reviewed."
 )
-MOD_MISSING: Final = (
-    "Sluicegate blocked this prompt: its mod for Claude Code does not run, so the git status and CLAUDE.md would pass "
-    "no review. Run `sluicegate hooks install --settings FILE` on this machine, remove `sluicegate@skills-dir` from "
-    f"`enabledPlugins` in your settings, and restart Claude Code. If mods cannot run here, use: {WITHOUT_MOD}"
-)
+MOD_MISSING: Final = f"Sluicegate blocked this prompt: {MOD_NOT_RUNNING}"
 CONTEXT_EXPOSED: Final = (
     "Sluicegate ended this turn: a text that Claude Code has added, such as the git status, CLAUDE.md or the changed "
     "lines of a file, has not passed output review, and your organisation does not let a user's mod change it. "

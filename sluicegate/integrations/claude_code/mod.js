@@ -53,11 +53,11 @@ async function findHook($) {
   );
 }
 
-// An HTTP hook reports this variable, and the agent API blocks a prompt without it. The script of another project
-// would review nothing in this session, so it does not count.
+// The hooks block a prompt without this variable. An HTTP hook accepts only "1", because the script of another project
+// would review nothing in its session.
 async function announce($) {
   const hook = await findHook($);
-  await $.env.set("SLUICEGATE_MOD", hook?.url ? "1" : undefined);
+  await $.env.set("SLUICEGATE_MOD", hook && (hook.url ? "1" : "script"));
 }
 
 // Returns what the hooks' script prints for an event, which is nothing in a project that is not gated.

@@ -11,6 +11,7 @@ import pytest
 
 from sluicegate.integrations.claude_code import hooks
 from sluicegate.integrations.claude_code.hook_models import ToolEvent
+from sluicegate.integrations.claude_code.hook_script import CONTEXT_SWITCHES
 from sluicegate.integrations.claude_code.install import PATH, main
 from tests.support.adapters.claude_code import ScriptedModel, Step, Use, claude
 from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
@@ -41,10 +42,10 @@ class Project:
         return model
 
     def turn_mod_off(self) -> None:
-        """Leave only the hooks, as in an organisation that does not let its users run mods."""
+        """Leave only the hooks, as in an organisation that allows no mods, and turn the context off as users must."""
         file = self.folder / "home/.claude/settings.json"
         settings = json.loads(file.read_text()) | {"enabledPlugins": {"sluicegate@skills-dir": False}}
-        file.write_text(json.dumps(settings))
+        file.write_text(json.dumps(settings | {"env": dict.fromkeys(CONTEXT_SWITCHES, "1")}))
 
     def defer(self, *steps: Step) -> ScriptedModel:
         return self.run(*steps, flags=f"{'go' if steps else '--continue'} {ALLOWED}", SLUICEGATE_DEFER="1")
