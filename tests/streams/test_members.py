@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from sluicegate.admin.enrolment import ROLES_BY_SETTING
 from sluicegate.cli.operate.enrol import ROLES, revoke
 from sluicegate.grants.authority import find_signature_fault
 from sluicegate.processors.base.control import Control
@@ -194,6 +195,15 @@ def test_bad_and_repeated_enrolments_are_refused() -> None:
 def test_every_process_can_be_enrolled() -> None:
     """The lists of roles agree."""
     assert set(SERVICES) < set(ROLES) == set(PRINCIPALS_BY_ROLE)
+
+
+def test_each_setting_reaches_an_enrolled_host_or_is_known_to_stay() -> None:
+    """An enrolled key service once lacked `content_retention_days`, and so it kept every key."""
+    chosen_by_each_host = ("_dir", "_file", "_host", "_port", "_tls_cert", "_tls_key", "_location", "standby_state")
+    for_the_administrator = ("policies", "replication", "_bytes_per_sec_max", "broker_time_percent_max")
+    written_separately = ("bootstrap", "pools", "enrolment")
+    staying = (*chosen_by_each_host, *for_the_administrator, *written_separately)
+    assert [name for name in Settings.model_fields if name not in ROLES_BY_SETTING and not name.endswith(staying)] == []
 
 
 def test_revoke_calls_a_ticket_system_by_that_name(

@@ -73,6 +73,7 @@ ConstraintOption = Annotated[
     list[str] | None,
     Option(metavar="NAME=JSON", help="Tighten a constraint of the job, as in `max_runtime_sec=60`."),
 ]
+_ERROR_FINDINGS = FINDINGS[1:]
 
 
 @app.command("list")
@@ -224,8 +225,7 @@ def approve(
     remembers = bool(remember or limits or conversation_only)
     if len(requests) > 1 and (constraints or edits or remembers or choice):
         raise BadInput("constraints, edits, permits and choices apply to one request; approve the others separately")
-    reports_error = choice in FINDINGS[1:]
-    if reports_error and not (reason.strip() and error_class.strip() and severity is not None):
+    if choice in _ERROR_FINDINGS and not (reason.strip() and error_class.strip() and severity is not None):
         raise BadInput(f"`{choice}` needs --class, --severity and --reason: the kind of error, how bad it is, and why")
     with open_reviewer(person) as reviewer:
         if len(requests) > 1:

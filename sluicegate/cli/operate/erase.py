@@ -22,7 +22,8 @@ from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
-    from sluicegate.streams.keys.request import ErasedUnit
+    from sluicegate.streams.keys.request import ErasedUnit, Erasure
+    from sluicegate.streams.settings import Settings
 
 ERASED_TEXT: Final = (
     "payload, context, raw output and result, in every copy: the encrypted bytes remain, but nobody can read them"
@@ -70,12 +71,6 @@ def erase(
     Example:
         sluicegate erase --agent researcher --job job-1234 --reason "customer request 88"
     """
-    from sluicegate.admin.erasure import list_steps_with_own_keys
-    from sluicegate.clients.operator import Operator
-    from sluicegate.streams.keys.client import create_key_client
-    from sluicegate.streams.keys.folder import load_operator_signer
-    from sluicegate.streams.keys.request import Erasure, ErasureResult
-
     agent, job = _check_subject(agent, job)
     if not reason.strip():
         raise BadInput("--reason is empty; say why the data is erased")
@@ -92,22 +87,41 @@ def erase(
                 out.note(f"note: {note}")
         off_terminal = "this cannot be undone; confirm it on a terminal, or give --yes"
         out.confirm("erase", f"erase the data of {target}", "nothing was erased", off_terminal)
+    from sluicegate.streams.keys.request import Erasure
+
+    erasure = Erasure(agent, job, months, reason)
+    units, command_id, has_steps = _erase_with_steps(out, settings, operator, erasure, target)
+    if has_steps and not is_run:
+        target += ", and the steps of workflow runs from before `control upgrade`"
+    fields = {"scope": erasure.scope, "by": f"operator/{operator}", "reason": reason, "command_id": command_id}
+    _print_result(out, target, fields, units, notes)
+
+
+def _erase_with_steps(
+    out: Output, settings: Settings, operator: str, erasure: Erasure, target: str
+) -> tuple[tuple[ErasedUnit, ...], str, bool]:
+    """Delete the keys and record that. Return the units, the command's id, and whether steps had keys of their own."""
+    from sluicegate.admin.erasure import list_steps_with_own_keys
+    from sluicegate.clients.operator import Operator
+    from sluicegate.streams.keys.client import create_key_client
+    from sluicegate.streams.keys.folder import load_operator_signer
+    from sluicegate.streams.keys.request import ErasureResult
+
+    agent, job, months, reason = erasure.agent_id, erasure.job_id, list(erasure.months), erasure.reason
     # Opened first, so that nothing is erased unless an operator can log the erasure.
     with Operator(settings, operator) as operator_client:
-        by = f"operator/{operator}"
         client = create_key_client(settings, load_operator_signer(settings, operator))
 
-        def erase_and_record(erasure: Erasure, logged_reason: str) -> tuple[tuple[ErasedUnit, ...], str]:
-            erased = client.request(ErasureResult, verb="erase", erasure=erasure).units
+        def erase_and_record(part: Erasure, logged_reason: str) -> tuple[tuple[ErasedUnit, ...], str]:
+            erased = client.request(ErasureResult, verb="erase", erasure=part).units
             try:
-                return erased, operator_client.command("erase", erasure.scope, logged_reason)
+                return erased, operator_client.command("erase", part.scope, logged_reason)
             except SluicegateError:
                 out.note(
                     f"error: the keys of {target} are deleted, but this is not recorded yet; run the same command again"
                 )
                 raise
 
-        erasure = Erasure(agent, job, months, reason)
         logged_target = _describe_logged_target(agent, job, months)
         full_reason = f"{reason} ({logged_target})" if months or (agent and job) else reason
         units, command_id = erase_and_record(erasure, full_reason)
@@ -115,10 +129,7 @@ def erase(
         steps = list_steps_with_own_keys(settings, erasure)
         for step in steps:
             erase_and_record(step, f"{reason} (a workflow step with a copy of {logged_target})")
-    if steps and not is_run:
-        target += ", and the steps of workflow runs from before `control upgrade`"
-    fields = {"scope": erasure.scope, "by": by, "reason": reason, "command_id": command_id}
-    _print_result(out, target, fields, units, notes)
+    return units, command_id, bool(steps)
 
 
 def _check_subject(agent: str | None, job: str | None) -> tuple[str, str]:
