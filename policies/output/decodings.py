@@ -168,6 +168,9 @@ class Layer:
         if self._is_exact[last_segment]:
             offset_in_segment = end - self._starts[last_segment]
             parent_end = min(self._parent_starts[last_segment] + offset_in_segment, parent_end)
+        if self.kind == "messages" and parent_end <= parent_start:  # The lines of this log were joined in reverse.
+            parent_start = min(self._parent_starts[first_segment : last_segment + 1])
+            parent_end = max(self._parent_ends[first_segment : last_segment + 1])
         return self.parent.to_original_span(parent_start, max(parent_end, parent_start + 1))
 
     def is_unchanged(self, start: int, end: int) -> bool:

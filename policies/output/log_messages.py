@@ -9,7 +9,8 @@ together again, so that every reader of plain text also works on such a log.
     >>> messages.data
     b'password\ntiger<3\n'
 
-The records may be JSON or logfmt inside a text, or objects of the document itself.
+The records may be JSON or logfmt inside a text, or objects of the document itself. If the newest record comes first,
+the lines are joined in reverse.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ _BEFORE_STRING: Final = {
     "Loki": rb'"%b",\s{0,80}' % _LOKI_TIME,
 }
 """Patterns for what precedes a message in quotes. The keys only document the patterns."""
-_LOGRUS_LEVEL: Final = rb"(?:DEBU|INFO|WARN|ERRO)\[[0-9]{4}\] "
+_LOGRUS_LEVEL: Final = rb"(?:DEBU|INFO|WARN|ERRO)\[[0-9TZ:.+-]{4,35}\] "
 _BARE_MESSAGES: Final = {
     "logfmt": rb'(?<![^\s])%b=([^\s"\x00]+)' % _FIELDS,
     "an entry of the document": rb"(?<![^\x00])(?:%b|values\x01%b\x00values)\x01([^\x00]*)" % (_FIELDS, _LOKI_TIME),
@@ -47,6 +48,8 @@ _MESSAGE: Final = re.compile(
 )
 """Matches a message in quotes (group 1), or one without quotes (a later group)."""
 _FIELD: Final = re2.compile(rb'%b(?:" ?[:,]|=|\x01)|["\x01]%b["\x00]|%b' % (_FIELDS, _LOKI_TIME, _LOGRUS_LEVEL))
+_TIME: Final = re.compile(rb"([0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9:.]{8,18})|\b(1[0-9]{12}(?:[0-9]{3}){0,2})\b")
+"""Matches a time in ISO 8601 (group 1), or in milliseconds, microseconds or nanoseconds since 1970 (group 2)."""
 _HINT: Final = re2.compile(rb"(?i)%b" % naming.HINT.encode())
 
 
@@ -58,7 +61,7 @@ def extract_message_layer(layer: Layer) -> Iterator[Layer]:
     messages = list(_MESSAGE.finditer(data))
     if len(messages) < 2 or not _HINT.search(b"\n".join(message[0] for message in messages)):
         return child.finish()
-    for message in messages:
+    for message in reversed(messages) if _has_newest_first(data) else messages:
         start, end = message.span(message.lastindex or 0)
         is_quoted, last_piece = message.lastindex == 1, b""
         if data.endswith(b"\n", start, end):
@@ -71,3 +74,15 @@ def extract_message_layer(layer: Layer) -> Iterator[Layer]:
         if start < end or last_piece != b"\n":
             child.add(b"\n", end - 1, end, exact=False)
     return child.finish()
+
+
+def _has_newest_first(data: bytes) -> bool:
+    """Check whether the times in a log mostly go back, as the query tools of log services order them by default."""
+    previous: dict[tuple[int | None, int], bytes] = {}
+    backward_steps = 0
+    for time in _TIME.finditer(data):
+        form = time.lastindex, len(time[0])  # Only times of the same form can be compared as text.
+        before = previous.get(form, time[0])
+        backward_steps += (time[0] < before) - (time[0] > before)
+        previous[form] = time[0]
+    return backward_steps > 0

@@ -15,7 +15,7 @@ import pytest
 from sluicegate.integrations.claude_code.hook_script import CONTEXT_SWITCHES, MOD_FILE, MOD_FOLDER
 from sluicegate.integrations.claude_code.hooks import ATTACHMENT_WITHHELD, CONTEXT_EXPOSED, NOTIFICATION_WITHHELD
 from sluicegate.integrations.claude_code.install import build_hook, main, write_hooks
-from tests.support.adapters.claude_code import Use, claude, interactive
+from tests.support.adapters.claude_code import Use, claude, interactive, open_session
 from tests.support.adapters.claude_code_project import ALLOWED, MANAGED, Project, bash, project
 from tests.support.fixtures.api import HELD, REDACTED
 
@@ -246,6 +246,7 @@ def test_a_missing_mod_blocks_the_prompt(project: Project) -> None:
     model, result = claude(project.folder, project.site.environment)
     assert model.read == ""
     assert "sluicegate hooks install" in str(result)
+    assert "go" in project.run(**dict.fromkeys(CONTEXT_SWITCHES, "1")).read
 
 
 @pytest.mark.parametrize("is_damaged", [False, True], ids=["turned off", "damaged"])
@@ -259,6 +260,19 @@ def test_a_mod_that_does_not_run_blocks_the_prompt(project: Project, is_damaged:
         file.write_text(json.dumps(settings))
     model, result = claude(project.folder, project.site.environment)
     assert (model.read, "restart Claude Code" in json.dumps(result)) == ("", True)
+
+
+@pytest.mark.parametrize("flags", ["", MANAGED], ids=["alone", "organisation"])
+def test_a_mod_that_a_reload_drops_blocks_the_prompt(project: Project, flags: str) -> None:
+    """A reload of an intact mod blocks nothing."""
+    with open_session(project.folder, project.site.environment, flags) as send:
+        assert "first" in send("first")
+        send("/reload-plugins")
+        assert "summary" in send("/compact")
+        assert "second" in send("second")
+        (project.folder / "home/.claude" / MOD_FILE).write_text("")
+        send("/reload-plugins")
+        assert (send("third"), send("/compact")) == ("", "")
 
 
 def test_a_missing_mod_is_shown_when_a_session_starts(project: Project) -> None:

@@ -8,7 +8,9 @@ from typing import Any
 
 import pytest
 
+from sluicegate.policies.output.decodings import Layer
 from sluicegate.policies.output.detectors import Detectors
+from sluicegate.policies.output.log_messages import extract_message_layer
 from sluicegate.policies.output.scan import scan
 from tests.bench.honest.alterations import review_document
 from tests.support.growth import scales_linearly
@@ -53,6 +55,13 @@ LOGS: dict[str, Callable[[list[str]], Any]] = {
     "indented JSON": lambda lines: json.dumps(build_events(lines), indent=2),
     "Docker, as objects": lambda lines: [{"log": line + "\n", "stream": "stdout", "time": TIME} for line in lines],
     "logrus on a terminal": lambda lines: "\n".join(f"INFO[0001] {line:44} job=seed" for line in lines),
+    "logrus with full times": lambda lines: "\n".join(f"INFO[{TIME}] {line:44} job=seed" for line in lines),
+    "Loki, newest first": lambda lines: {"values": build_loki_response(lines)["values"][::-1]},
+    "Google Cloud, newest first": lambda lines: json.dumps(
+        [{"textPayload": line, "timestamp": f"2026-12-30T10:11:{second:02}Z"} for second, line in enumerate(lines)][
+            ::-1
+        ]
+    ),
     "Loki": build_loki_response,
     "Loki, as text": lambda lines: json.dumps(build_loki_response(lines), separators=(",", ":")),
     "CloudWatch Logs Insights": write_insights_response,
@@ -91,6 +100,15 @@ def test_an_ordinary_log_stays_as_it_is(log: str) -> None:
 def test_what_follows_a_message_about_a_password_stays(document: Any) -> None:
     """The next record, or its prefix, is not that password."""
     assert review_document(document).decision == "ALLOW"
+
+
+def test_a_finding_in_several_records_is_covered_if_the_newest_come_first() -> None:
+    """Its first line then stands after its last one."""
+    log = b'"1798550765179000002","second" "1798550765179000001","password first"'
+    [messages] = extract_message_layer(Layer(log))
+    assert messages.data == b"password first\nsecond\n"
+    start, end = messages.to_original_span(9, 21)
+    assert (log[start : start + 6], log[end - 5 : end]) == (b"second", b"first")
 
 
 def test_the_other_fields_of_a_record_stay() -> None:

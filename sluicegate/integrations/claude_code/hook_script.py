@@ -74,14 +74,15 @@ check_settings() {
 }
 
 forward() {
+  context_switches="@SWITCHES@"
   case $event in ConfigChange | PreCompact | SessionStart | UserPromptSubmit)
-    [ -f "${0%/hooks/*}/@MOD@" ] ||
+    [ -f "${0%/hooks/*}/@MOD@" ] || [ "$context_switches" = 1,1,1 ] ||
       block "its mod for Claude Code is missing; run \`sluicegate hooks install\`, and restart Claude Code"
     for place in "$start" "${checkout:-$1}" "$1"; do check_settings "$place"; done
   esac
   # The mod sets this variable. Its file proves nothing: it may be damaged, turned off, or newer than the session.
   case $event in PreCompact | UserPromptSubmit)
-    [ -n "$SLUICEGATE_MOD" ] || [ "@SWITCHES@" = 1,1,1 ] || block '@MOD_NOT_RUNNING@'
+    [ -n "$SLUICEGATE_MOD" ] || [ "$context_switches" = 1,1,1 ] || block '@MOD_NOT_RUNNING@'
   esac
   case $event in ConfigChange | PreCompact | SessionStart) exit 0 ;; esac
   [ "$event" = Locate ] && printf '%s\n' "$3@PATH@" "$6" && exit 0  # for the mod, which then sends its own request

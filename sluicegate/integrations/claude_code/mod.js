@@ -12,6 +12,7 @@
 // The URLs that `hooks install --settings` has written into other files than the user's own. It fills in this list.
 const INSTALLED_URLS = [];
 const PROMPT_EVENT = /UserPromptSubmit$/;
+const RELOADING_COMMAND = /^(reload-.*|plugins?)$/;
 const TIMEOUT_MS = 60000;
 const UNREVIEWED_NOTE = "Sluicegate has withheld a note of Claude Code here, because the note could not be reviewed.";
 const UNREVIEWED_RESULT =
@@ -169,6 +170,13 @@ export function register(on) {
   on("prompt.submit", async ($, event, next) => {
     canChangeContext = false;
     await announce($);
+    return next(event);
+  });
+
+  // The variable would outlive this mod if a reload drops it. A mod that is loaded again sets the variable again.
+  on("command.run", async ($, event, next) => {
+    if (RELOADING_COMMAND.test(event.command)) await $.env.set("SLUICEGATE_MOD", undefined);
+    else await announce($);
     return next(event);
   });
 

@@ -118,6 +118,29 @@ def claude(folder: Path, variables: Mapping[str, str], *steps: Step, flags: str 
 
 
 @contextmanager
+def open_session(folder: Path, variables: Mapping[str, str], flags: str = "") -> Iterator[Callable[[str], str]]:
+    """Keep one `claude -p` running. Yield a function that sends a prompt and returns what the model reads for it."""
+    command = ["claude", "-p", "--input-format=stream-json", "--output-format=stream-json", "--verbose", *flags.split()]
+    with scripted(folder) as (model, environment):
+        own: dict[str, Any] = {"cwd": folder, "env": {**environment, **variables}, "text": True}
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, **own) as process:
+
+            def send(prompt: str) -> str:
+                assert process.stdin is not None
+                assert process.stdout is not None
+                read_before = len(model.read)
+                message = {"type": "user", "message": {"role": "user", "content": prompt}}
+                print(json.dumps(message), file=process.stdin, flush=True)
+                assert any(json.loads(line)["type"] == "result" for line in process.stdout)
+                return model.read[read_before:]
+
+            try:
+                yield send
+            finally:
+                process.kill()
+
+
+@contextmanager
 def interactive(
     folder: Path, variables: Mapping[str, str], *steps: Step, prompt: str | None = "go"
 ) -> Iterator[Callable[[str, str], None]]:
