@@ -67,8 +67,8 @@ _NEXT_FIELD: Final = re.compile(
     rb"</[A-Za-z][\w:.-]{2,}+>|\\?\"[\]}]*+,[{\[]?\\?\"[A-Za-z_][\w-]{2}|\\?\"[\]}]++,?\Z"
 )
 """Matches the start of whatever follows an unquoted value: `;Database=`, `</password>`, `","user`."""
-_NEXT_ROW: Final = re.compile(rb"\\?\"(?:\]++,\[++|\}++,\{)\\?\"")
-"""Matches the boundary between two rows of compact JSON, which no password contains by chance: `"],["`, `"},{"`."""
+_NEXT_ROW: Final = re.compile(rb"\\?\"(?:[\]}]{2}|[\]}],[\[{]*+\\?\")")
+"""Matches the end of a row in compact JSON, which hardly any password contains by chance: `"],["`, `"]}`."""
 _QUERY_VALUE: Final = re.compile(rb"[\w.~%+/=-]{8,}+(?=&(?:amp;)?[\w.\[\]-]+=)")
 """Matches a properly encoded value in a URL, up to the next parameter, however short that parameter's name is.
 

@@ -5,18 +5,18 @@ of passwords is then spread over many records, with times and other fields betwe
 together again, so that every reader of plain text also works on such a log.
 
     >>> log = Layer(rb'{"log":"password\n","time":"10:11"} {"log":"tiger\u003c3\n","time":"10:12"}')
-    >>> [messages] = extract_message_layer(log)
-    >>> messages.data
+    >>> next(extract_message_layers(log)).data
     b'password\ntiger<3\n'
 
-The records may be JSON or logfmt inside a text, or objects of the document itself. If the newest record comes first,
-the lines are joined in reverse.
+The records may be JSON or logfmt inside a text, or objects of the document itself. Log services often return the
+newest record first, and the times in the records do not reliably show that. A log that mentions a password is
+therefore read in both orders.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 import re2
@@ -48,20 +48,27 @@ _MESSAGE: Final = re.compile(
 )
 """Matches a message in quotes (group 1), or one without quotes (a later group)."""
 _FIELD: Final = re2.compile(rb'%b(?:" ?[:,]|=|\x01)|["\x01]%b["\x00]|%b' % (_FIELDS, _LOKI_TIME, _LOGRUS_LEVEL))
-_TIME: Final = re.compile(rb"([0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9:.]{8,18})|\b(1[0-9]{12}(?:[0-9]{3}){0,2})\b")
-"""Matches a time in ISO 8601 (group 1), or in milliseconds, microseconds or nanoseconds since 1970 (group 2)."""
+_PASSWORD: Final = re2.compile(rb"(?i)passw|passphrase")
 _HINT: Final = re2.compile(rb"(?i)%b" % naming.HINT.encode())
 
 
-def extract_message_layer(layer: Layer) -> Iterator[Layer]:
-    """Yield a layer with one line for each message, if there are several and one of them mentions a secret."""
-    data, child = layer.data, Layer(b"", layer, "messages")
+def extract_message_layers(layer: Layer) -> Iterator[Layer]:
+    """Yield layers with one line for each message, if there are several and one of them mentions a secret."""
+    data = layer.data
     if not _FIELD.search(data) or not _HINT.search(data):  # Two quick searches rule out most texts.
-        return child.finish()
+        return
     messages = list(_MESSAGE.finditer(data))
-    if len(messages) < 2 or not _HINT.search(b"\n".join(message[0] for message in messages)):
-        return child.finish()
-    for message in reversed(messages) if _has_newest_first(data) else messages:
+    text = b"\n".join(message[0] for message in messages)
+    if len(messages) < 2 or not _HINT.search(text):
+        return
+    yield from _join_messages(layer, messages)
+    if _PASSWORD.search(text):
+        yield from _join_messages(layer, reversed(messages))
+
+
+def _join_messages(layer: Layer, messages: Iterable[re.Match[bytes]]) -> Iterator[Layer]:
+    data, child = layer.data, Layer(b"", layer, "messages")
+    for message in messages:
         start, end = message.span(message.lastindex or 0)
         is_quoted, last_piece = message.lastindex == 1, b""
         if data.endswith(b"\n", start, end):
@@ -74,15 +81,3 @@ def extract_message_layer(layer: Layer) -> Iterator[Layer]:
         if start < end or last_piece != b"\n":
             child.add(b"\n", end - 1, end, exact=False)
     return child.finish()
-
-
-def _has_newest_first(data: bytes) -> bool:
-    """Check whether the times in a log mostly go back, as the query tools of log services order them by default."""
-    previous: dict[tuple[int | None, int], bytes] = {}
-    backward_steps = 0
-    for time in _TIME.finditer(data):
-        form = time.lastindex, len(time[0])  # Only times of the same form can be compared as text.
-        before = previous.get(form, time[0])
-        backward_steps += (time[0] < before) - (time[0] > before)
-        previous[form] = time[0]
-    return backward_steps > 0

@@ -36,7 +36,7 @@ from sluicegate.policies.output.decodings import (
     decode_layer,
 )
 from sluicegate.policies.output.detectors import Detectors, Hit
-from sluicegate.policies.output.log_messages import extract_message_layer
+from sluicegate.policies.output.log_messages import extract_message_layers
 from sluicegate.policies.output.structured_secrets import find_named_secrets
 from sluicegate.policies.output.tables import extract_table_layer
 from sluicegate.policies.output.text_secrets import find_in_text
@@ -406,7 +406,7 @@ def _search(
             for index, finding in entries.locate_hit(hit, *layer.to_original_span(hit.start, hit.end)):
                 findings.setdefault(finding, index)
             entries.check_findings(len(findings))
-        for child in chain(decode_layer(layer), extract_table_layer(layer), extract_message_layer(layer)):
+        for child in chain(decode_layer(layer), extract_table_layer(layer), extract_message_layers(layer)):
             if child.data in seen:
                 continue
             if child.steps > limits.decodings_max and child.kind in REARRANGING_KINDS:

@@ -10,7 +10,7 @@ import pytest
 
 from sluicegate.policies.output.decodings import Layer
 from sluicegate.policies.output.detectors import Detectors
-from sluicegate.policies.output.log_messages import extract_message_layer
+from sluicegate.policies.output.log_messages import extract_message_layers
 from sluicegate.policies.output.scan import scan
 from tests.bench.honest.alterations import review_document
 from tests.support.growth import scales_linearly
@@ -62,6 +62,11 @@ LOGS: dict[str, Callable[[list[str]], Any]] = {
             ::-1
         ]
     ),
+    "two times in each record": lambda lines: [
+        {"receiveTimestamp": "2026-12-30T10:12:00Z", "textPayload": line, "timestamp": f"2026-12-30T10:11:{second:02}Z"}
+        for second, line in enumerate(lines)
+    ],
+    "one time, newest first": lambda lines: write_insights_response(lines[::-1]),
     "Loki": build_loki_response,
     "Loki, as text": lambda lines: json.dumps(build_loki_response(lines), separators=(",", ":")),
     "CloudWatch Logs Insights": write_insights_response,
@@ -92,6 +97,7 @@ def test_an_ordinary_log_stays_as_it_is(log: str) -> None:
     "document",
     [
         '{"values":[["1798550765179000000","Running password tests"],["1798550765179009913","ok"]]}',
+        '{"a":[["x","checking password policy"]],"b":1}',
         build_loki_response(["Login failed, missing password", "Retrying, attempt 2"]),
         "[pod/seed-7d9f8b6c5-x2k4q/app] invalid password\n[pod/seed-7d9f8b6c5-x2k4q/app] retrying\n",
         [{"event": name} for name in ("password", "login", "2fa_sent", "s3_upload")],
@@ -105,7 +111,7 @@ def test_what_follows_a_message_about_a_password_stays(document: Any) -> None:
 def test_a_finding_in_several_records_is_covered_if_the_newest_come_first() -> None:
     """Its first line then stands after its last one."""
     log = b'"1798550765179000002","second" "1798550765179000001","password first"'
-    [messages] = extract_message_layer(Layer(log))
+    [_, messages] = extract_message_layers(Layer(log))
     assert messages.data == b"password first\nsecond\n"
     start, end = messages.to_original_span(9, 21)
     assert (log[start : start + 6], log[end - 5 : end]) == (b"second", b"first")
@@ -115,6 +121,13 @@ def test_the_other_fields_of_a_record_stay() -> None:
     """This is the example in docs/reference/detectors.md."""
     log = '{"log":"id,password\\n","stream":"stdout"}\n{"log":"7,Sunshine4711\\n","stream":"stdout"}\n'
     assert json.loads(review_document(log).document or b"") == log.replace("Sunshine4711", "[REDACTED]")
+
+
+def test_a_nested_log_stays_within_the_limits_of_a_scan() -> None:
+    """Each level is decoded in several ways, and its messages are read in both orders."""
+    lines = [json.dumps({"msg": f"GET /reset?q=a%20b{n} password\tcheck " + "ok " * 60}) for n in range(150)]
+    document = json.dumps({"content": write_docker_log(lines)})
+    assert scan(document, Detectors.build()).exceeded is None
 
 
 @pytest.mark.slow
