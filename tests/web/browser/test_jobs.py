@@ -18,6 +18,9 @@ from tests.support.waiting import until
 from tests.support.web import web_world
 from tests.support.web.browsing import LogIn, address, find_accessibility_faults, session_headers
 
+AUDIT_WAIT_MS = 180_000
+"""The first query starts ClickHouse, which must then copy the whole history of `make play`."""
+
 
 def test_an_auditor_finds_large_payments_that_nobody_approved(world: web_world.WebUi, log_in_offline: LogIn) -> None:
     """With three clicks after the login; the address keeps the search."""
@@ -71,8 +74,8 @@ def test_a_real_job_is_found_by_its_title_until_it_is_erased(play: Settings, dep
     page.mouse.move(0, 0)  # a list is not updated under the pointer
     page.goto(search.replace("/api", ""))
     page.get_by_role("link", name="Zanzibar").click()
-    expect(page.locator("#job summary")).to_contain_text("raw events")
-    with page.expect_download() as download:
+    expect(page.locator("#job summary")).to_contain_text("raw events", timeout=AUDIT_WAIT_MS)
+    with page.expect_download(timeout=AUDIT_WAIT_MS) as download:
         page.get_by_role("link", name="Download the proof").click()
     key = list_log_keys(play.tenant, load_public_keys(play))[-1]
     report = check_proof(parse_proof(download.value.path().read_bytes(), "download"), [key])
