@@ -232,7 +232,7 @@ def test_in_a_clone_the_shipped_policies_are_published(monkeypatch: pytest.Monke
 def test_help_is_wrapped_only_to_the_terminal() -> None:
     """The line breaks of a docstring would make every second line short."""
     paragraphs = ROOT_COMMAND.commands["archive"].help.split("\n\n")
-    assert (len(paragraphs), [text for text in paragraphs if "\n" in text]) == (2, [])
+    assert (len(paragraphs), [text for text in paragraphs if "\n" in text]) == (3, [])
 
 
 def test_no_help_shows_a_python_type(capsys: pytest.CaptureFixture[str]) -> None:
