@@ -22,6 +22,7 @@ from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.changelog import TIMERS_CHANGELOG, build_changelog_prefix, list_changelogs
 from sluicegate.streams.contract.topics import (
     APPLICATIONS,
+    DERIVED_TOPICS,
     GRANTS_PREFIX,
     TIMER_OWNERS,
     TOPICS,
@@ -88,10 +89,10 @@ def iter_login_rights(tenant: str, login: str, pools: Iterable[str]) -> Iterator
     pools = tuple(pools)
     kafka_login = to_kafka_name(tenant, login)
     role = login.split(".", 1)[0]
-    for spec in TOPICS:
+    for spec in (*TOPICS, *DERIVED_TOPICS):
         for name in _expand_topic_names(spec, pools):
             topic = to_kafka_name(tenant, name)
-            if role in spec.writers and spec.types:  # nobody writes to a topic without events
+            if role in spec.writers:
                 yield Right(kafka_login, "TOPIC", "LITERAL", topic, "WRITE")
             if role in spec.readers and _can_read_topic(spec, name, login):
                 yield Right(kafka_login, "TOPIC", "LITERAL", topic, "READ")
@@ -111,7 +112,8 @@ def iter_login_rights(tenant: str, login: str, pools: Iterable[str]) -> Iterator
         for operation in _CHANGELOG_OPERATIONS[:2]:
             yield Right(kafka_login, "TOPIC", "LITERAL", to_kafka_name(tenant, TIMERS_CHANGELOG), operation)
     if role == AUDITOR_LOGIN:  # it checks the settings of all topics where Sluicegate has no admin
-        for topic in (*(to_kafka_name(tenant, name) for name in list_topic_names(pools)), *list_changelogs(tenant)):
+        names = [*list_topic_names(pools), *(spec.name for spec in DERIVED_TOPICS)]
+        for topic in (*(to_kafka_name(tenant, name) for name in names), *list_changelogs(tenant)):
             yield Right(kafka_login, "TOPIC", "LITERAL", topic, "DESCRIBE_CONFIGS")
         for topic in list_changelogs(tenant):
             yield Right(kafka_login, "TOPIC", "LITERAL", topic, "DESCRIBE")

@@ -306,6 +306,7 @@ def start_step(service: RunningService) -> None:
         interval_ms=settings.commit_interval_ms,
         standby=settings.standby_state,
         partitions=settings.partitions,
+        compresses=not settings.embedded,
         session_timeout_ms=choose_session_timeout_ms(build_kafka_config(settings, name)),
     )
     step = processor.bind(control.codec, settings.tenant, settings.partitions)
@@ -347,6 +348,7 @@ def find_proof_faults(proof: Proof, keys: Sequence[NoteKey]) -> list[str]:
 def start_projector(service: RunningService) -> None:
     """Sign the log's tree, copy the log to ClickHouse, and serve both to auditors."""
     from sluicegate.processors.clickhouse.on_demand import serve_on_demand
+    from sluicegate.processors.job_indexer import indexing_jobs
     from sluicegate.processors.telemetry.reader import run_telemetry
     from sluicegate.processors.tree.process import running_tree
     from sluicegate.streams.log.reading import check_log_format
@@ -356,6 +358,7 @@ def start_projector(service: RunningService) -> None:
     settings = service.settings.model_copy(update={"audit_port": audit_port})
     check_log_format(settings, service.name)  # the steps get the format from their control state
     service.stack.enter_context(archiving_on_schedule(settings, service.name))
+    service.stack.enter_context(indexing_jobs(settings))
     service.stack.enter_context(run_telemetry(settings))
     tree = service.stack.enter_context(running_tree(settings, find_proof_faults))
     if settings.starts_clickhouse_on_demand:

@@ -94,7 +94,10 @@ class Settings(BaseSettings):
     The default is `logins.json` in `run_dir`.
     """
     partitions: int = Field(default=3, ge=1, le=1_000)
-    """The number of partitions of each partitioned Kafka topic. You cannot change it once the topics exist."""
+    """The number of partitions of each partitioned Kafka topic. You cannot change it once the topics exist.
+
+    On your own Kafka, `sluicegate init` chooses a larger number for a new tenant, and records it in `run_dir`.
+    """
     replication: int = Field(default=-1, ge=-1, le=10)
     """The number of replicas of each Kafka topic.
 
@@ -323,8 +326,8 @@ class Settings(BaseSettings):
         dotenv_settings: PydanticBaseSettingsSource,
         file_secret_settings: PydanticBaseSettingsSource,
     ) -> tuple[PydanticBaseSettingsSource, ...]:
-        """Arguments, environment, file; no `.env`, no folder of secrets."""
-        return init_settings, env_settings, _FileSource(settings_cls)
+        """Arguments, environment, file, and what `init` has recorded; no `.env`, no folder of secrets."""
+        return init_settings, env_settings, _FileSource(settings_cls), _RecordedSource(settings_cls)
 
     @property
     def is_auditor(self) -> bool:
@@ -456,6 +459,29 @@ class _FileSource(PydanticBaseSettingsSource):
                 )
             values["enrolment"]["path"] = path.absolute()
         return dict(values)
+
+
+def get_partitions_path(run_dir: Path, tenant: str) -> Path:
+    """Return the file in which `sluicegate init` records the number of partitions that it has chosen for a tenant."""
+    return run_dir / f"{tenant}.partitions"
+
+
+class _RecordedSource(PydanticBaseSettingsSource):
+    """The number of partitions in the run folder. It comes last, because the other sources say where that folder is."""
+
+    def get_field_value(self, field: Any, field_name: str) -> tuple[Any, str, bool]:
+        return None, field_name, False
+
+    def __call__(self) -> dict[str, Any]:
+        run_dir = Path(str(self.current_state.get("run_dir") or Settings.model_fields["run_dir"].default))
+        path = get_partitions_path(run_dir, str(self.current_state.get("tenant") or DEFAULT_TENANT))
+        try:
+            text = path.read_text("utf-8").strip()
+        except (OSError, ValueError):  # If the default is wrong then, the comparison with Kafka's topics reports it.
+            return {}
+        if "partitions" not in self.current_state and not text.isdecimal():
+            raise BadInput(f"`{path}` is damaged; write the number of partitions of the topic `job.decisions` into it")
+        return {"partitions": text}
 
 
 def _explain_errors(error: ValidationError) -> str:

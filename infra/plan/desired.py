@@ -16,7 +16,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sluicegate.infra.acls import AGENT, Right, collect_member_rights, list_logins, list_rights
 from sluicegate.streams.contract.changelog import build_changelog_config, list_changelogs
-from sluicegate.streams.contract.topics import DAY_MS, OUTPUTS, get_topic_spec, list_topic_names, to_kafka_name
+from sluicegate.streams.contract.topics import (
+    DAY_MS,
+    DERIVED_TOPICS,
+    OUTPUTS,
+    get_topic_spec,
+    list_topic_names,
+    to_kafka_name,
+)
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -65,13 +72,15 @@ def plan_topics(settings: Settings) -> dict[str, Topic]:
     in_sync = compute_min_isr(settings.replication)
     durability_config = {MIN_ISR_SETTING: str(in_sync)} if in_sync > 1 else {}
     topics = {}
-    for name in list_topic_names(settings.pools):
-        spec = get_topic_spec(name)
+    specs = {name: get_topic_spec(name) for name in list_topic_names(settings.pools)}
+    specs |= {spec.name: spec for spec in DERIVED_TOPICS}
+    for name, spec in specs.items():
+        config = spec.config()
         if name == OUTPUTS and settings.content_retention_days:
-            spec = dataclasses.replace(spec, retention_ms=settings.content_retention_days * DAY_MS)
+            config = dataclasses.replace(spec, retention_ms=settings.content_retention_days * DAY_MS).config()
         partitions = 1 if spec.single_partition else settings.partitions
         topics[to_kafka_name(settings.tenant, name)] = Topic(
-            partitions, settings.replication, spec.config() | durability_config
+            partitions, settings.replication, config | durability_config
         )
     changelog = Topic(settings.partitions, settings.replication, build_changelog_config() | durability_config)
     return topics | dict.fromkeys(list_changelogs(settings.tenant), changelog)

@@ -54,7 +54,8 @@ resource "kafka_topic" "sluicegate" {
   replication_factor = each.value.replicas
   config             = each.value.config
   lifecycle {
-    prevent_destroy = true # the log is the evidence
+    prevent_destroy = true         # the log is the evidence
+    ignore_changes  = [partitions] # with more partitions, agents would lose their state
   }
 }
 

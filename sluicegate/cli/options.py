@@ -51,6 +51,16 @@ PreferOption = Annotated[
         "`active` keeps the active policy.",
     ),
 ]
+LoadOption = Annotated[
+    int | None,
+    Option(
+        "--jobs-per-sec",
+        min=1,
+        max=49_000,
+        help="The highest load that you ever expect. For a new tenant on your own Kafka, it determines the number of "
+        "partitions, which cannot be changed later. Default: 1000.",
+    ),
+]
 SinceOption = Annotated[
     str,
     Option(

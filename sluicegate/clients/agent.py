@@ -15,7 +15,7 @@ import threading
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Unpack
 
-from sluicegate.clients.jobs.event_reader import AgentEventReader, locate_job
+from sluicegate.clients.jobs.event_reader import AgentEventReader
 from sluicegate.clients.jobs.intents import (
     AgentSigner,
     IntentOptions,
@@ -24,7 +24,7 @@ from sluicegate.clients.jobs.intents import (
     new_job_id,
     seal_cancel_reason,
 )
-from sluicegate.clients.jobs.outcomes import UNKNOWN_POSITION, Handle, OpenQuestion
+from sluicegate.clients.jobs.outcomes import Handle, OpenQuestion
 from sluicegate.clients.pending import AsyncPending, Pending
 from sluicegate.clients.signing import AsyncClient, SigningClient
 from sluicegate.schemas.errors import BadInput, RecordTooLarge
@@ -193,37 +193,34 @@ class Agent(SigningClient):
             handle: What `Pending.result` or `Pending.decision` returned on a timeout, or its `text`.
 
         Returns:
-            The job.
+            The job, in its current state.
 
         Raises:
-            BadInput: The handle is invalid, or belongs to another agent.
+            BadInput: The handle is invalid or belongs to another agent, or Kafka has deleted the job's records.
+            Unavailable: Kafka does not answer, or the search of the log took too long.
         """
         parsed = Handle.parse(handle) if isinstance(handle, str) else handle
         if parsed.agent_id != self.agent_id:
             raise BadInput(
                 f"this handle belongs to agent `{parsed.agent_id}`, not to `{self.agent_id}`; use that agent's client"
             )
-        reader = self._ensure_reader()
-        # Without the intent's offset, only the end of the log shows which job with this id is the latest.
-        pending = Pending(self, reader, parsed, is_current=parsed.offset != UNKNOWN_POSITION)
-        reader.rewind(parsed.decisions_from, parsed.results_from, pending.caught_up)
+        pending = Pending(self, self._ensure_reader(), parsed)
+        pending.load_history()
         return pending
 
     def find(self, job_id: str) -> Pending:
-        """Wait for the latest job with an id. Slower than `resume`: it searches the log backwards for the job.
-
-        It finds only a job that had an event within the idempotency window, 30 days by default. A handle never expires.
+        """Wait for the latest job with an id, however old the job is.
 
         Args:
             job_id: The id of a job of this agent.
 
         Returns:
-            The job.
+            The job, in its current state. The state is `submitted` if the gate has accepted no job with this id yet.
 
         Raises:
-            Unavailable: Kafka does not answer.
+            Unavailable: Kafka does not answer, or the search of the log took too long.
         """
-        return self.resume(locate_job(self._settings, self.agent_id, job_id))
+        return self.resume(Handle.of_job(self.agent_id, job_id))
 
     def answer(self, question: OpenQuestion, answer: Any) -> None:
         """Answer a reviewer's question, and return as soon as Kafka has stored the answer.

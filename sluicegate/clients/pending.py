@@ -17,7 +17,7 @@ from typing import Final, Literal, Protocol, TypeVar
 
 from sluicegate.clients.jobs.event_reader import AgentEventReader
 from sluicegate.clients.jobs.outcomes import Handle, JobFold, Judged, NotCancelled, OpenQuestion, Outcome
-from sluicegate.schemas.errors import SluicegateError, Unavailable
+from sluicegate.schemas.errors import NoSuchJob, SluicegateError, Unavailable
 from sluicegate.schemas.events import Event
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.schemas.titles import KeyringTitleReader, Title
@@ -52,7 +52,7 @@ class Pending:
         ```
     """
 
-    def __init__(self, agent: Submitter, reader: AgentEventReader, handle: Handle, *, is_current: bool = True) -> None:
+    def __init__(self, agent: Submitter, reader: AgentEventReader, handle: Handle) -> None:
         self._agent, self._reader, self._handle = agent, reader, handle
         self.job_id = handle.job_id
         """The id of the job."""
@@ -61,8 +61,6 @@ class Pending:
         self._listeners: set[Callable[[], None]] = set()
         self._failure: SluicegateError | None = None
         self._buffered_events: list[Event] | None = None
-        self._is_current = is_current
-        """False while old events are read again: they may be about an earlier job with the same id."""
         reader.add_listener(self)
 
     @property
@@ -74,7 +72,7 @@ class Pending:
     def state(self) -> JobState | Literal["submitted"]:
         """`submitted`, `paused`, `waiting`, `queued`, `running`, `output_held`, or the outcome."""
         with self._changed:
-            return self._fold.state if self._is_current else "submitted"
+            return self._fold.state
 
     def title(self) -> Title | None:
         """Return the job's title for people.
@@ -116,11 +114,23 @@ class Pending:
                 self._fold.apply(event)
             self._notify()
 
-    def caught_up(self) -> None:
-        """Record that the reader thread has reached the end of the log."""
+    def load_history(self) -> None:
+        """Read the events that the job had before this object existed. Called by `Agent.resume`.
+
+        Raises:
+            NoSuchJob: Kafka has deleted the job's records.
+            Unavailable: Kafka does not answer, or the search of the log took too long.
+        """
+        history = self._reader.read_history(self._handle)
         with self._changed:
-            self._is_current = True
-            self._notify()
+            self._handle = self._fold.handle = history.handle
+            for event in history.events:
+                self._fold.apply(event)
+            if history.was_deleted and self._fold.state == "submitted":
+                raise NoSuchJob(
+                    f"Kafka has deleted the records of job `{self.job_id}`; an auditor can still find the job with "
+                    "`sluicegate audit job`"
+                )
 
     def fail(self, error: SluicegateError) -> None:
         """Record the error that ended the reader thread, and wake all waiting callers."""
@@ -262,7 +272,7 @@ class Pending:
 
     def _needs_earlier_events(self) -> bool:
         with self._changed:
-            return self._is_current and (self._fold.wants_closed or self._fold.wanted_result is not None)
+            return self._fold.wants_closed or self._fold.wanted_result is not None
 
     def _raise_if_failed(self) -> None:
         if self._failure is not None:
@@ -275,7 +285,7 @@ class Pending:
             if self._needs_earlier_events():
                 self._fetch_earlier_events()
             with self._changed:
-                value = get_value() if self._is_current else None
+                value = get_value()
                 if value is not None:
                     return value
                 self._raise_if_failed()
@@ -346,7 +356,7 @@ class AsyncPending:
                 if pending._needs_earlier_events():
                     await asyncio.to_thread(pending._fetch_earlier_events)
                 # `get_value` runs in a thread, because it may ask the key service for the key of a result.
-                value = await asyncio.to_thread(get_value) if pending._is_current else None
+                value = await asyncio.to_thread(get_value)
                 if value is not None:
                     return value
                 pending._raise_if_failed()

@@ -47,6 +47,7 @@ from sluicegate.streams.keys.folder import load_agent_signer, load_operator_sign
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.keys.keyrings import KEY_RETRY_SEC_MAX, create_keyring
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN, OPERATOR
+from sluicegate.streams.log.job_index import LogSearch
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -221,7 +222,7 @@ def follow_run(
     """Return the events of the latest run with this id, waiting until the run ends or ``timeout_sec`` is over.
 
     With a timeout of None, it returns the events so far and does not wait for new ones. Raises LoginRefused,
-    NotPermitted or Unavailable if Kafka cannot be read.
+    NotPermitted or Unavailable if Kafka cannot be read, and SearchAbandoned if the search takes too long.
     """
     codec, key = Codec(get_registry(settings.registry_url)), run_id.encode()
     deadline = math.inf if timeout_sec is None else time.monotonic() + timeout_sec
@@ -233,14 +234,21 @@ def follow_run(
     events: list[RunEvent] = []
     with (
         closing(Tail(settings, user, (RUNS,), start="end", key=key)) as live,
-        closing(Tail(settings, user, (), start={}, once=True)) as past,
+        closing(LogSearch(settings, user, key)) as search,
     ):
-        ((position, end),) = live.positions().items()
-        for records in past.read_backwards(position, end):
-            # Also read new events: a run that was triggered just now starts after `end`, and that ends the search too.
-            events = decode(reversed(records)) + events + decode(live.poll(0))
-            if any(isinstance(event, RunStarted) for event in events) or time.monotonic() > deadline:
+        (((_, partition), end),) = live.positions().items()
+        new_events: list[RunEvent] = []
+
+        def has_just_started() -> bool:
+            # A run that was triggered just now starts after `end`, and that ends the search too.
+            new_events.extend(decode(live.poll(0)))
+            return any(isinstance(event, RunStarted) for event in new_events)
+
+        for record in search.read_backwards(RUNS, partition, 0, end, has_just_started):
+            events = decode([record]) + events
+            if events and isinstance(events[0], RunStarted):
                 break
+        events += new_events
         while timeout_sec is not None and not _has_ended(events) and time.monotonic() <= deadline:
             events += decode(live.poll(POLL_SEC))
     latest_start = max((index for index, event in enumerate(events) if isinstance(event, RunStarted)), default=0)

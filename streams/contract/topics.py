@@ -73,6 +73,7 @@ KEY_EVENTS: Final = "key.events"
 KEY_ISSUES: Final = "key.issues"
 DEAD_LETTERS: Final = "dead.letters"
 TREE: Final = "log.tree"
+JOB_INDEX: Final = "job.index"
 GRANTS_PREFIX: Final = "job.grants."
 """This prefix plus a pool's name is the topic of that pool's grants. The gate signs grants, and workers check that."""
 
@@ -277,6 +278,11 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     _define_topic(TREE, "tenant", "projector", "", "TreeExtended CheckpointSigned KeysListed", single_partition=True),
 )
 
+DERIVED_TOPICS: Final[tuple[TopicSpec, ...]] = (_define_topic(JOB_INDEX, "block", "projector", "agent", ""),)
+"""Topics that can be rebuilt from the log, and are not a part of it.
+
+They hold no events. So they are not in the Merkle tree, in ClickHouse or in the archive, and `verify` ignores them.
+"""
 COPY_TOPICS: Final = frozenset({WORKFLOW_REPLIES, LOGINS})
 """Topics that repeat events of other journals; in ClickHouse they are only in the table `events`."""
 TOPICS_BY_NAME: Final[dict[str, TopicSpec]] = {spec.name: spec for spec in TOPICS}

@@ -62,6 +62,8 @@ CLOCK_SKEW_MS_MAX: Final = 3_600_000
 STALL_SEC_MAX: Final = 30.0
 """How long a reader waits for an open transaction, which Kafka aborts after 10 s."""
 
+_BY_KEY: Final = -1
+"""With this partition number, librdkafka chooses the partition by the record's key."""
 _AUTHORIZATION_ERRORS: Final = {
     KafkaError.TOPIC_AUTHORIZATION_FAILED,
     KafkaError.GROUP_AUTHORIZATION_FAILED,
@@ -197,20 +199,25 @@ class Publisher:
         """
         return self.publish_all([OutputRecord(topic, key, value, headers)])[0]
 
-    def publish_all(self, records: Sequence[OutputRecord]) -> list[RecordMetadata]:
-        """As `publish`, for several records at once. After an error, any of them may have been written."""
-        reports = [self._produce(record) for record in records]
+    def publish_all(self, records: Sequence[OutputRecord], partition: int = _BY_KEY) -> list[RecordMetadata]:
+        """As `publish`, for several records at once. After an error, any of them may have been written.
+
+        If ``partition`` is given, the records go there instead of to the partitions of their keys.
+        """
+        reports = [self._produce(record, partition) for record in records]
         deadline = time.monotonic() + self._timeout_sec
         return [self._wait(record.topic, report, deadline) for record, report in zip(records, reports, strict=True)]
 
-    def _produce(self, record: OutputRecord) -> _DeliveryReport:
+    def _produce(self, record: OutputRecord, partition: int) -> _DeliveryReport:
         topic, report = to_kafka_name(self._tenant, record.topic), _DeliveryReport()
 
         def on_delivery(error: KafkaError | None, message: Message) -> None:
             report.append((error, message))
 
         try:
-            self._producer.produce(topic, record.value, record.key, on_delivery=on_delivery, headers=[*record.headers])
+            self._producer.produce(
+                topic, record.value, record.key, partition, on_delivery=on_delivery, headers=[*record.headers]
+            )
         except KafkaException as error:
             raise translate_error(error.args[0], self._errors.user, f"write `{topic}`") from None
         except BufferError:
@@ -547,12 +554,15 @@ class Tail:
         for records in self.read_to(ends):
             yield from (record for record in records if record.offset < ends[record.topic, record.partition])
 
-    def read_backwards(self, topic_partition: tuple[str, int], end: int | None = None) -> Iterator[list[Record]]:
+    def read_backwards(
+        self, topic_partition: tuple[str, int], end: int | None = None, window_max: int = WINDOW_OFFSETS_MAX
+    ) -> Iterator[list[Record]]:
         """Search one partition from its end, so that the age of the log does not matter for what is recent.
 
         Args:
             topic_partition: The logical topic and the partition. Afterwards the tail reads no other.
             end: The offset before which to begin; by default the end of the partition.
+            window_max: The most offsets to read at once.
 
         Yields:
             The records of successively earlier offset ranges, the newest record first.
@@ -568,7 +578,7 @@ class Tail:
             self.assign({topic_partition: start})
             yield list(self.read_before({topic_partition: end}))[::-1]
             end = start
-            window = min(8 * window, WINDOW_OFFSETS_MAX)
+            window = min(8 * window, window_max)
 
     def assign(self, offsets: Offsets) -> None:
         """Read these partitions from these offsets, and no others."""

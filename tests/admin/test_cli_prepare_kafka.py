@@ -81,7 +81,7 @@ def test_a_kept_policy_has_its_pools_and_agents(settings: Settings, tmp_path: Pa
 def cli(settings: Settings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Cli:
     """Commands in a project that began with the built-in policies, and has published its folder `pol` since."""
     monkeypatch.chdir(tmp_path)
-    for name in ("tenant", "run_dir", "bootstrap", "logins_file"):
+    for name in ("tenant", "run_dir", "bootstrap", "partitions", "logins_file"):
         monkeypatch.setenv(f"SLUICEGATE_{name.upper()}", str(getattr(settings, name)))
     write_texts(Path("pol"), {"rules.yaml": DENY, "reviewers.yaml": "people: [{ id: ken, name: Ken }]"})
     commands = Cli(capsys)

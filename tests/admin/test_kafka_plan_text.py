@@ -8,10 +8,13 @@ from pathlib import Path
 
 import pytest
 
+from sluicegate.admin.partitions import choose_partitions
+from sluicegate.admin.reporter import LOG_REPORTER
 from sluicegate.infra.acls import Right
 from sluicegate.infra.admin import find_durability_drift
 from sluicegate.infra.plan.desired import Plan, plan_quotas
 from sluicegate.infra.plan.render import render_script, render_terraform
+from sluicegate.streams.keys.folder import make_master
 from sluicegate.streams.keys.logins import load_logins
 from sluicegate.streams.settings import Settings
 from tests.support.cli_runner import Cli
@@ -77,3 +80,33 @@ def test_topic_settings_that_can_lose_a_decision_are_drift(
     assert [
         topic_difference.setting for topic_difference in find_durability_drift("topic", wanted, replicas, values)
     ] == faults
+
+
+def count_planned_partitions(cli: Cli, *words: str) -> int:
+    return int(cli("kafka", "plan", "--json", *words).json()["topics"]["acme.job.intents"]["partitions"])
+
+
+def test_a_new_tenant_gets_its_partitions_from_the_expected_load_once(cli: Cli) -> None:
+    """Later commands and services use the same number, and another load is refused instead of ignored."""
+    assert "108 partitions" in cli("kafka", "plan", "--jobs-per-sec", "5000").err
+    assert count_planned_partitions(cli) == Settings().partitions == 108
+    refused = cli("kafka", "plan", "--jobs-per-sec", "10000")
+    assert (refused.code, refused.out, "need 204 partitions, but this tenant has 108" in refused.err) == (2, "", True)
+
+
+def test_the_default_number_of_partitions_is_generous(cli: Cli) -> None:
+    """Somebody who names no load gets room for 1,000 jobs per second."""
+    assert count_planned_partitions(cli) == 24
+
+
+def test_an_existing_tenant_keeps_its_partitions(cli: Cli) -> None:
+    """Version 0.3.0 recorded no number, and its default was 3."""
+    make_master(Settings())
+    assert choose_partitions(Settings(), None, LOG_REPORTER).partitions == Settings().partitions == 3
+
+
+def test_the_setting_overrides_the_choice_of_partitions(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The recorded number is only a default."""
+    assert count_planned_partitions(cli) == 24
+    monkeypatch.setenv("SLUICEGATE_PARTITIONS", "6")
+    assert count_planned_partitions(cli) == 6

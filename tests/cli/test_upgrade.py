@@ -77,7 +77,9 @@ def folder(broker: RunningBroker, kafka_dir: Path, tmp_path: Path, monkeypatch: 
     """The working folder of both versions. The old one makes the run folder and the tenant."""
     monkeypatch.chdir(tmp_path)
     tenant = f"upgraded{uuid.uuid4().hex[:6]}"
-    Path("sluicegate.yaml").write_text(f"tenant: {tenant}\nbootstrap: {broker.bootstrap}\ncontrol_age_ms_max: 2000\n")
+    Path("sluicegate.yaml").write_text(
+        f"tenant: {tenant}\nbootstrap: {broker.bootstrap}\npartitions: 3\ncontrol_age_ms_max: 2000\n"
+    )
     Path("policies").mkdir()
     for name, document in POLICY.items():
         Path("policies", f"{name}.yaml").write_text(json.dumps(document))

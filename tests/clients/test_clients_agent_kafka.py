@@ -9,7 +9,7 @@ from sluicegate.clients.agent import Agent, AsyncAgent
 from sluicegate.clients.jobs.outcomes import Handle, Judged, NotCancelled, Outcome
 from sluicegate.clients.pending import Pending
 from sluicegate.schemas.errors import BadInput, LoginRefused
-from sluicegate.schemas.events import Answer, Cause, Event, Intent, Withdrawal
+from sluicegate.schemas.events import Answer, Cause, Intent, Withdrawal
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.kafka.client import NotPermitted, Publisher, Tail
 from sluicegate.streams.keys import folder as keys
@@ -173,31 +173,15 @@ def test_job_of_another_process_is_found_by_its_id(
         assert other.find("j1").result(WAIT_SEC).done
 
 
-@pytest.mark.parametrize(("from_start", "events_count"), [(True, 3), (False, 2)])
-def test_an_id_alone_finds_its_latest_job(
-    settings: Settings,
-    gate: RawClient,
-    outputs: RawClient,
-    monkeypatch: pytest.MonkeyPatch,
-    from_start: bool,
-    events_count: int,
-) -> None:
-    """There is no answer while the log is still being read: the first job of this id has succeeded."""
+def test_an_id_alone_finds_its_latest_job(settings: Settings, gate: RawClient, outputs: RawClient) -> None:
+    """The first job of this id has succeeded. The state is right at once, without any wait."""
     gate.write("job.decisions", "a", decision())
     outputs.write("job.results", "a", result())
     gate.write("job.decisions", "a", decision("DENY", seq=5, submission_seq=5))
-    states: list[str] = []
-    see = Pending.apply
-
-    def apply_and_record_state(pending: Pending, event: Event) -> None:
-        see(pending, event)
-        states.append(pending.state)
-
-    monkeypatch.setattr(Pending, "apply", apply_and_record_state)
     with Agent(settings, "a") as other:
-        outcome = (other.resume(Handle.of_job("a", "j1")) if from_start else other.find("j1")).result(WAIT_SEC)
+        outcome = other.find("j1").result(0)
     assert isinstance(outcome, Outcome)
-    assert (outcome.outcome, outcome.value, states) == ("denied", None, ["submitted"] * events_count)
+    assert (outcome.outcome, outcome.value) == ("denied", None)
 
 
 def test_asyncio_waits_for_many_jobs_without_a_thread_each(

@@ -5,7 +5,14 @@ import pytest
 from sluicegate.infra.acls import Right, list_logins, list_rights
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.changelog import build_changelog_name, list_changelogs
-from sluicegate.streams.contract.topics import APPLICATIONS, TIMER_OWNERS, TOPICS, list_topic_names, to_kafka_name
+from sluicegate.streams.contract.topics import (
+    APPLICATIONS,
+    DERIVED_TOPICS,
+    TIMER_OWNERS,
+    TOPICS,
+    list_topic_names,
+    to_kafka_name,
+)
 from sluicegate.streams.keys.logins import SERVICES
 
 AGENTS, POOLS = ("deployer", "cleaner"), ("default", "deploy")
@@ -47,6 +54,9 @@ def test_each_login_has_exactly_the_rights_of_the_topic_table(login: str) -> Non
             read.add(name)
     own = {"gate", "outputs", "desk", "workflows"} & {login}
     changelog = {f"changelog__{login}--"} if own else {"timers-changelog"} if login == "timers" else set()
+    for spec in DERIVED_TOPICS:
+        written |= {spec.name} if role in spec.writers else set()
+        read |= {spec.name} if role in spec.readers else set()
     assert _topics(login, "WRITE") == written | changelog
     assert _topics(login, "READ") == read | changelog
 

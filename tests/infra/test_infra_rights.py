@@ -26,7 +26,7 @@ from sluicegate.infra.admin import TopicDrift, add_agent_login, check_drift, ens
 from sluicegate.infra.embedded import ensure_tenant
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.changelog import list_changelogs
-from sluicegate.streams.contract.topics import list_topic_names, to_kafka_name
+from sluicegate.streams.contract.topics import DERIVED_TOPICS, list_topic_names, to_kafka_name
 from sluicegate.streams.keys.logins import build_kafka_config, load_logins, resolve_login
 from sluicegate.streams.settings import Settings
 from tests.support.fixtures.kafka import TenantFactory, extra_login
@@ -64,6 +64,7 @@ def _quiet(settings: Settings, user: str, **extra: str) -> dict[str, Any]:
 def _all_topics(settings: Settings) -> list[str]:
     return [
         *(to_kafka_name(settings.tenant, name) for name in list_topic_names(settings.pools)),
+        *(to_kafka_name(settings.tenant, spec.name) for spec in DERIVED_TOPICS),
         *list_changelogs(settings.tenant),
     ]
 

@@ -316,6 +316,17 @@ def test_a_signal_ends_a_process_cleanly(kafka_tenant: KafkaTenant, begin: Begin
     assert_exactly_once(kafka_tenant.read(EVENTS, 30), 30)
 
 
+def test_an_engine_can_compress_its_records(kafka_tenant: KafkaTenant, kafka_dir: Path) -> None:
+    """The topic takes a fraction of the records' size on the broker's disk, and a reader gets them unchanged."""
+    padding = b"x" * 5_000
+    kafka_tenant.produce_all([(topic, key, value + padding) for topic, key, value in _inputs(0, 21)])
+    with _running(QuixEngine(kafka_tenant.config(compresses=True), counting_step, NoControl())):
+        records = kafka_tenant.read(EVENTS, 21)
+    assert all(padding in record.value for record in records)
+    segments = (kafka_dir / "kafka").resolve().rglob(f"{to_kafka_name(kafka_tenant.tenant, EVENTS)}-*/*.log")
+    assert 0 < sum(segment.stat().st_size for segment in segments) < 21 * len(padding) / 4
+
+
 def test_a_refused_login_ends_the_engine_at_once(kafka_tenant: KafkaTenant) -> None:
     """A wrong password is an error with a name, not an endless wait."""
     wrong = {**kafka_tenant.connection("desk"), "sasl.password": "wrong"}

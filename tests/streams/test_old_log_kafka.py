@@ -11,7 +11,6 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from sluicegate.clients.agent import Agent
-from sluicegate.clients.jobs.event_reader import locate_job
 from sluicegate.clients.runs import follow_run
 from sluicegate.clients.stops import StopListener
 from sluicegate.processors.keys.process import KafkaKeyLog
@@ -64,22 +63,6 @@ def test_a_job_is_read_from_its_first_event_on(settings: Settings) -> None:
         pending = agent.find("j1")
         assert pending.handle.decisions_from == first_offset
         assert getattr(pending.result(WAIT_SEC), "reason", None) == "5"
-
-
-def test_the_search_for_a_job_ends_with_the_idempotency_window(
-    settings: Settings, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """So an unknown id costs no more in an old log. A job that began earlier is still read from its first event."""
-    gate, first, end = RawClient(settings, "gate"), decision(seq=1), closed("withdrawn")
-    first.submission_seq, end.submission_seq, end.seq = 1, 1, 2
-    written = gate.write(DECISIONS, "a", first)
-    until(lambda: now_ms() > written.timestamp_ms)
-    last = gate.write(DECISIONS, "a", end)
-    forgotten_at_ms = last.timestamp_ms + settings.idempotency_window_sec * 1000 + client.CLOCK_SKEW_MS_MAX + 1
-    monkeypatch.setattr(wall_clock, "now_ms", lambda: forgotten_at_ms - 1)
-    assert locate_job(settings, "a", "j1").decisions_from == written.offset
-    monkeypatch.setattr(wall_clock, "now_ms", lambda: forgotten_at_ms)
-    assert locate_job(settings, "a", "j1").decisions_from == last.offset + 1
 
 
 def test_a_run_is_read_from_its_latest_start_on(settings: Settings) -> None:

@@ -35,6 +35,7 @@ USER_ID, KAFKA_USER_ID = 10001, 1000
 CERTIFICATE_DAYS: Final = 825
 SETTINGS: Final = {
     "bootstrap": "kafka:9092",
+    "partitions": 3,  # all containers run on one machine
     "keys_url": "https://keys:7443",
     "audit_url": "https://projector:7444",
     "web_url": "https://localhost:8443",

@@ -12,7 +12,6 @@ from __future__ import annotations
 import json
 import sys
 import time
-from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, NoReturn
 
@@ -31,7 +30,6 @@ if TYPE_CHECKING:
     from sluicegate.clients.jobs.outcomes import Handle, Judged, NotCancelled, Outcome
     from sluicegate.clients.pending import Pending
     from sluicegate.schemas.titles import Title
-    from sluicegate.streams.contract.engine import Record
     from sluicegate.streams.settings import Settings
 
 app = typer.Typer(no_args_is_help=True, help="Submit, follow and cancel jobs as an agent.")
@@ -39,9 +37,7 @@ app = typer.Typer(no_args_is_help=True, help="Submit, follow and cancel jobs as 
 JobArgument = Annotated[
     str, Argument(help="The id of a job, a handle, or `run:ID` for a workflow run.", show_default=False)
 ]
-DECISION_WAIT_SEC: Final = 5.0
-RESULT_WAIT_SEC: Final = 1.0
-"""The timeout for reading a known job's result. It is short, because existing records arrive quickly."""
+QUESTION_WAIT_SEC: Final = 5.0
 ANSWER_SEC: Final = 55.0
 
 
@@ -199,14 +195,14 @@ def status(
     if answer:
         _answer_question(out, settings, handle, answer, wait or ANSWER_SEC)
         return
-    with out.show_status("looking up the job"):
-        is_known = _wait_until_known(settings, handle, wait)
-    if not is_known:
-        _report_unknown_job(out, handle)
     with Agent(settings, handle.agent_id) as client:
-        pending = client.resume(handle)
-        decision = pending.decision(max(wait, DECISION_WAIT_SEC))
-        pending.result(max(wait, RESULT_WAIT_SEC))
+        with out.show_status("looking up the job"):
+            pending = client.resume(handle)
+        with out.show_status("waiting for the result"):
+            pending.result(wait)
+        if pending.state == "submitted":
+            _report_unknown_job(out, pending.handle)
+        decision = pending.decision(0.0)
         title = pending.title()
         if title is not None:
             out.say(f"title: {escape_line(title.line, 2_000)}")
@@ -217,13 +213,12 @@ def status(
 
 def _resolve_handle(settings: Settings, text: str, agent: str) -> Handle:
     """Parse the text as a handle. If it is not one, treat it as the id of one of the agent's jobs."""
-    from sluicegate.clients.jobs.event_reader import locate_job
     from sluicegate.clients.jobs.outcomes import Handle
 
     try:
         return Handle.parse(text)
     except BadInput:
-        return locate_job(settings, resolve_actor(settings, "agent", agent), text)
+        return Handle.of_job(resolve_actor(settings, "agent", agent), text)
 
 
 def _report_unknown_job(out: Output, handle: Handle) -> NoReturn:
@@ -235,32 +230,8 @@ def _report_unknown_job(out: Output, handle: Handle) -> NoReturn:
     out.say(f"no such job, or not judged yet: {job} of agent {agent}")
     out.say(f"for a workflow run: sluicegate job status run:{job.removeprefix('run:')}")
     out.suggest("check the job's id, the agent, and that `sluicegate up` is running")
-    out.suggest(f"for a job older than the idempotency window: sluicegate audit job {job}")
+    out.suggest(f"for a job that the gate refused or Kafka has deleted: sluicegate audit job {job}")
     raise typer.Exit(output.UNDECIDED)
-
-
-def _wait_until_known(settings: Settings, handle: Handle, wait_sec: float) -> bool:
-    """Return whether `job.decisions` has an event about the job, waiting up to ``wait_sec`` for one."""
-    from sluicegate.clients.jobs.outcomes import JobFold
-    from sluicegate.schemas.codec import Codec
-    from sluicegate.streams.contract.registry import get_registry
-    from sluicegate.streams.contract.topics import DECISIONS
-    from sluicegate.streams.kafka.client import POLL_SEC, Tail
-
-    codec, fold = Codec(get_registry(settings.registry_url)), JobFold(handle)
-    user, key = f"agent.{handle.agent_id}", handle.agent_id.encode()
-
-    def mentions_job(records: list[Record]) -> bool:
-        events = (codec.decode_or_none(record.value) for record in records if record.key == key)
-        return any(fold.apply(event) for event in events if event is not None)
-
-    deadline = time.monotonic() + wait_sec
-    with closing(Tail(settings, user, (), start={})) as tail:
-        tail.assign(dict.fromkeys(tail.list_partitions((DECISIONS,), key), handle.decisions_from))
-        is_known = any(map(mentions_job, tail.read_to()))
-        while not is_known and time.monotonic() < deadline:
-            is_known = mentions_job(tail.poll(POLL_SEC))
-    return is_known
 
 
 def _answer_question(out: Output, settings: Settings, handle: Handle, text: str, wait_sec: float) -> None:
@@ -269,7 +240,7 @@ def _answer_question(out: Output, settings: Settings, handle: Handle, text: str,
 
     with Agent(settings, handle.agent_id) as client, out.show_status("waiting for the gate"):
         pending = client.resume(handle)
-        question = pending.question(min(wait_sec, DECISION_WAIT_SEC))
+        question = pending.question(min(wait_sec, QUESTION_WAIT_SEC))
         if question is not None:
             client.answer(question, text)
         accepted = question is not None and pending.answered(question, wait_sec)

@@ -19,7 +19,7 @@ from typer import Argument, Option
 from sluicegate.admin.commands import send_and_wait
 from sluicegate.admin.policy_folder import quote_path
 from sluicegate.cli.configuration import load_settings
-from sluicegate.cli.options import AsOperator, JsonOption, PreferOption
+from sluicegate.cli.options import AsOperator, JsonOption, LoadOption, PreferOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.cli.policy.acknowledgements import print_refusals
 from sluicegate.schemas.errors import BadInput
@@ -64,6 +64,7 @@ def init(
         str, Option(metavar="FOLDER", help="The policy folder. Later commands use the same folder by default.")
     ] = "",
     prefer: PreferOption = None,
+    jobs_per_sec: LoadOption = None,
     as_json: JsonOption = False,
 ) -> None:
     """Create the keys, Kafka topics and logins and publish the policy, without starting any service.
@@ -73,7 +74,7 @@ def init(
     from sluicegate.cli.operate.up import prepare_for_command
 
     out, settings = Output(as_json), load_settings()
-    prepared = prepare_for_command(out, settings, policies, OPERATOR, prefer)
+    prepared = prepare_for_command(out, settings, policies, OPERATOR, prefer, jobs_per_sec)
     if prepared.broker is not None:
         prepared.broker.stop()
     active, awaiting = prepared.activated.snapshot, prepared.activated.awaiting

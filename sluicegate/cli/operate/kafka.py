@@ -17,7 +17,7 @@ from typer import Option
 from sluicegate.admin.policy_folder import resolve_policy_folder
 from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.operate.agents import FolderOption
-from sluicegate.cli.options import JsonOption
+from sluicegate.cli.options import JsonOption, LoadOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.text.safe_text import escape_line
@@ -42,6 +42,7 @@ def plan(
     only: Annotated[
         list[str] | None, Option(metavar="LOGIN", help="Print only the part for this login, such as `agent.deployer`.")
     ] = None,
+    jobs_per_sec: LoadOption = None,
     as_json: JsonOption = False,
 ) -> None:
     """Print a script that creates this tenant's Kafka topics, logins, ACLs and quotas.
@@ -55,7 +56,7 @@ def plan(
     from sluicegate.streams.contract.topics import to_logical_name
 
     out = Output(as_json)
-    settings, kafka_plan = _load_plan(out, policies)
+    settings, kafka_plan = _load_plan(out, policies, jobs_per_sec)
     if only and terraform:
         raise BadInput(
             "--only cannot be used for Terraform, which would remove everything that is left out; print the whole plan"
@@ -121,12 +122,14 @@ def asyncapi(as_json: JsonOption = False) -> None:
     out.say(yaml.safe_dump(spec, sort_keys=False))
 
 
-def _load_plan(out: Output, policies: str) -> tuple[Settings, Plan]:
+def _load_plan(out: Output, policies: str, jobs_per_sec: int | None = None) -> tuple[Settings, Plan]:
+    from sluicegate.admin.partitions import choose_partitions
     from sluicegate.admin.prepare import plan_for_bundle, read_bundle
 
     settings = load_settings()
     settings.refuse_if_enrolled("plan or check Kafka")
     bundle = read_bundle(settings, resolve_policy_folder(settings, policies))
+    settings = choose_partitions(settings, jobs_per_sec, out)
     return plan_for_bundle(settings, bundle, _read_enrolments(out, settings))
 
 

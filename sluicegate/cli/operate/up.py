@@ -318,11 +318,19 @@ def _fetch_lag(state: ProcessState, host: str) -> int | None:
 
 
 def prepare_for_command(
-    out: Output, settings: Settings, folder_option: str, operator: str, prefer: PolicySource | None
+    out: Output,
+    settings: Settings,
+    folder_option: str,
+    operator: str,
+    prefer: PolicySource | None,
+    jobs_per_sec: int | None = None,
 ) -> PreparedTenant:
     """Call `prepare` for `up` and `init`. A default folder that is built in or gone never replaces the policy."""
-    from sluicegate.admin.prepare import prepare
+    from sluicegate.admin.partitions import choose_partitions
+    from sluicegate.admin.prepare import check_run_dir, prepare
 
+    check_run_dir(settings)
+    settings = choose_partitions(settings, jobs_per_sec, out)
     folder = resolve_policy_folder(settings, folder_option)
     if not folder_option and is_built_in(folder) and folder != settings.policies:
         prefer = "active"

@@ -229,7 +229,7 @@ class Handle(msgspec.Struct, frozen=True, kw_only=True):
 
     @staticmethod
     def of_job(agent_id: str, job_id: str) -> Handle:
-        """A handle from a job id alone. Waiting with it reads the agent's whole history."""
+        """A handle from a job id alone. It selects the latest job with that id."""
         return Handle(agent_id=agent_id, job_id=job_id)
 
 

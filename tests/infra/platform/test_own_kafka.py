@@ -112,7 +112,7 @@ def test_from_the_plan_to_a_first_decision(
     shutil.copytree(get_built_in_folder().parent / "first-agent", "policies")
     Path("sluicegate.yaml").write_text(f"tenant: acme\nbootstrap: {broker.bootstrap}\nreplication: 1\n")
     cli, began = Cli(capsys), time.monotonic()
-    script = cli("kafka", "plan").out
+    script = cli("kafka", "plan", "--jobs-per-sec", "100").out
     assert cli("kafka", "check").code == 1
     apply(script, Settings().logins_path)
     applied = time.monotonic()

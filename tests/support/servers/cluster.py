@@ -157,6 +157,7 @@ class Cluster:
         return {
             f"{PREFIX}RUN_DIR": str(run_dir),
             f"{PREFIX}BOOTSTRAP": self.bootstrap,
+            f"{PREFIX}PARTITIONS": "3",
             f"{PREFIX}SECURITY_PROTOCOL": "SASL_SSL",
             f"{PREFIX}SSL_CA_LOCATION": str(self.ca),
         }
