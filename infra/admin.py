@@ -10,9 +10,11 @@ with the expected and the actual `retention.ms`, because Kafka would delete reco
 
 from __future__ import annotations
 
+import os
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
@@ -35,7 +37,9 @@ from confluent_kafka.admin import (
     UserScramCredentialUpsertion,
 )
 
+from sluicegate.files.locks import try_lock
 from sluicegate.infra import acls
+from sluicegate.infra.batches import split_into_batches
 from sluicegate.infra.plan.desired import (
     MIN_ISR_SETTING,
     SCRAM_ITERATIONS,
@@ -67,9 +71,17 @@ if TYPE_CHECKING:
 REQUEST_TIMEOUT_SEC: Final = 30.0
 PROPAGATION_SEC_MAX: Final = 15.0
 """How long to wait until accepted rights take effect; about 26 ms were measured."""
+LOCK_SEC_MAX: Final = 120.0
+"""How long to wait while other processes create logins."""
+_FILTERS_MAX: Final = 500
+"""For more logins, all ACLs are fetched at once, because the broker searches all of them for each filter."""
 RETENTION: Final = "retention.ms"
 UNCLEAN_ELECTION: Final = "unclean.leader.election.enable"
 _POLL_SEC: Final = 0.02
+_LOGIN_RIGHTS: Final = 50
+"""About how many ACLs a service has. An agent has fewer."""
+_TOPIC_RECORDS: Final = 10
+"""The most metadata records that a topic and its settings need, besides one for each partition."""
 _MECHANISMS: Final = {"SCRAM-SHA-256": ScramMechanism.SCRAM_SHA_256, "SCRAM-SHA-512": ScramMechanism.SCRAM_SHA_512}
 _EXISTS: Final = KafkaError.TOPIC_ALREADY_EXISTS
 
@@ -108,7 +120,23 @@ def ensure_users(settings: Settings, users: Iterable[str], client: AdminClient |
     Existing logins keep their password. If Kafka knows a login but the file has no password for it, it gets a new one.
     Raises BadInput if Kafka cannot store logins for the ``sasl_mechanism``.
     """
-    client = _ensure_client(client, settings)
+    client, mechanism = _ensure_client(client, settings), _get_mechanism(settings)
+    desired = [resolve_login(settings, user) for user in users]
+    passwords, new_logins = load_logins(settings.logins_path), set[str]()
+    if not passwords.keys() >= set(desired):
+        with _lock_logins(settings):
+            passwords = load_logins(settings.logins_path)
+            new_logins = set(desired) - passwords.keys()
+            passwords |= {login: generate_password() for login in new_logins}
+            # Save them first: a crash then leaves an unused password in the file, never a login without one.
+            save_logins(settings.logins_path, passwords)
+    future: Any = client.describe_user_scram_credentials(request_timeout=REQUEST_TIMEOUT_SEC)
+    existing = _await_result(future, "list logins")
+    missing = [login for login in desired if login in new_logins or login not in existing]
+    _set_passwords(client, mechanism, {login: passwords[login] for login in missing})
+
+
+def _get_mechanism(settings: Settings) -> ScramMechanism:
     mechanism = _MECHANISMS.get(settings.sasl_mechanism)
     if mechanism is None:
         raise BadInput(
@@ -116,25 +144,32 @@ def ensure_users(settings: Settings, users: Iterable[str], client: AdminClient |
             "create them with your broker's tools"
             f" and write their passwords to `{settings.logins_path}`"
         )
-    stored_passwords = load_logins(settings.logins_path)
-    desired = [resolve_login(settings, user) for user in users]
-    new_passwords = {login: generate_password() for login in desired if login not in stored_passwords}
-    if new_passwords:
-        # Save them first: a crash then leaves an unused password in the file, never a login without one.
-        save_logins(settings.logins_path, {**stored_passwords, **new_passwords})
-    future: Any = client.describe_user_scram_credentials(request_timeout=REQUEST_TIMEOUT_SEC)
-    existing = _await_result(future, "list logins")
-    missing = [login for login in desired if login in new_passwords or login not in existing]
-    if not missing:
-        return
+    return mechanism
+
+
+def _set_passwords(client: AdminClient, mechanism: ScramMechanism, passwords: Mapping[str, str]) -> None:
     info = ScramCredentialInfo(mechanism, SCRAM_ITERATIONS)
-    passwords = {**stored_passwords, **new_passwords}
-    _await_all(
-        client.alter_user_scram_credentials(
-            [UserScramCredentialUpsertion(login, info, passwords[login].encode()) for login in missing]
-        ),
-        "create logins",
-    )
+    for batch in split_into_batches(list(passwords)):
+        changes: list[Any] = [UserScramCredentialUpsertion(login, info, passwords[login].encode()) for login in batch]
+        _await_all(client.alter_user_scram_credentials(changes), "create logins")
+
+
+@contextmanager
+def _lock_logins(settings: Settings) -> Iterator[None]:
+    """Keep two processes from overwriting each other's passwords. Raises Unavailable after `LOCK_SEC_MAX`."""
+    # The logins file itself cannot be locked, because each change replaces it.
+    path = settings.logins_path.with_name(f".{settings.logins_path.name}.lock")
+    try:
+        descriptor = os.open(path, os.O_CREAT | os.O_RDWR, 0o600)
+    except OSError as error:
+        advice = "create the login on the host that ran `sluicegate init`"
+        raise BadInput(f"logins file `{settings.logins_path}` cannot be changed ({error.strerror}); {advice}") from None
+    try:
+        if not try_lock(descriptor, LOCK_SEC_MAX):
+            raise Unavailable(f"other processes have been creating Kafka logins for {LOCK_SEC_MAX:g} s; try again")
+        yield
+    finally:
+        os.close(descriptor)
 
 
 def ensure_topics(settings: Settings, client: AdminClient | None = None) -> None:
@@ -150,9 +185,10 @@ def _create_topics(client: AdminClient, desired: Mapping[str, Topic]) -> None:
         if name not in existing
     ]
     if missing:
-        _await_all(
-            client.create_topics(missing, operation_timeout=REQUEST_TIMEOUT_SEC), "make topics", ignored_codes={_EXISTS}
-        )
+        partitions_max = max(topic.num_partitions for topic in missing)
+        for batch in split_into_batches(missing, records_each=partitions_max + _TOPIC_RECORDS):
+            creations = client.create_topics(batch, operation_timeout=REQUEST_TIMEOUT_SEC)
+            _await_all(creations, "make topics", ignored_codes={_EXISTS})
         _wait_until(lambda: desired.keys() <= client.list_topics(timeout=REQUEST_TIMEOUT_SEC).topics.keys(), "topics")
         if len(client.list_topics(timeout=REQUEST_TIMEOUT_SEC).brokers) > 1:
             _wait_until(lambda: _are_leaders_ready(client, missing), "topics")
@@ -202,10 +238,21 @@ def add_agent_login(settings: Settings, agent_id: str) -> None:
     """
     client = connect_admin(settings)
     acls.list_logins({agent_id, *list_agents(settings)}, settings.pools)
-    login = acls.AGENT + agent_id
-    ensure_quotas(settings, [login])
-    ensure_users(settings, [login], client)
-    _ensure_rights(set(acls.iter_login_rights(settings.tenant, login, settings.pools)), client)
+    user = acls.AGENT + agent_id
+    login, rights = resolve_login(settings, user), set(acls.iter_login_rights(settings.tenant, user, settings.pools))
+    ensure_quotas(settings, [user])
+    if login in load_logins(settings.logins_path):
+        ensure_users(settings, [user], client)
+        _ensure_rights(rights, client)
+        return
+    with _lock_logins(settings):
+        if login in load_logins(settings.logins_path):
+            return  # another process has just created it
+        password = generate_password()
+        _set_passwords(client, _get_mechanism(settings), {login: password})
+        _ensure_rights(rights, client)  # after the login, because once the rights take effect, so has the login
+        # Saved last, because an agent takes a password in the file to mean that its login is ready.
+        save_logins(settings.logins_path, {**load_logins(settings.logins_path), login: password})
 
 
 def add_pools(settings: Settings, pools: Sequence[str], members: Sequence[str]) -> None:
@@ -231,8 +278,7 @@ def add_rights(client: AdminClient, desired: set[acls.Right]) -> None:
     """Create these rights, keep all others, and wait until they take effect. Raises Unavailable."""
     logins = {right.login for right in desired}
     if missing := desired - set(map(_to_right, _fetch_bindings(client, logins))):
-        bindings = list(map(_to_binding, missing))
-        _await_all(client.create_acls(bindings, request_timeout=REQUEST_TIMEOUT_SEC), "create access rules")
+        _create_rights(client, missing)
         _wait_until(lambda: desired <= set(map(_to_right, _fetch_bindings(client, logins))), "rights")
 
 
@@ -251,15 +297,15 @@ def remove_logins(settings: Settings, logins: Sequence[str]) -> None:
     The rights are deleted first, because deleting a login does not affect connections that are already open.
     """
     client = connect_admin(settings)
-    _await_all(
-        client.delete_acls(list(map(build_login_filter, logins)), request_timeout=REQUEST_TIMEOUT_SEC),
-        "remove access rules",
-    )
-    if (mechanism := _MECHANISMS.get(settings.sasl_mechanism)) is not None:
-        deletions = client.alter_user_scram_credentials(
-            [UserScramCredentialDeletion(login, mechanism) for login in logins]
-        )
-        _await_all(deletions, "delete logins", ignored_codes={KafkaError.RESOURCE_NOT_FOUND})
+    mechanism = _MECHANISMS.get(settings.sasl_mechanism)
+    for batch in split_into_batches(logins, records_each=_LOGIN_RIGHTS):
+        filters = list(map(build_login_filter, batch))
+        _await_all(client.delete_acls(filters, request_timeout=REQUEST_TIMEOUT_SEC), "remove access rules")
+        if mechanism is not None:
+            deletions = client.alter_user_scram_credentials(
+                [UserScramCredentialDeletion(login, mechanism) for login in batch]
+            )
+            _await_all(deletions, "delete logins", ignored_codes={KafkaError.RESOURCE_NOT_FOUND})
     _wait_until(lambda: not _fetch_bindings(client, logins), "removed rights")
 
 
@@ -281,27 +327,36 @@ def _ensure_rights(desired: set[acls.Right], client: AdminClient) -> None:
     """Create these rights, remove all others of the same logins, and wait until both take effect."""
     managed_logins = {right.login for right in desired} - set(SUPER_USERS)
     existing = {_to_right(binding): binding for binding in _fetch_bindings(client, managed_logins)}
-    missing = [_to_binding(right) for right in desired if right not in existing]
+    missing = desired - existing.keys()
     surplus = [binding for right, binding in existing.items() if right not in desired]
-    if missing:
-        _await_all(client.create_acls(missing, request_timeout=REQUEST_TIMEOUT_SEC), "create access rules")
-    if surplus:
-        filters = [_to_filter(binding) for binding in surplus]
+    _create_rights(client, missing)
+    for batch in split_into_batches(surplus):
+        filters = [_to_filter(binding) for binding in batch]
         _await_all(client.delete_acls(filters, request_timeout=REQUEST_TIMEOUT_SEC), "remove access rules")
     if missing or surplus:
         _wait_until(lambda: set(map(_to_right, _fetch_bindings(client, managed_logins))) == desired, "rights")
 
 
-def _fetch_bindings(client: AdminClient, logins: Iterable[str]) -> list[AclBinding]:
-    """Fetch the ACLs of these logins. Other tenants' ACLs are not read, because there can be very many."""
+def _create_rights(client: AdminClient, rights: Iterable[acls.Right]) -> None:
+    for batch in split_into_batches(list(map(_to_binding, rights))):
+        _await_all(client.create_acls(batch, request_timeout=REQUEST_TIMEOUT_SEC), "create access rules")
+
+
+def _fetch_bindings(client: AdminClient, logins: Collection[str]) -> list[AclBinding]:
+    """Fetch the ACLs of these logins. For a few, other tenants' ACLs are not read, because there can be very many."""
+    if len(logins) > _FILTERS_MAX:
+        principals = {f"User:{login}" for login in logins}
+        future = client.describe_acls(build_login_filter(None), request_timeout=REQUEST_TIMEOUT_SEC)
+        return [binding for binding in _await_result(future, "list access rules") if binding.principal in principals]
     futures = [client.describe_acls(build_login_filter(login), request_timeout=REQUEST_TIMEOUT_SEC) for login in logins]
     return [binding for future in futures for binding in _await_result(future, "list access rules")]
 
 
-def build_login_filter(login: str) -> AclBindingFilter:
-    """Build a filter that matches every ACL of a login."""
+def build_login_filter(login: str | None) -> AclBindingFilter:
+    """Build a filter that matches every ACL of a login; with None, of all logins."""
+    principal = None if login is None else f"User:{login}"
     any_resource = (ResourceType.ANY, None, ResourcePatternType.ANY)
-    return AclBindingFilter(*any_resource, f"User:{login}", None, AclOperation.ANY, AclPermissionType.ANY)
+    return AclBindingFilter(*any_resource, principal, None, AclOperation.ANY, AclPermissionType.ANY)
 
 
 def _to_right(binding: AclBinding) -> acls.Right:

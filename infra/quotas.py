@@ -13,9 +13,11 @@ import asyncio
 import ssl
 import time
 from collections.abc import Awaitable, Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from sluicegate.extras import format_install_advice
+from sluicegate.infra.batches import split_into_batches
 from sluicegate.infra.plan.desired import plan_quotas
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.keys.logins import ADMIN, build_kafka_config, resolve_login
@@ -73,7 +75,9 @@ def _run_with_client(settings: Settings, action: Callable[[Any], Awaitable[T]]) 
             await client.close()
 
     try:
-        return asyncio.run(run())
+        # In a thread of its own, because an agent that creates its login may already run an event loop.
+        with ThreadPoolExecutor(1, "quotas") as thread:
+            return thread.submit(asyncio.run, run()).result()
     except (KafkaError, OSError, TimeoutError) as error:
         raise Unavailable(f"Kafka did not accept the quotas: {error}; check that it is running") from None
 
@@ -93,9 +97,10 @@ async def _apply_quotas(client: Any, desired: dict[str, dict[str, int]]) -> None
     entries = [
         ([(USER, login)], [(name, float(limit), False) for name, limit in desired[login].items()]) for login in missing
     ]
-    response = await client.send(client.get_random_node(), AlterClientQuotas(entries))
-    for code, message, _ in response.entries:
-        _check_response(code, message)
+    for batch in split_into_batches(entries, records_each=max(map(len, desired.values()))):
+        response = await client.send(client.get_random_node(), AlterClientQuotas(batch))
+        for code, message, _ in response.entries:
+            _check_response(code, message)
     deadline = time.monotonic() + PROPAGATION_SEC_MAX
     while await _find_outdated(client, desired):
         if time.monotonic() > deadline:

@@ -17,7 +17,7 @@ else key by key. Changes to the whole bundle come before changes to single rules
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator, Mapping, Sequence
+from collections.abc import Collection, Generator, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from pydantic import BaseModel
@@ -96,7 +96,7 @@ _HARMLESS: Final = build_widenings(none=["*"])
 
 def diff_bundles(before: Bundle, after: Bundle) -> tuple[str, ...]:
     """Return one line per change, at most ``LINES_MAX`` plus a summary. Empty only if the documents are equal."""
-    if canonicalize(dict(before.documents)) == canonicalize(dict(after.documents)):
+    if before.published == after.published:
         return ()
     changes = sorted(_iter_changes(before, after), key=lambda change: (not change.wider, change.section))
     lines = [clip(WIDER_PREFIX * change.wider + change.text, LINE_CHARS_MAX) for change in changes]
@@ -174,12 +174,15 @@ def _diff_document(kind: str, name: str, old_side: _Side, new_side: _Side) -> It
     elif kind == "programs":
         yield from diff_values(DiffContext(quote_value(name), ACTIONS, _PROGRAMS), *map(_index_programs, (old, new)))
     elif kind == "agents":
-        yield from _diff_entries(
-            "agent", AGENTS, _AGENT, _index_by_id(old.get("agents")), _index_by_id(new.get("agents"))
-        )
+        old_agents, new_agents = _index_by_id(old.get("agents")), _index_by_id(new.get("agents"))
+        # There may be thousands of agents. `==` takes `1` for `true`, but no key of an agent accepts both.
+        unchanged = [name for name, entry in old_agents.items() if new_agents.get(name) == entry]
+        is_reordered = len(unchanged) == len(old_agents) == len(new_agents) and unchanged != list(new_agents)
+        yield from _diff_entries("agent", AGENTS, _AGENT, *_omit_keys(set(unchanged), old_agents, new_agents))
         yield from diff_values(DiffContext("agents' oidc", AGENTS), old.get("oidc") or {}, new.get("oidc") or {})
         yield from diff_values(DiffContext("agents", REST, _HARMLESS), *_omit_keys(("agents", "oidc"), old, new))
-        yield from _diff_order("agents", old.get("agents"), new.get("agents"))
+        if is_reordered:
+            yield Change(REST, "the agents are in a different order")
     elif kind == "reviewers":
         yield from _diff_people(_index_by_id(old.get("people")), _index_by_id(new.get("people")))
         # Everybody may decide the requests of a queue that is not defined, and `default` needs no definition.
@@ -225,7 +228,7 @@ def _diff_oidc(old: Json, new: Json) -> Iterator[Change]:
             yield Change(PEOPLE, f"group {quote_value(name)} no longer keeps its members from deciding", wider=True)
 
 
-def _omit_keys(keys: str | Sequence[str], *documents: Json) -> Iterator[Json]:
+def _omit_keys(keys: str | Collection[str], *documents: Json) -> Iterator[Json]:
     left_out = (keys,) if isinstance(keys, str) else keys
     for document in documents:
         yield {key: value for key, value in document.items() if key not in left_out}

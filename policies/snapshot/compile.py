@@ -27,9 +27,10 @@ Rules in observe mode do not change the decision. `Judgement.observed` says what
 from __future__ import annotations
 
 import base64
+import copy
 import hashlib
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache, cached_property, lru_cache
 from typing import Any, Final, TypeVar
 
@@ -61,14 +62,23 @@ from sluicegate.policies.rules.facts import DONE_BEFORE, compile_fact_tests
 from sluicegate.policies.rules.index import RuleIndex
 from sluicegate.policies.rules.matching import StaticMatch
 from sluicegate.policies.rules.windows import Window, parse_window, parse_windows
-from sluicegate.policies.snapshot.load import Bundle, load_shipped_output_policy
+from sluicegate.policies.snapshot.agent_parts import AgentsPart, merge_agents
+from sluicegate.policies.snapshot.load import (
+    Bundle,
+    load_parts,
+    load_shipped_output_policy,
+    name_snapshot,
+    parse_published,
+    parse_rules,
+)
 from sluicegate.policies.trust.autonomy import AutonomyTerms
 from sluicegate.policies.trust.sampling import AuditTerms
 from sluicegate.policies.workflows.library import Workflows
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.records import DecisionKind, RuleError, RuleRef
+from sluicegate.schemas.snapshot_parts import Parts, compute_digest
 
-__all__ = ["DEFAULT_POOL", "Action", "CompiledPolicy", "compile_bundle", "content_hash"]
+__all__ = ["DEFAULT_POOL", "Action", "CompiledPolicy", "compile_bundle", "compile_published", "content_hash"]
 
 RULE_CACHE_SIZE: Final = 4_096
 """How many combinations of topic, tags, level and class are cached."""
@@ -139,12 +149,12 @@ class CompiledPolicy:
 
     def __init__(self, bundle: Bundle) -> None:
         settings = bundle.settings
-        self.snapshot_name = bundle.snapshot_name
-        self.snapshot_digest = bundle.snapshot_digest
+        self.snapshot_name, self.snapshot_digest = bundle.snapshot_name, bundle.snapshot_digest
         self.constraint_types: Mapping[str, ConstraintType] = bundle.constraint_types
         self.workflows = Workflows(bundle.workflows)
         """All workflows. Each acts as its own agent."""
         self.agents: Mapping[str, docs.AgentEntry] = {agent.id: agent for agent in bundle.agents.agents}
+        self.checked_parts: Sequence[AgentsPart] = bundle.checked_parts
         self.reviewers: Mapping[str, ReviewerEntry] = {person.id: person for person in bundle.reviewers.people}
         self.desk = DeskTerms(bundle.contract, bundle.reviewers)
         """Who may decide according to the policy files, and their limits. `Control.desk` adds OIDC logins."""
@@ -194,6 +204,15 @@ class CompiledPolicy:
         self._output_document = bundle.output_policy
         self._judgement_cache: dict[_CacheKey, Judgement] = {}
         self._residue_cache: dict[_CacheKey, _Residues] = {}
+
+    def with_agents(self, name: str, digest: str, parts: Sequence[AgentsPart]) -> CompiledPolicy:
+        """Return the snapshot that has these rules and the agents of ``parts``. It shares the rules' caches."""
+        policy = copy.copy(self)
+        vars(policy).pop("agents_by_subject", None)
+        policy.snapshot_name, policy.snapshot_digest = name, digest
+        # While a policy refers to its parts, `load_agents_part` does not check them again.
+        policy.agents, policy.checked_parts = merge_agents(parts), parts
+        return policy
 
     def judge(self, subject: Subject) -> Judgement:
         """Evaluate the policy for a subject. Do not mutate the result: it may be cached and shared."""
@@ -528,6 +547,20 @@ def _is_cross_agent_fact(fact: str) -> bool:
 def compile_bundle(bundle: Bundle) -> CompiledPolicy:
     """Compile a valid bundle. Raises nothing."""
     return CompiledPolicy(bundle)
+
+
+def compile_published(documents: str, parts: Parts = ()) -> CompiledPolicy:
+    """Compile a published snapshot. Rules and agents that are already in memory are reused. Raises PolicyFaults."""
+    if not parts:
+        return compile_bundle(parse_published(documents))
+    rules, agent_parts = load_parts(documents, parts)
+    digest = compute_digest(documents)
+    return _compile_rules(rules.published).with_agents(name_snapshot(rules.version, digest), digest, agent_parts)
+
+
+@lru_cache(maxsize=2)
+def _compile_rules(documents: str) -> CompiledPolicy:
+    return compile_bundle(parse_rules(documents))
 
 
 @lru_cache(maxsize=1_024)

@@ -12,20 +12,22 @@ A bundle is named after the digest of its content. Comments, spacing and the ord
     >>> first.snapshot_name == second.snapshot_name
     True
 
-The digest is the SHA-256 of the RFC 8785 JSON of {file name: parsed document}, so other tools can compute it too.
+The digest is the SHA-256 of the RFC 8785 JSON of {file name: parsed document}, so other tools can compute it too. A
+policy with many agents is published in parts (`agent_parts.py`), and its digest is that of the list of its parts.
 """
 
 from __future__ import annotations
 
-import copy
-import hashlib
+import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from functools import cache
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import cache, lru_cache
 from importlib import resources
 from pathlib import Path, PurePosixPath
 from typing import Any, Final, Generic, TypeVar
 
+import msgspec
 import rfc8785
 from pydantic import BaseModel
 
@@ -42,16 +44,27 @@ from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.parsing.faults import PolicyFaults, PolicyUnreadable
 from sluicegate.policies.parsing.fields import Match
 from sluicegate.policies.rules.constraints import ConstraintType
+from sluicegate.policies.snapshot.agent_parts import (
+    AgentsPart,
+    build_part_fault,
+    check_across_parts,
+    find_many_agents,
+    load_agents_part,
+    merge_agents,
+    read_entries,
+    split_agents,
+)
 from sluicegate.policies.snapshot.ineffective_keys import check_ineffective_keys
 from sluicegate.policies.snapshot.references import check_references
 from sluicegate.policies.snapshot.semantics import Vocabulary, check_semantics, collect_constraint_types
 from sluicegate.policies.snapshot.unknown_names import check_unknown_names
+from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.snapshot_parts import SNAPSHOT_DIGITS, Manifest, Parts, compute_digest, read_manifest
 
 SUFFIXES: Final = (".yaml", ".yml", ".json")
 FILES_MAX: Final = 200
 """How many documents a bundle may have."""
 DEFAULT_VERSION: Final = "v1"
-SNAPSHOT_HEX_DIGITS: Final = 6
 OUTPUT_POLICY_FILE: Final = "output-policy.yaml"
 
 M = TypeVar("M", bound=BaseModel)
@@ -69,7 +82,11 @@ class NamedDocument(Generic[M]):
 
 @dataclass(frozen=True, slots=True)
 class Bundle:
-    """A validated policy folder with its name and digest. ``documents`` is what is published; do not mutate it."""
+    """A validated policy folder with its name and digest. Do not mutate ``documents``.
+
+    ``published`` is the text of the snapshot's record, whose hash is the digest. With many agents, that text only lists
+    the digests of the ``parts``.
+    """
 
     documents: Mapping[str, Json]
     version: str
@@ -90,6 +107,10 @@ class Bundle:
     lists: Mapping[str, Sequence[str]]
     programs: Sequence[ProgramsDocument]
     warnings: tuple[Fault, ...]
+    published: str
+    parts: Parts = ()
+    checked_parts: Sequence[AgentsPart] = ()
+    """Keeps these parts in memory, so that the next policy with the same agents need not check them again."""
 
     def iter_matches(self) -> Iterator[tuple[Match, str | None]]:
         """Yield the match of every rule with its decision, and those of audits and routes with None."""
@@ -147,12 +168,109 @@ def parse_documents(documents: Mapping[str, Any]) -> Bundle:
 
     Raises PolicyFaults, without positions.
     """
+    if find_many_agents(documents) is not None:
+        # Only the parts that this process has not seen are checked. After any error, the full check explains it.
+        with suppress(PolicyFaults, msgspec.MsgspecError, TypeError, LookupError, AttributeError, ValueError):
+            return parse_published(*_split_documents(documents))
     return _build_bundle([to_source(name, documents[name]) for name in sorted(documents)])
 
 
+def parse_published(documents: str, parts: Parts = ()) -> Bundle:
+    """Rebuild the bundle of a published snapshot, in the form in which it was published. Raises PolicyFaults."""
+    if not parts:
+        # Before logic version 2, a policy was one record however many agents it had.
+        return to_one_record(parse_documents(json.loads(documents)))
+    rules, agent_parts = load_parts(documents, parts)
+    entries = [entry for part in agent_parts for entry in part.entries]
+    return replace(
+        _with_published(rules, documents, parts),
+        documents=_with_agents(rules.documents, entries),
+        agents=rules.agents.model_copy(update={"agents": list(merge_agents(agent_parts).values())}),
+        warnings=(),  # those of the rules alone may be false, for example that no agent has a class
+        checked_parts=agent_parts,
+    )
+
+
+def read_published(documents: str, parts: Parts = ()) -> dict[str, Any]:
+    """Return the parsed documents of a published snapshot by file name, without checking them."""
+    if not parts:
+        return dict(json.loads(documents))
+    rules, *agent_parts = filter(None, parts)
+    return _with_agents(json.loads(rules), [entry for part in agent_parts for entry in read_entries(part)])
+
+
+def load_parts(documents: str, parts: Parts) -> tuple[Bundle, list[AgentsPart]]:
+    """Check the parts of a snapshot. Return the bundle of its rules, and the parts with agents that are not left out.
+
+    This accepts the same policies as `parse_documents`. A new kind of error in an agent's entry must therefore be
+    found by `AgentsPart` too. Raises PolicyFaults.
+    """
+    manifest = read_manifest(documents)
+    if manifest is None or len(parts) != len(manifest.digests) or parts[0] is None:
+        raise build_part_fault("the parts of the policy are missing")
+    rules = parse_rules(parts[0])
+    has_empty_agents = not rules.agents.agents and "agents" in map(docs.get_file_stem, rules.documents)
+    if rules.snapshot_digest != manifest.rules or not has_empty_agents:
+        raise build_part_fault("the first part of the policy is not its rules")
+    agent_parts = [load_agents_part(part) for part in parts[1:] if part is not None]
+    expected = [digest for digest, part in zip(manifest.agents, parts[1:], strict=True) if part is not None]
+    if [part.digest for part in agent_parts] != expected:
+        raise build_part_fault("a part of the policy does not match its digest")
+    workflows = tuple(workflow for part in agent_parts for workflow in part.workflows)
+    if None not in parts and workflows != manifest.workflows:
+        raise build_part_fault("the policy does not list the workflows among its agents")
+    autonomy = None if rules.autonomy is None else rules.autonomy.document
+    for part in agent_parts:
+        part.check_references(manifest.rules, autonomy, rules.reviewers)
+    check_across_parts(agent_parts, has_token_issuer=rules.agents.oidc is not None)
+    return rules, agent_parts
+
+
+def to_one_record(bundle: Bundle) -> Bundle:
+    """Return the bundle with the name and digest that it has if it is published as one record."""
+    return _with_published(bundle, rfc8785.dumps(dict(bundle.documents)).decode(), ()) if bundle.parts else bundle
+
+
+@lru_cache(maxsize=2)
+def parse_rules(documents: str) -> Bundle:
+    """Parse the first part of a snapshot, which stays the same when only agents change. Raises PolicyFaults."""
+    return parse_published(documents)
+
+
+def _with_published(bundle: Bundle, published: str, parts: Parts) -> Bundle:
+    digest = compute_digest(published)
+    name = name_snapshot(bundle.version, digest)
+    return replace(bundle, snapshot_name=name, snapshot_digest=digest, published=published, parts=parts)
+
+
+def name_snapshot(version: str, digest: str) -> str:
+    """Return the name of a snapshot, such as `v2:3fa9c1`."""
+    return f"{version}:{digest[:SNAPSHOT_DIGITS]}"
+
+
+def _with_agents(documents: Mapping[str, Any], entries: list[Any]) -> dict[str, Any]:
+    """Return the documents with another list of agents."""
+    return {
+        file: {**document, "agents": entries} if docs.get_file_stem(file) == "agents" else document
+        for file, document in documents.items()
+    }
+
+
+def _split_documents(documents: Mapping[str, Any]) -> tuple[str, Parts]:
+    """Return the text of the snapshot's record, and its parts if it has many agents."""
+    file = find_many_agents(documents)
+    if file is None:
+        return rfc8785.dumps(dict(documents)).decode(), ()
+    entries = documents[file]["agents"]
+    rules, agent_parts = rfc8785.dumps(_with_agents(documents, [])).decode(), split_agents(entries)
+    workflows = tuple(entry["id"] for entry in entries if entry["id"].startswith(WORKFLOW))
+    manifest = Manifest(tuple(map(compute_digest, agent_parts)), compute_digest(rules), workflows)
+    return manifest.encode(), (rules, *agent_parts)
+
+
 def compute_snapshot_digest(documents: Mapping[str, Any]) -> str:
-    """Return the SHA-256, as 64 hex digits, of the RFC 8785 JSON of {file name: parsed document}."""
-    return hashlib.sha256(rfc8785.dumps(dict(documents))).hexdigest()
+    """Return the digest, as 64 hex digits, of the snapshot with these documents: {file name: parsed document}."""
+    return compute_digest(_split_documents(documents)[0])
 
 
 def _build_bundle(sources: list[Source]) -> Bundle:
@@ -193,11 +311,12 @@ def _build_bundle(sources: list[Source]) -> Bundle:
         raise PolicyFaults(faults)
     documents = {source.file: source.root.to_plain() for source in sources if source.root is not None}
     version = _resolve_version(settings, models.values())
-    digest = compute_snapshot_digest(documents)
+    published, parts = _split_documents(documents)
+    digest = compute_digest(published)
     return Bundle(
-        documents=copy.deepcopy(documents),
+        documents=documents,
         version=version,
-        snapshot_name=f"{version}:{digest[:SNAPSHOT_HEX_DIGITS]}",
+        snapshot_name=name_snapshot(version, digest),
         snapshot_digest=digest,
         settings=settings,
         constraint_types=types,
@@ -214,6 +333,8 @@ def _build_bundle(sources: list[Source]) -> Bundle:
         lists=lists,
         programs=[named.document for named in _find_documents(models, ProgramsDocument)],
         warnings=tuple(sorted(faults)),
+        published=published,
+        parts=parts,
     )
 
 

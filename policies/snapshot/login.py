@@ -7,11 +7,13 @@ the jobs of her own agent. `check_login` reports such a policy as invalid.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from sluicegate.files.faults import suggest
 from sluicegate.files.source import Source
 from sluicegate.policies.documents.desk import APPROVALS_MAX, ReviewersDocument
 from sluicegate.policies.documents.login import NO_ACCOUNT
-from sluicegate.policies.documents.models import AgentsDocument
+from sluicegate.policies.documents.models import AgentEntry, AgentsDocument
 from sluicegate.policies.people.accounts import Account, merge_accounts
 
 
@@ -46,13 +48,18 @@ def check_login(source: Source, reviewers: ReviewersDocument, agents: tuple[Sour
                 path = ("oidc", "groups", name, "queues", index)
                 source.add_fault(path, f"there is no queue `{queue}`", suggest(queue, reviewers.queues))
     if agents is not None:
-        agents_source, agents_document = agents
-        person_ids = {person.id for person in reviewers.people}
-        for index, agent in enumerate(agents_document.agents):
-            if agent.owner not in person_ids:
-                message = f"`{agent.owner}` could log in under another id and approve their own agent"
-                fix = "list them in reviewers.yaml, with their `subject`"
-                agents_source.add_fault(("agents", index, "owner"), message, fix)
+        check_owners(agents[0], agents[1].agents, reviewers)
+
+
+def check_owners(source: Source, agents: Iterable[AgentEntry], reviewers: ReviewersDocument) -> None:
+    """Record each owner who is not a listed person, if people can log in at a provider."""
+    if reviewers.oidc is None:
+        return
+    person_ids = {person.id for person in reviewers.people}
+    for index, agent in enumerate(agents):
+        if agent.owner not in person_ids:
+            message = f"`{agent.owner}` could log in under another id and approve their own agent"
+            source.add_fault(("agents", index, "owner"), message, "list them in reviewers.yaml, with their `subject`")
 
 
 def _check_web_entries(source: Source, reviewers: ReviewersDocument) -> None:

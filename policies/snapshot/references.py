@@ -40,7 +40,7 @@ def check_references(sources: Iterable[Source], models: Mapping[str, BaseModel |
     autonomy = _find_document(by_file, models, docs.AutonomyDocument)
     broken = {docs.get_file_stem(file) for file, model in models.items() if model is None}
     if agents is not None and autonomy is not None:
-        _check_levels(agents[0], agents[1], autonomy[1])
+        check_levels(agents[0], agents[1].agents, autonomy[1])
     if bundle is not None and "reviewers" not in broken:
         _check_roles(bundle[0], bundle[1], people[1] if people else ReviewersDocument(people=[]))
     if bundle is not None and agents is not None:
@@ -64,10 +64,11 @@ def _find_document(
     return next(((sources[file], model) for file, model in models.items() if isinstance(model, kind)), None)
 
 
-def _check_levels(source: Source, agents: docs.AgentsDocument, autonomy: docs.AutonomyDocument) -> None:
+def check_levels(source: Source, agents: Iterable[docs.AgentEntry], autonomy: docs.AutonomyDocument) -> None:
+    """Record each initial level or domain of an agent that the autonomy document does not define."""
     defined = sorted(autonomy.autonomy_levels, key=lambda name: int(name.removeprefix("level_")))
     levels = ", ".join(f"`{name}`" for name in defined)
-    for index, agent in enumerate(agents.agents):
+    for index, agent in enumerate(agents):
         level = 0 if agent.initial_level is None else agent.initial_level.level
         if f"level_{level}" not in autonomy.autonomy_levels:
             path = ("agents", index, "initial_level", "level") if agent.initial_level else ("agents", index, "id")

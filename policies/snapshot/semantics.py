@@ -107,7 +107,7 @@ def check_semantics(source: Source, kind: type[BaseModel] | None, vocabulary: Vo
     elif kind is docs.ActionsDocument:
         _check_actions(source, document.get("actions"))
     elif kind is docs.AgentsDocument:
-        _check_agents(source, document.get("agents"))
+        check_agents(source, document.get("agents"))
     elif kind is ReviewersDocument:
         _check_reviewers(source, document)
     elif kind is docs.BaselineDocument:
@@ -351,7 +351,8 @@ def _check_constraints(source: Source, path: Path, constraints: Any, vocabulary:
             source.add_fault((*path, name), *problem, at_key=name not in vocabulary.types)
 
 
-def _check_agents(source: Source, agents: Any) -> None:
+def check_agents(source: Source, agents: Any) -> None:
+    """Record the mistakes in the ids and keys of a list of agents."""
     _check_unique(source, _iter_ids("agents", agents))
     ids = {name for _, name in _iter_ids("agents", agents) if not name.startswith("workflow/")}
     for index, agent in iter_mappings(agents):

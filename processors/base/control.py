@@ -14,7 +14,6 @@ was erased, the subclass takes the answer from the journal. This is why `read_se
 from __future__ import annotations
 
 import copy
-import json
 from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
 from functools import cached_property, lru_cache
@@ -24,13 +23,13 @@ from sluicegate.policies.documents.login import EVERYBODY
 from sluicegate.policies.parsing.hours import Hours
 from sluicegate.policies.people.accounts import Account
 from sluicegate.policies.people.terms import DeskTerms
-from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
-from sluicegate.policies.snapshot.load import parse_documents
+from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_published
 from sluicegate.policies.trust.sampling import is_drawn
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import LoginAccepted
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.sealing import Keyring, NoKeyring
+from sluicegate.schemas.snapshot_parts import Parts
 from sluicegate.schemas.versions import DETECTOR_VERSION
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import GRANTS_PREFIX, INTENTS, LOGINS, RESOLUTIONS
@@ -59,12 +58,17 @@ COMPILE_CACHE_SIZE = 16
 
 
 @lru_cache(maxsize=COMPILE_CACHE_SIZE)
-def compile_snapshot(digest: str, documents: str) -> CompiledPolicy:
-    """Compile a published policy. Raises InvariantBroken if it does not match its digest."""
-    bundle = parse_documents(json.loads(documents))
-    if bundle.snapshot_digest != digest:
+def compile_snapshot(digest: str, documents: str, parts: Parts = ()) -> CompiledPolicy:
+    """Compile a published policy. Raises PolicyFaults, and InvariantBroken if it does not match its digest."""
+    policy = compile_published(documents, parts)
+    if policy.snapshot_digest != digest:
         raise InvariantBroken(f"the content of snapshot `{digest}` does not match its digest; publish it again")
-    return compile_bundle(bundle)
+    return policy
+
+
+def load_policy(snapshot: Snapshot) -> CompiledPolicy:
+    """Return the compiled policy of a snapshot. Raises as `compile_snapshot`."""
+    return compile_snapshot(snapshot.digest, snapshot.documents, snapshot.parts)
 
 
 def load_snapshot_terms(snapshot: Snapshot) -> SnapshotTerms | None:
@@ -72,13 +76,13 @@ def load_snapshot_terms(snapshot: Snapshot) -> SnapshotTerms | None:
 
     The activation of such a snapshot is refused. This never raises, because every process reads every snapshot.
     """
-    return _load_terms(snapshot.digest, snapshot.documents)
+    return _load_terms(snapshot.digest, snapshot.documents, snapshot.parts)
 
 
 @lru_cache(maxsize=COMPILE_CACHE_SIZE)
-def _load_terms(digest: str, documents: str) -> SnapshotTerms | None:
+def _load_terms(digest: str, documents: str, parts: Parts) -> SnapshotTerms | None:
     try:
-        policy = compile_snapshot(digest, documents)
+        policy = compile_snapshot(digest, documents, parts)
         persons = {
             f"person/{person.id}": Person(parse_public_key(person.public_key), frozenset(person.roles))
             for person in policy.reviewers.values()
@@ -148,7 +152,7 @@ class Control:
         self._trusted = trusted
         self._is_writable = is_writable
         self._verifiers: dict[tuple[str, int], Verifier] = {}
-        self._policy = None if state.active is None else compile_snapshot(state.active.digest, state.active.documents)
+        self._policy = None if state.active is None else load_policy(state.active)
 
     @property
     def offset(self) -> int:

@@ -175,30 +175,48 @@ ORDER BY granted_at, job_id, attempt"""
 # The gate takes an agent's initial level from the policy when it first judges the agent in a domain, and later policies
 # do not change that level. The view therefore reads the initial level from the decisions. It takes the signer from the
 # policy of that time, provided that this policy names the same level.
-_AUTONOMY_HISTORY: Final = r"""
-WITH changes AS (
+# A policy with many agents only lists the digests of its parts; see `schemas/snapshot_parts.py`.
+_SNAPSHOTS: Final = """(
+    SELECT digest, documents, JSONHas(documents, 'parts') AS has_parts,
+        if(has_parts, JSONExtractString(documents, 'parts', 'rules'), digest) AS rules_digest
+    FROM {db}.snapshot_published WHERE digest = lower(hex(SHA256(documents)))
+)"""
+
+_AUTONOMY_HISTORY: Final = rf"""
+WITH snapshots AS {_SNAPSHOTS}, changes AS (
     SELECT agent_id, ifNull(domain, '') AS domain, level, level_before, toString(change) AS change, by, reason, job_id,
         policy_snapshot, log_timestamp AS held_from, number
-    FROM {db}.level_changed WHERE change != 'requested'
+    FROM {{db}}.level_changed WHERE change != 'requested'
 ), judged AS (
     SELECT agent_id, topic AS job_topic, policy_digest,
         min((seq, assumeNotNull(level), log_timestamp, policy_snapshot)) AS first
-    FROM {db}.decisions WHERE level IS NOT NULL GROUP BY agent_id, job_topic, policy_digest
+    FROM {{db}}.decisions WHERE level IS NOT NULL GROUP BY agent_id, job_topic, policy_digest
 ), policies AS (
-    SELECT digest, JSONExtractKeysAndValuesRaw(documents) AS files, JSONExtractKeysAndValues(
-        arrayFirst(file -> JSONHas(file.2, 'autonomy_levels'), files).2, 'domains', 'Array(String)'
-    ) AS domains
-    FROM {db}.snapshot_published WHERE digest = lower(hex(SHA256(documents)))
+    SELECT s.digest AS digest, r.domains AS domains FROM (SELECT digest, rules_digest FROM snapshots) AS s
+    LEFT ANY JOIN (
+        SELECT digest, JSONExtractKeysAndValues(arrayFirst(
+            file -> JSONHas(file.2, 'autonomy_levels'), JSONExtractKeysAndValuesRaw(documents)
+        ).2, 'domains', 'Array(String)') AS domains FROM snapshots
+    ) AS r ON r.digest = s.rules_digest
 ), signed AS (
-    SELECT digest, JSONExtractString(agent, 'id') AS signed_id, JSONExtractRaw(agent, 'initial_level') AS said
-    FROM policies ARRAY JOIN JSONExtractArrayRaw(
-        arrayFirst(file -> startsWith(file.1, 'agents.'), files).2, 'agents'
-    ) AS agent
+    SELECT JSONExtractString(agent, 'id') AS signed_id,
+        groupArray((digest, JSONExtractRaw(agent, 'initial_level'))) AS entries
+    FROM snapshots ARRAY JOIN JSONExtractArrayRaw(if(
+        JSONHas(documents, 'agents'), documents,
+        arrayFirst(file -> startsWith(file.1, 'agents.'), JSONExtractKeysAndValuesRaw(documents)).2
+    ), 'agents') AS agent
+    WHERE JSONHas(agent, 'initial_level') GROUP BY signed_id
 ), given AS (
     SELECT agent_id, arrayFirst(each -> arrayExists(
         glob -> match(job_topic, concat('^', replaceAll(regexpQuoteMeta(glob), '\\*', '.*'), '$')), each.2
     ), domains).1 AS domain, min(first) AS began, argMin(policy_digest, first) AS given_by
     FROM judged LEFT ANY JOIN policies ON digest = policy_digest GROUP BY agent_id, domain
+), started AS (
+    SELECT agent_id, domain, began, arrayFirst(entry -> entry.1 = given_by OR (given_by, entry.1) IN (
+        SELECT digest, arrayJoin(JSONExtract(documents, 'parts', 'agents', 'Array(String)')) FROM snapshots
+        WHERE has_parts
+    ), entries).2 AS said
+    FROM given LEFT ANY JOIN signed ON signed_id = agent_id
 )
 SELECT
     agent_id, domain, level, level_before, change, by, reason, job_id, policy_snapshot, held_from,
@@ -211,12 +229,11 @@ FROM (
     SELECT
         g.agent_id, g.domain, g.began.2 AS held, 0, 'given',
         nullIf(concat('person/', JSONExtractString(if(held = if(
-            JSONHas(s.said, 'domains', g.domain), JSONExtractInt(s.said, 'domains', g.domain),
-            JSONExtractInt(s.said, 'level')
-        ), s.said, '') AS fits, 'signer')), 'person/'),
+            JSONHas(g.said, 'domains', g.domain), JSONExtractInt(g.said, 'domains', g.domain),
+            JSONExtractInt(g.said, 'level')
+        ), g.said, '') AS fits, 'signer')), 'person/'),
         JSONExtractString(fits, 'reason'), NULL, g.began.4, least(g.began.3, ifNull(f.first_at, g.began.3)), 0
-    FROM given AS g
-    LEFT ANY JOIN signed AS s ON s.digest = g.given_by AND s.signed_id = g.agent_id
+    FROM started AS g
     LEFT JOIN (
         SELECT agent_id, domain, toNullable(min(held_from)) AS first_at,
             toNullable(argMin(level_before, number)) AS before
@@ -303,11 +320,12 @@ WITH toDateTime64('2100-01-01', 3, 'UTC') AS open_end, periods AS (
         ifNull(JSONExtract(p.document, 'oidc', 'valid_sec', 'Nullable(Int64)'), 28800) AS valid_sec
     FROM ({_POLICY_CHANGES}) AS c
     LEFT ANY JOIN {_COMMANDS_BY_ID} AS m ON m.command_id = c.command_id
+    LEFT ANY JOIN (SELECT digest, rules_digest FROM {_SNAPSHOTS}) AS s ON s.digest = assumeNotNull(m.policy_digest)
     LEFT ANY JOIN (
         SELECT digest, arrayFirst(
             file -> startsWith(file.1, 'reviewers.'), JSONExtractKeysAndValuesRaw(documents)
-        ).2 AS document FROM {{db}}.snapshot_published WHERE digest = lower(hex(SHA256(documents)))
-    ) AS p ON p.digest = assumeNotNull(m.policy_digest)
+        ).2 AS document FROM {_SNAPSHOTS}
+    ) AS p ON p.digest = s.rules_digest
 ), logins AS (
     SELECT subject, issuer, groups, fromUnixTimestamp64Milli(valid_from_ms, 'UTC') AS valid_from, log_timestamp AS at,
         leadInFrame(log_timestamp, 1, open_end) OVER (

@@ -28,7 +28,9 @@ from sluicegate.schemas import events as ev
 from sluicegate.schemas.catalogue import load_schema
 from sluicegate.schemas.codec import read_schema_id
 from sluicegate.schemas.errors import BadInput, NoSuchJob, Unavailable
+from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.payload import NONE
+from sluicegate.schemas.snapshot_parts import read_manifest
 from sluicegate.streams.contract.engine import Position, Record, get_position
 from sluicegate.streams.contract.topics import OUTPUTS, RESULTS
 from sluicegate.streams.control.scopes import format_job_scope
@@ -244,6 +246,7 @@ class _Selection:
         self._add(self._iter_delegations())
         self._add([*self._iter_causes(), *self._iter_activations()])
         self._add(self._iter_policies())
+        self._add_policy_parts(agent_id)
         self._add(self._iter_logins())
         self._add(self._iter_causes())
         self._add(self._iter_enrolments())
@@ -256,6 +259,26 @@ class _Selection:
         for command in self._list(ev.Command):
             if command.kind == "activate":
                 yield from self._find(f"command/{command.command_id}")
+
+    def _add_policy_parts(self, agent_id: str) -> None:
+        """For each policy that is in parts, add its rules and the part with the agent's entry.
+
+        If a policy does not list the agent, only all of its parts can show that.
+        """
+        manifests = [*filter(None, (read_manifest(event.documents) for event in self._list(ev.SnapshotPublished)))]
+        digests = {digest for manifest in manifests for digest in manifest.digests}
+        positions = {digest: self._store.find_first(f"snapshot/{digest}", 1) for digest in digests}
+        self._add(position for digest_positions in positions.values() for position in digest_positions)
+        parts = [event for event in self._list(ev.SnapshotPublished) if event.digest in digests]
+        # Parts are canonical JSON, and an id needs no escapes. A quotation of this text would have escaped quotes.
+        with_agent = {part.digest for part in parts if f'"id":"{agent_id}",' in part.documents}
+        needed = {manifest.rules for manifest in manifests}
+        for manifest in manifests:
+            if not agent_id.startswith(WORKFLOW) or agent_id in manifest.workflows:
+                needed |= with_agent.intersection(manifest.agents) or set(manifest.agents)
+        for digest in digests - needed:
+            for position in positions[digest]:
+                self.found.pop(position, None)
 
     def _iter_enrolments(self) -> Iterator[Position]:
         """Yield the enrolment and the revocation of every enrolled host that has signed one of the records."""
@@ -333,7 +356,14 @@ class _Selection:
 
     def _iter_logins(self) -> Iterator[Position]:
         """Yield the last OIDC login of everybody who gave a verdict or a permit, or for whom a deputy acted."""
-        policies = [compile_snapshot(event.digest, event.documents) for event in self._list(ev.SnapshotPublished)]
+        published = self._list(ev.SnapshotPublished)
+        manifests = [*filter(None, (read_manifest(event.documents) for event in published))]
+        agent_parts = {digest for manifest in manifests for digest in manifest.agents}
+        policies = [
+            compile_snapshot(event.digest, event.documents, ())
+            for event in published
+            if event.digest not in agent_parts and read_manifest(event.documents) is None
+        ]
         for record, event in self.found.values():
             people: list[str | None] = []
             if isinstance(event, ev.VerdictAccepted):

@@ -11,7 +11,6 @@ before. This module is pure.
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterator
 from functools import lru_cache
@@ -20,9 +19,10 @@ from typing import Final
 import msgspec
 
 from sluicegate.policies.changes.difference import diff_bundles
-from sluicegate.policies.snapshot.load import Bundle, parse_documents
+from sluicegate.policies.snapshot.load import Bundle, parse_published
 from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.events import Command
+from sluicegate.schemas.snapshot_parts import Parts
 from sluicegate.schemas.versions import DETECTOR_VERSION
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.step_settings import StepSettings
@@ -34,16 +34,16 @@ _VALUES: Final = re.compile(r"^wider|`[^`]*`|[0-9]+")
 
 
 @lru_cache(maxsize=PARSED_SNAPSHOTS_MAX)
-def _parse_snapshot(documents: str) -> Bundle:
+def _parse_snapshot(documents: str, parts: Parts) -> Bundle:
     """Parse a snapshot. The cache helps because each is needed twice: when it is activated and when it is replaced."""
-    return parse_documents(json.loads(documents))
+    return parse_published(documents, parts)
 
 
 def list_changes(before: ControlState, bundle: Bundle, settings: StepSettings) -> list[str]:
     """List how a bundle with these settings differs from what is active. Changes that allow more come first."""
     if before.active is None:
         return []
-    policy_changes = diff_bundles(_parse_snapshot(before.active.documents), bundle)
+    policy_changes = diff_bundles(_parse_snapshot(before.active.documents, before.active.parts), bundle)
     setting_changes = list(_describe_setting_changes(before.settings, settings))
     return [*sorted(setting_changes, key=lambda line: not line.startswith("wider")), *policy_changes]
 
@@ -79,7 +79,7 @@ def check_difference(
         snapshot, settings = after.proposed.snapshot, after.proposed.settings
     if snapshot is None:
         return
-    expected = list_changes(before, _parse_snapshot(snapshot.documents), settings)
+    expected = list_changes(before, _parse_snapshot(snapshot.documents, snapshot.parts), settings)
     if command.difference == expected:
         return
     recorded_values = [_VALUES.findall(line) for line in command.difference]

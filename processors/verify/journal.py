@@ -86,7 +86,7 @@ class ReplayInput(msgspec.Struct, frozen=True):
             from_input = set(iter_texts(codec.decode_or_none(record.value)))
         from_policy: frozenset[str] = frozenset()
         if state is not None and state.active is not None:
-            from_policy = collect_policy_texts(state.active.documents)
+            from_policy = collect_policy_texts(state.active.documents, state.active.parts)
         return is_reworded(expected, recorded, lambda text: text in from_input or text in from_policy)
 
     def is_past_end(self, position: Position) -> bool:

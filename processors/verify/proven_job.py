@@ -242,7 +242,8 @@ class JobChecker:
         elif decision.submitted_hash and edit is None:
             self._fail(f"{name} is about an edited payload, and no reviewer has edited it")
         else:
-            texts = collect_policy_texts(self._records.snapshots[decision.policy_digest].documents)
+            snapshot = self._records.snapshots[decision.policy_digest]
+            texts = collect_policy_texts(snapshot.documents, snapshot.parts)
             payload = self._payloads.get(decision.job_hash, ERASED_PAYLOAD)
             subject = recompute_decision(control.policy, texts, intent, decision, payload)
             if isinstance(subject, str):

@@ -8,7 +8,6 @@ by them. This module is pure.
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, TypeVar
@@ -17,9 +16,11 @@ import msgspec
 
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.snapshot.compile import CompiledPolicy
-from sluicegate.processors.base.control import Control, load_snapshot_terms
+from sluicegate.processors.base.control import Control, load_policy, load_snapshot_terms
 from sluicegate.processors.tree.proof import Proof
 from sluicegate.schemas import events as ev
+from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.snapshot_parts import Manifest, compute_digest, name_part, read_manifest
 from sluicegate.streams.contract.engine import Record, get_position
 from sluicegate.streams.contract.topics import is_allowed_on_topic, to_kafka_name
 from sluicegate.streams.control.members import apply_member_event
@@ -128,18 +129,9 @@ class ProvenRecords:
     def _read_control(self) -> None:
         """Load the validly signed policies, enrolments and commands, and drop the others from ``entries``."""
         members = ControlState().members
+        self._read_policies()
         for record, event in list(self.entries.values()):
-            if isinstance(event, ev.SnapshotPublished):
-                snapshot = Snapshot(event.name, event.digest, event.documents, record.timestamp_ms)
-                matches_digest = hashlib.sha256(event.documents.encode()).hexdigest() == event.digest
-                terms = None
-                if matches_digest and self.is_signed_by(record, event.publisher):
-                    terms = load_snapshot_terms(snapshot)
-                if terms is not None and terms.snapshot_name == event.name:
-                    self.snapshots[event.digest] = snapshot
-                    continue
-                del self.entries[get_position(record)]
-            elif isinstance(event, (ev.MemberEnrolled, ev.MemberRevoked)):
+            if isinstance(event, (ev.MemberEnrolled, ev.MemberRevoked)):
                 changed = apply_member_event(ControlState(members=members), event, record.timestamp_ms)
                 if self.is_signed_by(record, event.by) and not isinstance(changed, str):
                     members = changed
@@ -154,6 +146,41 @@ class ProvenRecords:
         for position, (record, event) in list(self.entries.items()):
             if isinstance(event, ev.Command) and not self.is_signed_by(record, event.by):
                 del self.entries[position]
+
+    def _read_policies(self) -> None:
+        """Load the usable policies that an operator has signed, and drop all other snapshots and parts."""
+        published = [entry for entry in self.entries.values() if isinstance(entry[1], ev.SnapshotPublished)]
+        signed = [
+            (record, event)
+            for record, event in published
+            if isinstance(event, ev.SnapshotPublished)
+            and compute_digest(event.documents) == event.digest
+            and self.is_signed_by(record, event.publisher)
+        ]
+        texts = {event.digest: event.documents for _, event in signed}
+        used: set[tuple[str, str]] = set()
+        for record, event in signed:
+            manifest = read_manifest(event.documents)
+            parts = () if manifest is None else tuple(map(texts.get, manifest.digests))
+            snapshot = Snapshot(event.name, event.digest, event.documents, record.timestamp_ms, parts)
+            terms = load_snapshot_terms(snapshot)
+            if terms is None or terms.snapshot_name != event.name:
+                continue
+            if manifest is None or self._shows_agent(snapshot, manifest):
+                self.snapshots[event.digest] = snapshot
+                used |= {(event.digest, event.name), *((part, name_part(part)) for part in snapshot.index_parts())}
+        kept = {get_position(record) for record, event in signed if (event.digest, event.name) in used}
+        for position in {get_position(record) for record, _ in published} - kept:
+            del self.entries[position]
+
+    def _shows_agent(self, snapshot: Snapshot, manifest: Manifest) -> bool:
+        """Return whether the parts in the proof show the entry of the job's agent, or show that it has none.
+
+        Otherwise, leaving out a part would hide who owns the agent, and what the agent may do.
+        """
+        agent_id = self._proof.agent_id
+        is_unlisted_workflow = agent_id.startswith(WORKFLOW) and agent_id not in manifest.workflows
+        return is_unlisted_workflow or None not in snapshot.parts or agent_id in load_policy(snapshot).agents
 
     def _build_control(self, state: ControlState, keys: dict[str, Ed25519Verifier]) -> Control:
         control = Control(state, self._tenant, None, keys)

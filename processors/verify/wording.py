@@ -14,14 +14,15 @@ This module is pure.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterator
 from functools import cache, lru_cache
 from typing import Annotated, Any, Final, get_args, get_origin
 
 import msgspec
 
+from sluicegate.policies.snapshot.load import read_published
 from sluicegate.schemas.records import WORDING
+from sluicegate.schemas.snapshot_parts import Parts
 
 _PLACEHOLDER: Final = " "
 """The placeholder for a removed sentence. It contains a space, so no single word can be mistaken for it."""
@@ -98,6 +99,6 @@ def iter_texts(value: Any) -> Iterator[str]:
 
 
 @lru_cache(maxsize=16)
-def collect_policy_texts(documents: str) -> frozenset[str]:
+def collect_policy_texts(documents: str, parts: Parts = ()) -> frozenset[str]:
     """Return every text in the documents of a policy snapshot."""
-    return frozenset(iter_texts(json.loads(documents)))
+    return frozenset(iter_texts(read_published(documents, parts)))

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from typing import TYPE_CHECKING, Any
 
 from sluicegate.clients.operator import read_control_state
 from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.snapshot_parts import PARTS_LOGIC_VERSION
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.control.checkpoint import CheckpointedFold
@@ -26,17 +27,46 @@ def load_control_state(settings: Settings, user: str = AUDITOR_LOGIN, *, logins:
     return read_control_state(settings, user, load_snapshot_terms, logins=logins)
 
 
-def load_snapshot(settings: Settings, entry: SnapshotEntry) -> Snapshot:
+def load_snapshot(settings: Settings, state: ControlState, entry: SnapshotEntry) -> Snapshot:
     """A published snapshot with its documents. Raises Unavailable, or InvariantBroken if the log has lost it."""
-    return CheckpointedFold(settings, AUDITOR_LOGIN, Codec(get_registry(settings.registry_url))).load_snapshot(entry)
+    from sluicegate.processors.base.control import load_snapshot_terms
+
+    codec = Codec(get_registry(settings.registry_url))
+    return CheckpointedFold(settings, AUDITOR_LOGIN, codec, load_snapshot_terms).load_snapshot(state, entry)
 
 
 def to_snapshot(bundle: Bundle) -> Snapshot:
     """The snapshot that a bundle would be published as; `appended_at_ms` is 0."""
-    import rfc8785
+    return Snapshot(bundle.snapshot_name, bundle.snapshot_digest, bundle.published, 0, bundle.parts)
 
-    documents = rfc8785.dumps(dict(bundle.documents)).decode()
-    return Snapshot(bundle.snapshot_name, bundle.snapshot_digest, documents, 0)
+
+def fit_to_log(state: ControlState, bundle: Bundle) -> Bundle:
+    """Return the bundle in the form in which this log takes it: in parts, or as one record.
+
+    A policy with many agents is one record until `control upgrade`. It also stays one record for as long as it is
+    unchanged, because another digest would be a new policy that people must sign off.
+    """
+    from sluicegate.policies.snapshot.load import to_one_record
+
+    if not bundle.parts or state.logic_version < PARTS_LOGIC_VERSION:
+        return to_one_record(bundle)
+    current = (state.active, None if state.proposed is None else state.proposed.snapshot)
+    is_unchanged = any(one and not one.parts and to_documents(one) == bundle.documents for one in current)
+    return to_one_record(bundle) if is_unchanged else bundle
+
+
+def check_size(state: ControlState, bundle: Bundle) -> None:
+    """Raise BadInput if a bundle from `fit_to_log` is too large to be published."""
+    from sluicegate.policies.snapshot.agent_parts import find_many_agents
+    from sluicegate.policies.snapshot.size import find_size_faults
+
+    faults = find_size_faults(bundle, adds_keys=False)
+    if not faults or state.find_snapshot(bundle.snapshot_digest, bundle.snapshot_name) is not None:
+        return
+    lines = [str(fault) for fault in faults]
+    if not bundle.parts and find_many_agents(bundle.documents) is not None:
+        lines.append("after `sluicegate control upgrade`, agents are published in records of their own")
+    raise BadInput("\n".join(lines))
 
 
 def compare_with_active(state: ControlState, bundle: Bundle, step_settings: StepSettings) -> dict[str, Any]:
@@ -49,6 +79,13 @@ def compare_with_active(state: ControlState, bundle: Bundle, step_settings: Step
 
 def to_bundle(snapshot: Snapshot) -> Bundle:
     """The documents of a published snapshot, parsed again. Raises PolicyFaults if this version cannot read them."""
-    from sluicegate.policies.snapshot.load import parse_documents
+    from sluicegate.policies.snapshot.load import parse_published
 
-    return parse_documents(json.loads(snapshot.documents))
+    return parse_published(snapshot.documents, snapshot.parts)
+
+
+def to_documents(snapshot: Snapshot) -> dict[str, Any]:
+    """The documents of a published snapshot by file name, with all its agents. They are not checked."""
+    from sluicegate.policies.snapshot.load import read_published
+
+    return read_published(snapshot.documents, snapshot.parts)

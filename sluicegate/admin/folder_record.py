@@ -7,7 +7,7 @@ needed only once. `folder_sync.py` uses the content to tell whether the folder o
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
@@ -52,7 +52,7 @@ class FolderRecord:
         """Write the record atomically. Raises OSError."""
         from sluicegate.streams.keys.folder import write_private
 
-        write_private(settings.run_dir / RECORD_FILE, json.dumps(asdict(self)).encode())
+        write_private(settings.run_dir / RECORD_FILE, json.dumps(vars(self)).encode())
 
     def get_folder(self, settings: Settings) -> Path | None:
         """The remembered folder, as seen from the working folder."""

@@ -16,13 +16,12 @@ automatically, because the order of rules carries meaning.
 from __future__ import annotations
 
 import copy
-import json
 import shutil
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from sluicegate.admin.active_policy import to_bundle
+from sluicegate.admin.active_policy import to_bundle, to_documents
 from sluicegate.admin.folder_record import Documents, FolderRecord
 from sluicegate.admin.observe_mode import find_observed_files
 from sluicegate.admin.policy_folder import is_built_in, is_gone, is_policy_folder, resolve_policy_folder, write_texts
@@ -48,8 +47,9 @@ def find_file(documents: Mapping[str, Any], stem: str) -> str:
 
 def add_public_keys(settings: Settings, written: Mapping[str, Any], *, make_keys: bool = False) -> Documents:
     """Return a copy with the public keys of people whose key files are here; ``make_keys`` creates missing ones."""
-    documents = copy.deepcopy(dict(written))
-    for person in documents.get(find_file(documents, "reviewers"), {}).get("people", ()):
+    people_file = find_file(written, "reviewers")
+    documents = {file: copy.deepcopy(body) if file == people_file else body for file, body in written.items()}
+    for person in documents.get(people_file, {}).get("people", ()):
         has_key = (keys.get_keys_dir(settings) / f"person.{person['id']}.key").exists()
         if person.get("public_key") is None and (has_key or make_keys):
             person["public_key"] = keys.create_person_key(settings, person["id"])
@@ -83,15 +83,24 @@ class FolderSync:
         self._record = record = FolderRecord.load(settings)
         # A key that was created in the meantime is not an edit, so it is added to every version that is compared.
         self.written = add_public_keys(settings, bundle.documents)
-        self.active = add_public_keys(settings, json.loads(state.active.documents)) if state.active else {}
+        self.active = add_public_keys(settings, to_documents(state.active)) if state.active else {}
         self.pending = get_pending_proposal(state, wall_clock.now_ms())
-        self.proposed = add_public_keys(settings, json.loads(self.pending.snapshot.documents)) if self.pending else None
+        self.proposed = add_public_keys(settings, to_documents(self.pending.snapshot)) if self.pending else None
         self.base = None if record.base is None else add_public_keys(settings, record.base)
-        if self.base is None and self._digest in state.activated:
+        if self.base is None and self._was_active():
             self.base = record.base = self.written  # the record was lost, but this content is in the log
         self.has_own_policy = state.active is not None and state.active.digest not in record.built_in
         # If nothing was activated since the base was published, the base differs only because it is not active yet.
         self._log_changed = self.has_own_policy and self.active != self.base and record.history != list(state.activated)
+
+    def _was_active(self) -> bool:
+        """Return whether the folder's content was ever active, also as one record before `control upgrade`."""
+        from sluicegate.policies.snapshot.load import to_one_record
+
+        activated = self.state.activated
+        return bool(activated) and (
+            self._digest in activated or to_one_record(self._bundle).snapshot_digest in activated
+        )
 
     def list_overwritten_files(self) -> list[str]:
         """Return the files that have changed in the active policy since the base, and that differ from the folder's."""
@@ -129,7 +138,7 @@ class FolderSync:
         enforced |= {"bundle"} - find_observed_files(self.active).keys()  # a policy need not have that file
         if files := [file for stem, file in find_observed_files(self.written).items() if stem in enforced]:
             return f"only observes in {', '.join(files)}, where the active policy enforces"
-        if self._digest in self.state.activated:
+        if self._was_active():
             changes = diff_bundles(to_bundle(self.state.active), self._bundle)
             if any(change.startswith(WIDER_PREFIX) for change in changes):
                 return "is an earlier version of the policy, which allows more than the active one"

@@ -12,12 +12,16 @@ from __future__ import annotations
 
 import os
 import subprocess
+from collections.abc import Collection
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
 
-from sluicegate.admin.active_policy import to_bundle
+from sluicegate.admin.active_policy import fit_to_log, to_bundle
+from sluicegate.admin.agent_logins import list_login_agents, list_planned_agents
+from sluicegate.admin.folder_cache import remember_folder
 from sluicegate.admin.folder_sync import FolderSync, add_public_keys, get_pending_proposal, list_differing_files
 from sluicegate.admin.observe_mode import find_observed_files, warn_of_observe_mode
 from sluicegate.admin.reporter import LOG_REPORTER, Reporter
@@ -113,7 +117,7 @@ def prepare(
     with_pools, agents = settings, tuple[str, ...]()
     if required_bundle is not None:
         policy = compile_bundle(required_bundle)
-        with_pools, agents = _make_policy_keys(settings, policy), _list_login_agents(policy)
+        with_pools, agents = _make_policy_keys(settings, policy), list_login_agents(settings, policy)
     with out.show_progress(lambda: "waiting for Kafka and its topics"):
         broker = start_broker(with_pools, agents, out)
     try:
@@ -125,10 +129,11 @@ def prepare(
         publishes = sync is not None and (active is None or (prefer or choose_policy_source(out, sync)) == "folder")
         bundle = folder_bundle if publishes else active
         assert bundle is not None
+        bundle = fit_to_log(state, bundle)
         policy = compile_bundle(bundle)
-        if required_bundle is None or required_bundle.snapshot_digest != bundle.snapshot_digest:
+        if required_bundle is None or required_bundle.documents != bundle.documents:
             with_pools = _make_policy_keys(with_pools, policy)
-            provision_tenant(with_pools, _list_login_agents(policy), out)
+            provision_tenant(with_pools, list_login_agents(settings, policy), out)
         _update_members(with_pools, state, out)
         unchanged = None if publishes else _keep_proposal(out, settings, state)
         activated = unchanged or activate_if_new(with_pools, state, bundle, folder, operator)
@@ -169,7 +174,8 @@ def _load_state(settings: Settings, renewal: RenewalPlan | None, operator: str, 
     if state.can_upgrade and state.active is None:
         with Operator(settings, operator) as client:
             client.command("upgrade", EVERYTHING, None, logic_version=LOGIC_VERSION, detector_version=DETECTOR_VERSION)
-    elif state.can_upgrade:
+        return msgspec.structs.replace(state, logic_version=LOGIC_VERSION, detector_version_min=DETECTOR_VERSION)
+    if state.can_upgrade:
         out.note(
             "the new detectors apply immediately; once all processes are upgraded, `sluicegate control upgrade` "
             "turns on the new logic"
@@ -275,9 +281,11 @@ def _update_members(settings: Settings, state: ControlState, out: Reporter) -> N
 
 def _make_policy_keys(settings: Settings, policy: CompiledPolicy) -> Settings:
     """Create the key files of the policy's pools and agents. Return settings that list every pool of the policy."""
-    for agent in _list_login_agents(policy):
-        if policy.agents[agent].key.kind == "hmac":
-            keys.create_agent_key(settings, agent)
+    existing_files = {path.name for path in keys.get_keys_dir(settings).iterdir()}
+    for agent in policy.agents.values():
+        has_key_file = f"agent.{agent.id}.key" in existing_files
+        if agent.key.kind == "hmac" and not has_key_file and not agent.id.startswith(WORKFLOW):
+            keys.create_agent_key(settings, agent.id)
     with_pools = _add_pools(settings, policy)
     for pool in with_pools.pools:
         keys.create_pool_key(settings, pool)
@@ -288,10 +296,13 @@ def _add_pools(settings: Settings, policy: CompiledPolicy) -> Settings:
     return settings.model_copy(update={"pools": tuple(sorted({*settings.pools, *policy.pools, AGENT_POOL}))})
 
 
-def plan_for_bundle(settings: Settings, bundle: Bundle, state: ControlState | None = None) -> tuple[Settings, Plan]:
+def plan_for_bundle(
+    settings: Settings, bundle: Bundle, state: ControlState | None = None, more_agents: Collection[str] = ()
+) -> tuple[Settings, Plan]:
     """Return settings that list the bundle's pools, and the plan of what it needs in Kafka. Raises BadInput.
 
     ``state`` says which hosts are enrolled and revoked. Without it, the logins file is used, which may be out of date.
+    Those of ``more_agents`` that the bundle lists get a login in any case.
     """
     policy = compile_bundle(bundle)
     with_pools = _add_pools(settings, policy)
@@ -299,13 +310,10 @@ def plan_for_bundle(settings: Settings, bundle: Bundle, state: ControlState | No
     revoked = find_revoked_logins(settings, members)
     stored = [login for login in list_member_logins(settings) if resolve_login(settings, login) not in revoked]
     only_in_log = sorted({*list_valid_member_logins(members)} - {*stored})
-    plan = plan_tenant(with_pools, _list_login_agents(policy), [*stored, *only_in_log])
+    named = [agent for agent in more_agents if agent in policy.agents and not agent.startswith(WORKFLOW)]
+    agents = dict.fromkeys((*list_planned_agents(settings, policy, state), *named))
+    plan = plan_tenant(with_pools, list(agents), [*stored, *only_in_log])
     return with_pools, plan._replace(without_password=[resolve_login(settings, login) for login in only_in_log])
-
-
-def _list_login_agents(policy: CompiledPolicy) -> tuple[str, ...]:
-    """Return the agents that need a Kafka login. Workflows need none, because they run in the workflow engine."""
-    return tuple(agent for agent in policy.agents if not agent.startswith(WORKFLOW))
 
 
 def read_bundle(settings: Settings, folder: Path, *, make_keys: bool = False) -> Bundle:
@@ -313,7 +321,10 @@ def read_bundle(settings: Settings, folder: Path, *, make_keys: bool = False) ->
 
     ``make_keys`` creates the missing key files of people. Raises PolicyUnreadable and PolicyFaults.
     """
-    bundle = add_keys_to_bundle(settings, parse_bundle(read_folder(folder)), make_keys=make_keys)
+    texts = read_folder(folder)
+    written = parse_bundle(texts)
+    remember_folder(settings, texts, written)
+    bundle = add_keys_to_bundle(settings, written, make_keys=make_keys)
     compile_bundle(bundle)
     return bundle
 
@@ -321,7 +332,10 @@ def read_bundle(settings: Settings, folder: Path, *, make_keys: bool = False) ->
 def add_keys_to_bundle(settings: Settings, bundle: Bundle, *, make_keys: bool = False) -> Bundle:
     """Add people's public keys to parsed policies, as `read_bundle` does. Raises PolicyFaults."""
     documents = add_public_keys(settings, bundle.documents, make_keys=make_keys)
-    return bundle if documents == bundle.documents else parse_documents(documents)
+    if documents == bundle.documents:
+        return bundle
+    with_keys = parse_documents(documents)
+    return replace(with_keys, warnings=bundle.warnings) if with_keys.parts else with_keys
 
 
 def start_broker(settings: Settings, agents: tuple[str, ...], out: Reporter = LOG_REPORTER) -> EmbeddedBroker | None:
@@ -359,8 +373,8 @@ def provision_tenant(settings: Settings, agents: tuple[str, ...], out: Reporter 
 def activate_if_new(
     settings: Settings, state: ControlState, bundle: Bundle, folder: Path, operator: str
 ) -> ActivationResult:
-    """Publish and activate the policies, unless they are already active or proposed under these settings."""
-    from sluicegate.admin.active_policy import compare_with_active, to_snapshot
+    """Publish and activate a bundle from `fit_to_log`, unless it is already active or proposed with these settings."""
+    from sluicegate.admin.active_policy import check_size, compare_with_active, to_snapshot
     from sluicegate.clients.operator import Operator
     from sluicegate.processors.base.control import load_snapshot_terms
     from sluicegate.streams.control.terms import list_required_sign_offs
@@ -373,11 +387,12 @@ def activate_if_new(
         return ActivationResult(None, active.name)
     if active is not None and proposed is not None and (proposed.snapshot.digest, proposed.settings) == expected:
         return ActivationResult(None, active.name, new_snapshot.name)  # a new command would discard its sign-offs
+    check_size(state, bundle)
     check_signers(settings, state, new_snapshot, operator)
     commit, dirty = read_git_state(folder)
     with Operator(settings, operator) as client:
         if state.find_snapshot(new_snapshot.digest, new_snapshot.name) is None:
-            client.publish_snapshot(new_snapshot, commit, dirty)
+            client.publish_snapshot(new_snapshot, commit, dirty, state=state)
         comparison = compare_with_active(state, bundle, step_settings)
         command_id = client.activate(new_snapshot, "`sluicegate up`", **comparison)
     terms = load_snapshot_terms(new_snapshot)

@@ -149,7 +149,7 @@ class Callers:
         control = await self._backend.get_control()
         scheme, _, token = authorization.partition(" ")
         assert control.active is not None, "the agent API's control waits for a policy"
-        catalogue = get_catalogue(control.active.documents)
+        catalogue = get_catalogue(control.active.documents, control.active.parts)
         agent_id = await self._find_agent(control, catalogue, token.strip() if scheme.lower() == "bearer" else "")
         if agent_id not in catalogue.policy.agents:
             advice = f"run `sluicegate agents add {agent_id} --owner PERSON`, which says if a sign-off is missing"

@@ -10,7 +10,6 @@ This check only catches mistakes early. The gate still judges every job.
 from __future__ import annotations
 
 import hashlib
-import json
 from functools import lru_cache
 from typing import Any, Final
 
@@ -22,11 +21,12 @@ from sluicegate.files.names import check_topic_and_tags
 from sluicegate.policies.documents.calls import ADAPTER
 from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.rules.evaluate import Subject
-from sluicegate.policies.snapshot.compile import DEFAULT_LAYER, compile_bundle
-from sluicegate.policies.snapshot.load import parse_documents
+from sluicegate.policies.snapshot.compile import DEFAULT_LAYER, compile_bundle, compile_published
+from sluicegate.policies.snapshot.load import parse_published
 from sluicegate.policies.snapshot.subject import find_place
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.session import Session
+from sluicegate.schemas.snapshot_parts import Parts
 
 NAME_CHARS_MAX: Final = 64
 SHOWN_CHARS_MAX: Final = 1_000
@@ -34,11 +34,13 @@ SHOWN_CHARS_MAX: Final = 1_000
 
 
 class Catalogue:
-    """The agents and actions of one published policy, from its ``documents`` as JSON."""
+    """The agents and actions of one published policy, from its ``documents`` as JSON and its ``parts``."""
 
-    def __init__(self, documents: str) -> None:
-        bundle = parse_documents(json.loads(documents))
-        self.documents, self.policy = documents, compile_bundle(bundle)
+    def __init__(self, documents: str, parts: Parts = ()) -> None:
+        self.documents = (parts[0] if parts else None) or documents
+        """The policy as JSON, for the review of outputs. Its list of agents may be empty."""
+        bundle = parse_published(self.documents)
+        self.policy = compile_published(documents, parts) if parts else compile_bundle(bundle)
         self._actions = [entry for entry in bundle.actions.actions if not entry.is_only_title]
         self._action_topics = list(dict.fromkeys(topic for entry in self._actions for topic in entry.topics))
         rules = [rule for layer in bundle.layers.values() for rule in layer.document.rules]
@@ -134,4 +136,4 @@ class Catalogue:
         return Tools(agent_id=agent_id, tools=tools, patterns=patterns)
 
 
-get_catalogue: Final = lru_cache(maxsize=2)(Catalogue)
+get_catalogue: Final = lru_cache(maxsize=4)(Catalogue)

@@ -177,13 +177,16 @@ class Operator(SigningClient):
         super().__init__(settings, user, signer)
         self._principal = strip_member(signer.key_id)
 
-    def publish_snapshot(self, snapshot: Snapshot, git_commit: str | None, git_dirty: bool) -> RecordMetadata:
+    def publish_snapshot(
+        self, snapshot: Snapshot, git_commit: str | None, git_dirty: bool, *, state: ControlState | None = None
+    ) -> RecordMetadata:
         """Publish a policy snapshot. It has no effect before `activate`.
 
         Args:
             snapshot: The policy files, with their name and hash.
             git_commit: The commit that they come from, if any.
             git_dirty: Whether they differ from that commit.
+            state: The control state. With it, only those parts of a policy are written that the log does not have.
 
         Returns:
             Where Kafka has stored it.
@@ -195,15 +198,17 @@ class Operator(SigningClient):
         """
         # Snapshots and enrolments are in two topics, so processes could disagree about which came first.
         self._settings.refuse_if_enrolled("publish policies")
-        event = SnapshotPublished(
-            name=snapshot.name,
-            digest=snapshot.digest,
-            documents=snapshot.documents,
-            publisher=self._principal,
-            git_commit=git_commit,
-            git_dirty=git_dirty,
-        )
-        return self._write(SNAPSHOTS, event.digest, event, f"snapshot-{uuid.uuid4().hex}")
+        for record in snapshot.list_records(state):
+            event = SnapshotPublished(
+                name=record.name,
+                digest=record.digest,
+                documents=record.documents,
+                publisher=self._principal,
+                git_commit=git_commit,
+                git_dirty=git_dirty,
+            )
+            written = self._write(SNAPSHOTS, event.digest, event, f"snapshot-{uuid.uuid4().hex}")
+        return written
 
     def activate(
         self,

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from sluicegate.clients.agent_login import ensure_agent_login
 from sluicegate.clients.jobs.intents import AgentSigner, seal_cancel_reason
 from sluicegate.clients.signing import SigningClient
 from sluicegate.schemas.codec import Codec
@@ -271,6 +272,8 @@ def send_run_command(
     signer: AgentSigner | Signer = (
         load_agent_signer(settings, agent) if agent else load_operator_signer(settings, operator)
     )
+    if agent:
+        ensure_agent_login(settings, agent)
     writer = f"agent.{agent}" if agent else OPERATOR
     reader = f"agent.{agent}" if agent else AUDITOR_LOGIN
     command_id = f"command-{uuid.uuid4().hex}"

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Generic, Protocol, Self, TypeVar
 
+from sluicegate.clients.agent_login import ensure_agent_login
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Event
@@ -21,6 +22,8 @@ class SigningClient:
     """A Kafka connection that signs what it writes. Call ``close`` at the end, or use it in a ``with`` block."""
 
     def __init__(self, settings: Settings, user: str, signer: Signer) -> None:
+        if user.startswith("agent."):
+            ensure_agent_login(settings, user.removeprefix("agent."), has_key=True)
         self._settings, self._user = settings, user
         self._signer = signer
         self._codec = Codec(get_registry(settings.registry_url))

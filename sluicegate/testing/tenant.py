@@ -23,8 +23,6 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any, Final, TypeVar
 
-import rfc8785
-
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents
 from sluicegate.processors.base.context import REQUIRED_SIGNERS, Processor
@@ -50,7 +48,7 @@ from sluicegate.streams.contract.topics import (
 )
 from sluicegate.streams.control.epochs import derive_epoch_key
 from sluicegate.streams.control.fold import ControlFold
-from sluicegate.streams.control.state import ControlState
+from sluicegate.streams.control.state import ControlState, Snapshot
 from sluicegate.streams.engines.memory import EPOCH_MS, MemoryEngine, MemoryLog, run_until_idle
 from sluicegate.streams.keys.identity import (
     Ed25519Signer,
@@ -257,9 +255,12 @@ class Tenant:
     def publish(self, bundle: Bundle, settings: Mapping[str, Any], **fields: Any) -> None:
         """Publish a bundle and activate it with these settings; ``fields`` are further fields of the command."""
         name, digest, by = bundle.snapshot_name, bundle.snapshot_digest, self.operator.key_id
-        documents = rfc8785.dumps(dict(bundle.documents)).decode()
-        event = SnapshotPublished(name=name, digest=digest, documents=documents, publisher=by, git_dirty=False)
-        self.signed(self.operator, SNAPSHOTS, digest, event)
+        snapshot = Snapshot(name, digest, bundle.published, 0, bundle.parts)
+        for new in snapshot.list_records(self.state() if bundle.parts else None):
+            event = SnapshotPublished(
+                name=new.name, digest=new.digest, documents=new.documents, publisher=by, git_dirty=False
+            )
+            self.signed(self.operator, SNAPSHOTS, new.digest, event)
         self.command(
             "activate", policy_snapshot=name, policy_digest=digest, settings=json.dumps(dict(settings)), **fields
         )

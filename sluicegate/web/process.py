@@ -29,6 +29,7 @@ from sluicegate.processors.notify.settings_file import get_notify_path, is_notif
 from sluicegate.processors.run import CONTROL_AGE_MS_MAX, RunningService, StepControl
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, StaleControl, Unavailable
+from sluicegate.schemas.snapshot_parts import Parts
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.control.reader import ControlReader
 from sluicegate.streams.control.scopes import find_scope_fault, is_covered
@@ -180,14 +181,14 @@ class _PolicyCache:
                 log.warning("nobody can log in: list `%s` under `pages` in reviewers.yaml", enrolment.member_id)
         else:
             web_entry = WebHostEntry()  # the log does not list this enrolment, so nobody can log in here
-        policy = _parse_policy(state.active.documents).with_logins(control.desk, web_entry)
+        policy = _parse_policy(state.active.documents, state.active.parts).with_logins(control.desk, web_entry)
         self._cached = state, policy
         return policy
 
 
 @lru_cache(maxsize=4)
-def _parse_policy(documents: str) -> ActivePolicy:
-    return ActivePolicy(documents)
+def _parse_policy(documents: str, parts: Parts) -> ActivePolicy:
+    return ActivePolicy(documents, parts)
 
 
 class KafkaControlClient:

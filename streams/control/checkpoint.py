@@ -19,7 +19,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
@@ -29,6 +29,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, SluicegateError
 from sluicegate.schemas.events import SnapshotPublished
 from sluicegate.schemas.payload import join_framed
+from sluicegate.schemas.snapshot_parts import compute_digest
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.log_format import get_format_stamp
 from sluicegate.streams.contract.topics import COMMANDS, LOGINS, SNAPSHOTS
@@ -49,6 +50,8 @@ log = logging.getLogger(__name__)
 
 FOLDER: Final = "control"
 _MAC_BYTES: Final = 32
+_GAP_MAX: Final = 500
+"""Two wanted records that are at most this many offsets apart are read in one pass, which saves a new connection."""
 
 
 class _Checkpoint(msgspec.Struct, frozen=True):
@@ -98,7 +101,9 @@ class CheckpointedFold:
         self._get_terms = get_terms
         self._unusable: set[tuple[str, str]] = set()
         read_terms = None if get_terms is None else self._read_terms
-        fold = ControlFold(codec, settings.tenant, operators, read_terms, desks, self.load_snapshot)
+        fold = ControlFold(codec, settings.tenant, operators, read_terms, desks, self._read_documents)
+        self._load = fold.load
+        self._last_read: dict[str, str] = {}
         self.fold = fold if history is None else with_listener(fold, codec, history.accept)
         parts = {"policy": get_terms is not None, "logins": logins, "history": history is not None}
         name = "+".join([user, *(part for part, is_kept in parts.items() if is_kept)])
@@ -131,7 +136,7 @@ class CheckpointedFold:
             if is_revoked(saved.state, self._settings.enrolment):
                 raise InvariantBroken("this host was revoked")  # a process ends when it reads that record
             entries = [saved.state.find_snapshot(digest, name) for digest, name in saved.unusable]
-            if any(entry is None or self._read_terms(self.load_snapshot(entry)) is not None for entry in entries):
+            if any(entry is None or self._is_usable(saved.state, entry) for entry in entries):
                 raise InvariantBroken("it refused a policy that can be used now")
             if self._history is not None:
                 self._history.restore(saved.history)
@@ -177,23 +182,53 @@ class CheckpointedFold:
             state, last[record.topic] = self.fold(state, record), record
         return self.save(state, last) if records else state
 
-    def load_snapshot(self, entry: SnapshotEntry) -> Snapshot:
-        """A published snapshot with its documents, which are read from Kafka if the state no longer has them.
+    def load_snapshot(self, state: ControlState, entry: SnapshotEntry) -> Snapshot:
+        """A published snapshot with its documents and parts, which are read from Kafka if ``state`` has released them.
 
         Raises:
             Unavailable: Kafka does not answer.
-            InvariantBroken: The snapshot is no longer in the log.
+            InvariantBroken: The snapshot is no longer in the log, or a part of it never was.
         """
-        if entry.documents is not None:
-            return entry.with_documents(entry.documents)
-        record = self._read_at({SNAPSHOTS: entry.offset}).get(SNAPSHOTS)
-        event = None if record is None else self._codec.decode_or_none(record.value)
-        documents = event.documents if isinstance(event, SnapshotPublished) else ""
-        if hashlib.sha256(documents.encode()).hexdigest() != entry.digest:
-            raise InvariantBroken(
-                f"policy `{entry.name}` is no longer at offset {entry.offset} of `{SNAPSHOTS}`; run `sluicegate verify`"
-            )
-        return entry.with_documents(documents)
+        snapshot = self._load(state, entry)
+        if snapshot is None:
+            raise InvariantBroken(f"a part of policy `{entry.name}` is not in `{SNAPSHOTS}`; publish the policy again")
+        return snapshot
+
+    def _is_usable(self, state: ControlState, entry: SnapshotEntry) -> bool:
+        return self._read_terms(self.load_snapshot(state, entry)) is not None
+
+    def _read_documents(self, entries: Sequence[SnapshotEntry]) -> dict[str, str]:
+        """Read the documents of snapshots or parts from Kafka, and return them by digest."""
+        # A worker has no active policy, and would otherwise read the same rules again for every new agent.
+        found = {entry.digest: self._last_read[entry.digest] for entry in entries if entry.digest in self._last_read}
+        for record in self._read_snapshot_records({entry.offset for entry in entries if entry.digest not in found}):
+            event = self._codec.decode_or_none(record.value)
+            if isinstance(event, SnapshotPublished):
+                found[compute_digest(event.documents)] = event.documents
+        for entry in entries:
+            if entry.digest not in found:
+                place = f"offset {entry.offset} of `{SNAPSHOTS}`"
+                raise InvariantBroken(f"policy `{entry.name}` is no longer at {place}; run `sluicegate verify`")
+        self._last_read = found
+        return found
+
+    def _read_snapshot_records(self, offsets: set[int]) -> list[Record]:
+        """Read the records of `policy.snapshots` at these offsets. An offset that the topic lacks is left out."""
+        records: list[Record] = []
+        if not offsets:
+            return records
+        with closing(Tail(self._settings, self._user, (), start={}, once=True)) as tail:
+            kept = range(*tail.fetch_offset_range(SNAPSHOTS, 0))
+            spans: list[list[int]] = []
+            for offset in sorted(offset for offset in offsets if offset in kept):
+                if not spans or offset > spans[-1][-1] + _GAP_MAX:
+                    spans.append([])
+                spans[-1].append(offset)
+            for span in spans:
+                tail.assign({(SNAPSHOTS, 0): span[0]})
+                in_span = tail.read_before({(SNAPSHOTS, 0): span[-1] + 1})
+                records += (record for record in in_span if record.offset in offsets)
+        return records
 
     def _read_terms(self, snapshot: Snapshot) -> SnapshotTerms | None:
         """Call ``get_terms``, and remember an unusable snapshot so that `load` can try it again."""

@@ -19,8 +19,9 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import math
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -37,6 +38,7 @@ from sluicegate.schemas.events import (
     SnapshotPublished,
     TokenChanged,
 )
+from sluicegate.schemas.snapshot_parts import PARTS_LOGIC_VERSION, SNAPSHOT_DIGITS, read_manifest
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.log_format import (
     check_tenant_format,
@@ -101,8 +103,6 @@ PERSON_COMMANDS: Final = ("break_glass", "sign_off")
 """Commands that a person signs; operators sign all others."""
 AWAITING_SIGN_OFF: Final = "awaiting_sign_off"
 """The code of an accepted activation that still needs a sign-off."""
-SNAPSHOT_DIGITS: Final = 6
-"""Number of hex digits of the digest in the name of a snapshot."""
 LEVEL_MAX: Final = 99
 """The highest autonomy level."""
 LEVELS_MAX: Final = 100_000
@@ -118,7 +118,7 @@ class ControlFold:
 
     ``get_terms`` gives the rules of a snapshot about control, or None if the snapshot is not usable. Processes that do
     not decide leave it out; they ignore activations, sign-offs and emergency access. ``desks`` are the keys that sign
-    `approval.logins`. ``load_snapshot`` reads a snapshot again whose documents the state has released.
+    `approval.logins`. ``read_documents`` reads the documents that the state has released again, by digest.
     """
 
     def __init__(
@@ -128,14 +128,14 @@ class ControlFold:
         operators: Mapping[str, Ed25519Verifier],
         get_terms: Callable[[Snapshot], SnapshotTerms | None] | None = None,
         desks: Mapping[str, Ed25519Verifier] | None = None,
-        load_snapshot: Callable[[SnapshotEntry], Snapshot] | None = None,
+        read_documents: Callable[[Sequence[SnapshotEntry]], Mapping[str, str]] | None = None,
     ) -> None:
         self._codec = codec
         self._tenant = tenant
         self._operators = operators
         self._get_terms = get_terms
         self._desk_keys = desks or {}
-        self._load_snapshot = load_snapshot
+        self._read_documents = read_documents
 
     def __call__(self, state: ControlState, record: Record) -> ControlState:
         """Return the next state. A bad record is refused; `last_result` or `last_snapshot` says why.
@@ -344,12 +344,36 @@ class ControlFold:
     def _get_active_terms(self, state: ControlState) -> SnapshotTerms | None:
         return None if state.active is None else self.get_terms(state.active)
 
-    def _load(self, entry: SnapshotEntry) -> Snapshot:
-        if entry.documents is not None:
-            return entry.with_documents(entry.documents)
-        if self._load_snapshot is None:
-            raise InvariantBroken(f"the documents of policy `{entry.name}` were released, and cannot be read again")
-        return self._load_snapshot(entry)
+    def load(self, state: ControlState, entry: SnapshotEntry, until_ms: float = math.inf) -> Snapshot | None:
+        """Return a published snapshot with its parts; None unless all of its records were appended by ``until_ms``.
+
+        Raises InvariantBroken if documents were released and cannot be read again.
+        """
+        if entry.appended_at_ms > until_ms:
+            return None
+        snapshot = entry.with_documents(self._collect_documents([entry])[entry.digest])
+        # Older processes cannot read parts, and must agree with this one about which policy is active.
+        manifest = read_manifest(snapshot.documents) if state.logic_version >= PARTS_LOGIC_VERSION else None
+        if manifest is None:
+            return snapshot
+        parts = [part for part in map(state.find_part, manifest.digests) if part and part.appended_at_ms <= until_ms]
+        if len(parts) < len(manifest.digests):
+            return None
+        if self._get_terms is None:
+            parts = parts[:1]  # a process that does not decide needs no agents
+        in_memory = {} if state.active is None else state.active.index_parts()
+        texts = {**in_memory, **self._collect_documents([part for part in parts if part.digest not in in_memory])}
+        return msgspec.structs.replace(snapshot, parts=tuple(map(texts.get, manifest.digests)))
+
+    def _collect_documents(self, entries: Sequence[SnapshotEntry]) -> dict[str, str]:
+        documents = {entry.digest: entry.documents for entry in entries if entry.documents is not None}
+        released = [entry for entry in entries if entry.documents is None]
+        if not released:
+            return documents
+        if self._read_documents is None:
+            name = released[0].name
+            raise InvariantBroken(f"the documents of policy `{name}` were released, and cannot be read again")
+        return {**documents, **self._read_documents(released)}
 
     def _activate(
         self, state: ControlState, record: Record, event: Command, active: SnapshotTerms | None
@@ -368,13 +392,14 @@ class ControlFold:
             state = msgspec.structs.replace(state, shortest_lease_sec=lease_sec)
         entry = state.find_snapshot(event.policy_digest or "", event.policy_snapshot or "")
         # Only earlier snapshots count, so all processes agree, whichever of the two topics they read first.
-        if entry is None or entry.appended_at_ms > record.timestamp_ms:
+        snapshot = None if entry is None else self.load(state, entry, record.timestamp_ms)
+        if snapshot is None:
             return _refuse(state, event.command_id, "unknown_snapshot")
-        snapshot = self._load(entry)
         state = msgspec.structs.replace(state, pausing_web_hosts=find_pausing_web_hosts(snapshot))
         if self._get_terms is None:
             return _refuse(state, event.command_id, "not_judged_here")
-        terms = self.get_terms(snapshot)
+        is_too_early = not snapshot.parts and read_manifest(snapshot.documents) is not None
+        terms = None if is_too_early else self.get_terms(snapshot)
         if terms is None or terms.snapshot_name not in (None, snapshot.name):
             return _refuse(state, event.command_id, "unusable_snapshot")
         if settings is None:

@@ -19,6 +19,7 @@ import msgspec
 
 from sluicegate.schemas.errors import BadInput, NewerVersion
 from sluicegate.schemas.events import LoginAccepted
+from sluicegate.schemas.snapshot_parts import PART_PREFIX, Parts, name_part, read_manifest
 from sluicegate.schemas.versions import DETECTOR_VERSION, FIRST_VERSION, LOGIC_VERSION
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import COMMANDS
@@ -30,15 +31,36 @@ from sluicegate.streams.keys.members import Member
 
 IGNORE_UNKNOWN: Final = "ignore-unknown-commands"
 """A `resume` with this reason lets processes continue despite earlier commands that they cannot read."""
+_KEPT_ENTRIES: Final = 4
 
 
 class Snapshot(msgspec.Struct, frozen=True):
-    """One published policy: its documents as canonical JSON, and its append time."""
+    """One published policy: its documents as canonical JSON, and its append time.
+
+    If the policy has ``parts``, ``documents`` only lists their digests; see `schemas/snapshot_parts.py`.
+    """
 
     name: str
     digest: str
     documents: str
     appended_at_ms: int
+    parts: Parts = ()
+
+    @property
+    def rules_documents(self) -> str:
+        """The documents as canonical JSON, for a reader that needs no agents: the list of agents may be empty."""
+        return (self.parts[0] if self.parts else None) or self.documents
+
+    def index_parts(self) -> dict[str, str]:
+        """Return the parts that are not left out, by digest."""
+        manifest = read_manifest(self.documents) if self.parts else None
+        pairs = () if manifest is None else zip(manifest.digests, self.parts, strict=True)
+        return {digest: part for digest, part in pairs if part is not None}
+
+    def list_records(self, state: ControlState | None) -> list[Snapshot]:
+        """Return what to publish, in order: the parts that ``state`` does not know, and then the snapshot itself."""
+        parts = [Snapshot(name_part(digest), digest, part, 0) for digest, part in self.index_parts().items()]
+        return [*(part for part in parts if state is None or state.find_part(part.digest) is None), self]
 
 
 class SnapshotEntry(msgspec.Struct, frozen=True):
@@ -224,12 +246,18 @@ class ControlState(msgspec.Struct, frozen=True):
         snapshot = self.snapshots.get(digest)
         return snapshot if snapshot is not None and snapshot.name == name else self.snapshots.get(f"{digest} {name}")
 
+    def find_part(self, digest: str) -> SnapshotEntry | None:
+        """The published part of a policy that has this digest, or None."""
+        return self.find_snapshot(digest, name_part(digest))
+
     def without_earlier_documents(self) -> ControlState:
         """Return the state without the documents of older entries in `snapshots`, to save memory.
 
-        The newest entry keeps its documents, because it may be activated next.
+        The newest entry and the parts just before it keep their documents, because they may be activated next.
         """
-        earlier = list(self.snapshots.items())[:-1]
+        entries = list(self.snapshots.items())
+        recent = [(key, entry) for key, entry in entries[-_KEPT_ENTRIES:-1] if not entry.name.startswith(PART_PREFIX)]
+        earlier = [*entries[:-_KEPT_ENTRIES], *recent]
         released = {key: msgspec.structs.replace(entry, documents=None) for key, entry in earlier if entry.documents}
         return msgspec.structs.replace(self, snapshots={**self.snapshots, **released}) if released else self
 

@@ -26,11 +26,13 @@ def find_pausing_web_hosts(snapshot: Snapshot) -> tuple[str, ...]:
     effect as soon as an operator asks to activate the snapshot, without waiting for a sign-off. Operators need no
     sign-off to pause, either.
     """
-    if '"may_pause"' not in snapshot.documents:
+    if '"may_pause"' not in snapshot.rules_documents:
         return ()
     try:
         documents = [
-            document for file, document in json.loads(snapshot.documents).items() if PurePath(file).stem == "reviewers"
+            document
+            for file, document in json.loads(snapshot.rules_documents).items()
+            if PurePath(file).stem == "reviewers"
         ]
         return tuple(name for name, host in documents[0]["pages"].items() if host.get("may_pause") is True)
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError):

@@ -153,7 +153,7 @@ def read_password(settings: Settings, user: str) -> str:
 
 def _suggest_remedy(user: str) -> str:
     if user.startswith("agent."):
-        return f"run `sluicegate agents add {user.removeprefix('agent.')}` first"
+        return f"run `sluicegate agents add {user.removeprefix('agent.')} --kafka` first"
     if user == f"worker.{AGENT_POOL}":
         return "this pool has no workers, because agents run its jobs themselves; name another pool"
     if user.startswith("worker."):

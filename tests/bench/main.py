@@ -18,6 +18,7 @@ import msgspec
 
 from tests.bench import (
     age,
+    agents,
     api,
     desk,
     figures,
@@ -130,6 +131,9 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
         cluster, results, load=page.LARGE if size.rounds > 1 else page.SMALL, count=size.jobs // 8
     ),
     "age": lambda cluster, results, size: age.measure(cluster, results, rounds=size.rounds, load=size.age),
+    "agents": lambda _, results, size: agents.measure(
+        results, rounds=size.rounds, count=10_000 if size.rounds > 1 else 200
+    ),
     "trust": lambda _, results, size: trust.measure(results, trust.FULL if size.rounds > 1 else trust.TINY),
 }
 

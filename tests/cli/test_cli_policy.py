@@ -14,6 +14,7 @@ from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.cli.main import run
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.schemas.errors import BadInput
+from sluicegate.streams.settings import Settings
 
 BROKEN = """version: v1
 rules:
@@ -72,7 +73,7 @@ def test_check_of_the_shipped_policies_is_clean(
 def test_enrolling_keeps_comments_and_order(folder: Path) -> None:
     """The agent is added at the end of the list; every line that was there is still there."""
     before = (folder / "agents.yaml").read_text()
-    assert add_agent_entry(folder, "agents.yaml", NEW) == (True, True)
+    assert add_agent_entry(Settings(), folder, "agents.yaml", NEW) == (True, True)
     after = (folder / "agents.yaml").read_text()
     assert [line for line in before.splitlines() if line not in after.splitlines()] == []
     old, new = yaml.safe_load(before)["agents"], yaml.safe_load(after)["agents"]
@@ -81,9 +82,9 @@ def test_enrolling_keeps_comments_and_order(folder: Path) -> None:
 
 def test_enrolling_twice_changes_nothing(folder: Path) -> None:
     """An agent that is already listed keeps its entry, byte for byte."""
-    add_agent_entry(folder, "agents.yaml", NEW)
+    add_agent_entry(Settings(), folder, "agents.yaml", NEW)
     before = (folder / "agents.yaml").read_bytes()
-    assert add_agent_entry(folder, "agents.yaml", {**NEW, "owner": "mei"}) == (False, True)
+    assert add_agent_entry(Settings(), folder, "agents.yaml", {**NEW, "owner": "mei"}) == (False, True)
     assert (folder / "agents.yaml").read_bytes() == before
 
 
@@ -101,7 +102,7 @@ def test_enrolling_into_lists_of_any_shape(folder: Path, text: str) -> None:
     """Empty lists, flow entries, comments or keys after the list: the agent is the last of the list, the rest stays."""
     (folder / "agents.yaml").write_text(text)
     before = yaml.safe_load(text)
-    add_agent_entry(folder, "agents.yaml", NEW)
+    add_agent_entry(Settings(), folder, "agents.yaml", NEW)
     after = (folder / "agents.yaml").read_text()
     assert yaml.safe_load(after) == {**before, "agents": [*before["agents"], NEW]}
     assert after.count("#") == text.count("#")
@@ -110,21 +111,21 @@ def test_enrolling_into_lists_of_any_shape(folder: Path, text: str) -> None:
 def test_enrolling_makes_the_file(folder: Path) -> None:
     """A folder without agents.yaml gets one."""
     (folder / "agents.yaml").unlink()
-    add_agent_entry(folder, "agents.yaml", NEW)
+    add_agent_entry(Settings(), folder, "agents.yaml", NEW)
     assert yaml.safe_load((folder / "agents.yaml").read_text()) == {"agents": [NEW]}
 
 
 def test_an_agent_needs_an_owner(folder: Path) -> None:
     """Without an owner nobody is kept from approving their own agent's job, so it is refused."""
     with pytest.raises(BadInput, match="--owner"):
-        add_agent_entry(folder, "agents.yaml", {**NEW, "owner": ""})
+        add_agent_entry(Settings(), folder, "agents.yaml", {**NEW, "owner": ""})
 
 
 def test_what_would_break_the_bundle_is_not_written(folder: Path) -> None:
     """A name that the documents refuse leaves the file as it was."""
     before = (folder / "agents.yaml").read_bytes()
     with pytest.raises(PolicyFaults):
-        add_agent_entry(folder, "agents.yaml", {**NEW, "id": "no good/\n"})
+        add_agent_entry(Settings(), folder, "agents.yaml", {**NEW, "id": "no good/\n"})
     assert (folder / "agents.yaml").read_bytes() == before
 
 

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Final
 from sluicegate.api.jobs.index import KEPT_LONGER_MS, JobIndex
 from sluicegate.api.jobs.job import Entry
 from sluicegate.grants.control import require_trusted_gates
-from sluicegate.processors.base.control import compile_snapshot
+from sluicegate.processors.base.control import load_policy
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import DamagedState
 from sluicegate.schemas.events import AttemptOpened, AttemptRenewed, Grant, Refused, Repeated, SubmissionEvent
@@ -91,14 +91,14 @@ class Backend:
         state = self._control.latest
         if state.first_token_at_ms or state.active is None:
             return state.first_token_at_ms
-        return wall_clock.now_ms() if compile_snapshot(state.active.digest, state.active.documents).token_issuer else 0
+        return wall_clock.now_ms() if load_policy(state.active).token_issuer else 0
 
     @property
     def latest_documents(self) -> str:
-        """The documents of the last known active policy. They may be out of date, so never permit anything by them."""
+        """The last known policy, perhaps without its agents. It may be out of date, so never permit anything by it."""
         active = self._control.latest.active
         assert active is not None, "the agent API's control waits for a policy"
-        return active.documents
+        return active.rules_documents
 
     @property
     def logic_version(self) -> int:

@@ -35,11 +35,14 @@ def format_run_id(run_id: str) -> str:
 
 def read_run_events(settings: Settings, text: str, agent: str) -> list[RunEvent]:
     """Everything recorded about a run; empty when ``text`` names none. Reads as the agent, or else as the auditor."""
+    from sluicegate.clients.agent_login import ensure_agent_login
     from sluicegate.clients.runs import follow_run
 
     run_id = parse_run_id(text)
     if run_id is None:
         return []
+    if agent:
+        ensure_agent_login(settings, agent)
     return follow_run(settings, run_id, None, user=f"agent.{agent}" if agent else AUDITOR_LOGIN)
 
 

@@ -8,7 +8,6 @@ Kafka login, publishes the new entry, and prints a token for the agent API.
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -33,6 +32,7 @@ from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
+    from sluicegate.policies.snapshot.load import Bundle
     from sluicegate.streams.control.state import ControlState
     from sluicegate.streams.settings import Settings
 
@@ -59,6 +59,9 @@ def add(
     version: Annotated[str, Option(help="The agent's version.")] = "1",
     agent_class: Annotated[str, Option("--class", help="The agent's class, which rules can match.")] = "default",
     public_key: PublicKeyOption = "",
+    kafka: Annotated[
+        bool, Option("--kafka", help="Create the Kafka login now, even if the policy has more than 100 agents.")
+    ] = False,
     policies: FolderOption = "",
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
@@ -66,16 +69,19 @@ def add(
     """Add an agent, and create its token for the agent API, its Kafka login and its key file.
 
     The command adds an entry to `agents.yaml` and publishes that entry, but no other edits in the folder. The token
-    works at once, unless the policy requires a sign-off. If the agent exists, only what is missing is created.
+    works at once, unless the policy requires a sign-off. If the agent exists, only what is missing is created. In a
+    policy with more than 100 agents, the Kafka login is created only when the agent first connects to Kafka.
 
     Example:
         sluicegate agents add billing-bot --owner ken
     """
     from sluicegate.admin import tokens
-    from sluicegate.admin.active_policy import load_control_state
+    from sluicegate.admin.active_policy import load_control_state, to_documents
     from sluicegate.admin.agents_file import add_agent_entry, lock_folder
+    from sluicegate.admin.folder_cache import parse_folder
     from sluicegate.admin.folder_sync import find_file
     from sluicegate.cli.operate.tokens import print_access, renew_token
+    from sluicegate.infra.admin import list_agents
     from sluicegate.infra.plan.check import is_self_managed
     from sluicegate.policies.snapshot.load import read_folder
 
@@ -86,15 +92,19 @@ def add(
     entry: dict[str, Any] = {"id": agent, "owner": owner, "version": version, "key": key, "class": agent_class}
     with lock_folder(folder):
         state = None if tokens.is_kafka_down(settings) else load_control_state(settings)
-        active_entry = _find_entry(json.loads(state.active.documents), agent) if state and state.active else None
+        active_entry = _find_entry(to_documents(state.active), agent) if state and state.active else None
         if active_entry is not None and public_key and active_entry["key"] != key:
             raise BadInput(f"agent `{agent}` has another key in the active policy; edit its entry, and publish that")
         file = find_file(read_folder(folder), "agents")
-        added, has_shared_key = add_agent_entry(folder, file, active_entry or entry)
+        added, has_shared_key = add_agent_entry(settings, folder, file, active_entry or entry)
         key_file = _make_key(settings, agent) if has_shared_key else None
         self_managed = is_self_managed(settings)
-        login = _make_login(settings, agent) if self_managed else None
-        remaining_step = None if active_entry else _publish_entry(out, settings, state, folder, agent, operator)
+        bundle = parse_folder(settings, read_folder(folder))
+        needs_login = kafka or not bundle.parts or agent in list_agents(settings)
+        login = _make_login(settings, agent) if self_managed and needs_login else None
+        if kafka and login is None:
+            _make_password(settings, agent)
+        remaining_step = None if active_entry else _publish_entry(out, settings, state, folder, bundle, agent, operator)
     needs_token = has_shared_key and not tokens.has_token(settings, agent)
     access = renew_token(out, settings, agent, operator) if needs_token else {}
     out.print_json(
@@ -116,8 +126,10 @@ def add(
         out.say(f"to use Kafka directly it needs a login; `{plan}` prints the commands for Kafka's admin")
     elif login is not None:
         out.say(f"login agent.{agent}")
-    else:
+    elif needs_login:
         out.say("its login will be created by the next `sluicegate up`")
+    else:
+        out.say("its Kafka login will be created when it is first needed; --kafka creates it now")
     print_access(out, access)
     if remaining_step is not None:
         out.note(f"the gate does not accept {escape_line(agent)} yet: {remaining_step}")
@@ -131,16 +143,22 @@ def _find_entry(documents: Documents, agent: str) -> dict[str, Any] | None:
 
 
 def _publish_entry(
-    out: Output, settings: Settings, state: ControlState | None, folder: Path, agent: str, operator: str
+    out: Output,
+    settings: Settings,
+    state: ControlState | None,
+    folder: Path,
+    written: Bundle,
+    agent: str,
+    operator: str,
 ) -> str | None:
     """Publish the folder's entry of an agent. Return what the user must still do, or None if the entry is active."""
     from sluicegate.admin.folder_sync import FolderSync, find_file
-    from sluicegate.admin.prepare import read_bundle
+    from sluicegate.admin.prepare import add_keys_to_bundle
     from sluicegate.cli.policy.activation import publish_edit
 
     if state is None or state.active is None:
         return f"start `sluicegate up{format_folder_argument(settings, folder, '--policies')}`"
-    sync = FolderSync(settings, state, folder, read_bundle(settings, folder))
+    sync = FolderSync(settings, state, folder, add_keys_to_bundle(settings, written))
     if sync.pending is not None:
         retry_advice = "" if _find_entry(sync.proposed or {}, agent) else "; then run this command again"
         return f"people must run `sluicegate policy sign-off {sync.pending.snapshot.name}`{retry_advice}"
@@ -226,6 +244,15 @@ def _make_login(settings: Settings, agent: str) -> str | None:
     return agent
 
 
+def _make_password(settings: Settings, agent: str) -> None:
+    """Give the agent a password, so that the next `up` or `kafka plan` includes its login."""
+    from sluicegate.infra.plan.check import make_passwords
+    from sluicegate.infra.plan.desired import plan_tenant
+    from sluicegate.streams.keys.logins import resolve_login
+
+    make_passwords(settings, plan_tenant(settings, [agent]).filter_logins([resolve_login(settings, f"agent.{agent}")]))
+
+
 @app.command()
 def incident(
     agent: Annotated[str, Argument(help="The agent's id.", show_default=False)],
@@ -257,14 +284,15 @@ def incident(
 @app.command("list")
 def list_(policies: FolderOption = "", as_json: JsonOption = False) -> None:
     """List the agents in the policy, and show whether each has a key file and a Kafka login on this host."""
-    from sluicegate.policies.snapshot.load import parse_bundle, read_folder
+    from sluicegate.admin.folder_cache import parse_folder
+    from sluicegate.policies.snapshot.load import read_folder
     from sluicegate.streams.keys.folder import get_keys_dir
     from sluicegate.streams.keys.logins import load_logins, resolve_login
 
     out = Output(as_json)
     settings = load_settings()
     logins = load_logins(settings.logins_path)
-    bundle = parse_bundle(read_folder(resolve_policy_folder(settings, policies)))
+    bundle = parse_folder(settings, read_folder(resolve_policy_folder(settings, policies)))
     rows = [
         {
             "agent": agent.id,

@@ -9,6 +9,7 @@ The plan is computed, rendered and checked in `infra/plan`.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
@@ -55,7 +56,7 @@ def plan(
     from sluicegate.streams.contract.topics import to_logical_name
 
     out = Output(as_json)
-    settings, kafka_plan = _load_plan(out, policies)
+    settings, kafka_plan = _load_plan(out, policies, only or ())
     if only and terraform:
         raise BadInput(
             "--only cannot be used for Terraform, which would remove everything that is left out; print the whole plan"
@@ -121,13 +122,24 @@ def asyncapi(as_json: JsonOption = False) -> None:
     out.say(yaml.safe_dump(spec, sort_keys=False))
 
 
-def _load_plan(out: Output, policies: str) -> tuple[Settings, Plan]:
+def _load_plan(out: Output, policies: str, only: Sequence[str] = ()) -> tuple[Settings, Plan]:
+    from sluicegate.admin.agent_logins import list_undecided_agents
     from sluicegate.admin.prepare import plan_for_bundle, read_bundle
+    from sluicegate.policies.snapshot.agent_parts import FEW_AGENTS_MAX
+    from sluicegate.policies.snapshot.compile import compile_bundle
 
     settings = load_settings()
     settings.refuse_if_enrolled("plan or check Kafka")
     bundle = read_bundle(settings, resolve_policy_folder(settings, policies))
-    return plan_for_bundle(settings, bundle, _read_enrolments(out, settings))
+    state = _read_enrolments(out, settings)
+    undecided = list_undecided_agents(settings, compile_bundle(bundle), state)
+    if len(undecided) > FEW_AGENTS_MAX and not only:
+        out.note(
+            f"the plan has no logins for {len(undecided)} agents, such as `{undecided[0]}`, because the agent API "
+            "needs none; if an agent connects to Kafka itself, run `sluicegate agents add NAME --kafka` first"
+        )
+    named_agents = [login.removeprefix("agent.") for login in only if login.startswith("agent.")]
+    return plan_for_bundle(settings, bundle, state, named_agents)
 
 
 def _read_enrolments(out: Output, settings: Settings) -> ControlState | None:

@@ -9,7 +9,6 @@ If the active policy requires sign-offs, a new snapshot is only *proposed* until
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -66,13 +65,13 @@ def publish(
         sluicegate policy publish my-policies --reason "review refunds above 50 USD"
         sluicegate policy publish --rollback --reason "too many requests"
     """
-    from sluicegate.admin.active_policy import load_control_state, load_snapshot, to_bundle
+    from sluicegate.admin.active_policy import fit_to_log, load_control_state, load_snapshot, to_bundle
     from sluicegate.admin.prepare import read_git_state
 
     out, settings = Output(as_json), load_settings()
     if back:
         state, source_folder = load_control_state(settings), None
-        bundle = to_bundle(load_snapshot(settings, find_rollback_target(state, folder)))
+        bundle = to_bundle(load_snapshot(settings, state, find_rollback_target(state, folder)))
         built_in = FolderRecord.load(settings).built_in
         if not folder and bundle.snapshot_digest in built_in and state.activated[-1] not in built_in:
             command = f"sluicegate policy publish --rollback {bundle.snapshot_name}"
@@ -82,7 +81,8 @@ def publish(
     else:
         bundle, sync = _read_publishable(out, settings, folder)
         source_folder, git = sync.folder, read_git_state(sync.folder)
-        _print_warnings(out, bundle, source_folder)
+        _print_warnings(out, settings, bundle, source_folder)
+        bundle = fit_to_log(sync.state, bundle)
         result, fields = _activate(out, settings, sync.state, bundle, settings.step_settings(), reason, operator, git)
         fields |= {"git_commit": git[0], "git_dirty": git[1]}
         message = f"{describe_publication(bundle, result)} from {escape_line(str(source_folder))}"
@@ -138,6 +138,7 @@ def publish_edit(
     Returns the new policy, the gates' answer, and the fields for --json. Raises BadInput while a proposal is pending,
     or if the change does not fit the active policy.
     """
+    from sluicegate.admin.active_policy import fit_to_log, to_documents
     from sluicegate.policies.parsing.faults import PolicyFaults
     from sluicegate.policies.snapshot.load import parse_documents
 
@@ -146,7 +147,7 @@ def publish_edit(
     if sync.pending is not None:
         raise BadInput(f"this would discard the proposal {sync.pending.snapshot.name}; run it again after the sign-off")
     try:
-        bundle = parse_documents(edit(json.loads(state.active.documents)))
+        bundle = fit_to_log(state, parse_documents(edit(to_documents(state.active))))
     except PolicyFaults as faults:
         raise BadInput(
             f"{faults}\nthis change depends on unpublished edits in `{sync.folder}`; publish the folder first"
@@ -173,10 +174,11 @@ def _activate(
 
     ``git`` is the folder's commit and whether it has local changes. It is None if the snapshot is already in the log.
     """
-    from sluicegate.admin.active_policy import compare_with_active, load_control_state, to_snapshot
+    from sluicegate.admin.active_policy import check_size, compare_with_active, load_control_state, to_snapshot
     from sluicegate.admin.folder_sync import get_pending_proposal
     from sluicegate.admin.pools import provide_pools
 
+    check_size(state, bundle)
     new_snapshot = to_snapshot(bundle)
     check_signers(settings, state, new_snapshot, operator)
     comparison = compare_with_active(state, bundle, step_settings)
@@ -184,7 +186,7 @@ def _activate(
 
     def write(client: Operator) -> str:
         if git is not None:
-            client.publish_snapshot(new_snapshot, *git)
+            client.publish_snapshot(new_snapshot, *git, state=state)
         return client.activate(new_snapshot, reason or None, step_settings, **comparison)
 
     result = send_and_wait(out, settings, write, operator=operator)
@@ -198,10 +200,11 @@ def _activate(
     return result, {"snapshot": new_snapshot.name, "digest": new_snapshot.digest, **comparison, **gaps}
 
 
-def _print_warnings(out: Output, bundle: Bundle, source_folder: Path) -> None:
-    from sluicegate.policies.snapshot.load import parse_bundle, read_folder
+def _print_warnings(out: Output, settings: Settings, bundle: Bundle, source_folder: Path) -> None:
+    from sluicegate.admin.folder_cache import parse_folder
+    from sluicegate.policies.snapshot.load import read_folder
 
-    folder_snapshot = parse_bundle(read_folder(source_folder)).snapshot_name
+    folder_snapshot = parse_folder(settings, read_folder(source_folder)).snapshot_name
     if folder_snapshot != bundle.snapshot_name:
         out.note(f"the folder itself is {folder_snapshot}; the public keys of people were added from the run folder")
     for fault in bundle.warnings:

@@ -77,12 +77,16 @@ def check(
     Example:
         sluicegate policy check my-policies --against old-policies
     """
+    from sluicegate.policies.snapshot.size import find_size_faults
+
     out, policy_paths = Output(as_json), resolve_paths(paths)
     with errors_as_json(out):
         if against is None and workers is None and are_workflows(policy_paths):
             check_workflows(policy_paths, as_json)
             return
         bundle, faults = try_load_bundle(policy_paths)
+        if bundle is not None:
+            faults = (*faults, *find_size_faults(bundle, adds_keys=True))
         if workers is not None:
             faults = tuple(sorted((*faults, *_find_worker_faults(workers, policy_paths, bundle))))
         cases, case_faults = ([], ()) if bundle is None else run_case_files(policy_paths, bundle)

@@ -16,7 +16,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
-from sluicegate.admin.active_policy import compare_with_active, to_bundle, to_snapshot
+from sluicegate.admin.active_policy import check_size, compare_with_active, fit_to_log, to_bundle, to_snapshot
 from sluicegate.admin.commands import REFUSAL_ADVICE
 from sluicegate.admin.folder_sync import get_pending_proposal
 from sluicegate.admin.policy_folder import resolve_policy_folder
@@ -99,9 +99,11 @@ class KafkaPolicyPublisher:
         return self._preview_change(self._control.latest, person, bundle)
 
     def _preview_change(self, state: ControlState, person: str, bundle: Bundle) -> PolicyChange:
-        snapshot = to_snapshot(add_keys_to_bundle(self._settings, bundle))
+        bundle = fit_to_log(state, add_keys_to_bundle(self._settings, bundle))
+        snapshot = to_snapshot(bundle)
         blocked_reason = ""
         try:
+            check_size(state, bundle)
             check_signers(self._settings, state, snapshot, person)
         except BadInput as error:
             blocked_reason = str(error)
@@ -122,7 +124,7 @@ class KafkaPolicyPublisher:
 
             def write(operator: Operator) -> str:
                 if state.find_snapshot(snapshot.digest, snapshot.name) is None:
-                    operator.publish_snapshot(snapshot, None, False)
+                    operator.publish_snapshot(snapshot, None, False, state=state)
                 # Keep the active settings: those of the web UI's process were not chosen for the gates.
                 previous = _get_active(state).name
                 return operator.activate(

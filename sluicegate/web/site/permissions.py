@@ -19,7 +19,8 @@ import msgspec
 from sluicegate.policies.documents.login import OidcEntry, WebHostEntry
 from sluicegate.policies.people.terms import AUDITOR, LEAD, DeskTerms
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
-from sluicegate.policies.snapshot.load import Bundle, parse_documents
+from sluicegate.policies.snapshot.load import Bundle, parse_published
+from sluicegate.schemas.snapshot_parts import Parts
 from sluicegate.web.site.language import N_
 
 Right = Literal["read", "decide", "lead", "oversee", "operate"]
@@ -52,9 +53,9 @@ class Person(msgspec.Struct, frozen=True):
 class ActivePolicy:
     """The active policy snapshot, as the web UI needs it."""
 
-    def __init__(self, documents: str) -> None:
-        """``documents`` is the JSON of a published snapshot. Raises PolicyFaults."""
-        self.bundle: Bundle = parse_documents(msgspec.json.decode(documents))
+    def __init__(self, documents: str, parts: Parts = ()) -> None:
+        """``documents`` and ``parts`` are those of a published snapshot. Raises PolicyFaults."""
+        self.bundle: Bundle = parse_published(documents, parts)
         self.compiled: CompiledPolicy = compile_bundle(self.bundle)
         self.desk: DeskTerms = self.compiled.desk
         self.web_entry: WebHostEntry | None = None
