@@ -174,7 +174,7 @@ def _check_approvers(
         if rule.approvals is not None and rule.approvals > len(eligible):
             message = f"{rule.approvals} people must approve, but only {len(eligible)} can decide in `{rule.route}`"
             source.add_fault(("rules", index, "approvals"), message, "ask for fewer, or add members in reviewers.yaml")
-        owned_agents = [agent.id for agent in agents if eligible == {agent.owner}]
+        owned_agents = [agent.id for agent in agents if agent.owner in eligible] if len(eligible) == 1 else []
         if owned_agents:
             (owner,) = eligible
             message = (

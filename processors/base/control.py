@@ -324,11 +324,13 @@ class Control:
             return isinstance(person_key, Ed25519Verifier) and has_consent(member, self.tenant, person_key)
         if kind == "agent":
             is_listed = self.is_ready and self.policy.get_agent(name) is not None
-            uses_api = name in self.state.tokens.values() or (
-                is_listed and name in self.policy.agents_by_subject.values()
-            )
-            return is_listed and (member.role != "api" or uses_api)
+            return is_listed and (member.role != "api" or name in self._api_agents)
         return True
+
+    @cached_property
+    def _api_agents(self) -> frozenset[str]:
+        """The agents that can call the agent API: those with a token, or with a subject at the provider."""
+        return frozenset((*self.state.tokens.values(), *self.policy.agents_by_subject.values()))
 
     def _find_verifier(self, key_id: str, renewals: int) -> Verifier | None:
         """Look up a principal's own key: in the policy for agents and people, otherwise among the trusted keys."""

@@ -38,11 +38,11 @@ def read_run_events(settings: Settings, text: str, agent: str) -> list[RunEvent]
     from sluicegate.clients.agent_login import ensure_agent_login
     from sluicegate.clients.runs import follow_run
 
+    if agent:  # also for a job, which the caller then looks up as this agent
+        ensure_agent_login(settings, agent)
     run_id = parse_run_id(text)
     if run_id is None:
         return []
-    if agent:
-        ensure_agent_login(settings, agent)
     return follow_run(settings, run_id, None, user=f"agent.{agent}" if agent else AUDITOR_LOGIN)
 
 

@@ -15,6 +15,7 @@ from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.events import Decision
 from sluicegate.streams.keys.identity import Ed25519Signer
 from tests.support.fixtures.clickhouse import project, rows
+from tests.support.many_agents import build_agents, with_agents
 from tests.support.worlds.erasure_world import FILES, RULES, ErasureWorld, make_erasure_world, make_quarantined_job, pay
 from tests.support.worlds.login_world import LoginWorld, reviewers
 from tests.support.worlds.world import World, agent_key, policy_files
@@ -133,6 +134,13 @@ def test_every_intent_is_accounted_for(world: ErasureWorld, audit_store: AuditSt
     world.signed(agent_key("deployer"), "job.intents", "deployer", world.intent("late", "job.pay.out"))
     sql = "SELECT agent_id, intents, jobs, repeated, refused, unanswered FROM reconciliation"
     assert ask(world, audit_store, sql) == [["deployer", 5, 1, 1, 2, 1]]
+
+
+def test_the_approvers_of_a_policy_in_parts_are_listed(audit_store: AuditStore) -> None:
+    """With many agents, `reviewers.yaml` is in another record than the snapshot that is activated."""
+    world = World(with_agents(policy_files(), build_agents(120)))
+    world.acknowledge()
+    assert ask(world, audit_store, "SELECT person FROM approvers ORDER BY person") == [["ken"], ["mia"], ["rosa"]]
 
 
 def test_who_could_approve_at_a_time(audit_store: AuditStore) -> None:

@@ -11,6 +11,7 @@ from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.processors.reports.replay import LevelOverride, compute_log_impact
 from sluicegate.schemas.events import LevelChanged
 from tests.support.fixtures.clickhouse import project, rows
+from tests.support.many_agents import build_agents, with_agents
 from tests.support.policies.autonomy import (
     AUTONOMY,
     decided,
@@ -101,12 +102,14 @@ def test_a_document_gives_a_level_by_domain() -> None:
     assert decided(world) == ("ALLOW", 1)
 
 
-def test_the_auditor_reads_the_levels_that_the_gate_judged_by(audit_store: AuditStore) -> None:
+@pytest.mark.parametrize("more_agents", [0, 120], ids=["one record", "in parts"])
+def test_the_auditor_reads_the_levels_that_the_gate_judged_by(audit_store: AuditStore, more_agents: int) -> None:
     """The initial level comes from the policy that is active when the agent is first judged in a domain."""
-    world = World(giving(1, crm=2))
+    others = build_agents(more_agents)
+    world = World(with_agents(giving(1, crm=2), others))
     world.submit("a", "job.x.read")
     for policy in (giving(2, crm=1), giving(1, crm=2)):
-        world.activate(policy)
+        world.activate(with_agents(policy, others))
         for topic in ("job.x.read", "job.crm.read"):
             world.submit(world.new_id("job"), topic)
             assert decided(world) == ("ALLOW", 1)
