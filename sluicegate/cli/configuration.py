@@ -9,6 +9,9 @@ from sluicegate.schemas.errors import BadInput
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
+NAMES_MAX: Final = 20
+"""How many agents or people a message lists."""
+
 
 def load_settings(*, offline: bool = False) -> Settings:
     """Load the settings. Raises BadInput, naming the faulty setting or file.
@@ -44,4 +47,6 @@ def resolve_actor(settings: Settings, kind: str, name_option: str) -> str:
         raise BadInput(
             f"no {kind} has a key in `{get_keys_dir(settings)}`; start `sluicegate up` once, or put one there"
         )
-    raise BadInput(f"give --as; there are keys for {', '.join([f'`{name}`' for name in names])}")
+    listed = ", ".join(f"`{name}`" for name in names[:NAMES_MAX])
+    others = f" and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else ""
+    raise BadInput(f"give --as; there are keys for {listed}{others}")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.keys.folder import has_secret
 from sluicegate.streams.keys.logins import ADMIN, load_logins, resolve_login
 
@@ -19,7 +20,7 @@ def ensure_agent_login(settings: Settings, agent_id: str, *, has_key: bool = Fal
     """Create the login of an agent if it has none, and if this host has the login `admin`.
 
     Unless the caller holds the agent's key (``has_key``), the run folder must have it, so that a mistyped name creates
-    nothing. Raises BadInput for a name whose rights would include another agent's, and Unavailable.
+    nothing. Raises BadInput if this host cannot create it after all, and Unavailable.
     """
     if settings.enrolment is not None:
         return
@@ -29,4 +30,10 @@ def ensure_agent_login(settings: Settings, agent_id: str, *, has_key: bool = Fal
     if has_key or has_secret(settings, f"agent.{agent_id}.key"):
         from sluicegate.infra.admin import add_agent_login
 
-        add_agent_login(settings, agent_id)
+        try:
+            add_agent_login(settings, agent_id)
+        except BadInput as error:  # for example, the agent's environment has only the clients' dependencies
+            advice = f"run `sluicegate agents add {agent_id} --kafka` where `sluicegate up` runs"
+            raise BadInput(
+                f"agent `{agent_id}` has no Kafka login yet; {advice}. Creating it here failed: {error}"
+            ) from None

@@ -97,7 +97,7 @@ def read_lines(file: str, text: str) -> Iterator[Source]:
 
 def _read(source: Source, text: str, reader: Callable[[Source, str], Node | None], root_kind: str) -> None:
     if len(text) > DOCUMENT_CHARS_MAX:
-        source.add_fault_at(1, 1, "", f"the file has more than {DOCUMENT_CHARS_MAX} characters", "split it")
+        source.add_fault_at(1, 1, "", f"the file has more than {DOCUMENT_CHARS_MAX} characters", "shorten or split it")
         return
     try:
         text.encode()

@@ -50,6 +50,9 @@ OwnerOption = Annotated[
 PublicKeyOption = Annotated[
     str, Option(help="The agent's own Ed25519 public key in base64. Default: a new shared key.")
 ]
+KafkaOption = Annotated[
+    bool, Option("--kafka", help="Create the Kafka login now, even if the policy has more than 100 agents.")
+]
 
 
 @app.command()
@@ -59,9 +62,7 @@ def add(
     version: Annotated[str, Option(help="The agent's version.")] = "1",
     agent_class: Annotated[str, Option("--class", help="The agent's class, which rules can match.")] = "default",
     public_key: PublicKeyOption = "",
-    kafka: Annotated[
-        bool, Option("--kafka", help="Create the Kafka login now, even if the policy has more than 100 agents.")
-    ] = False,
+    kafka: KafkaOption = False,
     policies: FolderOption = "",
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
@@ -98,10 +99,9 @@ def add(
         file = find_file(read_folder(folder), "agents")
         added, has_shared_key = add_agent_entry(settings, folder, file, active_entry or entry)
         key_file = _make_key(settings, agent) if has_shared_key else None
-        self_managed = is_self_managed(settings)
         bundle = parse_folder(settings, read_folder(folder))
         needs_login = kafka or not bundle.parts or agent in list_agents(settings)
-        login = _make_login(settings, agent) if self_managed and needs_login else None
+        login = _make_login(settings, agent) if needs_login and is_self_managed(settings) else None
         if kafka and login is None:
             _make_password(settings, agent)
         remaining_step = None if active_entry else _publish_entry(out, settings, state, folder, bundle, agent, operator)
@@ -121,18 +121,23 @@ def add(
     out.say(f"{escape_line(agent)} {'added to' if added else 'is already in'} {folder / file}")
     if key_file is not None:
         out.say(f"key file {key_file}; only an agent that uses Kafka directly needs it")
-    if not self_managed:
-        plan = f"sluicegate kafka plan{format_folder_argument(settings, folder, '--policies')} --only agent.{agent}"
-        out.say(f"to use Kafka directly it needs a login; `{plan}` prints the commands for Kafka's admin")
-    elif login is not None:
-        out.say(f"login agent.{agent}")
-    elif needs_login:
-        out.say("its login will be created by the next `sluicegate up`")
-    else:
-        out.say("its Kafka login will be created when it is first needed; --kafka creates it now")
+    out.say(_describe_login(settings, folder, agent, is_needed=needs_login, exists=login is not None))
     print_access(out, access)
     if remaining_step is not None:
         out.note(f"the gate does not accept {escape_line(agent)} yet: {remaining_step}")
+
+
+def _describe_login(settings: Settings, folder: Path, agent: str, *, is_needed: bool, exists: bool) -> str:
+    from sluicegate.infra.plan.check import is_self_managed
+
+    if not is_self_managed(settings):
+        plan = f"sluicegate kafka plan{format_folder_argument(settings, folder, '--policies')} --only agent.{agent}"
+        return f"to use Kafka directly it needs a login; `{plan}` prints the commands for Kafka's admin"
+    if exists:
+        return f"login agent.{agent}"
+    if is_needed:
+        return "its login will be created by the next `sluicegate up`"
+    return "its Kafka login will be created when it is first needed; --kafka creates it now"
 
 
 def _find_entry(documents: Documents, agent: str) -> dict[str, Any] | None:
