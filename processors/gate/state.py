@@ -421,7 +421,9 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         runner_id=runner_id,
         may_be_audited=job.inclusion is not None,
     )
-    ctx.send(GRANTS_PREFIX + action.pool, intent.job_id, grant_event, job.grant_id)
+    # Workers share one agent's jobs. An agent API needs an agent's grants in the same partition as its decisions.
+    key = intent.agent_id if by_agent and ctx.logic_version >= 2 else intent.job_id
+    ctx.send(GRANTS_PREFIX + action.pool, key, grant_event, job.grant_id)
 
 
 def _estimate_record_bytes(ctx: GateContext, grant: Grant) -> int:

@@ -3,7 +3,8 @@
 Every operation, such as `POST /v1/jobs`, passes through `_handle_request`, which takes these steps:
 
 - Identify the agent by its token and check its rate limits, before any of the body is read.
-- Read and validate the body.
+- Read the body. If another instance answers for the agent, forward the request (`instances/forwarding.py`).
+- Validate the body.
 - Run the operation (`operations.py`), which may wait for the gate, a reviewer or a worker.
 - Check the token again, because it may have been revoked during the wait.
 
@@ -33,6 +34,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from sluicegate.api.callers import BODY_BYTES_MAX, COUNTED_BYTES_MAX, Caller, Callers
 from sluicegate.api.catalogue import Catalogue, get_catalogue
+from sluicegate.api.instances.forwarding import Forwarder, IncomingCall
 from sluicegate.api.jobs.agent_jobs import Declined
 from sluicegate.api.jobs.backend import Backend
 from sluicegate.api.jobs.large_jobs import SlotMiddleware
@@ -58,7 +60,7 @@ RESOURCE_METADATA: Final = "/.well-known/oauth-protected-resource"
 
 def make_app(backend: Backend) -> Starlette:
     """Create the ASGI application. Only descriptions, schemas and `/ready`, for a load balancer, need no token."""
-    callers = Callers(backend)
+    callers, forwarder = Callers(backend), Forwarder(backend)
     get_document = cache(partial(build_document, OPERATIONS))
 
     async def openapi(_: Request) -> Response:
@@ -77,17 +79,18 @@ def make_app(backend: Backend) -> Starlette:
         settings = backend.settings
         return SchemaCatalogue(get_registry(settings.registry_url), settings.tenant, list_pools)
 
-    mcp = McpEndpoint(backend, callers)
+    mcp = McpEndpoint(backend, callers, forwarder)
     routes = [
         Route("/openapi.json", openapi),
         Route("/ready", ready),
+        *forwarder.list_routes(),
         *build_registry_routes(create_schema_catalogue),
         Route("/mcp", mcp),
         *[Route(RESOURCE_METADATA + suffix, mcp.describe_resource) for suffix in ("", "/mcp")],
     ]
     for path in dict.fromkeys(operation.path for operation in OPERATIONS):
         methods = {operation.method: operation for operation in OPERATIONS if operation.path == path}
-        routes.append(Route(path, partial(_handle_request, callers, methods), methods=list(methods)))
+        routes.append(Route(path, partial(_handle_request, callers, forwarder, methods), methods=list(methods)))
     app = Starlette(
         routes=routes,
         middleware=[Middleware(SlotMiddleware)],
@@ -108,7 +111,9 @@ async def _handle_error(_: Request, error: Exception) -> Response:
     return build_problem(*explain_error(error))
 
 
-async def _handle_request(callers: Callers, methods: Mapping[str, Operation], request: Request) -> Response:
+async def _handle_request(
+    callers: Callers, forwarder: Forwarder, methods: Mapping[str, Operation], request: Request
+) -> Response:
     operation = methods.get(request.method) or methods["GET"]  # Starlette also routes HEAD to a GET route
     started_at = time.monotonic()
     ctx = None
@@ -117,13 +122,17 @@ async def _handle_request(callers: Callers, methods: Mapping[str, Operation], re
             caller, catalogue = await callers.identify(request.headers.get("authorization", ""))
             with caller.admit_call(reports=operation.submits_output):
                 body = await _read_body(request, caller, stack)
-                parse = partial(_parse_params, request, operation, body)
-                params = parse() if len(body) <= SMALL_BYTES_MAX else await caller.jobs.run_in_thread(parse)
-                ctx = _build_context(callers, caller, catalogue, request, started_at)
-                await caller.jobs.wait_for_index()
-                work = operation.run(ctx, params)
                 # A report or a withdrawal is completed even if the caller disconnects.
                 outlives_connection = operation.submits_output or operation.method == "DELETE"
+                call = IncomingCall(request, body, started_at, outlives_connection)
+                routed = await _route(forwarder, caller, call, stack)
+                if isinstance(routed, Response):
+                    return routed
+                parse = partial(_parse_params, request, operation, body)
+                params = parse() if len(body) <= SMALL_BYTES_MAX else await caller.jobs.run_in_thread(parse)
+                ctx = _build_context(callers, caller, catalogue, request, routed)
+                await caller.jobs.wait_for_index()
+                work = operation.run(ctx, params)
                 result = await (work if outlives_connection else _run_while_connected(request, work))
                 await ctx.check_not_revoked()
                 if ctx.logged_bytes is not None:
@@ -137,6 +146,14 @@ async def _handle_request(callers: Callers, methods: Mapping[str, Operation], re
         job_id = ctx.job_id[:200]
         log_extra = log_fields(ctx.jobs.agent_id, job_id, ctx.traceparent)
         return build_problem(*explain_error(error, log_extra), job_id or None)
+
+
+async def _route(forwarder: Forwarder, caller: Caller, call: IncomingCall, stack: AsyncExitStack) -> Response | float:
+    """Route a call as `Forwarder.route` does."""
+    routed = await forwarder.route(caller.jobs, call, stack)
+    if isinstance(routed, Response):  # only the instance that answers knows how much of the body goes to the log
+        caller.refund(min(len(call.body), COUNTED_BYTES_MAX))
+    return routed
 
 
 def _build_context(
@@ -163,8 +180,8 @@ def _build_context(
 class McpEndpoint:
     """The endpoint `/mcp`. It checks the token and the limits, and then passes the request to `mcp_tools`."""
 
-    def __init__(self, backend: Backend, callers: Callers) -> None:
-        self._backend, self._callers = backend, callers
+    def __init__(self, backend: Backend, callers: Callers, forwarder: Forwarder) -> None:
+        self._backend, self._callers, self._forwarder = backend, callers, forwarder
 
     async def describe_resource(self, _: Request) -> Response:
         """Tell clients where to get a token (RFC 9728)."""
@@ -186,6 +203,9 @@ class McpEndpoint:
             except Exception as error:  # noqa: BLE001  # every error gets a response; `explain_error` logs ours
                 await self._build_refusal(request, error)(scope, receive, send)
                 return
+            if isinstance(server, Response):  # of another instance
+                await server(scope, receive, send)
+                return
             # `_admit` has consumed the body, so it is replayed for the MCP server.
             unread: list[Message] = [{"type": "http.request", "body": body}]
 
@@ -197,17 +217,19 @@ class McpEndpoint:
                     await server(scope, receive_again, send)
 
     async def _admit(self, request: Request, stack: AsyncExitStack) -> tuple[bytes, ASGIApp]:
-        """Check a request, and return its body and the MCP server that will answer it."""
+        """Check a request, and return its body and the MCP server that will answer it, or a peer's response."""
         started_at, origin = time.monotonic(), request.headers.get("origin")
         if origin is not None and not self._callers.resource.startswith(f"{origin}/"):
             raise Declined("wrong_origin", "pages of other sites may not call the agent API")
         caller, catalogue = await self._callers.identify(request.headers.get("authorization", ""))
         stack.enter_context(caller.admit_call(reports=False))
         body = await _read_body(request, caller, stack)
-        await caller.jobs.wait_for_index()
+        routed = await _route(self._forwarder, caller, IncomingCall(request, body, started_at), stack)
+        if isinstance(routed, Response):
+            return body, routed
         # The SDK takes a second to import and much memory, and most tenants never use it.
         tools = await asyncio.to_thread(import_module, "sluicegate.api.mcp_tools")
-        return body, tools.ToolServer(_build_context(self._callers, caller, catalogue, request, started_at))
+        return body, tools.ToolServer(_build_context(self._callers, caller, catalogue, request, routed))
 
     def _build_refusal(self, request: Request, error: Exception) -> Response:
         code, detail = explain_error(error)

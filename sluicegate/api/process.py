@@ -1,16 +1,18 @@
 """Start the agent API's process, and connect it to Kafka, the keys and the active policy.
 
-The HTTP server runs in a background thread. The main thread reads the log with `Backend.poll` until it is asked to
-stop.
+The HTTP server and the followers of the log run in background threads. The main thread checks on them until it is asked
+to stop.
 """
 
 from __future__ import annotations
 
 import resource
 from contextlib import ExitStack, closing
+from typing import Final
 
 from sluicegate.admin.tokens import open_api_socket
 from sluicegate.api.app import make_app
+from sluicegate.api.instances.peers import find_own_address
 from sluicegate.api.jobs.backend import Backend
 from sluicegate.processors.run import CONTROL_AGE_MS_MAX, RunningService, StepControl
 from sluicegate.schemas.codec import Codec
@@ -24,6 +26,8 @@ from sluicegate.streams.process.health import Health
 from sluicegate.streams.process.http_protocol import UVICORN_OPTIONS
 from sluicegate.streams.process.listening import serve_in_thread
 from sluicegate.streams.process.probe import Probe
+
+CHECK_SEC: Final = 1.0
 
 
 def _raise_open_file_limit() -> None:
@@ -46,6 +50,7 @@ def start_api(service: RunningService) -> None:
         control.start()
         control.current()
         backend = stack.enter_context(closing(Backend(settings, instance, control, codec)))
+        backend.start(find_own_address(settings, listener))
         tls = {"ssl_certfile": settings.api_tls_cert, "ssl_keyfile": settings.api_tls_key}
         check_server = stack.enter_context(serve_in_thread(make_app(backend), listener, **UVICORN_OPTIONS, **tls))
         stack.callback(backend.release_waiters)
@@ -57,11 +62,11 @@ def start_api(service: RunningService) -> None:
         def health() -> Health:
             return Health(
                 backend.ready and key_probe.is_healthy and control.age_ms <= CONTROL_AGE_MS_MAX,
-                {"waiting_calls": backend.waiting_calls},
+                backend.build_metrics(),
             )
 
         service.set_health_check(health)
-        while not stop.is_set():
-            backend.poll()
+        while not stop.wait(CHECK_SEC):
+            backend.check()
             check_server()
         backend.drain()

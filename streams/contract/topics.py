@@ -178,7 +178,15 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "Decision Granted Repeated Refused Held Closed Questioned Compared Noted Acknowledged "
         "AttemptLost Reopened Answered NotWithdrawn ScoreChanged IncidentRecorded BreachRecorded ConfirmationRecorded",
     ),
-    _define_topic("job.grants", "job", "gate", "worker api", "Grant", retention_ms=7 * DAY_MS, one_per="pool"),
+    _define_topic(
+        "job.grants",
+        "job (agent for the pool `agent-itself`, since logic version 2)",
+        "gate",
+        "worker api",
+        "Grant",
+        retention_ms=7 * DAY_MS,
+        one_per="pool",
+    ),
     _define_topic(
         STARTS,
         "agent",

@@ -37,6 +37,7 @@ from sluicegate.schemas.events import (
     SnapshotPublished,
     TokenChanged,
 )
+from sluicegate.schemas.versions import FIRST_VERSION
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.log_format import (
     check_tenant_format,
@@ -235,7 +236,9 @@ class ControlFold:
             if isinstance(new_epochs, str):
                 return _refuse(state, event.command_id, new_epochs)
             return _accept(state, event.command_id, epochs=new_epochs)
-        return _upgrade(state, event) if event.kind == "upgrade" else _apply_scoped_command(state, record, event)
+        if event.kind == "upgrade":
+            return _upgrade(state, event, record.timestamp_ms)
+        return _apply_scoped_command(state, record, event)
 
     def _apply_membership(
         self, state: ControlState, record: Record, event: MemberEnrolled | MemberRevoked
@@ -530,7 +533,7 @@ def _apply_scoped_command(state: ControlState, record: Record, event: Command) -
     return _accept(state, event.command_id, **changes)
 
 
-def _upgrade(state: ControlState, event: Command) -> ControlState:
+def _upgrade(state: ControlState, event: Command, at_ms: int) -> ControlState:
     """Raise the logic and detector versions that the log requires. A command that would lower one is refused.
 
     A build that lacks the new versions accepts the command too, and then stops (`ControlState.check_understood`).
@@ -538,6 +541,8 @@ def _upgrade(state: ControlState, event: Command) -> ControlState:
     logic, detectors = event.logic_version or 0, event.detector_version or 0
     if logic < state.logic_version or detectors < state.detector_version_min:
         return _refuse(state, event.command_id, "older_version")
+    if state.active is not None and state.logic_version == FIRST_VERSION < logic:
+        state = msgspec.structs.replace(state, left_first_logic_at_ms=at_ms)
     return _accept(state, event.command_id, logic_version=logic, detector_version_min=detectors)
 
 

@@ -609,5 +609,10 @@ class Tail:
     def close(self) -> None:
         """Close the connections."""
         self.consumer.close()
-        if self._metadata_consumer is not None:
-            self._metadata_consumer.close()
+        self.close_metadata_consumer()
+
+    def close_metadata_consumer(self) -> None:
+        """Close the second connection that `ends` and similar calls have opened. The next such call opens it again."""
+        consumer, self._metadata_consumer = self._metadata_consumer, None
+        if consumer is not None:
+            consumer.close()

@@ -23,7 +23,7 @@ import math
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final, NamedTuple
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient
@@ -41,6 +41,14 @@ LEAVE_SEC_MAX: Final = 1.0
 PROOF_SEC: Final = 1.0
 """How long `Group.confirm` reuses its last proof."""
 _FENCED: Final = (KafkaError.FENCED_INSTANCE_ID, KafkaError._FATAL)
+
+
+class Member(NamedTuple):
+    """A member of a group, as Kafka lists it. During a rebalance it may be listed without its partitions."""
+
+    name: str
+    address: str
+    partitions: frozenset[int]
 
 
 class Group:
@@ -162,7 +170,7 @@ class Group:
     def _check_address(self) -> None:
         """Join afresh if Kafka lists an old address. It keeps the client id of a member that a restart replaced."""
         members = _describe_members(AdminClient(dict(self._connection), logger=LOGGER), self._name, self._errors.user)
-        if any(member.group_instance_id == self._member and member.client_id != self._address for member in members):
+        if any(member.name == self._member and member.address != self._address for member in members):
             log.info("the address of `%s` has changed, so it joins the group `%s` again", self._member, self._name)
             self._leave()
             self._subscribe()
@@ -209,19 +217,27 @@ class Directory:
         Raises:
             SluicegateError: NotPermitted or Unavailable.
         """
-        return {
-            partition.partition: member.client_id
-            for member in _describe_members(self._client, self._name, self._user)
-            for partition in (member.assignment.topic_partitions if member.assignment else ())
-        }
+        return {partition: member.address for member in self.fetch_members() for partition in member.partitions}
+
+    def fetch_members(self) -> list[Member]:
+        """Ask Kafka for all members, also those without a partition. Raises as `fetch_addresses`."""
+        return _describe_members(self._client, self._name, self._user)
 
 
-def _describe_members(client: AdminClient, name: str, user: str) -> list[Any]:
+def _describe_members(client: AdminClient, name: str, user: str) -> list[Member]:
     client.poll(0)  # its log lines pile up otherwise
     try:
         answer = client.describe_consumer_groups([name], request_timeout=DESCRIBE_SEC_MAX)[name]
-        return list(answer.result(2 * DESCRIBE_SEC_MAX).members)
+        members = answer.result(2 * DESCRIBE_SEC_MAX).members
     except KafkaException as error:
         raise translate_error(error.args[0], user, f"describe the group `{name}`") from None
     except TimeoutError:
         raise Unavailable(f"Kafka does not describe the group `{name}`; check that it is running") from None
+    return [
+        Member(
+            member.group_instance_id or member.member_id,
+            member.client_id,
+            frozenset(one.partition for one in (member.assignment.topic_partitions if member.assignment else ())),
+        )
+        for member in members
+    ]

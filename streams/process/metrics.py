@@ -61,6 +61,11 @@ HEALTH_METRICS: Final = {
     "sent_total": MetricSpec("notifications_total", "Notifications that were sent."),
     "given_up_total": MetricSpec("notifications_given_up_total", "Notifications that are no longer tried."),
     "waiting_calls": MetricSpec("waiting_calls", "Calls that wait at the agent API."),
+    "indexed_partitions": MetricSpec("indexed_partitions", "Partitions that this agent API indexes.", ("copy",)),
+    "loading_partitions": MetricSpec("loading_partitions", "Partitions whose index has not caught up."),
+    "index_records_read": MetricSpec("index_records_read_total", "Records read for the index of jobs.", ("copy",)),
+    "index_bytes": MetricSpec("index_bytes", "The size of the index of jobs.", ("copy",)),
+    "unreachable_peers": MetricSpec("unreachable_peers", "Instances to which this agent API cannot forward calls."),
     "running_jobs": MetricSpec("running_jobs", "Jobs that this worker runs now."),
     "jobs_max": MetricSpec("job_slots", "Jobs that this worker can run at once."),
 }

@@ -4,7 +4,7 @@ A `Follower` reads topics, decodes the records, and passes the events to a `Sink
 error, the follower reconnects and asks the sink where to resume, so no event is lost.
 
 The follower also knows how current the view is. A caller that must see what was just written calls `wait_until_current`
-first.
+first. To follow only some partitions of the topics, use `partitions.py`.
 """
 
 from __future__ import annotations
@@ -185,10 +185,7 @@ class Follower:
         topics, key = self._sink.topics, self._sink.key
         tail = Tail(self._settings, self._user, (), start={}, batched=self._batched, lasting=not self._batched)
         try:
-            spans = {
-                topic_partition: tail.fetch_offset_range(*topic_partition)
-                for topic_partition in tail.list_partitions(topics, key)
-            }
+            spans = self._fetch_spans(tail)
             name = f"{tail.cluster_id(topics[0])} {self._settings.tenant} {topics} {key!r}"
             end_offsets = {topic_partition: end for topic_partition, (_, end) in spans.items()}
             with self.changed:
@@ -200,6 +197,10 @@ class Follower:
             tail.close()
             raise
         return tail
+
+    def _fetch_spans(self, tail: Tail) -> dict[tuple[str, int], tuple[int, int]]:
+        places = tail.list_partitions(self._sink.topics, self._sink.key)
+        return {topic_partition: tail.fetch_offset_range(*topic_partition) for topic_partition in places}
 
     def _run(self) -> None:
         try:

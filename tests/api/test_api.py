@@ -17,6 +17,7 @@ from sluicegate.admin.tokens import publish_pending_tokens
 from sluicegate.cli.main import run
 from sluicegate.clients.operator import listen_for_acks
 from sluicegate.schemas.events import Verdict
+from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.log.reading import read_log
 from tests.support.crashes.damage import damage_sqlite, garbage
@@ -224,7 +225,9 @@ def test_two_apis_give_one_permission_and_a_killed_one_loses_nothing(api_tenant:
 
 def test_an_index_that_is_damaged_under_a_running_api_is_rebuilt(api_tenant: ApiTenant, job: str) -> None:
     """A call that finds the damage waits for the rebuild. The job is never unknown, and is not permitted again."""
-    path = api_tenant.settings.run_dir / "state" / "api" / "third" / f"{api_tenant.settings.tenant}.sqlite"
+    settings = api_tenant.settings
+    name = f"{settings.tenant}.{choose_partition(b'bot', settings.partitions)}.sqlite"
+    path = settings.run_dir / "state" / "api" / "third" / name
     ready(api_tenant, job)
     assert post(api_tenant.http, job, "start", claim=job)["state"] == "permitted"
 

@@ -18,8 +18,9 @@ import pytest
 
 from sluicegate.api import app, large_review
 from sluicegate.api.callers import BODY_BYTES_MAX, Caller
-from sluicegate.api.jobs import agent_jobs, backend
+from sluicegate.api.jobs import agent_jobs, backend, copies
 from sluicegate.api.jobs.agent_jobs import AgentJobs, Declined
+from sluicegate.api.jobs.feed import TOPICS, IndexFeed
 from sluicegate.api.jobs.job import derive_runner_id
 from sluicegate.integrations.claude_code.hooks import SECRET_EDIT, UNCERTAIN_EDIT
 from sluicegate.policies.output.review import Review
@@ -50,6 +51,24 @@ class Keys(LeafKeyring):
         if self.erased:
             raise KeyErased("erased")
         return bytes(32)
+
+
+class WorldFollower:
+    """Has the feeds of all partitions, which `ApiWorld.follow` fills from the log in memory."""
+
+    has_caught_up = True
+
+    def __init__(
+        self, settings: Settings, _: str, __: object, open_feed: Callable[[int], IndexFeed], **___: Any
+    ) -> None:
+        self.sinks = {partition: open_feed(partition) for partition in range(settings.partitions)}
+
+    def is_current(self, _: int) -> bool:
+        return self.has_caught_up
+
+    def close(self) -> None:
+        for feed in self.sinks.values():
+            feed.close()
 
 
 class ApiWorld(World):
@@ -95,9 +114,9 @@ class ApiWorld(World):
         return self.call("jobs", job_id="r", topic="job.own.read", payload={}, claim=claim, wait_sec=0).get("state")
 
     def follow(self, *topics: str) -> None:
-        self.api._index_records(
-            [record for topic in topics or backend.TOPICS for record in self.log.records(topic)], {}
-        )
+        records = [record for topic in topics or TOPICS for record in self.log.records(topic)]
+        for feed in self.api.copies.feeds.values():
+            feed.apply([(CODEC.decode(record.value), record) for record in records], {})
 
     def ask(self, method: str, path: str = "", **body: Any) -> Any:
         async def call() -> Any:
@@ -118,13 +137,13 @@ def api_world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ApiWo
     monkeypatch.setattr(backend, "require_trusted_gates", lambda _: {GATE.key_id: Ed25519Verifier(GATE.public())})
     monkeypatch.setattr(backend, "load_pool_signer", lambda *_: SIGNERS[REQUIRED_SIGNERS["job.starts"]])
     monkeypatch.setattr(backend, "Publisher", lambda *_: api_world.publisher)
+    monkeypatch.setattr(copies, "PartitionFollower", WorldFollower)
     monkeypatch.setattr(agent_jobs, "load_agent_signer", lambda _, agent, **__: agent_key(agent))
     monkeypatch.setattr(agent_jobs, "create_keyring", lambda *_, **__: api_world.keys)
     monkeypatch.setattr(agent_jobs, "wall_clock", SimpleNamespace(now_ms=lambda: api_world.log.clock_ms))
     monkeypatch.setattr(agent_jobs, "STEP_SEC_MAX", 0.0)  # the steps have answered when a write returns
     control: Any = api_world
     with closing(backend.Backend(Settings(run_dir=tmp_path), "0", control, CODEC)) as api_world.api:
-        api_world.api._caught_up = True
         api_world.submit("j", "job.own.pay")
         api_world.decide("j", "approve")
         api_world.follow()
@@ -270,10 +289,11 @@ def test_no_permission_follows_the_end_of_the_job(api_world: ApiWorld) -> None:
     assert api_world.take() == "running"
 
 
-def test_an_api_that_has_not_caught_up_permits_nothing(api_world: ApiWorld) -> None:
+def test_an_api_that_has_not_caught_up_permits_nothing(api_world: ApiWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     """An unread record may end the job."""
-    api_world.api._caught_up = False
+    monkeypatch.setattr(WorldFollower, "has_caught_up", False)
     assert api_world.ask("POST", "/start")["code"] == "unavailable"
+    assert api_world.call("jobs/unread/start")["code"] == "unavailable", "the job may be in the unread part"
 
 
 def test_no_result_leaves_after_its_token_was_revoked(api_world: ApiWorld) -> None:
@@ -350,7 +370,7 @@ def test_the_api_exits_after_a_fatal_producer_error(api_world: ApiWorld, monkeyp
 
     monkeypatch.setattr(api_world.api.publisher, "check", check, raising=False)
     with pytest.raises(Unavailable, match="a fatal error"):
-        api_world.api.poll()
+        api_world.api.check()
 
 
 def test_a_call_whose_output_does_not_fit_into_the_log_has_not_failed(api_world: ApiWorld) -> None:

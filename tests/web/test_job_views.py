@@ -7,7 +7,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from sluicegate.api.jobs.backend import TOPICS as API_TOPICS
+from sluicegate.api.jobs.feed import TOPICS as API_TOPICS
 from sluicegate.api.jobs.index import JobIndex
 from sluicegate.api.jobs.job import Entry, TrackedJob
 from sluicegate.api.status import build_job_status

@@ -6,8 +6,8 @@ A job that the agent runs itself takes three steps:
     take_permission    waits for the grant, checks it as a worker would, and tells the caller to run the job
     report             writes the job's output for review
 
-A *permission* is that answer to one caller. It must go to only one caller, or the job could run twice, although API
-instances share nothing but the log. So each caller has a *claim*, a random id for its attempt to run the job, and the
+A *permission* is that answer to one caller. It must go to only one caller, or the job could run twice, although two
+API instances may answer for an agent. So each caller has a *claim*, a random id for its attempt to run the job, and the
 log names the one claim that runs an attempt, by its hash. Only a call with that claim gets the permission. It can get
 the permission from any instance, and again if the answer was lost.
 
@@ -33,6 +33,7 @@ from typing import Any, Final, NamedTuple, ParamSpec, TypeVar
 import msgspec
 
 from sluicegate.api.jobs.backend import Backend
+from sluicegate.api.jobs.index import JobIndex
 from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.jobs.large_jobs import LARGE_BYTES, AgentSlots, current_slot
 from sluicegate.api.prompts import SessionPrompts
@@ -60,6 +61,7 @@ from sluicegate.schemas.payload import SALT_BYTES, matches_output_hash
 from sluicegate.schemas.session import Session
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record
+from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import INTENTS, to_kafka_name
 from sluicegate.streams.kafka.client import build_signed_headers
 from sluicegate.streams.keys.folder import load_agent_signer
@@ -72,6 +74,8 @@ INDEX_LAG_SEC_MAX: Final = 1.0
 """How long a call waits for the index to catch up with what another API instance may have read."""
 RECHECK_SEC: Final = 1.0
 """How often a paused grant is checked again."""
+INDEX_POLL_SEC: Final = 0.1
+"""How often a call checks whether its index has caught up."""
 PERMISSION_DELIVERY_MS_MAX: Final = 60_000
 """How long after the end of its grant a permission that was taken in time may still reach its caller."""
 THREADS_MAX: Final = 4
@@ -127,14 +131,19 @@ class AgentJobs:
         self._fault_at_ms = 0
         self.prompts = SessionPrompts()
         self.run_folders = backend.settings.list_run_dir_spellings()
+        self.partition = choose_partition(agent_id.encode(), backend.settings.partitions)
+
+    @property
+    def _index(self) -> JobIndex:
+        return self._backend.get_index(self.partition)
 
     def get_job(self, job_id: str) -> TrackedJob:
         """Return a job as far as it has been indexed. Its ``job_hash`` is empty if there is no such job."""
-        return TrackedJob(self.agent_id, job_id, self._backend.index.get_entries(self.agent_id, job_id), self._keys)
+        return TrackedJob(self.agent_id, job_id, self._index.get_entries(self.agent_id, job_id), self._keys)
 
     async def read_in_turn(self, job_id: str) -> TrackedJob:
         """Return a job like `get_job`. For a large job, first wait for a slot and the turn (`large_jobs.py`)."""
-        if self._backend.index.get_record_bytes_max(self.agent_id, job_id) > LARGE_BYTES:
+        if self._index.get_record_bytes_max(self.agent_id, job_id) > LARGE_BYTES:
             await current_slot.get().take(self._large_jobs)
         return self.get_job(job_id)
 
@@ -150,22 +159,22 @@ class AgentJobs:
 
     def find_by_claim(self, claim: str, prefix: str = "") -> TrackedJob | None:
         """Find the last job that was started with this claim and whose id begins with ``prefix``."""
-        job_id = self._backend.index.find_started_by(self.agent_id, derive_runner_id(claim), prefix)
+        job_id = self._index.find_started_by(self.agent_id, derive_runner_id(claim), prefix)
         return None if job_id is None else self.get_job(job_id)
 
     def find_last(self, prefix: str) -> TrackedJob | None:
         """Find the job with the greatest id that begins with ``prefix``."""
-        job_id = self._backend.index.find_last(self.agent_id, prefix)
+        job_id = self._index.find_last(self.agent_id, prefix)
         return None if job_id is None else self.get_job(job_id)
 
     def find_last_started(self, prefix: str) -> TrackedJob | None:
         """Find the most recently started job whose id begins with ``prefix``."""
-        job_id = self._backend.index.find_last_started(self.agent_id, prefix)
+        job_id = self._index.find_last_started(self.agent_id, prefix)
         return None if job_id is None else self.get_job(job_id)
 
     def list_open(self, prefix: str) -> list[TrackedJob]:
         """List the jobs that the gate has not ended and whose ids begin with ``prefix``."""
-        return [self.get_job(job_id) for job_id in self._backend.index.list_open(self.agent_id, prefix)]
+        return [self.get_job(job_id) for job_id in self._index.list_open(self.agent_id, prefix)]
 
     async def wait_until(self, job_id: str, condition: Callable[[TrackedJob], object], deadline: float) -> TrackedJob:
         """Wait until ``condition`` is true for the job, or until the deadline. Return the job as it is then.
@@ -174,6 +183,7 @@ class AgentJobs:
         """
         with self._backend.subscribe(self.agent_id, job_id) as changed:
             while True:
+                await self.wait_for_index()  # the process may have been frozen while this call waited
                 try:
                     job = await self.read_in_turn(job_id)
                 except DamagedState:
@@ -189,7 +199,7 @@ class AgentJobs:
                 changed.clear()
 
     @contextmanager
-    def _recording_faults(self) -> Iterator[None]:
+    def recording_faults(self) -> Iterator[None]:
         """Note the time if a service fails, or is so slow that the caller disconnects.
 
         A report may have been lost at that time. The agent's next intents tell the gate so, in `api_fault_at_ms`.
@@ -204,24 +214,20 @@ class AgentJobs:
         self, job_id: str, condition: Callable[[TrackedJob], object], component: str
     ) -> TrackedJob:
         """Wait until the processor ``component`` has made ``condition`` true. Raises Unavailable on a timeout."""
-        with self._recording_faults():
+        with self.recording_faults():
             job = await self.wait_until(job_id, condition, time.monotonic() + STEP_SEC_MAX)
             if not condition(job):
                 raise Unavailable(f"{component} has not answered about job `{job_id}` within {STEP_SEC_MAX:g} s")
         return job
 
     async def wait_for_index(self) -> None:
-        """Wait until the index has the whole log, after a start or after it was found damaged."""
-        if self._backend.ready:
-            return
-        with self._recording_faults(), self._backend.subscribe(self.agent_id, "") as changed:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(STEP_SEC_MAX):
-                    while not (self._backend.stopping or self._backend.ready):
-                        await changed.wait()
-                        changed.clear()
-            if not self._backend.ready:
-                raise Unavailable(f"the agent API's index has not read the log within {STEP_SEC_MAX:g} s")
+        """Wait until the agent's index is current again, if it has fallen behind or was found damaged."""
+        deadline = time.monotonic() + STEP_SEC_MAX
+        while not self._backend.copies.is_current(self.partition):
+            with self.recording_faults():
+                if time.monotonic() >= deadline or self._backend.stopping:
+                    raise Unavailable(f"the agent API's index has not read the log within {STEP_SEC_MAX:g} s")
+                await asyncio.sleep(INDEX_POLL_SEC)
 
     async def require_job(self, job_id: str) -> TrackedJob:
         """Return a job of this agent. Raises Declined, identically whether or not another agent has this id."""
@@ -256,7 +262,7 @@ class AgentJobs:
             return job
         if is_reserved:
             raise BadInput(f"`job_id`: ids like `{job_id}` are reserved for the hooks and `/mcp`; choose another one")
-        intent.api_fault_at_ms = max(self._fault_at_ms, self._backend.fault_at_ms)
+        intent.api_fault_at_ms = max(self._fault_at_ms, self._backend.fault_at_ms, self._backend.copies.gap_at_ms)
         intent.runner_id = derive_runner_id(claim)
         trace_headers = (("traceparent", traceparent.encode()),) if traceparent else ()
         record_id = derive_id("intent", self.agent_id, job_id, intent.job_hash)
@@ -539,5 +545,5 @@ class AgentJobs:
         await self._threads.acquire()
         future = asyncio.get_running_loop().run_in_executor(self._backend.threads, partial(function, *args, **kwargs))
         future.add_done_callback(lambda _: self._threads.release())  # the thread outlives a cancelled caller
-        with self._recording_faults():
+        with self.recording_faults():
             return await asyncio.shield(future)

@@ -1,7 +1,8 @@
 """Find the records of a job by its agent and id, in a SQLite copy of a part of the log.
 
-Kafka cannot look up a record by job id, but a caller may ask any API instance about any job, even days later.
-`backend.py` therefore adds the jobs' decisions, grants and results here, and `get_entries` returns those of one job.
+Kafka cannot look up a record by job id, but a caller may ask about any job, even days later.
+`feed.py` therefore adds the jobs' decisions, grants and results here, and `get_entries` returns those of one job. Each
+partition has an index of its own.
 
 The index is only a cache. An agent API that has lost it reads the log again. Payloads and results stay encrypted in it.
 """
@@ -18,6 +19,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import DamagedState
 from sluicegate.schemas.events import AttemptStarted
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.topics import DECISIONS
 from sluicegate.streams.keys.identity import STALE_AFTER_MS
 from sluicegate.streams.views.jobs import get_outcome, get_runner_at_grant
 from sluicegate.streams.views.store import SqliteStore, encode_row
@@ -25,6 +27,9 @@ from sluicegate.streams.views.store import SqliteStore, encode_row
 KEPT_LONGER_MS: Final = STALE_AFTER_MS
 """How much longer than the gate the index keeps a job. It must know every id that the gate would not take as new."""
 PURGE_BATCH_MAX: Final = 1_000
+CACHE_KB: Final = 16_000
+CACHE_KB_MIN: Final = 1_000
+"""The indexes of all partitions share SQLite's page cache of `CACHE_KB`, but each gets at least this much."""
 CACHED_ENTRIES_MAX: Final = 256
 CACHED_BYTES_MAX: Final = 16_384
 """One call reads the entries of its job about twenty times, so the last small ones are kept decoded."""
@@ -36,13 +41,20 @@ CREATE INDEX ending_entries ON entries (at_ms) WHERE ends
 """
 
 
+def delete_index(path: Path) -> None:
+    """Delete the files of an index that is not open, if it exists. Raises OSError."""
+    for file in (path, Path(f"{path}-wal"), Path(f"{path}-shm"), path.with_suffix(".lock")):
+        file.unlink(missing_ok=True)
+
+
 class JobIndex(SqliteStore):
-    """The index, in the file `NAME.sqlite`. Thread-safe. Raises as `SqliteStore`.
+    """The index of one of ``partitions``, in the file `NAME.sqlite`. Thread-safe. Raises as `SqliteStore`.
 
     While it is rebuilt, every lookup raises DamagedState: a job that is not read yet must not seem unknown.
     """
 
-    def __init__(self, path: Path, codec: Codec) -> None:
+    def __init__(self, path: Path, codec: Codec, partitions: int = 1) -> None:
+        self._cache_kb = max(CACHE_KB // partitions, CACHE_KB_MIN)
         # No job gets through without this index, so it may use the last of the disk.
         super().__init__(path.parent, _TABLES, Record.__struct_fields__, name=path.stem, leaves_space=False)
         self._codec = codec
@@ -50,6 +62,10 @@ class JobIndex(SqliteStore):
         self._reached_ms: dict[tuple[str, int], int] = {}
         self.is_rebuilding = False
         """Set by `clear`. Whoever fills the index resets it at the end of the log."""
+
+    def _tune(self) -> None:
+        super()._tune()
+        self._db.execute(f"PRAGMA cache_size = -{self._cache_kb}")
 
     def clear(self, source: str) -> None:
         """Start again with an empty file. Lookups fail until `is_rebuilding` is reset."""
@@ -83,6 +99,13 @@ class JobIndex(SqliteStore):
             query = "SELECT agent, job, submission FROM entries WHERE ends AND at_ms < ? LIMIT ?"
             expired = db.execute(query, (reached_ms - kept_ms, PURGE_BATCH_MAX)).fetchall()
             db.executemany("DELETE FROM entries WHERE agent = ? AND job = ? AND submission = ?", expired)
+
+    def measure(self) -> tuple[int, int | None]:
+        """Return the bytes in use, and when the gate wrote the oldest entry, in ms since the epoch, if there is one."""
+        size = "SELECT (page_count - freelist_count) * page_size FROM pragma_page_count, pragma_freelist_count, "
+        oldest = "SELECT (SELECT at_ms FROM entries WHERE topic = ? ORDER BY rowid LIMIT 1)"
+        with self.connection() as db:
+            return db.execute(f"{size} pragma_page_size").fetchone()[0], db.execute(oldest, (DECISIONS,)).fetchone()[0]
 
     def get_entries(self, agent: str, job: str) -> list[Entry]:
         """Return the entries of one job, ordered by topic and offset."""

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from sluicegate.api.callers import BURST_SEC, TokenBucket
-from sluicegate.api.jobs.backend import TOPICS
+from sluicegate.api.jobs.feed import TOPICS
 from sluicegate.api.jobs.index import JobIndex
 from sluicegate.api.jobs.job import Entry, TrackedJob
 from sluicegate.policies.parsing.faults import PolicyFaults
@@ -146,6 +146,15 @@ def test_the_api_is_consistent_however_far_each_topic_is_read(world: World) -> N
         assert job.runner is None or (job.runner == "w1" and job.grant in (None, second)), lengths
         assert not job.has_ended or (job.fold.outcome and job.fold.outcome.value == {"ok": True}), lengths
     assert job.has_ended
+
+
+def test_the_grant_is_in_the_partition_of_its_agent(world: World) -> None:
+    """An agent API reads only some partitions. Workers still share the jobs of one agent."""
+    granted(world)
+    world.submit("w", "job.other.pay")
+    world.decide("w", "approve")
+    keys = [[record.key for record in world.log.records(f"job.grants.{pool}")] for pool in (AGENT_POOL, "default")]
+    assert (keys, world.verify().faults) == ([[b"deployer"], [b"w"]], [])
 
 
 def test_the_index_forgets_an_old_job_and_not_a_new_one_of_its_id(world: World, tmp_path: Path) -> None:

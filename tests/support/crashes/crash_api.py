@@ -6,14 +6,15 @@ import functools
 import inspect
 import os
 import signal
+import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
 from sluicegate.api.jobs.agent_jobs import AgentJobs
 from sluicegate.api.jobs.index import JobIndex
-from sluicegate.cli import main as cli
 from sluicegate.streams.kafka.client import Publisher
+from tests.support.crashes.grouped_api import run_in_group
 
 WRITES: Final = ("job.intents", "job.starts", "job.outputs")
 READS: Final = ("Granted", "Grant", "AttemptStarted", "Result")
@@ -57,4 +58,4 @@ def main() -> None:
     _surround(JobIndex, "add", lambda entries: [type(entry.event).__name__ for _, _, entry in entries])
     _surround(AgentJobs, "take_permission", lambda _: ["permission"])
     _surround(AgentJobs, "report", lambda _: ["report"])
-    cli.main()
+    run_in_group(sys.argv[-1])  # so that each instance answers itself, as two may do during a rebalance

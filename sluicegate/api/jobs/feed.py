@@ -1,0 +1,157 @@
+"""Fill the index of one partition from the log.
+
+Decisions and results are keyed by agent, so one partition has all those of an agent. Since logic version 2, the same
+holds for the grants of jobs that agents run themselves. Logic version 1 keys those grants by job, so they can be in any
+partition. An index therefore also reads the other partitions of the grants, but only up to the tenant's upgrade.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, Protocol
+
+from sluicegate.api.jobs.index import JobIndex
+from sluicegate.api.jobs.job import Entry
+from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.events import AttemptOpened, AttemptRenewed, Event, Grant, Refused, Repeated, SubmissionEvent
+from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.streams.contract import wall_clock
+from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.partitioner import choose_partition
+from sluicegate.streams.contract.topics import DECISIONS, GRANTS_PREFIX, INTENTS, RESULTS
+from sluicegate.streams.control.state import ControlState
+from sluicegate.streams.kafka.client import CLOCK_SKEW_MS_MAX, Offsets
+from sluicegate.streams.views.follower import Source
+
+GRANTS: Final = GRANTS_PREFIX + AGENT_POOL
+TOPICS: Final = (DECISIONS, RESULTS, GRANTS)
+UPGRADE_MS_MAX: Final = 600_000
+"""How long after `control upgrade` a gate may still write a grant of the old logic. `verify` allows one minute."""
+MEASURE_SEC: Final = 1.0
+"""How often the size of a changing index is measured, and how often offsets alone are stored."""
+
+Replies = Mapping[tuple[int, int], Refused | Repeated]
+
+
+class Host(Protocol):
+    """What a feed needs from the agent API's process."""
+
+    @property
+    def latest_control(self) -> ControlState:
+        """The last known control state."""
+
+    @property
+    def retention_ms(self) -> int:
+        """How long a job is kept after its end."""
+
+    def announce(self, changed: set[tuple[str, str]], replies: Replies) -> None:
+        """Take note that these (agent, job id) pairs have changed, and of the gate's replies that are not indexed."""
+
+    def count_records(self, partition: int, count: int) -> None:
+        """Count records that were read for a partition's index."""
+
+
+def get_old_grants_end_ms(state: ControlState) -> float:
+    """Return until when grants may be keyed by job, in ms since the epoch; 0 if they never were."""
+    if state.logic_version < 2:
+        return math.inf
+    return state.left_first_logic_at_ms and state.left_first_logic_at_ms + UPGRADE_MS_MAX
+
+
+class IndexFeed:
+    """The `Sink` that fills the index of one partition.
+
+    Args:
+        index: The index, which this feed closes.
+        partition: Its partition number.
+        partitions: The tenant's number of partitions.
+        host: The process.
+        find_start_ms: Returns from when an empty index must read the log, in ms since the epoch.
+    """
+
+    topics: Final = TOPICS
+    key: Final = None
+
+    def __init__(
+        self, index: JobIndex, partition: int, partitions: int, host: Host, find_start_ms: Callable[[], int]
+    ) -> None:
+        self.index, self.partition, self._partitions = index, partition, partitions
+        self._host, self._find_start_ms = host, find_start_ms
+        self._ends: Offsets = {}
+        self._stored_at = self._measured_at = -math.inf
+        self._has_old_grants = False
+        self.reads_old_grants = False
+        """Whether it reads other partitions of the grants."""
+        self.size_bytes = 0
+        """The size of the index, measured within `MEASURE_SEC` of its last change."""
+        self.needed_since_ms = 0
+        """Another index of this partition needs no earlier record; in ms since the epoch, and 0 if unknown."""
+
+    def resume(self, source: Source) -> Offsets:
+        """Return the next offset to read in each partition that the index needs. Raises BadInput or Unavailable."""
+        if (count := sum(topic == GRANTS for topic, _ in source.spans)) != self._partitions:
+            raise BadInput(f"the tenant has {count} partitions, but the setting `partitions` is {self._partitions}")
+        offsets = self.index.resume(source.name, source.spans)
+        if self.index.is_new:
+            starts = source.offsets_at(self._find_start_ms())
+            offsets = {place: starts[place] for place in offsets}
+        needed = {place: offset for place, offset in offsets.items() if place[1] == self.partition}
+        old_end_ms = get_old_grants_end_ms(self._host.latest_control)
+        if wall_clock.now_ms() <= old_end_ms:
+            needed = dict(offsets)
+        elif old_end_ms and not self._has_old_grants:
+            old_ends = source.offsets_at(int(old_end_ms))
+            needed |= {place: offset for place, offset in offsets.items() if offset < old_ends[place]}
+        self.reads_old_grants = len(needed) > len(TOPICS)
+        self._ends = {place: source.spans[place][1] for place in needed}
+        self._measured_at, self.needed_since_ms = -math.inf, 0
+        return needed
+
+    def finish_old_grants(self) -> None:
+        """Note that the index has all grants of logic version 1, so that the next `resume` leaves them out."""
+        self._has_old_grants, self.reads_old_grants = not self.index.damaged, False
+
+    def apply(self, events: Sequence[tuple[Event, Record]], offsets: Offsets) -> None:
+        """Store the events of this partition's agents, and wake the calls that wait for them."""
+        entries, replies, changed = [], {}, set()
+        for event, record in events:
+            agent_id, job_id = getattr(event, "agent_id", None), getattr(event, "job_id", None)
+            if not agent_id or not job_id or isinstance(event, (AttemptOpened, AttemptRenewed)):
+                continue
+            if choose_partition(agent_id.encode(), self._partitions) != self.partition:
+                continue
+            changed.add((agent_id, job_id))
+            if isinstance(event, (Refused, Repeated)):
+                is_undecided = isinstance(event, Repeated) and event.decision is None  # its caller keeps waiting
+                if event.cause.topic == INTENTS and not is_undecided:
+                    replies[event.cause.partition, event.cause.offset] = event
+            elif isinstance(event, (SubmissionEvent, Grant)):
+                entries.append((agent_id, job_id, Entry(record, event)))
+        if entries or time.monotonic() > self._stored_at + MEASURE_SEC:
+            behind = [place for place, end in self._ends.items() if offsets[place] < end]
+            self.index.add(entries, offsets, self._host.retention_ms, behind)
+            self._stored_at = time.monotonic()
+        self._host.count_records(self.partition, len(events))
+        if changed:
+            self._host.announce(changed, replies)  # last: a caller that sees a reply must see all earlier records
+
+    def maintain(self, now_ms: int, caught_up_at_ms: int) -> None:
+        """Let a rebuilt index answer once it has caught up, and measure it. Raises DamagedState."""
+        if self.index.damaged:
+            self._has_old_grants = False
+        self.index.raise_if_damaged()
+        if caught_up_at_ms and self.index.is_rebuilding:
+            self.index.is_rebuilding = False
+        if self._measured_at <= self._stored_at and time.monotonic() > self._measured_at + MEASURE_SEC:
+            self._measured_at = time.monotonic()
+            self.size_bytes, oldest_ms = self.index.measure()
+            if caught_up_at_ms:
+                self.needed_since_ms = min(oldest_ms or now_ms, now_ms - self._host.retention_ms) - CLOCK_SKEW_MS_MAX
+            else:
+                self._stored_at = self._measured_at  # so that it is measured again when it has caught up
+
+    def close(self) -> None:
+        """Close the index."""
+        self.index.close()
