@@ -2,7 +2,7 @@
 
 `Callers.identify` accepts a token from `sluicegate agents token`, or an access token of the OIDC provider that
 `agents.yaml` names. It returns the agent's `Caller`, which has that agent's own limits, so that one busy agent cannot
-use up the service. The limits are counted separately in each API process.
+use up the service. An instance counts the calls that it answers, and those that it forwards.
 
 Rates are limited with a token bucket. At one call per second, an idle agent can make `BURST_SEC` calls at once:
 

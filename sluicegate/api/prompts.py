@@ -8,8 +8,8 @@ call in separate hooks, so the agent API keeps the prompts in between:
     >>> prompts.get("session-1")
     'Read docs.example.com'
 
-Prompts are kept only in memory. After a restart, or at another instance, they are unknown, so a call to such a target
-waits for a person.
+Prompts are kept only in memory. After a restart, or when another instance takes the agent over, they are unknown, so a
+call to such a target waits for a person.
 """
 
 from __future__ import annotations

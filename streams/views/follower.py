@@ -96,6 +96,8 @@ class Follower:
             follower.wait_until_current(timeout_sec=5)
     """
 
+    _slow_poll_sec = SLOW_POLL_SEC
+
     def __init__(self, settings: Settings, user: str, sink: Sink, *, batched: bool = False) -> None:
         self._settings, self._user, self._sink, self._batched = settings, user, sink, batched
         self._codec = Codec(get_registry(settings.registry_url))
@@ -270,7 +272,7 @@ class Follower:
         with self.changed:
             self._sink.maintain(wall_clock.now_ms(), self.caught_up_at_ms)
         is_wanted = self._checks_wanted > self._checks_done or tail.quiet_sec < QUIET_AFTER_SEC
-        records = tail.poll(POLL_SEC if is_wanted and not self._batched else SLOW_POLL_SEC)
+        records = tail.poll(POLL_SEC if is_wanted and not self._batched else self._slow_poll_sec)
         while self._batched and records and len(records) < BATCH_RECORDS_MAX and (more := tail.poll(0)):
             records += more
         if not records:

@@ -70,6 +70,8 @@ class PartitionFollower(Generic[S]):
         Raises:
             Exception: Whatever ``open_sink`` raises.
         """
+        if self._followers.keys() == self.sinks.keys() == set(partitions) and len(set(self._followers.values())) <= 1:
+            return []
         added = [number for number in partitions if number not in self._followers]
         for number in added:
             if number not in self.sinks:
@@ -167,6 +169,8 @@ class _FanOut:
 
 class _LiveFollower(Follower):
     """A follower that asks Kafka where the log ends only while it catches up, because asking delays new records."""
+
+    _slow_poll_sec = LAG_SEC_MAX / 4  # nobody waits for a check, and a record ends the poll at once
 
     def __init__(self, settings: Settings, user: str, fan_out: _FanOut) -> None:
         super().__init__(settings, user, fan_out)

@@ -21,8 +21,6 @@ import pytest
 
 from sluicegate.api.instances.peers import PROOF_HEADER, STATUS_PATH, TICKET_HEADER
 from sluicegate.api.jobs.feed import TOPICS
-from sluicegate.clients.operator import Operator
-from sluicegate.clients.reviewer import Reviewer
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.services import get_ready_path
 from sluicegate.streams.contract.topics import DECISIONS, to_kafka_name
@@ -30,15 +28,14 @@ from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.kafka.group import Directory, Group
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN, build_kafka_config
 from sluicegate.streams.process.loopback import Handler, LoopbackServer
-from tests.support.fixtures.api import ApiTenant, own_policies
-from tests.support.fixtures.kafka import RunningBroker
-from tests.support.fixtures.up import running_up
+from tests.support.fixtures.api import ApiTenant
 from tests.support.waiting import POLL_INTERVAL_SEC, until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
 PARTITIONS = 3
-AGENTS = ("bot", "other", "flooder", "crowd", "fuzzer")
+AGENTS = ("bot", "other", "fuzzer")
+"""One agent of each partition."""
 READ = {"topic": "job.order.read", "payload": {"id": "o-1"}}
 
 
@@ -62,7 +59,7 @@ class Instance(NamedTuple):
 
     def await_payment(self, job_id: str) -> str:
         """Return the state that ends the wait for an approval, or the code of any error."""
-        body = {"job_id": job_id, "topic": "job.refund.pay", "payload": {}, "claim": "mine", "wait_sec": 55}
+        body = {"job_id": job_id, "topic": "job.refund.pay", "payload": {}, "claim": job_id, "wait_sec": 55}
         answer = until(lambda: (answer := self.http.post("/v1/jobs", json=body)).status_code != 202 and answer.json())
         return str(answer.get("state") or answer["code"])
 
@@ -114,12 +111,14 @@ class Instances:
         until(is_forwarded)
         return owner, other
 
-    def list_stored(self, instance: Instance) -> dict[int, set[str]]:
-        """Return the agents in each index file of an instance, by partition."""
+    def list_stored(self, instance: Instance) -> dict[int, set[int]]:
+        """Return, for each index file of an instance, the partitions of the agents that it has entries of."""
         stored = {}
         for path in (self._tenant.settings.run_dir / "state" / "api" / instance.name).glob("*.sqlite"):
             with closing(sqlite3.connect(f"{path.as_uri()}?mode=ro", uri=True)) as db:
-                stored[int(path.suffixes[-2][1:])] = {agent for (agent,) in db.execute("SELECT agent FROM entries")}
+                stored[int(path.suffixes[-2][1:])] = {
+                    choose_partition(agent.encode(), PARTITIONS) for (agent,) in db.execute("SELECT agent FROM entries")
+                }
         return stored
 
 
@@ -139,50 +138,58 @@ def stack() -> Iterator[ExitStack]:
         yield stack
 
 
-def test_two_instances_read_and_store_only_their_shares(
-    broker: RunningBroker, kafka_dir: Path, tmp_path: Path, stack: ExitStack
-) -> None:
-    """The tenant is new, so that every record that an instance has ever read can be counted."""
-    up = stack.enter_context(running_up(broker, kafka_dir, tmp_path, "apishares", own_policies))
-    settings = up.settings()
-    tenant = ApiTenant(up, stack.enter_context(Operator(settings)), stack.enter_context(Reviewer(settings, "ken")))
-    instances = Instances(tenant, stack, SLUICEGATE_STANDBY_STATE="false")
-    pair = instances.start("a"), instances.start("b")
-    owners = instances.await_owners(2)
-    shares = {instance.name: {number for number, url in owners.items() if url == instance.url} for instance in pair}
-    until(lambda: all(instance.health()["indexed_partitions"]["standby"] == 0 for instance in pair))
+def test_two_instances_read_and_store_only_their_shares(api_tenant: ApiTenant, stack: ExitStack) -> None:
+    """Their counts are compared with the log. Calls go to both instances in turn."""
+    tail = stack.enter_context(closing(Tail(api_tenant.settings, AUDITOR_LOGIN, TOPICS, start="beginning")))
+    in_log = Counter[int]()
 
-    agents = {choose_partition(agent.encode(), PARTITIONS): agent for agent in AGENTS}
-    assert all(share & agents.keys() for share in shares.values()), "each instance needs an agent"
-    for agent in agents.values():
-        headers = {"Authorization": f"Bearer {tenant.new_token(agent)}"}
-        until(lambda: all(one.http.get("/v1/tools", headers=headers).is_success for one in pair))  # noqa: B023  # called now
-        for number in range(6):
-            first, second = pair if number % 2 else pair[::-1]
-            answer = first.http.post("/v1/jobs", json={**READ, "job_id": f"j{number}"}, headers=headers).json()
+    def count_log() -> Counter[int]:
+        in_log.update(record.partition for records in tail.read_to() for record in records)
+        return in_log.copy()
+
+    instances, before_start = Instances(api_tenant, stack, SLUICEGATE_STANDBY_STATE="false"), count_log()
+    first, second = pair = instances.start("a"), instances.start("b")
+    owners = instances.await_owners(2)
+    kept, moved = ({number for number, url in owners.items() if url == one.url} for one in pair)
+    until(lambda: first.health()["indexed_partitions"] == {"owned": len(kept), "standby": 0})
+    after_move = count_log()
+
+    job, headers = secrets.token_hex(6), {}
+    for agent in AGENTS:
+        token = api_tenant.token if agent == "bot" else api_tenant.new_token(agent)
+        headers[choose_partition(agent.encode(), PARTITIONS)] = own = {"Authorization": f"Bearer {token}"}
+        until(lambda: all(one.http.get("/v1/tools", headers=own).is_success for one in pair))  # noqa: B023  # called now
+        for number, (one, other) in enumerate([pair, pair[::-1]] * 2):
+            answer = one.http.post("/v1/jobs", json={**READ, "job_id": f"{job}-{number}"}, headers=own).json()
             assert answer.get("state") == "permitted", answer
-            answer = second.http.post(f"/v1/jobs/j{number}/output", json={"output": 1}, headers=headers).json()
+            answer = other.http.post(f"/v1/jobs/{job}-{number}/output", json={"output": 1}, headers=own).json()
             assert answer.get("state") == "succeeded", answer
 
-    def count_reads() -> tuple[list[Any], list[Any]]:
-        with closing(Tail(settings, AUDITOR_LOGIN, TOPICS, start="beginning", once=True)) as tail:
-            in_log = Counter(record.partition for record in tail.read_before(tail.ends()))
-        expected = [{"owned": sum(in_log[number] for number in shares[one.name]), "standby": 0} for one in pair]
-        return [one.health()["index_records_read"] for one in pair], expected
+    def count_beyond_shares() -> list[int]:
+        reads = [sum(one.health()["index_records_read"].values()) for one in pair]
+        counts = count_log()
+        return [
+            read - sum(counts[number] for number in share) for read, share in zip(reads, (kept, moved), strict=True)
+        ]
 
-    until(lambda: (counts := count_reads())[0] == counts[1], count_reads)
-    for instance in pair:
-        expected = {number: {agents[number]} if number in agents else set() for number in shares[instance.name]}
-        assert instances.list_stored(instance) == expected
+    # The first instance had all partitions until the second one came.
+    at_least, at_most = (sum(counts[number] for number in moved) for counts in (before_start, after_move))
+    until(
+        lambda: at_least <= (beyond := count_beyond_shares())[0] <= at_most and beyond[1] == 0,
+        lambda: (count_beyond_shares(), at_least, at_most),
+    )
+    assert all(in_log[number] - after_move[number] >= 4 * len(TOPICS) for number in range(PARTITIONS))
+    for instance, share in ((first, kept), (second, moved)):
+        assert instances.list_stored(instance) == {number: {number} for number in share}
         metrics = httpx2.get(f"{instance.health_url}/metrics", trust_env=False).text
         assert "sluicegate_index_records_read_total{" in metrics
         assert "sluicegate_index_bytes{" in metrics
 
     # Without a standby copy, the survivor has to read the partitions first. Meanwhile no job is unknown.
-    pair[1].process.kill()
-    headers = {"Authorization": f"Bearer {tenant.new_token(agents[min(shares[pair[1].name] & agents.keys())])}"}
-    answers = (pair[0].http.get("/v1/jobs/j0", headers=headers) for _ in range(1_000))
-    assert next(answer for answer in answers if answer.status_code not in (401, 503)).json()["state"] == "succeeded"
+    second.process.kill()
+    path, own = f"/v1/jobs/{job}-0", headers[min(moved)]
+    answer = until(lambda: (got := first.http.get(path, headers=own)).status_code != 503 and got.json())
+    assert answer.get("state") == "succeeded", answer
 
 
 def test_calls_survive_a_rebalance_and_the_loss_of_their_owner(
@@ -239,7 +246,7 @@ def test_calls_survive_a_rebalance_and_the_loss_of_their_owner(
     killed, *survivors = sorted((owner, other, third), key=lambda one: one.url != url)
     killed.process.kill()
     for one in survivors:
-        assert [one.pay(f"{job}-{owner.name}", claim)["state"] for claim in ("rival", "mine")] == [
+        assert [one.pay(f"{job}-{owner.name}", claim)["state"] for claim in ("rival", f"{job}-{owner.name}")] == [
             "running",
             "permitted",
         ]
@@ -291,8 +298,8 @@ def test_a_member_without_a_key_gets_no_token_and_stops_no_agent(api_tenant: Api
     with impostor(api_tenant, instances.group_name, real) as seen:
         owners = instances.await_owners(2)
         until(lambda: real.health()["unreachable_peers"] == 1)
-        agents = [agent for agent in AGENTS[1:] if owners[choose_partition(agent.encode(), PARTITIONS)] != real.url]
-        headers = {"Authorization": f"Bearer {api_tenant.new_token(agents[0])}"}
+        agent = next(agent for agent in AGENTS if owners[choose_partition(agent.encode(), PARTITIONS)] != real.url)
+        headers = {"Authorization": f"Bearer {api_tenant.token if agent == 'bot' else api_tenant.new_token(agent)}"}
         until(lambda: real.http.get("/v1/tools", headers=headers).is_success)
     assert seen
     assert not [headers for headers in seen if "authorization" in headers.lower() or TICKET_HEADER in headers.lower()]

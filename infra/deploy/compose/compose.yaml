@@ -154,6 +154,7 @@ services:
       SLUICEGATE_WEB_TLS_CERT: /data/tls.crt
       SLUICEGATE_WEB_TLS_KEY: /data/tls.key
     ports: ["127.0.0.1:8443:8443"]
+  # A second instance needs its own volume, enrolment and host port. The instances then find each other through Kafka.
   api:
     <<: *process
     command: [run, api]

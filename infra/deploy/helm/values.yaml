@@ -46,7 +46,8 @@ roles:
   projector: {storage: 10Gi}
   # Its index of jobs grows with the log, and stops when less than 64 MB are free. Watch this volume.
   web: {storage: 1Gi}
-  # Its index has the jobs of the idempotency window. Without a volume, each new pod reads the whole log first.
+  # The pods share the partitions, and forward calls to each other on port 8444. Each indexes the jobs of the idempotency
+  # window for its own share and, as a standby, for that of one other pod. Without a volume, a new pod reads them first.
   api: {replicas: 2, storage: 10Gi}
   # Put `notify.yaml` into its Secret, and set `replicas: 1`.
   notify: {replicas: 0, settings: {notify_file: /etc/sluicegate/notify.yaml}}

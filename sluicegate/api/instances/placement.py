@@ -44,6 +44,7 @@ log = logging.getLogger(__name__)
 HERE: Final = "here"
 BUSY_POLL_SEC: Final = 0.05
 QUIET_POLL_SEC: Final = 0.5
+ALONE_POLL_SEC: Final = 1.0
 UNUSED_POLL_SEC: Final = 0.2
 RETRY_SEC: Final = 1.0
 LEAVE_SEC_MAX: Final = 2.0
@@ -247,8 +248,10 @@ class Placement:
                 on_change=self._on_change,
             )
         is_settled = self._group.has_joined and all(map(copies.is_current, self._required))
+        if is_settled:
+            self._leaving.wait(QUIET_POLL_SEC if self._peers else ALONE_POLL_SEC)
         try:
-            self._group.poll(QUIET_POLL_SEC if is_settled else BUSY_POLL_SEC)
+            self._group.poll(0 if is_settled else BUSY_POLL_SEC)
         except SluicegateError:
             group, self._group = self._group, None
             group.close()
@@ -291,6 +294,10 @@ class Placement:
     def _place_copies(self) -> None:
         """Open the indexes that this instance needs, and delete those that have been spare for a while."""
         settings, copies = self._settings, self._copies
+        if self._view.members == (self.member,) and copies.feeds.keys() == self._everything:
+            self._required, self._orphaned_at, self._spare_at = self._everything, {}, {}
+            copies.keep(self._everything)
+            return
         statuses = {member: status for member, peer in self._peers.items() if (status := peer.status) is not None}
         for status in statuses.values():
             copies.note_needed_since(status.needed_since_ms)

@@ -30,7 +30,7 @@ TOPICS: Final = (DECISIONS, RESULTS, GRANTS)
 UPGRADE_MS_MAX: Final = 600_000
 """How long after `control upgrade` a gate may still write a grant of the old logic. `verify` allows one minute."""
 MEASURE_SEC: Final = 1.0
-"""How often the size of a changing index is measured, and how often offsets alone are stored."""
+"""How often the size of a changing index is measured, and how often the offsets of other partitions are stored."""
 
 Replies = Mapping[tuple[int, int], Refused | Repeated]
 
@@ -129,7 +129,9 @@ class IndexFeed:
                     replies[event.cause.partition, event.cause.offset] = event
             elif isinstance(event, (SubmissionEvent, Grant)):
                 entries.append((agent_id, job_id, Entry(record, event)))
-        if entries or time.monotonic() > self._stored_at + MEASURE_SEC:
+        # Otherwise each old grant would cost a transaction in the index of every partition.
+        has_own_records = any(record.partition == self.partition for _, record in events)
+        if entries or has_own_records or time.monotonic() > self._stored_at + MEASURE_SEC:
             behind = [place for place, end in self._ends.items() if offsets[place] < end]
             self.index.add(entries, offsets, self._host.retention_ms, behind)
             self._stored_at = time.monotonic()

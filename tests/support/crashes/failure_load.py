@@ -9,7 +9,8 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -78,6 +79,8 @@ class Load:
         self.ended_until = 0.0
         """All jobs that began by then have ended."""
         self.jobs: list[LoadJob] = []
+        self._held_jobs: list[LoadJob] = []
+        """The jobs of `waiting_calls`. They wait on purpose, so their times do not count."""
         self._delivered: list[tuple[float, float]] = []
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
@@ -95,6 +98,21 @@ class Load:
             threading.Thread(target=_follow, args=(caller, reviewer, job), daemon=True).start()
             self._plain.produce(PLAIN, b"", partition=partition, on_delivery=partial(self._note, job.began))
             self._plain.poll(0)
+
+    @contextmanager
+    def waiting_calls(self) -> Iterator[None]:
+        """Keep a call waiting at the agent API for each partition during the block. Then approve their jobs."""
+        jobs = [LoadJob(f"held-{secrets.token_hex(4)}", time.monotonic(), is_by_api=True) for _ in self._clients]
+        with ThreadPoolExecutor(len(jobs)) as threads:
+            calls = []
+            for client, job in zip(self._clients, jobs, strict=True):
+                client.submit(HELD_TOPIC, _build_payload(job), job_id=job.job_id, wait_sec=0, confidence=0.9)
+                calls.append(threads.submit(client.wait, job.job_id, wait_sec=5 * JOB_SEC_MAX))
+            yield
+            for job, call in zip(jobs, calls, strict=True):
+                _approve(self._reviewer, job)
+                job.fault = "" if call.result().state == "succeeded" else str(call.result())
+        self._held_jobs += jobs
 
     def _note(self, began: float, error: KafkaError | None, message: Message) -> None:
         self._delivered.append((began, message.latency() or 0.0))
@@ -151,8 +169,9 @@ class Load:
         events = [codec.decode_or_none(record.value) for record in read_log(self._settings).records]
         counts = Counter((type(e).__name__, e.job_id) for e in events if isinstance(e, Intent | Decision | Closed))
         counts.update(("run", line.split()[0]) for file in effects.iterdir() for line in file.read_text().splitlines())
-        found = [f"{job.job_id}: {job.fault}" for job in self.jobs if job.fault]
-        for what, job in itertools.product(("Intent", "Decision", "run", "Closed"), self.jobs):
+        jobs = [*self.jobs, *self._held_jobs]
+        found = [f"{job.job_id}: {job.fault}" for job in jobs if job.fault]
+        for what, job in itertools.product(("Intent", "Decision", "run", "Closed"), jobs):
             # The API's client repeats a request that got no answer. The gate must judge only the first intent.
             is_repeated = what == "Intent" and job.is_by_api and counts[what, job.job_id] > 1
             if counts[what, job.job_id] != 1 and not is_repeated:
@@ -171,10 +190,14 @@ def _connect(settings: Settings, agent_id: str) -> Client:
     return Client(f"http://127.0.0.1:{settings.api_port}", token, retry_sec=JOB_SEC_MAX)
 
 
+def _build_payload(job: LoadJob) -> dict[str, str | int]:
+    return {"report": job.job_id, "number": 0, "returns": "clean", "review_choice": ""}
+
+
 def _follow(caller: Agent | Client, reviewer: Reviewer | None, job: LoadJob) -> None:
     """With a reviewer, the job has a topic that waits for approval."""
     topic = "job.report.read" if reviewer is None else HELD_TOPIC
-    payload = {"report": job.job_id, "number": 0, "returns": "clean", "review_choice": ""}
+    payload = _build_payload(job)
     try:
         if isinstance(caller, Client):
             caller.submit(topic, payload, job_id=job.job_id, wait_sec=0, confidence=0.9)

@@ -136,13 +136,25 @@ def clock_jump(world: FailureWorld) -> None:
         world.load.await_flow()
 
 
+def rebalance_api(world: FailureWorld) -> None:
+    """A second agent API takes partitions over while calls wait. It is killed while it has waiting calls itself."""
+    with ExitStack() as second:
+        with world.load.waiting_calls():
+            second.enter_context(world.second_api())
+            world.load.await_flow()
+        with world.load.waiting_calls():
+            world.load.await_flow()
+            second.close()
+            world.load.await_flow()
+
+
 ORDERLY: Final = (rolling_restart, stop)
 SUDDEN: Final = (
     *(kill_leader, kill_coordinator, kill_group_coordinator, hang),
     *(cut_broker, isolate_leader, cut_gate, cut_and_kill, full_disk),
 )
 KINDS: Final[dict[str, Callable[[FailureWorld], None]]] = {
-    kind.__name__: kind for kind in (*ORDERLY, *SUDDEN, clock_jump)
+    kind.__name__: kind for kind in (*ORDERLY, *SUDDEN, clock_jump, rebalance_api)
 }
 
 
@@ -200,8 +212,11 @@ def main() -> None:
     asked = parser.parse_args()
     if unknown := set(asked.kinds) - set(KINDS):
         parser.error(f"no failure is called `{unknown.pop()}`; there are {', '.join(KINDS)}")
+    if asked.few and rebalance_api.__name__ in asked.kinds:
+        parser.error("`rebalance_api` needs the agent API; leave out --few")
     if asked.inside is not None:
-        faults = campaign(asked.inside, asked.kinds or list(KINDS), asked.rounds, asked.rate, few=asked.few)
+        kinds = asked.kinds or [name for name, kind in KINDS.items() if not (asked.few and kind is rebalance_api)]
+        faults = campaign(asked.inside, kinds, asked.rounds, asked.rate, few=asked.few)
         sys.exit("\n".join(faults[:20]) or 0)
     if os.geteuid():
         parser.error("this needs root, to make namespaces with networks and disks of their own")

@@ -12,7 +12,7 @@ import sys
 import threading
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,8 +20,11 @@ from confluent_kafka import ElectionType, KafkaException
 
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
+from sluicegate.api.instances.placement import get_group_name
 from sluicegate.infra.supervisor import PROCESSORS, WEB, Supervisor
+from sluicegate.streams.contract.services import get_ready_path
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
+from sluicegate.streams.kafka.group import Directory
 from sluicegate.streams.keys.logins import API_LOGIN
 from sluicegate.streams.settings import settings_to_env
 from tests.support.crashes.failure_load import HELD_TOPIC, Load
@@ -188,6 +191,23 @@ class FailureWorld:
             return len(working)
 
         until(lambda: count_working() == 4, lambda: f"{answer}; see the logs in {self.settings.run_dir}", START_SEC_MAX)
+
+    @contextmanager
+    def second_api(self) -> Iterator[None]:
+        """Run another agent API, which owns partitions when the block begins. It is killed at the end."""
+        settings = self.settings.model_copy(update={"api_port": self.settings.api_port + 1})
+        command, log = (*COMMAND, "run", "api", "--instance", "second"), settings.run_dir / "logs" / "api.second.log"
+        ready = get_ready_path(settings.run_dir, API_LOGIN, "second")
+        ready.unlink(missing_ok=True)
+        directory = Directory(self.cluster.connection, get_group_name(settings), user="admin")
+
+        def has_its_share() -> bool:
+            is_ready = ready.exists() and '"ready": true' in ready.read_text()
+            return is_ready and len(set(directory.fetch_addresses().values())) == 2
+
+        with closing(RestartedProgram(command, settings_to_env(settings), log)):
+            until(has_its_share, lambda: f"see {log}", START_SEC_MAX)
+            yield
 
     def heal(self) -> None:
         """Start what is missing and give each broker its partitions back, as Kafka would within five minutes."""
