@@ -4,7 +4,7 @@ A `Follower` reads topics, decodes the records, and passes the events to a `Sink
 error, the follower reconnects and asks the sink where to resume, so no event is lost.
 
 The follower also knows how current the view is. A caller that must see what was just written calls `wait_until_current`
-first.
+first. To follow only some partitions of the topics, use `partitions.py`.
 """
 
 from __future__ import annotations
@@ -96,6 +96,8 @@ class Follower:
             follower.wait_until_current(timeout_sec=5)
     """
 
+    _slow_poll_sec = SLOW_POLL_SEC
+
     def __init__(self, settings: Settings, user: str, sink: Sink, *, batched: bool = False) -> None:
         self._settings, self._user, self._sink, self._batched = settings, user, sink, batched
         self._codec = Codec(get_registry(settings.registry_url))
@@ -185,10 +187,7 @@ class Follower:
         topics, key = self._sink.topics, self._sink.key
         tail = Tail(self._settings, self._user, (), start={}, batched=self._batched, lasting=not self._batched)
         try:
-            spans = {
-                topic_partition: tail.fetch_offset_range(*topic_partition)
-                for topic_partition in tail.list_partitions(topics, key)
-            }
+            spans = self._fetch_spans(tail)
             name = f"{tail.cluster_id(topics[0])} {self._settings.tenant} {topics} {key!r}"
             end_offsets = {topic_partition: end for topic_partition, (_, end) in spans.items()}
             with self.changed:
@@ -200,6 +199,10 @@ class Follower:
             tail.close()
             raise
         return tail
+
+    def _fetch_spans(self, tail: Tail) -> dict[tuple[str, int], tuple[int, int]]:
+        places = tail.list_partitions(self._sink.topics, self._sink.key)
+        return {topic_partition: tail.fetch_offset_range(*topic_partition) for topic_partition in places}
 
     def _run(self) -> None:
         try:
@@ -269,7 +272,7 @@ class Follower:
         with self.changed:
             self._sink.maintain(wall_clock.now_ms(), self.caught_up_at_ms)
         is_wanted = self._checks_wanted > self._checks_done or tail.quiet_sec < QUIET_AFTER_SEC
-        records = tail.poll(POLL_SEC if is_wanted and not self._batched else SLOW_POLL_SEC)
+        records = tail.poll(POLL_SEC if is_wanted and not self._batched else self._slow_poll_sec)
         while self._batched and records and len(records) < BATCH_RECORDS_MAX and (more := tail.poll(0)):
             records += more
         if not records:
