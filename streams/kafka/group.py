@@ -1,0 +1,227 @@
+"""Share the partitions of a topic between the instances of a service, by Kafka's own group assignment.
+
+An instance joins a consumer group only to learn which partition numbers it owns. It reads no record through the group.
+The numbers apply to all topics with the same key and number of partitions, so an agent's records stay together:
+
+    with closing(Group(connection, "api.owners", "job.decisions", member="api-1", user="api")) as group:
+        while not stop.is_set():
+            group.poll(0.1)
+            work_on(group.owned)
+
+When an instance joins or leaves, Kafka moves as few partitions as it can. An instance that closes its `Group` hands its
+partitions over within a heartbeat. An instance that is killed keeps them for the session timeout, and gets them back at
+once if it restarts within that time under the same member name.
+
+An instance that was frozen, or is cut off from Kafka, may have lost its partitions without knowing it. `Group.confirm`
+finds that out.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
+from confluent_kafka.admin import AdminClient
+
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.streams.contract.engine import SESSION_TIMEOUT_MS
+from sluicegate.streams.kafka.client import POLL_SEC, BrokerErrors, translate_error
+from sluicegate.streams.kafka.connection import LOGGER, choose_session_timeout_ms
+
+log = logging.getLogger(__name__)
+
+HEARTBEAT_MS: Final = SESSION_TIMEOUT_MS // 3
+DESCRIBE_SEC_MAX: Final = 3.0
+LEAVE_SEC_MAX: Final = 1.0
+PROOF_SEC: Final = 1.0
+"""How long `Group.confirm` reuses its last proof."""
+_FENCED: Final = (KafkaError.FENCED_INSTANCE_ID, KafkaError._FATAL)
+
+
+class Group:
+    """One instance's membership of a group. For one thread at a time; any thread may read the attributes.
+
+    Args:
+        connection: The librdkafka configuration of the login.
+        name: The Kafka name of the group. A login may use the groups that begin with its own name and a dot.
+        topic: The Kafka name of a topic that the login may read. Its partitions are the ones that are shared.
+        member: Names this instance, in letters, digits, `.`, `_` and `-`. It must be the same after a restart. It must
+            differ between running instances, because Kafka gives a member's partitions to a namesake without any wait.
+        user: The login, for error messages.
+        address: Where the other instances reach this one; see `Directory`.
+        on_change: Called by `poll`, `confirm` and `close` with the new value of `owned`. Unless the session has timed
+            out, Kafka gives a partition to another instance only after this call has returned.
+
+    Raises:
+        LoginRefused: Kafka refuses the login.
+        Unavailable: Kafka does not answer.
+    """
+
+    def __init__(
+        self,
+        connection: Mapping[str, str],
+        name: str,
+        topic: str,
+        *,
+        member: str,
+        user: str,
+        address: str = "",
+        on_change: Callable[[frozenset[int]], None] = lambda _: None,
+    ) -> None:
+        self._connection, self._name, self._topic = connection, name, topic
+        self._member, self._address, self._on_change = member, address, on_change
+        self._errors = BrokerErrors(user)
+        self._assigned: frozenset[int] = frozenset()
+        self._is_assigned = False
+        self._is_address_listed = not address
+        self._proven_at = -math.inf
+        self.owned: frozenset[int] = frozenset()
+        """The partition numbers that this instance owned at the last `poll`."""
+        self.has_joined = False
+        """Whether Kafka has made a first assignment, which is empty if there are more instances than partitions."""
+        self.session_timeout_sec = choose_session_timeout_ms(connection) / 1000
+        self._consumer = Consumer(
+            {
+                **connection,
+                "group.id": name,
+                "group.instance.id": member,
+                "client.id": address or member,
+                "partition.assignment.strategy": "cooperative-sticky",
+                "session.timeout.ms": int(self.session_timeout_sec * 1000),
+                "heartbeat.interval.ms": HEARTBEAT_MS,
+                "enable.auto.commit": False,
+                "error_cb": self._errors,
+            },
+            logger=LOGGER,
+        )
+        self._subscribe()
+
+    def poll(self, timeout_sec: float = 0) -> frozenset[int]:
+        """Take part in the group, and return `owned`. Call it often, because a rebalance waits for every member.
+
+        Raises:
+            SluicegateError: LoginRefused, NotPermitted or Unavailable. Close this group and join again.
+        """
+        message = self._consumer.poll(timeout_sec)
+        if message is not None and (error := message.error()) is not None:
+            if error.code() in _FENCED:
+                raise Unavailable(
+                    f"`{self._member}` lost its place in the group `{self._name}` ({error.str()}); if this happens "
+                    "again, check that each instance has a different name"
+                )
+            raise translate_error(error, self._errors.user, f"join the group `{self._name}`")
+        self._errors.check()
+        if self._is_assigned and not self._is_address_listed:
+            self._check_address()
+        return self.owned
+
+    def confirm(self) -> frozenset[int]:
+        """Prove that this instance is still a member, and return `owned`.
+
+        No other instance gets these partitions before `on_change` was called, or `session_timeout_sec` less `PROOF_SEC`
+        have passed. Kafka accepts a commit only from a current member, so a commit both proves and renews membership.
+
+        Raises:
+            Unavailable: Kafka gave no proof within two session timeouts; other errors as `poll`.
+        """
+        deadline = time.monotonic() + 2 * self.session_timeout_sec
+        while self.poll() and time.monotonic() > self._proven_at + PROOF_SEC:
+            asked_at = time.monotonic()
+            if asked_at > deadline:
+                raise Unavailable(f"Kafka does not confirm that `{self._member}` is in the group `{self._name}`")
+            with suppress(KafkaException):  # a commit also fails during a rebalance
+                offsets = [TopicPartition(self._topic, min(self.owned), 0)]
+                if not any(answer.error for answer in self._consumer.commit(offsets=offsets, asynchronous=False)):
+                    self._proven_at = asked_at
+                    continue
+            self.poll(POLL_SEC)
+        return self.owned
+
+    def close(self) -> None:
+        """Leave the group, so that the other instances take over without waiting for the session timeout."""
+        with suppress(KafkaException):  # after a fatal error there is nothing to leave
+            self._leave()
+        self._consumer.close()
+
+    def _subscribe(self) -> None:
+        self._consumer.subscribe([self._topic], on_assign=self._on_assign, on_revoke=self._on_revoke)
+
+    def _leave(self) -> None:
+        """Unsubscribe. A member with a fixed name that only closes its consumer stays in the group."""
+        self._consumer.unsubscribe()
+        deadline = time.monotonic() + LEAVE_SEC_MAX
+        while self._consumer.memberid() and time.monotonic() < deadline:
+            self._consumer.poll(POLL_SEC / 10)
+        self._is_assigned = False
+
+    def _check_address(self) -> None:
+        """Join afresh if Kafka lists an old address. It keeps the client id of a member that a restart replaced."""
+        members = _describe_members(AdminClient(dict(self._connection), logger=LOGGER), self._name, self._errors.user)
+        if any(member.group_instance_id == self._member and member.client_id != self._address for member in members):
+            log.info("the address of `%s` has changed, so it joins the group `%s` again", self._member, self._name)
+            self._leave()
+            self._subscribe()
+        else:
+            self._is_address_listed = True
+            self._announce()
+
+    def _on_assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        consumer.incremental_assign([])  # the group's assignment stands, but this consumer fetches nothing
+        self._assigned |= {partition.partition for partition in partitions}
+        self._is_assigned = True
+        self._announce()
+
+    def _on_revoke(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        self._assigned -= {partition.partition for partition in partitions}
+        try:
+            self._announce()
+        finally:
+            consumer.incremental_unassign([])
+
+    def _announce(self) -> None:
+        if not self._is_address_listed:
+            return
+        is_changed = self._assigned != self.owned or not self.has_joined
+        self.owned, self.has_joined = self._assigned, True
+        if is_changed:
+            self._proven_at = -math.inf
+            self._on_change(self.owned)
+
+
+class Directory:
+    """Finds the instance that owns a partition. Thread-safe. The arguments are those of `Group`.
+
+    An address is only what a member says about itself. Authenticate the instance before you trust it with anything.
+    """
+
+    def __init__(self, connection: Mapping[str, str], name: str, *, user: str) -> None:
+        self._name, self._user = name, user
+        self._client = AdminClient(dict(connection), logger=LOGGER)
+
+    def fetch_addresses(self) -> dict[int, str]:
+        """Ask Kafka for the address of each partition's owner. During a rebalance, some or all partitions are missing.
+
+        Raises:
+            SluicegateError: NotPermitted or Unavailable.
+        """
+        return {
+            partition.partition: member.client_id
+            for member in _describe_members(self._client, self._name, self._user)
+            for partition in (member.assignment.topic_partitions if member.assignment else ())
+        }
+
+
+def _describe_members(client: AdminClient, name: str, user: str) -> list[Any]:
+    client.poll(0)  # its log lines pile up otherwise
+    try:
+        answer = client.describe_consumer_groups([name], request_timeout=DESCRIBE_SEC_MAX)[name]
+        return list(answer.result(2 * DESCRIBE_SEC_MAX).members)
+    except KafkaException as error:
+        raise translate_error(error.args[0], user, f"describe the group `{name}`") from None
+    except TimeoutError:
+        raise Unavailable(f"Kafka does not describe the group `{name}`; check that it is running") from None
