@@ -345,9 +345,11 @@ def find_proof_faults(proof: Proof, keys: Sequence[NoteKey]) -> list[str]:
 
 
 def start_projector(service: RunningService) -> None:
-    """Sign the log's tree, copy the log to ClickHouse, and serve both to auditors."""
+    """Sign the log's tree, copy the log to ClickHouse, and serve both to auditors, for a share of the log."""
     from sluicegate.processors.clickhouse.on_demand import serve_on_demand
+    from sluicegate.processors.clickhouse.share import Share
     from sluicegate.processors.telemetry.reader import run_telemetry
+    from sluicegate.processors.tree.peers import find_own_address
     from sluicegate.processors.tree.process import running_tree
     from sluicegate.streams.log.reading import check_log_format
     from sluicegate.streams.log.scheduled_archive import archiving_on_schedule
@@ -355,9 +357,11 @@ def start_projector(service: RunningService) -> None:
     audit_port = keep_port(service.settings.run_dir, "audit", service.settings.audit_port)
     settings = service.settings.model_copy(update={"audit_port": audit_port})
     check_log_format(settings, service.name)  # the steps get the format from their control state
-    service.stack.enter_context(archiving_on_schedule(settings, service.name))
-    service.stack.enter_context(run_telemetry(settings))
-    tree = service.stack.enter_context(running_tree(settings, find_proof_faults))
+    share = Share(settings)
+    service.stack.enter_context(share.join(service.instance, find_own_address(settings) if share.is_shared else ""))
+    service.stack.enter_context(archiving_on_schedule(settings, service.name, share if share.is_shared else None))
+    service.stack.enter_context(run_telemetry(settings, share))
+    tree = service.stack.enter_context(running_tree(settings, find_proof_faults, share))
     if settings.starts_clickhouse_on_demand:
         serve_on_demand(settings, service.listen_for_stop(), service.announce, tree, lambda: tree.has_kafka)
     else:
@@ -370,6 +374,7 @@ def start_projector(service: RunningService) -> None:
             lambda projector: service.announce(projector.status),
             lambda: service.announce(lambda: outage, lambda: tree.has_kafka),
             tree,
+            share,
         )
 
 

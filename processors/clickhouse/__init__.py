@@ -9,7 +9,8 @@ Copying the log:
 - `projector.py` reads Kafka and writes batches of rows. Start reading there.
 - `projection.py` turns a record into rows, whose columns `tables.py` derives from the event classes.
 - `ddl.py` creates the tables, and the views of `views.py`, `job_views.py` and `permission_views.py`.
-- `store.py` is the connection to ClickHouse, and `lease.py` lets only one projector write at a time.
+- `store.py` is the connection to ClickHouse.
+- `share.py` divides the partitions among projectors, and `fence.py` stops a former owner from writing.
 
 Answering queries:
 

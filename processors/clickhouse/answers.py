@@ -41,6 +41,7 @@ from sluicegate.processors.clickhouse.service import (
 )
 from sluicegate.processors.clickhouse.store import (
     AuditStore,
+    PartitionId,
     QueryFailed,
     QueryResult,
 )
@@ -132,7 +133,7 @@ class AuditQueries:
         if at_ms is not None:
             timestamp = datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")
             projected_to = timestamp.replace("+00:00", "Z")
-        return {"projected_to": projected_to, "behind": status.behind}
+        return {"projected_to": projected_to, "behind": status.behind + status.behind_elsewhere}
 
     def get_timeline(self, job_id: str) -> QueryResult:
         """Return every event about one job, oldest first."""
@@ -146,14 +147,16 @@ class AuditQueries:
         """Return how far each partition is projected. Raises Unavailable if still behind after ``wait_sec``."""
         if wait_sec > 0 and not self._require_projector().drain(min(wait_sec, WAIT_SEC_MAX)):
             raise Unavailable(
-                f"after {wait_sec:g} s ClickHouse is still {self._require_projector().status().behind} events "
-                "behind Kafka; "
+                f"after {wait_sec:g} s ClickHouse is still {self.get_freshness()['behind']} events behind Kafka; "
                 "wait longer, or try again"
             )
         if wait_sec > 0 and self._rebuilding is not None:
             self._rebuilding.unlink(missing_ok=True)
         freshness = self.get_freshness()
-        return msgspec.structs.replace(self._store.read("SELECT * FROM coverage", raw=True), **freshness)
+        coverage = self._store.read("SELECT * FROM coverage", raw=True)
+        if self._projector is not None:
+            _correct_log_ends(coverage, self._projector.get_end_offsets())
+        return msgspec.structs.replace(coverage, **freshness)
 
     def get_health(self) -> dict[str, Any]:
         """Return the projector's status."""
@@ -164,6 +167,16 @@ class AuditQueries:
         if self._projector is None:
             raise Unavailable("the projector is not running; start `sluicegate up`, or `sluicegate run projector`")
         return self._projector
+
+
+def _correct_log_ends(coverage: QueryResult, end_offsets: Mapping[PartitionId, int]) -> None:
+    """Put the log's current ends into the rows of `coverage`. An owner that has died no longer records its lag."""
+    topic, partition, projected_to, log_end, behind = map(
+        coverage.columns.index, ("topic", "partition", "projected_to", "log_end", "behind")
+    )
+    for row in coverage.rows:
+        row[log_end] = max(row[log_end], end_offsets.get((row[topic], row[partition]), 0))
+        row[behind] = max(row[log_end] - row[projected_to], 0)
 
 
 @contextlib.contextmanager

@@ -20,6 +20,7 @@ from sluicegate.processors.clickhouse.tables import (
     EVENTS,
     LOG_ENDS,
     LOG_IDENTITY,
+    LOG_WRITERS,
     POSITION_COLUMNS,
     Table,
     get_tables,
@@ -130,6 +131,13 @@ COMMENT 'how far the log and the projection reach; read it through the view cove
     `recorded_at` DateTime64(3, 'UTC') COMMENT 'when it was first seen'
 ) ENGINE = {engine_prefix}MergeTree ORDER BY recorded_at
 COMMENT 'the one log that is projected into this database'""",
+        f"""CREATE TABLE IF NOT EXISTS `{database}`.`{LOG_WRITERS}` (
+    `session` String COMMENT 'id of the HTTP session in which a projector inserts',
+    `numbers` Array(Int32) COMMENT 'the partition numbers that it writes',
+    `is_closed` Bool COMMENT 'whether this row says that the session was closed',
+    `recorded_at` DateTime64(3, 'UTC') COMMENT 'when this row was written'
+) ENGINE = {engine_prefix}MergeTree ORDER BY session
+COMMENT 'which projector may write which partitions'""",
     ]
 
 

@@ -31,10 +31,10 @@ from sluicegate.processors.clickhouse.service import (
     ENDPOINT_FILE,
     TOKEN_FILE,
     WAIT_SEC_MAX,
-    AuditBackend,
     AuditService,
     QueryRequest,
     Reply,
+    TreeBackend,
     build_failure_reply,
 )
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
@@ -178,7 +178,7 @@ def serve_on_demand(
     settings: Settings,
     stop: threading.Event,
     announce: Callable[[Callable[[], dict[str, Any]]], object],
-    tree: AuditBackend | None = None,
+    tree: TreeBackend | None = None,
     has_kafka: Callable[[], bool] = lambda: True,
 ) -> None:
     """Answer audit requests until ``stop`` is set.

@@ -5,7 +5,7 @@ this:
 
     the embedded ClickHouse is damaged     `serve` sets its folder aside, and rebuilds it from the log
     the embedded ClickHouse was stuck      it is killed, and `serve_through_outages` starts a new one
-    a ClickHouse server is unavailable     `serve_through_outages` waits and tries again
+    a ClickHouse server is unavailable     `serve_through_outages` keeps listening, waits and tries again
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ import msgspec
 from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.embedded import find_damage, run_embedded
-from sluicegate.processors.clickhouse.lease import Lease
 from sluicegate.processors.clickhouse.projector import Projector
 from sluicegate.processors.clickhouse.service import (
-    AuditBackend,
     AuditService,
     QueryRequest,
     Reply,
+    TreeBackend,
     build_failure_reply,
 )
+from sluicegate.processors.clickhouse.share import Share
 from sluicegate.processors.clickhouse.store import AuditStore, get_database_name
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import DamagedState, Unavailable
@@ -58,23 +58,36 @@ class ClickHouseKilled(Unavailable):
 
 
 class _LastingService:
-    """The audit service of `serve`. It keeps listening while a damaged store is replaced, and its requests wait."""
+    """The audit service of `serve`. It keeps listening while a store is replaced, and its queries wait."""
 
-    def __init__(self, settings: Settings, tree: AuditBackend | None) -> None:
+    def __init__(self, settings: Settings, tree: TreeBackend | None) -> None:
         self._settings, self._tree = settings, tree
         self._service: AuditService | None = None
         self._replaced = threading.Condition()
-        self._store: AuditStore
-        self._queries: AuditQueries
+        self._current: tuple[AuditStore, AuditQueries] | None = None
+        self._outage: Unavailable | None = None
 
-    def answer_from(self, store: AuditStore, queries: AuditQueries) -> None:
-        """Use this store from now on. The first call starts to listen, and raises as `AuditService`."""
-        with self._replaced:
-            self._store, self._queries = store, queries
-            self._replaced.notify_all()
+    def listen(self) -> None:
+        """Start to listen, unless the service does already. Raises as `AuditService`."""
         if self._service is None:
             self._service = AuditService(self, self._settings, self._tree)
             self._service.start()
+
+    def answer_from(self, store: AuditStore, queries: AuditQueries) -> None:
+        """Use this store from now on, and `listen`."""
+        with self._replaced:
+            self._current, self._outage = (store, queries), None
+            self._replaced.notify_all()
+        self.listen()
+
+    def report_outage(self, error: Unavailable) -> None:
+        """Answer every query with this error until the next `answer_from`."""
+        with self._replaced:
+            self._current, self._outage = None, error
+            self._replaced.notify_all()
+
+    def _can_answer(self) -> bool:
+        return self._outage is not None or (self._current is not None and not self._current[0].is_damaged)
 
     def answer(self, request: QueryRequest) -> Reply:
         """Answer an authorised request. If it runs into damage, repeat it on the new store; requests only read."""
@@ -82,10 +95,14 @@ class _LastingService:
         deadline = time.monotonic() + REPLACE_SEC_MAX
         while True:
             with self._replaced:
-                if not self._replaced.wait_for(lambda: not self._store.is_damaged, deadline - time.monotonic()):
+                can_answer = self._replaced.wait_for(self._can_answer, deadline - time.monotonic())
+                if self._current is None:
+                    starting = Unavailable("the projector is still connecting to ClickHouse; try again later")
+                    return build_failure_reply(request, self._outage or starting)
+                if not can_answer:
                     error = DamagedState("ClickHouse was damaged, and is being rebuilt from the log; try again later")
                     return build_failure_reply(request, error)
-                store, queries = self._store, self._queries
+                store, queries = self._current
             reply = queries.answer(request)
             if reply.status == HTTPStatus.OK or not store.is_damaged:
                 return reply
@@ -101,34 +118,46 @@ def serve(
     stop: threading.Event,
     on_start: Callable[[Projector], object] = lambda _projector: None,
     service_settings: Settings | None = None,
-    tree: AuditBackend | None = None,
 ) -> None:
-    """Copy the log and answer requests until ``stop`` is set. This is what `sluicegate run projector` does.
+    """Copy the whole log and answer queries until ``stop`` is set, as the only projector of a database.
 
-    ``on_start`` is called with the projector before it starts to read. With a ClickHouse server, that happens only once
-    the projector holds the lease. ``service_settings`` override where the audit service listens, and ``tree`` answers
-    requests for proofs.
+    ``on_start`` is called with the projector before it starts to read. ``service_settings`` override where the audit
+    service listens.
 
     A damaged embedded ClickHouse is set aside and rebuilt with a new projector. Raises ClickHouseKilled if ClickHouse
     was stuck, and passes on the errors of the store, the broker and the projector. It is always safe to call this
     function again.
     """
-    folder = settings.run_dir / FOLDER
+    with contextlib.closing(_LastingService(service_settings or settings, None)) as service:
+        _serve_through_damage(settings, stop, on_start, service, None)
+
+
+def _serve_through_damage(
+    settings: Settings,
+    stop: threading.Event,
+    on_start: Callable[[Projector], object],
+    service: _LastingService,
+    share: Share | None,
+) -> None:
     was_damaged = False
-    with contextlib.closing(_LastingService(service_settings or settings, tree)) as service:
-        while not stop.is_set():
-            try:
-                _serve_store(settings, stop, on_start, service)
-                return
-            except DamagedState as error:
-                set_aside(folder, error)
-                if was_damaged:  # the disk may be failing, so the caller decides when to try again
-                    raise
-                was_damaged = True
+    while not stop.is_set():
+        try:
+            _serve_store(settings, stop, on_start, service, share)
+        except DamagedState as error:
+            set_aside(settings.run_dir / FOLDER, error)
+            if was_damaged:  # the disk may be failing, so the caller decides when to try again
+                raise
+            was_damaged = True
+        else:
+            return
 
 
 def _serve_store(
-    settings: Settings, stop: threading.Event, on_start: Callable[[Projector], object], service: _LastingService
+    settings: Settings,
+    stop: threading.Event,
+    on_start: Callable[[Projector], object],
+    service: _LastingService,
+    share: Share | None,
 ) -> None:
     """Open ClickHouse, prepare its tables, and run one projector until it stops. No DSN means the embedded one."""
     folder = settings.run_dir / FOLDER
@@ -154,14 +183,9 @@ def _serve_store(
         store.check_rights()
         store.prepare(ddl)
         connection = build_kafka_config(settings, "projector")
-        lease = None
-        if settings.clickhouse_dsn:
-            lease = stack.enter_context(contextlib.closing(Lease(connection, settings.tenant, store.store_id())))
-            if not lease.acquire(stop):
-                return
         store.set_retention(settings.clickhouse_retention_days)
         codec = Codec(get_registry(settings.registry_url))
-        projector = Projector(connection, settings.tenant, store, codec, lease, settings.archive_path)
+        projector = Projector(connection, settings.tenant, store, codec, share, settings.archive_path)
         service.answer_from(store, AuditQueries(store, projector, rebuilding))
         on_start(projector)
 
@@ -180,18 +204,25 @@ def serve_through_outages(
     stop: threading.Event,
     on_start: Callable[[Projector], object],
     on_outage: Callable[[], object],
-    tree: AuditBackend,
+    tree: TreeBackend | None,
+    share: Share | None = None,
 ) -> None:
     """Like `serve`, but if a server is unavailable or ClickHouse was killed, call ``on_outage``, wait and start again.
 
-    This process also signs the Merkle tree. If it exited, anybody who can stop ClickHouse could stop the checkpoints.
+    This is what `sluicegate run projector` does. It copies the partitions of ``share``, and ``tree`` answers requests
+    for proofs. This process also signs the Merkle tree. If it exited or stopped listening to other projectors, anybody
+    who can stop ClickHouse could stop the checkpoints.
     """
-    while not stop.is_set():
-        try:
-            serve(settings, stop, on_start, tree=tree)
-        except Unavailable as error:
-            if not settings.clickhouse_dsn and not isinstance(error, ClickHouseKilled):
-                raise
-            log.error("the log is not copied to ClickHouse for now: %s", error)  # noqa: TRY400  # it says what to do
-            on_outage()
-            stop.wait(RETRY_SEC)
+    with contextlib.closing(_LastingService(settings, tree)) as service:
+        while not stop.is_set():
+            try:
+                if settings.clickhouse_dsn:
+                    service.listen()
+                _serve_through_damage(settings, stop, on_start, service, share)
+            except Unavailable as error:
+                if not settings.clickhouse_dsn and not isinstance(error, ClickHouseKilled):
+                    raise
+                log.error("the log is not copied to ClickHouse for now: %s", error)  # noqa: TRY400  # it says what to do
+                service.report_outage(error)
+                on_outage()
+                stop.wait(RETRY_SEC)

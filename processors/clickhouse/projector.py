@@ -9,8 +9,9 @@ Suppose that the projector crashes in the middle of a batch:
     a new projector finds that `events` ends at offset 99, and reads from offset 100
     it skips the rows that `decisions` already has, and writes `events`
 
-Only one projector may write at a time. The embedded ClickHouse has only one projector, and the projectors of a server
-take turns with a `Lease`.
+Each partition has one writer at a time. The embedded ClickHouse has only one projector. The projectors of a server each
+copy their `Share` of the partitions, and `fence.py` stops a former owner. A projector learns from the table `log_ends`
+how far the others are, so each one can say how complete the whole copy is.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -26,9 +28,10 @@ import msgspec
 from confluent_kafka import Consumer, IsolationLevel, KafkaError, KafkaException, Message, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
 
-from sluicegate.processors.clickhouse.lease import Lease
+from sluicegate.processors.clickhouse.fence import become_writer
 from sluicegate.processors.clickhouse.projection import Batch
-from sluicegate.processors.clickhouse.store import AuditStore, PartitionId
+from sluicegate.processors.clickhouse.share import Share, get_meters
+from sluicegate.processors.clickhouse.store import AuditStore, Fenced, PartitionId
 from sluicegate.processors.clickhouse.tables import LOG_ENDS, LOG_IDENTITY
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, InvariantBroken, Unavailable
@@ -50,6 +53,8 @@ IDLE_SEC: Final = 0.25
 RECORDS_PER_POLL_MAX: Final = 2_000
 BROKER_SEC_MAX: Final = 3.0
 """The timeout of one request to the broker; the projector is blocked meanwhile."""
+FENCED_SEC: Final = 2.0
+"""How long a fenced projector waits, so that Kafka can tell it which partitions it still owns."""
 _RETRY_SEC: Final = 0.1
 
 _LOG: Final = logging.getLogger("sluicegate.projector")
@@ -58,9 +63,10 @@ _LOG: Final = logging.getLogger("sluicegate.projector")
 class ProjectorStatus(msgspec.Struct, frozen=True):
     """The projector's progress since it was started.
 
-    ``ready`` means that the projector is reading and the broker answers. ``behind`` is the lag in offsets. ``expired``
-    counts the offsets that Kafka deleted before they were copied. Everything that was in the log at ``complete_at_ms``
-    has been copied; the field is None until such a time is known.
+    ``ready`` means that the projector is reading and the broker answers. ``partitions`` and the lag in offsets,
+    ``behind``, are about the partitions that it owns; ``behind_elsewhere`` is the lag of all others. ``expired`` counts
+    the offsets that Kafka deleted before they were copied. Everything that was in the log at ``complete_at_ms`` has
+    been copied, by any projector; the field is None until such a time is known.
     """
 
     ready: bool
@@ -71,6 +77,7 @@ class ProjectorStatus(msgspec.Struct, frozen=True):
     expired: int
     written_at_ms: int | None
     complete_at_ms: int | None = None
+    behind_elsewhere: int = 0
 
 
 class Projector:
@@ -82,42 +89,37 @@ class Projector:
         tenant: str,
         store: AuditStore,
         codec: Codec,
-        lease: Lease | None = None,
+        share: Share | None = None,
         archive: Path | None = None,
     ) -> None:
         """``connection`` is the librdkafka configuration of the login `projector`; ``store`` must be prepared.
 
-        A ``lease`` must have been acquired. What Kafka has deleted is read from the folder ``archive``.
+        Without a ``share``, it copies every partition. What Kafka has deleted is read from the folder ``archive``.
         Raises LoginRefused or Unavailable if it cannot connect to the broker.
         """
         await_broker(connection)
         self._tenant = tenant
         self._store = store
-        self._lease = lease
+        self._share = share if share is not None and share.is_shared else None
+        self._numbers: frozenset[int] | None = frozenset()
+        """The partition numbers of ``share`` that this projector may write; None after it was fenced."""
         self._archive = archive
         self._codec = codec
         self._connection = dict(connection)
         self._admin = AdminClient(self._connection, logger=LOGGER)
-        self._consumer = Consumer(
-            {
-                **connection,
-                "group.id": to_kafka_name(tenant, "projector"),
-                "enable.auto.commit": False,
-                "enable.auto.offset.store": False,
-                "enable.partition.eof": True,
-                "auto.offset.reset": "error",
-                "isolation.level": "read_committed",
-                "queued.max.messages.kbytes": 8_192,  # the process keeps the memory that a backlog once took
-                "fetch.queue.backoff.ms": 50,  # with the default of a second, a full queue can run empty
-                "fetch.min.bytes": 65_536,  # the projector writes once a second, so the broker may batch records
-            }
-        )
-        self._resume_offsets = store.find_resume_point()
+        self._consumer = self._open_consumer()
+        self._resume_offsets: dict[PartitionId, int] = {}
         self._batch = Batch()
         self._read_offsets: dict[PartitionId, int] = {}
         self._written_offsets: dict[PartitionId, int] = {}
         self._recorded_coverage: dict[PartitionId, tuple[int, int]] = {}
+        self._listed: list[PartitionId] = []
+        """All partitions of the log, also those of other projectors. So are the keys of ``_end_offsets``."""
         self._end_offsets: dict[PartitionId, int] = {}
+        self._copied_elsewhere: dict[PartitionId, int] = {}
+        """How far the partitions of other projectors are copied."""
+        self._measured_at_ms = 0
+        self._records_read = get_meters().records_read.labels("copy")
         self._completion_target: tuple[int, dict[PartitionId, int]] | None = None
         """A time, and the log's end offsets at that time. Once they are written, the copy is complete up to that time.
 
@@ -133,18 +135,40 @@ class Projector:
         self._changed = threading.Condition()
         self._ended = False
 
+    def _open_consumer(self) -> Consumer:
+        return Consumer(
+            {
+                **self._connection,
+                "group.id": to_kafka_name(self._tenant, "projector"),
+                "enable.auto.commit": False,
+                "enable.auto.offset.store": False,
+                "enable.partition.eof": True,
+                "auto.offset.reset": "error",
+                "isolation.level": "read_committed",
+                "queued.max.messages.kbytes": 8_192,  # the process keeps the memory that a backlog once took
+                "fetch.queue.backoff.ms": 50,  # with the default of a second, a full queue can run empty
+                "fetch.min.bytes": 65_536,  # the projector writes once a second, so the broker may batch records
+            }
+        )
+
     def run(self, stop: threading.Event, is_store_gone: Callable[[], bool] = lambda: False) -> None:
         """Project until ``stop`` is set or ``is_store_gone``; what was read by then is written.
 
         Raises InvariantBroken when the store holds another log, and whatever ClickHouse raises: the outcome of that
-        write is then unknown, and a new projector must resume. Raises Unavailable when the lease is lost.
+        write is then unknown, and a new projector must resume.
         """
         try:
             self._check_identity()
             while not stop.is_set() and not is_store_gone():
-                self._run_cycle()
+                try:
+                    self._run_cycle()
+                except Fenced as error:
+                    _LOG.warning("%s; if this repeats, point all projectors at the same ClickHouse server", error)
+                    self._release_partitions()
+                    stop.wait(FENCED_SEC)
             if self._batch.events:
-                self._write_batch()
+                with suppress(Fenced):  # the new owner writes these rows
+                    self._write_batch()
         finally:
             self._consumer.close()
             with self._changed:
@@ -159,18 +183,30 @@ class Projector:
     def status(self) -> ProjectorStatus:
         """Return the current progress."""
         with self._changed:
-            behind = sum(
-                max(end - self._written_offsets.get(topic_partition, 0), 0)
-                for topic_partition, end in self._end_offsets.items()
-            )
+            lags = {at: max(end - self._get_copied(at), 0) for at, end in self._end_offsets.items()}
+            behind = sum(lag for at, lag in lags.items() if self._is_own(at))
+            has_share = self._share is None or self._share.has_joined
             return ProjectorStatus(
-                ready=bool(self._read_offsets) and self._broker_reachable and not self._ended,
+                ready=bool(self._end_offsets) and has_share and self._broker_reachable and not self._ended,
                 partitions=len(self._read_offsets),
                 behind=behind,
+                behind_elsewhere=sum(lags.values()) - behind,
                 written_at_ms=self._written_at_ms,
                 complete_at_ms=self._complete_at_ms,
                 **self._counts,
             )
+
+    def get_end_offsets(self) -> dict[PartitionId, int]:
+        """Return where each partition of the log ended about a second ago."""
+        with self._changed:
+            return dict(self._end_offsets)
+
+    def _is_own(self, topic_partition: PartitionId) -> bool:
+        return self._share is None or self._share.get_number(topic_partition[1]) in (self._numbers or ())
+
+    def _get_copied(self, topic_partition: PartitionId) -> int:
+        """Return the offset before which a partition is known to be in ClickHouse, whoever owns it."""
+        return self._written_offsets.get(topic_partition, self._copied_elsewhere.get(topic_partition, 0))
 
     def drain(self, timeout_sec: float) -> bool:
         """Wait until everything that is in the log now is in ClickHouse, `coverage` included; False when time runs out.
@@ -205,16 +241,34 @@ class Projector:
             time.sleep(_RETRY_SEC)
 
     def _is_covered(self, end_offsets: Mapping[PartitionId, int]) -> bool:
-        return all(
-            topic_partition in self._recorded_coverage and self._recorded_coverage[topic_partition][0] >= end
-            for topic_partition, end in end_offsets.items()
-        )
+        recorded = self._copied_elsewhere | {at: written for at, (written, _) in self._recorded_coverage.items()}
+        return all(recorded.get(topic_partition, -1) >= end for topic_partition, end in end_offsets.items())
+
+    def _take_partitions(self, numbers: frozenset[int]) -> None:
+        """Become the writer of these partition numbers, and of no others. Raises Fenced."""
+        self._release_partitions()
+        if numbers:
+            become_writer(self._store, numbers)
+            self._measured_at_ms = self._store.read_last_measured_ms()
+        self._numbers = numbers
+        self._due_at["discover"] = self._due_at["ends"] = 0.0
+
+    def _release_partitions(self) -> None:
+        """Forget what was read. Whoever writes next, this projector included, continues where `events` ends."""
+        if self._read_offsets:  # assigning a partition to the same consumer again can abort the process; see `Tail`
+            self._consumer.close()
+            self._consumer = self._open_consumer()
+        self._batch, self._due_at["latest"] = Batch(), 0.0
+        with self._changed:
+            self._copied_elsewhere |= {at: written for at, (written, _) in self._recorded_coverage.items()}
+            self._numbers = None
+            self._resume_offsets, self._read_offsets, self._written_offsets, self._recorded_coverage = {}, {}, {}, {}
 
     def _run_cycle(self) -> None:
         """Run one cycle: discover partitions, poll, and write what is due."""
         self._store.raise_if_damaged()
-        if self._lease is not None:
-            self._lease.poll()
+        if self._share is not None and (numbers := self._share.owned) != self._numbers:
+            self._take_partitions(numbers)
         now = time.monotonic()
         if now >= self._due_at["discover"]:
             self._due_at["discover"] = now + DISCOVER_EVERY_SEC
@@ -242,6 +296,7 @@ class Projector:
 
     def _add_messages(self, messages: Sequence[Message]) -> bool:
         """Add messages to the batch; return whether there were any."""
+        count_before = len(self._batch.events)
         for message in messages:
             error = message.error()
             if error is not None and error.code() != KafkaError._PARTITION_EOF:
@@ -257,6 +312,7 @@ class Projector:
             )
             self._batch.add(record, self._codec)
             self._read_offsets[topic_partition] = offset + 1
+        self._records_read.inc(len(self._batch.events) - count_before)
         return bool(messages)
 
     def _handle_error(self, error: KafkaError) -> None:
@@ -272,8 +328,6 @@ class Projector:
         """Write the batch: typed tables, then `events`."""
         batch = self._batch
         for table, names, columns in batch.build_inserts():
-            if self._lease is not None:
-                self._lease.renew()
             self._store.insert_missing(table, names, columns)
         self._batch = Batch()
         self._due_at["write"], self._due_at["latest"] = time.monotonic() + WRITE_EVERY_SEC, 0.0
@@ -290,7 +344,7 @@ class Projector:
             if self._completion_target is None:
                 return
             target_at_ms, target_offsets = self._completion_target
-            if all(self._written_offsets[topic_partition] >= end for topic_partition, end in target_offsets.items()):
+            if all(self._get_copied(topic_partition) >= end for topic_partition, end in target_offsets.items()):
                 self._complete_at_ms = target_at_ms
                 self._completion_target = None
 
@@ -301,16 +355,18 @@ class Projector:
             self._due_at["ends"] = now + WRITE_EVERY_SEC
             asked_at_ms = wall_clock.now_ms()
             try:
-                end_offsets = self._fetch_end_offsets(list(self._read_offsets))
+                end_offsets = self._fetch_end_offsets(self._listed)
                 self._broker_reachable = True
             except KafkaException as error:
                 self._broker_reachable = False
                 self._renew_admin()
                 _LOG.warning("cannot read the end of the log from Kafka: %s", error.args[0].str())
             else:
+                self._read_others_progress(end_offsets)
                 with self._changed:
                     self._end_offsets = end_offsets
-                    self._completion_target = self._completion_target or (asked_at_ms, end_offsets)
+                    if end_offsets:  # until the partitions are listed, nothing is known to be complete
+                        self._completion_target = self._completion_target or (asked_at_ms, end_offsets)
         if now < self._due_at["record"] or self._batch.events:
             return
         coverage = {
@@ -324,7 +380,8 @@ class Projector:
         ]
         if changed:
             self._due_at["record"] = time.monotonic() + WRITE_EVERY_SEC
-            at_ms = wall_clock.now_ms()
+            # The latest row replaces the others, and the clock of a former owner may have been ahead of ours.
+            at_ms = self._measured_at_ms = max(wall_clock.now_ms(), self._measured_at_ms + 1)
             rows: list[tuple[Any, ...]] = [
                 (*topic_partition, *coverage[topic_partition], at_ms) for topic_partition in changed
             ]
@@ -333,6 +390,15 @@ class Projector:
         with self._changed:
             self._recorded_coverage = coverage
             self._changed.notify_all()
+
+    def _read_others_progress(self, end_offsets: Mapping[PartitionId, int]) -> None:
+        """Ask ClickHouse how far the other projectors are, unless they are known to have reached ``end_offsets``."""
+        others = [topic_partition for topic_partition in end_offsets if not self._is_own(topic_partition)]
+        if any(self._copied_elsewhere.get(at, -1) < end_offsets[at] for at in others):
+            progress = self._store.read_progress()
+            with self._changed:
+                self._copied_elsewhere = {at: progress[at] for at in others if at in progress}
+                self._changed.notify_all()
 
     def _renew_admin(self) -> None:
         """Replace the admin client: after a broker restart, the old one keeps using stale leader epochs."""
@@ -368,9 +434,8 @@ class Projector:
     def _assign_new_partitions(self) -> None:
         """Begin to read partitions that are new, each where `events` ends, or at the log's beginning."""
         try:
-            listed = self._list_partitions()
-            self._drop_deleted_grants(listed)
-            new = [topic_partition for topic_partition in listed if topic_partition not in self._read_offsets]
+            self._update_listed(self._list_partitions())
+            new = [at for at in self._listed if at not in self._read_offsets and self._is_own(at)]
             if not new:
                 return
             earliest = self._fetch_offsets(new, OffsetSpec.earliest())
@@ -380,6 +445,7 @@ class Projector:
             self._renew_admin()
             _LOG.warning("cannot list the topics of Kafka: %s", error.args[0].str())
             return
+        self._resume_offsets = self._store.find_resume_point(new) | self._resume_offsets
         start_offsets: dict[PartitionId, int] = {}
         for topic_partition in new:
             resume_at = self._resume_offsets.get(topic_partition, 0)
@@ -406,20 +472,25 @@ class Projector:
             self._read_offsets.update(start_offsets)
             self._end_offsets.update(end_offsets)
 
-    def _drop_deleted_grants(self, listed: Sequence[PartitionId]) -> None:
-        """Stop reading the topic of a pool that was deleted. If it comes back, it is read as a new one."""
-        gone = [at for at in self._read_offsets if at[0].startswith(GRANTS_PREFIX) and at not in listed]
-        if not gone or not any(topic == DECISIONS for topic, _ in listed):  # a starting broker lists nothing
+    def _update_listed(self, listed: Sequence[PartitionId]) -> None:
+        """Note new partitions, and drop the topic of a pool that was deleted. If it comes back, it counts as new."""
+        gone = {at for at in set(self._listed).difference(listed) if at[0].startswith(GRANTS_PREFIX)}
+        if not any(topic == DECISIONS for topic, _ in listed):  # a starting broker lists nothing
             return
-        _LOG.warning("`%s` no longer exists, or may no longer be read", gone[0][0])
+        self._listed = sorted({*self._listed, *listed} - gone)
+        if not gone:
+            return
+        _LOG.warning("`%s` no longer exists, or may no longer be read", min(gone)[0])
+        own = gone.intersection(self._read_offsets)
         self._consumer.incremental_unassign(
-            [TopicPartition(to_kafka_name(self._tenant, topic), partition) for topic, partition in gone]
+            [TopicPartition(to_kafka_name(self._tenant, topic), partition) for topic, partition in own]
         )
         with self._changed:
             self._completion_target = None
-            for topic_partition in gone:
+            for topic_partition in own:
                 self._resume_offsets[topic_partition] = self._read_offsets.pop(topic_partition)
                 self._written_offsets.pop(topic_partition, None)
+            for topic_partition in gone:
                 self._end_offsets.pop(topic_partition, None)
 
     def _copy_deleted(self, topic_partition: PartitionId, start: int, end: int) -> None:

@@ -17,7 +17,7 @@ import json
 import logging
 import re
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from http import HTTPStatus
 from itertools import compress
 from typing import Any, Final, Self, cast
@@ -35,6 +35,7 @@ from clickhouse_connect.driver.httputil import get_pool_manager
 from sluicegate.processors.clickhouse.tables import (
     EVENTS,
     LOG_ENDS,
+    LOG_WRITERS,
     PERMANENT_TOPICS,
     get_tables,
     list_indices,
@@ -106,12 +107,24 @@ _READ_ERRORS: Final = frozenset(
     map(str, (27, 32, 33, 39, 40, 49, 74, 89, 107, 117, 128, 131, 226, 228, 246, 271, 432, 1001))
 )
 """The error codes that a damaged file can cause. A query can cause some of them too, so they only trigger a check."""
+_SESSION_NOT_FOUND: Final = "372"
+_SESSION_IS_LOCKED: Final = "373"
+SESSION_IDLE_SEC_MAX: Final = 3_600
+"""ClickHouse closes a session that is unused for this long. By default it allows no more."""
+RESUME_OFFSETS: Final = 10_000
+"""How many offsets before a partition's recorded progress the search for its last row begins."""
+_CONDITIONS_MAX: Final = 500
+"""How many partitions one query names. ClickHouse limits the size of a query."""
 PartitionId = tuple[str, int]
 """A logical topic and a partition."""
 
 
 class QueryFailed(SluicegateError):
     """ClickHouse refused or stopped a query. The message is that of ClickHouse, shortened."""
+
+
+class Fenced(SluicegateError):
+    """ClickHouse refused an insert, because this store's session was closed. See `fence.py`."""
 
 
 class QueryResult(msgspec.Struct, frozen=True):
@@ -167,7 +180,6 @@ _NONEMPTY_TABLES: Final = "SELECT name FROM system.tables WHERE database = {data
 _COLUMNS: Final = "SELECT table, groupArray(name) FROM system.columns WHERE database = {database:String} GROUP BY table"
 _DEFINITIONS: Final = "SELECT name, create_table_query FROM system.tables WHERE database = {database:String}"
 _ENGINES: Final = "SELECT name, engine_full FROM system.tables WHERE database = {database:String}"
-_STORE_ID: Final = f"SELECT uuid FROM system.tables WHERE database = {{database:String}} AND name = '{EVENTS}'"
 
 
 class AuditStore:
@@ -191,6 +203,7 @@ class AuditStore:
             raise self._build_outage_error(error) from None
         self._writer = cast(HttpClient, client)
         self._retention_days = 0
+        self._session: dict[str, str | int] = {}
         self._types: dict[tuple[str, ...], Sequence[ClickHouseType]] = {}
         """Column types by table and column names. Asking for them takes a fifth of the time of a small insert."""
         self._readers = threading.Semaphore(READERS)
@@ -330,8 +343,9 @@ class AuditStore:
                 "look at `system.replicas`, or name another replica in `clickhouse_dsn`"
             ) from None
 
-    def _read_end_offsets(self, table: str, end: str) -> dict[PartitionId, int]:
-        sql = f"SELECT topic, partition, max({end}) FROM `{self.raw_database}`.`{table}` GROUP BY topic, partition"
+    def _read_end_offsets(self, table: str, end: str, where: str = "1") -> dict[PartitionId, int]:
+        source = f"`{self.raw_database}`.`{table}`"
+        sql = f"SELECT topic, partition, max({end}) FROM {source} WHERE {where} GROUP BY topic, partition"
         return {
             (str(topic), int(partition)): int(offset)
             for topic, partition, offset in self._writer.query(sql).result_rows
@@ -340,15 +354,22 @@ class AuditStore:
     def insert(self, table: str, names: Sequence[str], columns: Sequence[Sequence[Any]]) -> None:
         """Write rows, column by column, as one part.
 
-        After an error the outcome is unknown: call `find_resume_point` first.
+        After an error the outcome is unknown: call `find_resume_point` first. Raises Fenced if the store has a session,
+        and that was closed.
         """
         key = (table, *names)
+        settings = WRITE_SETTINGS | self._session
         context = self._writer.create_insert_context(
-            table, names, self.raw_database, self._types.get(key), column_oriented=True, settings=WRITE_SETTINGS
+            table, names, self.raw_database, self._types.get(key), column_oriented=True, settings=settings
         )
         self._types[key] = context.column_types
         data = list(columns)
-        self._writer.insert(data=data, context=context)
+        try:
+            self._writer.insert(data=data, context=context)
+        except ClickHouseError as error:
+            if (code := re.search(r"Code: (\d+)", str(error))) and code[1] in (_SESSION_NOT_FOUND, _SESSION_IS_LOCKED):
+                raise Fenced("ClickHouse has closed the session of this projector") from None
+            raise
         data.clear()  # the context refers to itself, so it would keep the rows until a full garbage collection
 
     def insert_missing(self, table: str, names: Sequence[str], columns: Sequence[Sequence[Any]]) -> None:
@@ -380,21 +401,69 @@ class AuditStore:
         result = self._writer.query(_NONEMPTY_TABLES, parameters={"database": self.raw_database})
         return {str(name) for (name,) in result.result_rows}
 
-    def find_resume_point(self) -> dict[PartitionId, int]:
-        """Return the next offset to read for each partition, according to `events`.
+    def find_resume_point(self, partitions: Collection[PartitionId] | None = None) -> dict[PartitionId, int]:
+        """Return the next offset to read for each partition, according to `events`. One without rows may be missing.
 
-        After a crash, the typed tables may have later rows. Raises Unavailable on a replica that cannot catch up with
-        the others.
+        With ``partitions``, only their newest rows are read, so the time does not grow with the table. After a crash,
+        the typed tables may have later rows. Raises Unavailable on a replica that cannot catch up with the others.
         """
         self._sync_replica()
-        next_offsets = self._read_end_offsets(EVENTS, "offset + 1")
+        progress = self.read_progress()
+        if partitions is None:
+            next_offsets = self._read_end_offsets(EVENTS, "offset + 1")
+        else:
+            next_offsets = self._find_last_rows({at: progress.get(at, 0) - RESUME_OFFSETS for at in partitions})
+            next_offsets |= self._find_last_rows({at: 0 for at in partitions if at not in next_offsets})
         if self._retention_days:  # the retention may have deleted all rows of a quiet partition
-            next_offsets = self._read_end_offsets(LOG_ENDS, "projected_to") | next_offsets
+            next_offsets = progress | next_offsets
         return next_offsets
 
-    def store_id(self) -> str:
-        """Return an id that tells this database from those on other servers. All its replicas have the same id."""
-        return str(self._writer.query(_STORE_ID, parameters={"database": self.raw_database}).result_rows[0][0])
+    def _find_last_rows(self, since: Mapping[PartitionId, int]) -> dict[PartitionId, int]:
+        """Return the offset after the last row of each partition that has a row at or after its offset in ``since``."""
+        conditions = [
+            f"(topic = {quote_string(topic)} AND partition = {partition} AND offset >= {offset})"
+            for (topic, partition), offset in since.items()
+        ]
+        next_offsets: dict[PartitionId, int] = {}
+        for first in range(0, len(conditions), _CONDITIONS_MAX):
+            where = " OR ".join(conditions[first : first + _CONDITIONS_MAX])
+            next_offsets |= self._read_end_offsets(EVENTS, "offset + 1", where)
+        return next_offsets
+
+    def read_progress(self) -> dict[PartitionId, int]:
+        """Return how far each partition is copied, as its owner last recorded it."""
+        return self._read_end_offsets(LOG_ENDS, "projected_to")
+
+    def read_last_measured_ms(self) -> int:
+        """Return the latest time at which any projector recorded its progress, in ms since the epoch; 0 if none did."""
+        sql = f"SELECT toUnixTimestamp64Milli(max(measured_at)) FROM `{self.raw_database}`.`{LOG_ENDS}`"
+        return int(self._writer.query(sql).result_rows[0][0])
+
+    def open_session(self, session: str) -> None:
+        """Open an HTTP session with a new id. From now on, an insert succeeds only while that session exists."""
+        options: dict[str, str | int] = {"session_id": session, "session_timeout": SESSION_IDLE_SEC_MAX}
+        self._writer.command("SELECT 1", settings=options)
+        self._session = options | {"session_check": 1}
+
+    def list_sessions(self, numbers: Collection[int]) -> list[str]:
+        """Return the sessions that may still write any of these partition numbers."""
+        self._sync_replica()
+        sql = (
+            f"SELECT session FROM `{self.raw_database}`.`{LOG_WRITERS}` GROUP BY session "
+            f"HAVING max(hasAny(numbers, {sorted(numbers)})) AND NOT max(is_closed)"
+        )
+        return [str(session) for (session,) in self._writer.query(sql).result_rows]
+
+    def close_session(self, session: str) -> bool:
+        """Ask ClickHouse to close a session, and return whether it was gone already. Raises Unavailable.
+
+        ClickHouse does not close a session in which a request is running, so call this until it returns True.
+        """
+        answer = self.send("SELECT 1", {"session_id": session, "session_check": 1, "close_session": 1})
+        code = answer.headers.get(ERROR_HEADER)
+        if code not in (None, _SESSION_NOT_FOUND, _SESSION_IS_LOCKED):
+            raise self._build_outage_error(answer.content.decode(errors="replace"))
+        return code == _SESSION_NOT_FOUND
 
     def read_identity(self) -> list[tuple[str, str]]:
         """The (cluster id, tenant) pairs of the log in this database; one, or none yet."""

@@ -32,6 +32,7 @@ from sluicegate.text.spreadsheets import build_escape_sql
 EVENTS: Final = "events"
 LOG_ENDS: Final = "log_ends"
 LOG_IDENTITY: Final = "log_identity"
+LOG_WRITERS: Final = "log_writers"
 UNDECODABLE: Final = "undecodable"
 """The type of a record that is not an event; its position, key and hash are stored, too."""
 MISPLACED: Final = "misplaced"

@@ -4,12 +4,13 @@ Each record takes this path:
 
     Kafka -> CausalOrder -> Jobs -> JobMetrics, and for a job that has ended, a trace and a log line
 
-The thread runs in the projector because a tenant has only one, and it may read every topic. A failure in this thread
-never stops the copy to ClickHouse.
+The thread runs in the projector because that may read every topic. A failure in this thread never stops the copy to
+ClickHouse. Each projector reads only the partitions that it owns. All events of a job have the same partition number,
+so one projector follows the whole job, and the counters of all projectors add up.
 
 Only committed records are read, so work that a crash undid is not counted. At a start, the reader restores the open
 jobs from the run folder and catches up on their events. It does not count those events, so that a restart counts
-nothing twice.
+nothing twice. The same holds for a partition that it takes over from another projector.
 """
 
 from __future__ import annotations
@@ -25,16 +26,17 @@ from typing import TYPE_CHECKING, Final
 from prometheus_client import CollectorRegistry, Metric
 from prometheus_client.core import GaugeMetricFamily
 
+from sluicegate.processors.clickhouse.share import USER, Share, get_meters
 from sluicegate.processors.telemetry.jobs import QUEUED, Jobs, TracedJob
 from sluicegate.processors.telemetry.meters import JobMetrics
 from sluicegate.processors.telemetry.order import INPUTS, JOURNALS, CausalOrder
 from sluicegate.processors.telemetry.store import JobsStore
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.traceparent import log_fields
-from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.engine import SESSION_TIMEOUT_MS, Record
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import DEAD_LETTERS, DECISIONS, RESULTS
-from sluicegate.streams.kafka.client import Tail
+from sluicegate.streams.kafka.client import Offsets, Tail
 from sluicegate.streams.process.metrics import get_metrics
 
 if TYPE_CHECKING:
@@ -42,13 +44,14 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("sluicegate.jobs")
 
-USER: Final = "projector"
 LOOK_BACK: Final = {DECISIONS: 100_000, RESULTS: 150_000}
 """How many past offsets a start reads if no jobs are stored, summed over all partitions of the topic."""
 SAVE_SEC: Final = 5.0
 POLL_SEC: Final = 0.2
 RETRY_SEC: Final = 5.0
 CLOSE_SEC_MAX: Final = 3.0
+FROZEN_SEC: Final = SESSION_TIMEOUT_MS / 1000
+"""After a pause of this length, another projector may have taken over and counted the events of that time."""
 
 
 class Telemetry:
@@ -67,6 +70,10 @@ class Telemetry:
         self.read_to_ms = time.time() * 1000
         """Up to what time the log was read."""
         registry.register(self)
+
+    def restart(self, order: CausalOrder, jobs: Jobs) -> None:
+        """Follow other partitions from now on. The counters keep their values."""
+        self._order, self._jobs = order, jobs
 
     def feed(self, records: Iterable[Record]) -> None:
         """Process the next records of any partitions."""
@@ -118,9 +125,93 @@ def is_tracing_enabled(environment: Mapping[str, str]) -> bool:
     return True
 
 
+class _ShareReader:
+    """Feeds the records of a share to a `Telemetry`, and starts again when the share changes. For one thread."""
+
+    def __init__(self, settings: Settings, share: Share, trace: Callable[[TracedJob], str] | None) -> None:
+        self._settings, self._share = settings, share
+        self._codec = Codec(get_registry(settings.registry_url))
+        self._order = CausalOrder(self._codec, {}, {})
+        self._telemetry = Telemetry(self._order, Jobs(), get_metrics(USER), trace)
+        self._records_read = get_meters().records_read.labels("telemetry")
+        self._resources = ExitStack()
+        self._numbers: frozenset[int] | None = None
+        self._tail: Tail | None = None
+        self._counted_from: Offsets = {}
+        """For each partition that is read, the offset from which its events are counted."""
+        self._polled_at = time.monotonic()
+        self.save: Callable[[], None] = lambda: None
+        """Stores the open jobs."""
+
+    def follow_share(self) -> None:
+        """Read the partitions that the projector owns now. Raises LoginRefused, NotPermitted or Unavailable."""
+        numbers = self._share.owned
+        if numbers == self._numbers:
+            return
+        # In a partition that stays here, counting continues without a gap.
+        counted_to = {
+            place: max(offset, self._order.get_next_offset(place))
+            for place, offset in self._counted_from.items()
+            if self._share.get_number(place[1]) in numbers
+        }
+        self.close()
+        if numbers:
+            self._open(numbers, counted_to)
+        self._numbers, self._polled_at = numbers, time.monotonic()
+
+    def _open(self, numbers: frozenset[int], counted_to: Offsets) -> None:
+        settings, share = self._settings, self._share
+        with closing(Tail(settings, USER, (), start={}, once=True)) as tail:
+            places = tail.list_partitions((*JOURNALS, DEAD_LETTERS, *INPUTS))
+            spans = {
+                place: tail.fetch_offset_range(*place) for place in places if share.get_number(place[1]) in numbers
+            }
+            source = f"{tail.cluster_id(DECISIONS)} {settings.tenant}"
+        counted_from = {place: counted_to.get(place, end) for place, (_, end) in spans.items()}
+        job_spans = {place: span for place, span in spans.items() if place[0] in (DECISIONS, RESULTS)}
+        jobs = Jobs()
+        folder = settings.run_dir / "state" / "telemetry" / settings.tenant
+        store = self._resources.enter_context(closing(JobsStore(folder, jobs)))
+        get_meters().stored_bytes.labels("telemetry").set_function(store.measure_bytes)
+        start_offsets = {
+            place: max(offset - LOOK_BACK.get(place[0], 0) // share.count, 0) for place, offset in counted_from.items()
+        }
+        start_offsets |= store.restore(source, job_spans, share.count if share.is_shared else 0)
+        self._tail = self._resources.enter_context(closing(Tail(settings, USER, (), start=start_offsets)))
+        self._order = order = CausalOrder(self._codec, start_offsets, counted_from)
+        self._counted_from = counted_from
+        self._telemetry.restart(order, jobs)
+        self.save = lambda: store.save({place: order.get_next_offset(place) for place in job_spans})
+
+    def read(self) -> bool:
+        """Process the next records, and return whether there is nothing more to read for now."""
+        self.follow_share()
+        records = [] if self._tail is None else self._tail.poll(POLL_SEC)
+        if self._share.is_shared and time.monotonic() > self._polled_at + FROZEN_SEC:
+            self.close()  # the next call starts to count at the end of the log
+            return True
+        self._polled_at = time.monotonic()
+        self._records_read.inc(len(records))
+        self._telemetry.feed(records)
+        if self._tail is None or self._tail.is_at_end():
+            self._telemetry.read_to_ms = time.time() * 1000
+            return True
+        if records:
+            self._telemetry.read_to_ms = records[-1].timestamp_ms
+        return False
+
+    def close(self) -> None:
+        """Store the open jobs, and stop reading until the next `follow_share`."""
+        with self._resources:
+            save, self.save = self.save, lambda: None
+            self._numbers, self._tail, self._counted_from = None, None, {}
+            self._telemetry.restart(CausalOrder(self._codec, {}, {}), Jobs())
+            save()
+
+
 @contextmanager
-def run_telemetry(settings: Settings) -> Iterator[None]:
-    """Read the log during the block, if `metrics_port` is set or traces are wanted.
+def run_telemetry(settings: Settings, share: Share | None = None) -> Iterator[None]:
+    """Read the partitions of ``share``, or all, during the block, if `metrics_port` is set or traces are wanted.
 
     Raises LoginRefused, NotPermitted or Unavailable at its start.
     """
@@ -128,35 +219,18 @@ def run_telemetry(settings: Settings) -> Iterator[None]:
     if not traced and not settings.metrics_port:
         yield
         return
-    with closing(Tail(settings, USER, (*JOURNALS, DEAD_LETTERS, *INPUTS), start="end", once=True)) as tail:
-        end_offsets = tail.positions()
-        source = f"{tail.cluster_id(DECISIONS)} {settings.tenant}"
-        spans = {place: tail.fetch_offset_range(*place) for place in end_offsets if place[0] in (DECISIONS, RESULTS)}
-    jobs = Jobs()
     stop = threading.Event()
     trace = None
     with ExitStack() as stack:
-        store = stack.enter_context(
-            closing(JobsStore(settings.run_dir / "state" / "telemetry" / settings.tenant, jobs))
-        )
-        start_offsets = {
-            place: max(end - LOOK_BACK.get(place[0], 0) // settings.partitions, 0) for place, end in end_offsets.items()
-        }
-        start_offsets |= store.restore(source, spans)
-        tail = stack.enter_context(closing(Tail(settings, USER, (), start=start_offsets)))
         if traced:
             from sluicegate.processors.telemetry.traces import TraceExporter
 
             trace = stack.enter_context(closing(TraceExporter(settings.tenant))).send
-        order = CausalOrder(Codec(get_registry(settings.registry_url)), start_offsets, end_offsets)
-
-        def save() -> None:
-            store.save({place: order.get_next_offset(place) for place in spans})
-
-        reader = Telemetry(order, jobs, get_metrics(USER), trace)
+        reader = stack.enter_context(closing(_ShareReader(settings, share or Share(settings), trace)))
+        reader.follow_share()
         resources = stack.pop_all()  # from here on, the thread closes them
         thread = threading.Thread(
-            target=_read_until_stopped, args=(tail, reader, save, stop, resources), name="telemetry", daemon=True
+            target=_read_until_stopped, args=(reader, stop, resources), name="telemetry", daemon=True
         )
     thread.start()
     try:
@@ -166,24 +240,16 @@ def run_telemetry(settings: Settings) -> Iterator[None]:
         thread.join(CLOSE_SEC_MAX)  # a collector that does not answer must not block shutdown
 
 
-def _read_until_stopped(
-    tail: Tail, reader: Telemetry, save: Callable[[], None], stop: threading.Event, resources: ExitStack
-) -> None:
+def _read_until_stopped(reader: _ShareReader, stop: threading.Event, resources: ExitStack) -> None:
     save_at = time.monotonic() + SAVE_SEC
     with resources:
-        resources.callback(save)
         while not stop.is_set():
             if time.monotonic() >= save_at:
-                save()
+                reader.save()
                 save_at = time.monotonic() + SAVE_SEC
             try:
-                records = tail.poll(POLL_SEC)
-                reader.feed(records)
-                if tail.is_at_end():
-                    reader.read_to_ms = time.time() * 1000
+                if reader.read():
                     stop.wait(POLL_SEC)  # larger batches are cheaper
-                elif records:
-                    reader.read_to_ms = records[-1].timestamp_ms
             except Exception:
                 log.exception("cannot read the log for metrics and traces; trying again in %g s", RETRY_SEC)
                 stop.wait(RETRY_SEC)

@@ -8,7 +8,9 @@ and the hashes that connect each of them to a checkpoint.
 The tree itself is stored in the Kafka topic `log.tree`. The modules work together like this:
 
 - `process.py` runs everything in threads of the projector, and answers HTTP requests for checkpoints and proofs.
-- `writer.py` reads new records, appends their hashes to `log.tree`, and signs checkpoints. Start reading there.
+- `writer.py` appends the hashes of new records to `log.tree`, and signs checkpoints. Start reading there.
+- `hasher.py` hashes and indexes the records of the partitions that a projector owns.
+- `peers.py` has the requests between projectors, if there are several.
 - `state.py` defines which records of `log.tree` count. The writer and `verify` share these rules.
 - `access.py` gives the writer the log, either from Kafka or from a copy.
 - `store.py` caches the tree's hashes and the index in SQLite.

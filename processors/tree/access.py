@@ -7,14 +7,16 @@ write, because a checkpoint that exists only in a copy could differ from the rea
 
 from __future__ import annotations
 
+import math
 import uuid
 from collections.abc import Collection, Iterator
 from typing import TYPE_CHECKING, Final
 
 from confluent_kafka import OFFSET_END
 
-from sluicegate.processors.tree.state import Partition
-from sluicegate.processors.tree.writer import TREE_PARTITION, Offsets
+from sluicegate.processors.clickhouse.share import USER, get_meters
+from sluicegate.processors.tree.state import Offsets, Partition
+from sluicegate.processors.tree.store import TREE_PARTITION
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
 from sluicegate.schemas.events import Event
@@ -23,14 +25,13 @@ from sluicegate.streams.contract.engine import Position, Record, get_position
 from sluicegate.streams.contract.topics import TREE, to_kafka_name
 from sluicegate.streams.kafka.client import Publisher, Tail, build_signed_headers
 from sluicegate.streams.keys.identity import Ed25519Signer
-from sluicegate.streams.log.reading import fetch_topics, read_from
+from sluicegate.streams.log.reading import fetch_offset_ranges, fetch_topics, read_from
 from sluicegate.streams.log.scratch import StoredRecords
 from sluicegate.streams.log.segments import SegmentArchive
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
-USER: Final = "projector"
 GAP_MAX: Final = 2_000
 """Two wanted records that are at most this many offsets apart are read in one pass, which saves a new connection."""
 
@@ -45,7 +46,8 @@ class KafkaAccess:
         self._settings, self._codec = settings, codec
         self._metadata = Tail(settings, USER, (), start={})
         self._publisher: Publisher | None = None
-        self._is_first_read = True
+        self._in_kafka_from: dict[Partition, int] = {TREE_PARTITION: 0}
+        """For each partition, an offset from which on a read needed nothing from the archive."""
 
     def identify(self) -> str:
         """As `LogAccess.identify`."""
@@ -66,17 +68,29 @@ class KafkaAccess:
     def read(self, starts: Offsets, ends: Offsets) -> Iterator[Record]:
         """As `LogAccess.read`."""
         starts = dict(starts)
-        # Only the first read of the other topics can be so far behind that Kafka has deleted what it needs.
-        if self._is_first_read and TREE_PARTITION not in starts:
-            archive = SegmentArchive(self._settings.archive_path)
-            self._is_first_read = False
-            archived = [partition for partition, start in starts.items() if start < archive.get_end_offset(partition)]
-            for partition in archived:
-                oldest_in_kafka = self._metadata.fetch_offset_range(*partition)[0]
-                kafka_start = max(starts[partition], oldest_in_kafka)
-                yield from archive.records(partition, starts[partition], kafka_start)
-                starts[partition] = kafka_start
-        yield from read_from(self._settings, starts, ends, user=USER)
+        count = 0
+        try:
+            yield from self._read_archived(starts, ends)
+            for record in read_from(self._settings, starts, ends, user=USER):
+                count += 1
+                yield record
+        finally:
+            get_meters().records_read.labels("appender" if TREE_PARTITION in starts else "tree").inc(count)
+
+    def _read_archived(self, starts: dict[Partition, int], ends: Offsets) -> Iterator[Record]:
+        """Yield the records that only the archive still has, and move ``starts`` past them."""
+        # Only a first read can be so far behind that Kafka has deleted what it needs.
+        unchecked = [at for at, start in starts.items() if start < self._in_kafka_from.get(at, math.inf)]
+        if not unchecked:
+            return
+        archive = SegmentArchive(self._settings.archive_path)
+        archived = [partition for partition in unchecked if starts[partition] < archive.get_end_offset(partition)]
+        oldest_in_kafka = fetch_offset_ranges(self._settings, archived, USER)[0] if archived else {}
+        for partition in unchecked:
+            kafka_start = max(starts[partition], oldest_in_kafka.get(partition, 0))
+            if starts[partition] < kafka_start:
+                yield from archive.records(partition, starts[partition], min(kafka_start, ends[partition]))
+            starts[partition] = self._in_kafka_from[partition] = kafka_start
 
     def get_records(self, positions: Collection[Position]) -> dict[Position, Record]:
         """As `LogAccess.get_records`."""

@@ -4,6 +4,10 @@ A record is protected only once a checkpoint covers it. So one thread updates th
 thread sends each new checkpoint to the witness, if one is configured. Two gauges show when either falls behind. A
 request such as `GET /proof?job=refund-17` first updates the tree, and its proof is checked before it is returned.
 
+With several projectors, only the appender does this, and the others forward such requests to it. Each projector hashes
+and indexes its own partitions when the appender asks (`peers.py`). Between two updates, it loads what it lacks after a
+takeover.
+
 The tree runs in the projector because the projector may read every topic. No job waits for the tree, and a failure here
 stops neither jobs nor the copy to ClickHouse.
 """
@@ -13,18 +17,31 @@ from __future__ import annotations
 import logging
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from functools import cache
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 from urllib.parse import parse_qsl
 
 from prometheus_client import Gauge
 
-from sluicegate.processors.clickhouse.service import QueryRequest, Reply, build_failure_reply, build_json_reply
-from sluicegate.processors.tree.access import USER, KafkaAccess
+from sluicegate.processors.clickhouse.service import QueryRequest, Reply, build_error_reply, build_json_reply
+from sluicegate.processors.clickhouse.share import USER, Share, get_meters
+from sluicegate.processors.tree.access import KafkaAccess
+from sluicegate.processors.tree.peers import (
+    FindRequest,
+    ForwardRequest,
+    HashRequest,
+    PeerRequest,
+    Peers,
+    PeerUnreachable,
+    SharedOwners,
+    hash_once,
+)
 from sluicegate.processors.tree.proof import Proof, build_proof
+from sluicegate.processors.tree.state import Offsets
 from sluicegate.processors.tree.store import TreeStore
 from sluicegate.processors.tree.writer import TreeWriter
 from sluicegate.schemas.codec import Codec
@@ -45,80 +62,195 @@ UPDATE_EVERY_SEC: Final = 5.0
 BUSY_SEC_MAX: Final = 20.0
 """How long a request waits while the tree catches up."""
 STOP_SEC_MAX: Final = 3.0
+LOAD_SEC_MIN: Final = 1.0
+"""How long a projector loads what it lacks after each update, even if the next update is due."""
+FAILOVER_SEC_MAX: Final = 30.0
+"""How long a request waits for an appender. Kafka replaces one that has died after the session timeout."""
+FORWARD_SEC_MAX: Final = 120.0
+RETRY_SEC: Final = 0.25
+FORGET_AFTER_SEC: Final = 3_600.0
+"""How long the assignment must stay the same before a projector deletes the index of partitions that it has lost."""
 FaultFinder = Callable[[Proof, Sequence[NoteKey]], list[str]]
 """Returns the faults that `verify --proof` finds in a proof with these keys."""
+_MaybeReply: Final = cast("type[Reply | None]", Reply | None)
+"""The answer to a `ForwardRequest`. It is None if the projector is no longer the appender."""
 
 
 class TreeService:
     """The tree of one tenant, behind a lock so that any thread can use it.
 
-    Creating it raises BadInput if the log's key is missing, and whatever `TreeStore` raises.
+    Without a ``share``, the projector is alone. Creating the service raises BadInput if the log's key is missing, and
+    whatever `TreeStore` raises.
     """
 
-    def __init__(self, settings: Settings, find_faults: FaultFinder) -> None:
+    def __init__(self, settings: Settings, find_faults: FaultFinder, share: Share | None = None) -> None:
         self._settings, self._find_faults = settings, find_faults
+        self._share = share if share is not None and share.is_shared else None
         self._signer, self._trusted = load_log_signer(settings), load_public_keys(settings)
         self._codec = Codec(get_registry(settings.registry_url))
+        self._peers = Peers(settings, self._signer)
+        self.peer_token = "" if self._share is None else self._peers.token
         self.store = TreeStore(settings.run_dir / "state" / "tree" / settings.tenant)
         self._lock = threading.Lock()
         self._access: KafkaAccess | None = None
         self._writer: TreeWriter | None = None
+        self._sent_heads: dict[str, int] = {}
+        """The offset of the last head that each other projector has stored, by its address."""
+        self._recent_ends: deque[Offsets] = deque(maxlen=3)
+        """Where the partitions ended at the last calls of `work`."""
+        self._owned, self._forget_at = frozenset[int](), 0.0
+        self._forgetting: Iterator[None] = iter(())
         self.checkpoint = ("", 0)
-        """The last checkpoint, and its size."""
+        """The last checkpoint, and its size, if this projector is the appender and has its hashes."""
+        self.is_loading = False
+        """Whether this projector is the appender, and lacks hashes of its last checkpoint."""
         self.signed_at = self.witnessed_at = time.monotonic()
-        """When the whole log was last known to be signed, and when the witness last had the newest checkpoint."""
+        """When this projector last knew that the whole log was signed, and that the witness had the checkpoint."""
         self.has_kafka = True
         """Whether Kafka has answered the most recent request."""
 
+    @property
+    def is_appender(self) -> bool:
+        """Whether this projector appends to the tree."""
+        return self._share is None or self._share.is_appender
+
     @contextmanager
-    def use_current(self) -> Iterator[TreeWriter]:
-        """Update the tree and yield its writer, holding the lock for the ``with`` block. Raises Unavailable."""
+    def _locked(self) -> Iterator[None]:
         if not self._lock.acquire(timeout=BUSY_SEC_MAX):
             raise Unavailable("the projector is still adding the log to its tree; try again later")
         try:
-            began = time.monotonic()
-            new_keys = load_new_pool_keys(self._settings, self._trusted)
-            if new_keys:
-                self._trusted = self._trusted | new_keys
-                self._writer = None  # Only a new writer lists the keys in the log again.
-            if self.store.damaged:
-                # A new writer rebuilds the store. Until then, the witness thread must not ask the store for nodes.
-                self.checkpoint = ("", 0)
-                self._disconnect()
-            try:
-                if self._access is None:
-                    self._access = KafkaAccess(self._settings, self._codec)
-                if self._writer is None:
-                    self._writer = TreeWriter(
-                        self._access, self.store, self._codec, self._settings.tenant, self._trusted, self._signer
-                    )
-                # Creating a writer has reached Kafka. Record that now, because the update may take a long time.
-                self.has_kafka = True
-                self._writer.update()
-            except BaseException as error:
-                is_kafka_unavailable = isinstance(error, Unavailable) and not isinstance(error, DamagedState)
-                self.has_kafka = not is_kafka_unavailable
-                self._disconnect()
-                raise
-            self.checkpoint = (self._writer.state.checkpoint, self._writer.state.signed_size)
-            self.signed_at = began
-            yield self._writer
+            yield
         finally:
             self._lock.release()
 
-    def update(self) -> None:
-        """Sign what is new. Raises Unavailable."""
-        with self.use_current():
-            pass
+    @contextmanager
+    def _connected(self) -> Iterator[TreeWriter]:
+        """Yield the writer, which is replaced after an error in the block. The caller must hold the lock."""
+        new_keys = load_new_pool_keys(self._settings, self._trusted)
+        if new_keys:
+            self._trusted = self._trusted | new_keys
+            self._writer = None  # Only a new writer lists the keys in the log again.
+        if self.store.damaged:
+            # A new writer rebuilds the store. Until then, the witness thread must not ask the store for nodes.
+            self.checkpoint = ("", 0)
+            self._disconnect()
+        try:
+            if self._access is None:
+                self._access = KafkaAccess(self._settings, self._codec)
+            if self._writer is None:
+                self._writer = TreeWriter(
+                    self._access, self.store, self._codec, self._settings.tenant, self._trusted, self._signer
+                )
+            # Creating a writer has reached Kafka. Record that now, because the block may take a long time.
+            self.has_kafka = True
+            yield self._writer
+        except BaseException as error:
+            is_kafka_unavailable = isinstance(error, Unavailable) and not isinstance(error, DamagedState)
+            self.has_kafka = not is_kafka_unavailable
+            self._disconnect()
+            raise
+
+    @contextmanager
+    def use_current(self, load_sec: float = 0.0) -> Iterator[TreeWriter]:
+        """Update the tree and yield its writer, holding the lock for the ``with`` block. Raises Unavailable.
+
+        If the store lacks hashes, they are loaded for up to ``load_sec``.
+        """
+        with self._locked():
+            began = time.monotonic()
+            with self._connected() as writer:
+                owners = None if self._share is None else SharedOwners(self._share, self._peers, writer.hasher)
+                appended_before = writer.appended
+                writer.update(owners)
+                self.signed_at = began
+                get_meters().leaves.inc(writer.appended - appended_before)
+                if owners is not None:
+                    self._hand_out_head(owners)
+                if load_sec:
+                    writer.fill_store(time.monotonic() + load_sec)
+            self.is_loading = not writer.has_all_hashes
+            self.checkpoint = ("", 0) if self.is_loading else (writer.state.checkpoint, writer.state.signed_size)
+            yield writer
+
+    def _hand_out_head(self, owners: SharedOwners) -> None:
+        """Give the newest head to each other projector that lacks it. Any of them may be the next appender."""
+        if not owners.addresses:
+            return
+        head = self.store.load_head()
+        current = {address for address in owners.addresses if self._sent_heads.get(address) == head.next_offset}
+        current |= owners.send_head(head, owners.addresses - current)
+        self._sent_heads = dict.fromkeys(current, head.next_offset)
+
+    def update(self, load_sec: float = 0.0) -> None:
+        """Sign what is new, if this projector is the appender. Raises Unavailable."""
+        if self.is_appender:
+            with self.use_current(load_sec):
+                pass
+        else:
+            self.checkpoint = ("", 0)
+
+    def work(self) -> None:
+        """Do what is due every `UPDATE_EVERY_SEC`: update the tree, and keep the index in line with the share."""
+        next_update_at = time.monotonic() + UPDATE_EVERY_SEC
+        self.update(UPDATE_EVERY_SEC - LOAD_SEC_MIN)
+        if self._share is not None:
+            deadline = max(next_update_at, time.monotonic() + LOAD_SEC_MIN)
+            self._index_own_partitions(self._share, deadline)
+            self._forget_lost_partitions(self._share, deadline)
+
+    def _index_own_partitions(self, share: Share, deadline: float) -> None:
+        """Index the partitions whose index has fallen behind. Hashing keeps the others current without more reading."""
+        with self._locked(), self._connected() as writer:
+            ends = writer.access.fetch_ends()
+        self._recent_ends.append(ends)
+        overdue = {partition: end for partition, end in self._recent_ends[0].items() if share.owns(partition[1])}
+        behind = writer.hasher.find_unindexed(overdue)
+        writer.hasher.index_to({partition: ends[partition] for partition in behind}, deadline)
+
+    def _forget_lost_partitions(self, share: Share, deadline: float) -> None:
+        now = time.monotonic()
+        if share.owned != self._owned or not share.has_joined:
+            self._owned, self._forget_at = share.owned, now + FORGET_AFTER_SEC
+            self._forgetting = iter(())
+        elif now >= self._forget_at:
+            self._forget_at = now + FORGET_AFTER_SEC
+            self._forgetting = self.store.forget_names(share.owns)
+        for _ in self._forgetting:
+            if time.monotonic() > deadline:
+                return
 
     def answer(self, request: QueryRequest) -> Reply:
         """Answer an authorised `GET /version`, `/checkpoint`, or `/proof` with `job`, `agent` and `content`."""
-        path, _, query = request.target.partition("?")
-        parameters = dict(parse_qsl(query))
-        if path == "/version":
+        if request.target.partition("?")[0] == "/version":
             return build_json_reply(HTTPStatus.OK, {"logic_version": LOGIC_VERSION})
         try:
-            with self.use_current() as writer:
+            forwarded = None if self._share is None else self._forward(self._share, request.target)
+            return forwarded or self._answer_here(request.target)
+        except SluicegateError as error:
+            return build_error_reply(request.target, error)
+
+    def _forward(self, share: Share, target: str) -> Reply | None:
+        """Return the appender's reply to a request; None if this projector is the appender. Raises Unavailable."""
+        deadline = time.monotonic() + FAILOVER_SEC_MAX
+        failure = Unavailable("no projector appends to the tree at the moment; try again, or see the projector's log")
+        while not share.is_appender:
+            try:
+                address = share.fetch_appender()
+                reply = address and self._peers.ask(address, ForwardRequest(target), _MaybeReply, FORWARD_SEC_MAX)
+                if reply:
+                    return reply
+            except PeerUnreachable as error:
+                failure = error
+            if time.monotonic() > deadline:
+                raise failure
+            time.sleep(RETRY_SEC)
+        return None
+
+    def _answer_here(self, target: str) -> Reply:
+        path, _, query = target.partition("?")
+        parameters = dict(parse_qsl(query))
+        try:
+            with self.use_current(0.0 if path == "/checkpoint" else UPDATE_EVERY_SEC) as writer:
                 if path == "/checkpoint":
                     return build_json_reply(HTTPStatus.OK, {"checkpoint": writer.state.checkpoint})
                 proof = build_proof(
@@ -128,8 +260,29 @@ class TreeService:
         except NoSuchJob as error:
             return build_json_reply(HTTPStatus.NOT_FOUND, {"error": str(error)})
         except SluicegateError as error:
-            return build_failure_reply(request, error)
+            return build_error_reply(target, error)
         return Reply(HTTPStatus.OK, proof.encode(), {"Content-Type": "application/json"})
+
+    def answer_peer(self, body: bytes) -> Reply:
+        """Answer a request of another projector."""
+        return self._peers.answer(body, self._handle_peer)
+
+    def _handle_peer(self, request: PeerRequest) -> object:
+        if isinstance(request, ForwardRequest):
+            return self._answer_here(request.target) if self.is_appender else None
+        # The lock is not needed here. Otherwise two projectors that both believe to be the appender would deadlock.
+        writer = self._writer
+        if writer is None:
+            raise Unavailable("a projector is starting, or cannot reach Kafka; try again")
+        if isinstance(request, HashRequest):
+            return hash_once(writer.hasher, request)
+        if isinstance(request, FindRequest):
+            return writer.hasher.find(request.lookup, request.ends)
+        if request.head is None:
+            return self.store.load_head()
+        with self.store.transaction({}) as db:
+            self.store.save_head(db, request.head)
+        return True
 
     def _check_proof(self, proof: Proof, keys: Sequence[NoteKey]) -> None:
         """Raise Unavailable if the proof would fail `verify --proof`, because its reader would take it for a forgery.
@@ -158,15 +311,22 @@ class TreeService:
 
 
 @contextmanager
-def running_tree(settings: Settings, find_faults: FaultFinder) -> Iterator[TreeService]:
+def running_tree(settings: Settings, find_faults: FaultFinder, share: Share | None = None) -> Iterator[TreeService]:
     """Keep the tree and its witness up to date during a ``with`` block. Raises the same errors as `TreeService`."""
     stop = threading.Event()
-    with closing(TreeService(settings, find_faults)) as service:
+    with closing(TreeService(settings, find_faults, share)) as service:
         checkpoint_delay, witness_delay = _get_gauges()
         checkpoint_delay.set_function(lambda: time.monotonic() - service.signed_at)
 
+        def measure_store() -> float:
+            with suppress(SluicegateError):  # a damaged store is about to be replaced
+                return service.store.measure_bytes()
+            return 0
+
+        get_meters().stored_bytes.labels("tree").set_function(measure_store)
+
         def keep_current() -> None:
-            _repeat(service.update, stop, "no checkpoint can be signed")
+            _repeat(service.work, stop, "no checkpoint can be signed")
             with suppress(SluicegateError):  # the next start signs the rest
                 service.update()
 
@@ -195,7 +355,8 @@ def _make_sender(url: str, service: TreeService) -> Callable[[], None]:
         if checkpoint and size != witness.size:
             witness.send(checkpoint, size, service.store.get_node)
         # If the witness has had a checkpoint and we now have none, the store is being rebuilt. That counts as delay.
-        if checkpoint or not witness.size:
+        # The delay also grows in a projector that is not the appender, so that the alert can take the smallest one.
+        if checkpoint or (service.is_appender and not service.is_loading and not witness.size):
             service.witnessed_at = began
 
     return send

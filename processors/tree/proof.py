@@ -23,6 +23,7 @@ import rfc8785
 from sluicegate.policies.people.accounts import derive_person_id
 from sluicegate.processors.base.control import compile_snapshot
 from sluicegate.processors.tree.index import ACTIVATIONS
+from sluicegate.processors.tree.store import Lookup
 from sluicegate.processors.tree.writer import TreeWriter
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.catalogue import load_schema
@@ -114,6 +115,8 @@ def build_proof(writer: TreeWriter, job_id: str, agent_id: str = "", *, with_con
     ``with_content`` permits records whose payload or output is not encrypted. Raises NoSuchJob, BadInput, and
     Unavailable, also if a record is no longer kept.
     """
+    if not writer.has_all_hashes:
+        raise Unavailable("a projector has taken over the tree and is still loading its hashes; try again later")
     store, state = writer.store, writer.state
     if state.checkpoint and open_checkpoint(state.checkpoint, writer.keys[-1:]) is None:
         raise BadInput(
@@ -175,11 +178,17 @@ class _Selection:
     def _list(self, cls: type[E]) -> list[E]:
         return [event for _, event in self.found.values() if isinstance(event, cls)]
 
-    def _find(self, name: str, since: int = 0) -> list[Position]:
+    def _find_first(self, name: str, count: int, *, minor: bool = False) -> list[Position]:
+        return self._writer.find(Lookup(name, count, is_minor=minor))
+
+    def _find_last(self, name: str, count: int, until: int) -> list[Position]:
+        return self._writer.find(Lookup(name, count, is_last=True, until=until))
+
+    def _find(self, name: str) -> list[Position]:
         """Return the positions of the records with this name. Raises BadInput if there are too many for a proof."""
         # Asking for one more than the limit shows whether the limit is exceeded.
-        main = self._store.find_first(name, RECORDS_MAX + 1, since=since)
-        minor = self._store.find_first(name, MINOR_RECORDS_MAX + 1, minor=True, since=since)
+        main = self._find_first(name, RECORDS_MAX + 1)
+        minor = self._find_first(name, MINOR_RECORDS_MAX + 1, minor=True)
         if len(main) > RECORDS_MAX:
             raise BadInput(f"this job has more than {RECORDS_MAX} records; give the auditor a copy of the log instead")
         self.is_shortened |= len(minor) > MINOR_RECORDS_MAX
@@ -252,7 +261,7 @@ class _Selection:
         """Yield the snapshot of every policy that a record names, and the sign-offs of every activation."""
         digests = {getattr(event, "policy_digest", None) for _, event in self.found.values()}
         for digest in digests:
-            yield from self._store.find_first(f"snapshot/{digest}", ACTIVATIONS_MAX)
+            yield from self._find_first(f"snapshot/{digest}", ACTIVATIONS_MAX)
         for command in self._list(ev.Command):
             if command.kind == "activate":
                 yield from self._find(f"command/{command.command_id}")
@@ -272,8 +281,8 @@ class _Selection:
         """Return whether a step wrote one of the records between a thief's renewal of the keys and the owner's."""
         control_offsets = {event.control_offset for event in self._list(ev.Journal)}
         for number in range(1, len(self._writer.keys)):
-            by_thief = self._store.find_first(f"renewal/{number}/other", 1)
-            by_owner = self._store.find_first(f"renewal/{number}/own", 1)
+            by_thief = self._find_first(f"renewal/{number}/other", 1)
+            by_owner = self._find_first(f"renewal/{number}/own", 1)
             if not by_thief or not by_owner:
                 continue
             _, _, stolen_at = by_thief[0]
@@ -297,22 +306,22 @@ class _Selection:
         """For each verdict by a deputy, yield the last delegation to that deputy before the verdict."""
         for record, event in self.found.values():
             if isinstance(event, ev.VerdictAccepted) and event.acting_for is not None:
-                yield from self._store.find_last(f"delegation/{event.acting_for}/{event.approver_id}", 1, record.offset)
+                yield from self._find_last(f"delegation/{event.acting_for}/{event.approver_id}", 1, record.offset)
 
     def _iter_activations(self) -> Iterator[Position]:
         """Yield the commands that activated the policies which are needed to check the events."""
         for decision in self._list(ev.Decision):
-            yield from self._store.find_last(f"activation/{decision.policy_digest}", 1, decision.control_offset)
+            yield from self._find_last(f"activation/{decision.policy_digest}", 1, decision.control_offset)
         for record, event in self.found.values():
             if isinstance(event, ev.Command) and event.kind == "break_glass":
                 # The policy at that time limits how long emergency access may last.
-                yield from self._store.find_last(ACTIVATIONS, 1, record.offset)
+                yield from self._find_last(ACTIVATIONS, 1, record.offset)
             elif isinstance(event, (ev.DutyChanged, ev.PermitCommandAccepted, ev.RequestEscalated)):
                 # The policy at that time has the signer's key, and names the queue to which a request escalates.
-                yield from self._store.find_last(ACTIVATIONS, 1, event.control_offset)
+                yield from self._find_last(ACTIVATIONS, 1, event.control_offset)
             elif isinstance(event, (ev.Held, ev.Compared)) and event.cause.topic == RESULTS:
                 # The policy at that time says whether the job was safe to retry.
-                yield from self._store.find_last(ACTIVATIONS, 1, event.control_offset)
+                yield from self._find_last(ACTIVATIONS, 1, event.control_offset)
         for verdict in self._list(ev.VerdictAccepted):
             yield from self._iter_verdict_activations(verdict)
 
@@ -323,12 +332,12 @@ class _Selection:
         if not requests:  # A second review has no request record of its own.
             requests = all_requests
         for request in requests:
-            activations = self._store.find_last(f"activation/{request.policy_digest}", 1, verdict.control_offset)
+            activations = self._find_last(f"activation/{request.policy_digest}", 1, verdict.control_offset)
             if not activations:
                 continue
             request_activation = activations[0]
             yield request_activation
-            latest = self._store.find_last(ACTIVATIONS, ACTIVATIONS_MAX, verdict.control_offset)
+            latest = self._find_last(ACTIVATIONS, ACTIVATIONS_MAX, verdict.control_offset)
             yield from (position for position in latest if position >= request_activation)
 
     def _iter_logins(self) -> Iterator[Position]:
@@ -348,4 +357,4 @@ class _Selection:
                     if reviewer is not None and reviewer.subject:
                         person_ids.add(derive_person_id(reviewer.subject))
                 for person_id in person_ids:
-                    yield from self._store.find_last(f"login/{person_id}", 1, record.offset)
+                    yield from self._find_last(f"login/{person_id}", 1, record.offset)

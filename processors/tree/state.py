@@ -13,7 +13,8 @@ killed projector can cause a fork. This module is pure.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import operator
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate, pairwise
 from typing import NamedTuple
 
@@ -24,10 +25,11 @@ from sluicegate.schemas.events import Event, LeafRange, TreeExtended
 from sluicegate.streams.contract.engine import Position, Record
 from sluicegate.streams.contract.topics import TREE, is_allowed_on_topic, to_kafka_name
 from sluicegate.streams.keys.identity import LOG_KEY_ID, Ed25519Verifier, check_signature
-from sluicegate.streams.log.merkle import HASH_BYTES, append_leaf, compute_root
+from sluicegate.streams.log.merkle import HASH_BYTES, append_leaf, append_leaves, compute_root
 from sluicegate.streams.log.notes import NoteKey
 
 Partition = tuple[str, int]
+Offsets = Mapping[Partition, int]
 
 
 class Leaf(NamedTuple):
@@ -94,11 +96,20 @@ class TreeState(msgspec.Struct):
             return False
         # Offsets must increase within each partition, so that no record can get a second leaf.
         ends = dict(self.ends)
-        for (topic, partition, offset), _ in iter_leaves(batch):
-            if offset < ends.get((topic, partition), 0):
+        for partition, offsets in iter_ranges(batch):
+            if offsets[0] < ends.get(partition, 0) or not all(map(operator.lt, offsets, offsets[1:])):
                 return False
-            ends[topic, partition] = offset + 1
+            ends[partition] = offsets[-1] + 1
         return True
+
+    def extend(self, batch: TreeExtended) -> list[list[bytes]]:
+        """Add a batch that `can_extend` has accepted, and return the completed nodes as `append_leaves` does."""
+        hashes = batch.hashes
+        leaves = [hashes[start : start + HASH_BYTES] for start in range(0, len(hashes), HASH_BYTES)]
+        completed = append_leaves(self.subtrees, self.size, leaves)
+        self.size += len(leaves)
+        self.ends.update((partition, offsets[-1] + 1) for partition, offsets in iter_ranges(batch))
+        return completed
 
     def append(self, leaf: Leaf) -> list[bytes]:
         """Add a leaf, and return the hashes of the inner nodes that it completes, from height 1 upwards."""
@@ -107,6 +118,13 @@ class TreeState(msgspec.Struct):
         topic, partition, offset = leaf.position
         self.ends[topic, partition] = offset + 1
         return completed
+
+
+class Head(msgspec.Struct):
+    """The tree after the records of `log.tree` before ``next_offset``. It is all that is needed to append and sign."""
+
+    next_offset: int
+    state: TreeState
 
 
 def is_signed_by(record: Record, key: NoteKey) -> bool:

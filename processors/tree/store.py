@@ -2,21 +2,24 @@
 
 A proof needs three lookups for each record. For example:
 
-    store.find_first("job/refund-17", 10)     the positions of up to ten records about a job
-    store.find_leaf(("job.decisions", 0, 8))  the number of the leaf for one of those positions
-    store.get_node(3, 1)                      the hash over leaves 8 to 15, for an audit path
+    store.find(Lookup("job/refund-17", 10), {0, 2})    the positions of up to ten records about a job
+    store.find_leaf(("job.decisions", 0, 8))           the number of the leaf for one of those positions
+    store.get_node(3, 1)                               the hash over leaves 8 to 15, for an audit path
+
+Every projector stores the index of the partitions that it owns. Only the appender stores the hashes.
 
 The log has everything that is in this file, so a lost or damaged file is rebuilt. Hashes are stored with a checksum.
 Otherwise a damaged file would produce proofs that look forged.
 
 The tables are:
 
-- ``state``: one row with the `TreeState`.
+- ``state``: row 1 has the `TreeState` of the stored hashes. Row 2 may have a newer `Head`, without its hashes.
 - ``tiles``: the leaf hashes, 256 per row.
 - ``nodes``: the hashes of complete subtrees with 256 or more leaves.
 - ``ranges``: for each range of a batch, its first offset, its first leaf, and the distance of each offset from the
   first.
 - ``names``: the index of `index.py`. The column ``at`` is the record's offset.
+- ``offsets``: for `log.tree`, how far the hashes are stored; for any other partition, how far it is indexed.
 """
 
 from __future__ import annotations
@@ -24,14 +27,18 @@ from __future__ import annotations
 import hashlib
 import sqlite3
 from bisect import bisect_left
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
 from sluicegate.processors.tree.index import IndexEntry
-from sluicegate.processors.tree.state import TreeState, iter_leaves, iter_ranges
+from sluicegate.processors.tree.state import Head, Offsets, Partition, TreeState, iter_ranges
 from sluicegate.schemas.events import TreeExtended
 from sluicegate.streams.contract.engine import Position
+from sluicegate.streams.contract.topics import TREE
 from sluicegate.streams.log.merkle import HASH_BYTES, hash_children
 from sluicegate.streams.views.store import SqliteStore, add_checksum, encode_row
 
@@ -50,6 +57,28 @@ CREATE TABLE names(
 """
 _NAME_BYTES: Final = 16
 OFFSET_MAX: Final = 2**63 - 1
+TREE_PARTITION: Final = (TREE, 0)
+_FORGET_ROWS: Final = 20_000
+"""How many rows of the index one step of `TreeStore.forget_names` looks at."""
+
+
+class Lookup(msgspec.Struct, frozen=True):
+    """Asks for the first ``count`` records with a name, or with ``is_last`` for the last ones, newest first.
+
+    ``is_minor`` selects the minor records instead of the others; see `IndexEntry`. Only offsets up to and including
+    ``until`` count.
+    """
+
+    name: str
+    count: int
+    is_minor: bool = False
+    is_last: bool = False
+    until: int = OFFSET_MAX
+
+    def merge(self, results: Iterable[Iterable[Position]]) -> list[Position]:
+        """Combine the results for different partitions into the result for all of them."""
+        ordered = sorted(chain(*results), key=lambda position: (position[2], position), reverse=self.is_last)
+        return ordered[: self.count]
 
 
 def _hash_name(name: str) -> bytes:
@@ -64,13 +93,35 @@ class TreeStore(SqliteStore):
 
     def load_state(self) -> TreeState:
         """Return the stored tree; an empty one in a new file."""
-        rows = self.rows("SELECT content FROM state")
+        rows = self.rows("SELECT content FROM state WHERE rowid = 1")
         return self.decode(rows[0][0], TreeState) if rows else TreeState()
 
     @staticmethod
     def save_state(db: sqlite3.Connection, state: TreeState) -> None:
         """Store the tree, in the transaction of ``db``."""
         db.execute("REPLACE INTO state(rowid, content) VALUES (1, ?)", (encode_row(state),))
+
+    def load_head(self) -> Head:
+        """Return the newest head that the store has: that of its hashes, or one that `save_head` has stored."""
+        with self.connection():
+            own = Head(self.read_offsets().get(TREE_PARTITION, 0), self.load_state())
+            kept = [self.decode(row[0], Head) for row in self.rows("SELECT content FROM state WHERE rowid = 2")]
+        return max([own, *kept], key=lambda head: head.next_offset)
+
+    @staticmethod
+    def save_head(db: sqlite3.Connection, head: Head) -> None:
+        """Store a head whose hashes this store lacks, in the transaction of ``db``."""
+        db.execute("REPLACE INTO state(rowid, content) VALUES (2, ?)", (encode_row(head),))
+
+    def read_offsets(self) -> dict[Partition, int]:
+        """Return the table ``offsets``."""
+        with self.connection() as db, self.decoding():
+            return {(topic, part): int(offset) for topic, part, offset in db.execute("SELECT * FROM offsets")}
+
+    def measure_bytes(self) -> int:
+        """Return the size of the store's data. A file can be larger, because it never shrinks."""
+        sql = "SELECT (page_count - freelist_count) * page_size FROM pragma_page_count, pragma_freelist_count, "
+        return int(self.rows(sql + "pragma_page_size")[0][0])
 
     def extend(self, db: sqlite3.Connection, state: TreeState, batch: TreeExtended) -> None:
         """Append a batch to ``state`` and store its hashes. The caller must have checked `TreeState.can_extend`."""
@@ -80,13 +131,11 @@ class TreeStore(SqliteStore):
             db.execute("INSERT INTO ranges VALUES (?, ?, ?, ?, ?)", (*partition, offsets[0], first_leaf, distances))
             first_leaf += len(offsets)
         self._append_to_tiles(db, state.size, batch.hashes)
-        for leaf in iter_leaves(batch):
-            completed_nodes = state.append(leaf)  # The first one has height 1.
-            stored_nodes = completed_nodes[TILE_HEIGHT - 1 :]
-            for height, node in enumerate(stored_nodes, TILE_HEIGHT):
-                # A node covers 2**height leaves, and the one that was just completed is the last at its height.
-                number = (state.size >> height) - 1
-                db.execute("INSERT INTO nodes VALUES (?, ?, ?)", (height, number, add_checksum(node)))
+        size_before = state.size
+        completed = state.extend(batch)  # The first list has the nodes of height 1.
+        for height, nodes in enumerate(completed[TILE_HEIGHT - 1 :], TILE_HEIGHT):
+            rows = [(height, number, add_checksum(node)) for number, node in enumerate(nodes, size_before >> height)]
+            db.executemany("INSERT INTO nodes VALUES (?, ?, ?)", rows)
 
     def _append_to_tiles(self, db: sqlite3.Connection, tree_size: int, hashes: bytes) -> None:
         """Store the concatenated ``hashes`` of new leaves after the ``tree_size`` leaves that are stored already."""
@@ -99,14 +148,44 @@ class TreeStore(SqliteStore):
         tiles = (add_checksum(hashes[start : start + tile_bytes]) for start in range(0, len(hashes), tile_bytes))
         db.executemany("REPLACE INTO tiles VALUES (?, ?)", enumerate(tiles, first_tile))
 
-    @staticmethod
-    def add_names(db: sqlite3.Connection, entries: Iterable[tuple[IndexEntry, Position]]) -> None:
-        """Store the names of records, in the transaction of ``db``."""
+    def add_names(self, entries: Iterable[tuple[IndexEntry, Position]], starts: Offsets, ends: Offsets) -> None:
+        """Store the names of all records from ``starts`` up to ``ends``, and how far the index is then complete."""
         rows = (
             (_hash_name(entry.name), entry.is_minor, offset, topic, partition)
             for entry, (topic, partition, offset) in entries
         )
-        db.executemany("INSERT OR IGNORE INTO names VALUES (?, ?, ?, ?, ?)", rows)
+        with self.connection():
+            stored = self.read_offsets()
+            # The index may have been deleted since the caller read where it ended. These names do not complete it then.
+            advanced = {at: ends[at] for at, start in starts.items() if start <= stored.get(at, 0) < ends[at]}
+            if advanced:
+                with self.transaction(advanced) as db:
+                    db.executemany("INSERT OR IGNORE INTO names VALUES (?, ?, ?, ?, ?)", rows)
+
+    def forget_names(self, is_kept: Callable[[int], bool]) -> Iterator[None]:
+        """Delete the index of each partition whose number is not kept. Each step of the iteration does a small part.
+
+        A partition is first marked as not indexed, with the offset 0. Its names are deleted only while it has that
+        mark, so the partition may be indexed again between two steps.
+        """
+        unwanted = [at for at in self.read_offsets() if at != TREE_PARTITION and not is_kept(at[1])]
+        if not unwanted:
+            return
+        with self.transaction(dict.fromkeys(unwanted, 0)):
+            pass
+        last_sql = "SELECT max(name) FROM (SELECT name FROM names WHERE name > ? ORDER BY name LIMIT ?)"
+        delete_sql = (
+            "DELETE FROM names WHERE name > ? AND name <= ? "
+            "AND (topic, part) IN (SELECT topic, part FROM offsets WHERE next = 0)"
+        )
+        after = b""
+        while (last := self.rows(last_sql, (after, _FORGET_ROWS))[0][0]) is not None:
+            with self.transaction({}) as db:
+                db.execute(delete_sql, (after, last))
+            after = last
+            yield
+        with self.transaction({}) as db:
+            db.execute("DELETE FROM offsets WHERE next = 0")
 
     def get_node(self, height: int, number: int) -> bytes:
         """Return the hash of a complete subtree. This method is a `NodeSource`.
@@ -147,18 +226,12 @@ class TreeStore(SqliteStore):
             return None
         return int(first_leaf + index)
 
-    def find_first(self, name: str, count: int, *, minor: bool = False, since: int = 0) -> list[Position]:
-        """Return the positions of the first ``count`` records with this name, from the offset ``since`` on.
-
-        ``minor`` selects the minor records instead of the others; see `IndexEntry`.
-        """
-        sql = "SELECT topic, part, at FROM names WHERE name = ? AND is_minor = ? AND at >= ? ORDER BY at LIMIT ?"
-        return [(row[0], row[1], row[2]) for row in self.rows(sql, (_hash_name(name), minor, since, count))]
-
-    def find_last(self, name: str, count: int, until: int = OFFSET_MAX) -> list[Position]:
-        """Return the positions of the last ``count`` records with this name, up to and including the offset ``until``.
-
-        The newest record comes first. Minor records are left out.
-        """
-        sql = "SELECT topic, part, at FROM names WHERE name = ? AND is_minor = 0 AND at <= ? ORDER BY at DESC LIMIT ?"
-        return [(row[0], row[1], row[2]) for row in self.rows(sql, (_hash_name(name), until, count))]
+    def find(self, lookup: Lookup, numbers: Collection[int]) -> list[Position]:
+        """Return the positions that a lookup asks for, among the partitions with these numbers."""
+        order = "at DESC, topic DESC, part DESC" if lookup.is_last else "at, topic, part"
+        sql = (
+            "SELECT topic, part, at FROM names WHERE name = ? AND is_minor = ? AND at <= ? "  # noqa: S608  # no input
+            f"AND part IN ({', '.join('?' * len(numbers))}) ORDER BY {order} LIMIT ?"
+        )
+        values = (_hash_name(lookup.name), lookup.is_minor, lookup.until, *numbers, lookup.count)
+        return [(row[0], row[1], row[2]) for row in self.rows(sql, values)]

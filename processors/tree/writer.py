@@ -11,6 +11,10 @@ forgery. It therefore changes its own state only by applying the records of `log
 records that it wrote itself. If another projector extends the tree first, this writer's batch has no effect, and the
 writer tries again with the leaves that are still missing. `state.py` has the rules.
 
+Only the *appender* updates its writer. It gets the hashes from the `Owners` of the partitions, and reads no record but
+those of `log.tree`. A projector that becomes the appender may lack years of the tree's hashes. It then continues from a
+`Head` that an earlier appender has handed out, so that checkpoints go on at once, and `fill_store` loads the rest.
+
 The tree is that of RFC 6962, section 2.1. Checkpoints have the format of c2sp.org/tlog-checkpoint.
 """
 
@@ -18,16 +22,30 @@ from __future__ import annotations
 
 import base64
 import logging
-from collections.abc import Collection, Iterable, Iterator, Mapping
+import math
+import time
+from collections.abc import Iterator, Mapping
 from typing import Final, Protocol
 
-from sluicegate.processors.tree.index import IndexEntry, Indexer
-from sluicegate.processors.tree.state import Leaf, Partition, build_batch, is_signed_by
-from sluicegate.processors.tree.store import TreeStore
+import msgspec
+
+from sluicegate.processors.tree.hasher import Hashed, Hasher, LogAccess
+from sluicegate.processors.tree.index import Indexer
+from sluicegate.processors.tree.state import (
+    Head,
+    Offsets,
+    Partition,
+    TreeState,
+    build_batch,
+    is_signed_by,
+    iter_leaves,
+    iter_ranges,
+)
+from sluicegate.processors.tree.store import TREE_PARTITION, Lookup, TreeStore
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import BadInput, DamagedState, Unavailable
+from sluicegate.schemas.errors import BadInput, DamagedState, InvariantBroken, Unavailable
 from sluicegate.schemas.events import CheckpointSigned, Event, KeysListed, TreeExtended
-from sluicegate.streams.contract.engine import Position, Record, get_position
+from sluicegate.streams.contract.engine import Position, Record
 from sluicegate.streams.contract.topics import TREE
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier
 from sluicegate.streams.log.merkle import hash_record
@@ -39,31 +57,23 @@ BATCH_LEAVES_MAX: Final = 20_000
 """The most leaves in one batch. This many hashes, together with their offsets, fit into one Kafka record."""
 WRITES_MAX: Final = 10
 """How often the writer tries to add a batch while other projectors keep extending the tree before it."""
-TREE_PARTITION: Final = (TREE, 0)
-Offsets = Mapping[Partition, int]
+ASK_FOR_HEAD_SEC: Final = 5.0
+"""How often an appender that is still reading `log.tree` asks for a head again. Other projectors may be starting."""
 
 
-class LogAccess(Protocol):
-    """The log of one tenant, as the tree needs it. Every method may raise Unavailable."""
+class Owners(Protocol):
+    """All projectors together, each working on its own partitions. Every method may raise Unavailable."""
 
-    def identify(self) -> str:
-        """Return an id that is unique to this log, so that a cache of another log is not used by mistake."""
+    def hash(self, starts: Offsets, ends: Offsets, count_max: int) -> Iterator[Hashed]:
+        """As `Hasher.hash`."""
         ...
 
-    def fetch_ends(self) -> dict[Partition, int]:
-        """Return, for every partition, the offset before which every record is either committed or aborted."""
+    def find(self, lookup: Lookup, ends: Offsets) -> list[Position]:
+        """As `Hasher.find`."""
         ...
 
-    def read(self, starts: Offsets, ends: Offsets) -> Iterator[Record]:
-        """Yield the committed records from ``starts`` up to ``ends`` that still exist, each partition in order."""
-        ...
-
-    def get_records(self, positions: Collection[Position]) -> dict[Position, Record]:
-        """Return the records at these positions. A record that no longer exists is left out."""
-        ...
-
-    def write(self, event: Event, signer: Ed25519Signer) -> Record:
-        """Sign an event and append it to `log.tree`. The record may still arrive after an error was raised."""
+    def fetch_heads(self) -> list[Head]:
+        """Return the newest head of each other projector that answers."""
         ...
 
 
@@ -99,36 +109,58 @@ class TreeWriter:
         if self.keys[-1].public != signer.public():
             raise BadInput("the log's private key does not match its public key; restore both from a backup")
         self.public_keys = {key_id: base64.b64encode(key.public).decode() for key_id, key in trusted.items()}
-        self._indexer = Indexer(codec, tenant, trusted)
+        self.hasher = Hasher(access, store, Indexer(codec, tenant, trusted))
+        self.appended = 0
+        """How many leaves this writer has written to `log.tree`."""
+        self._owners: Owners | Hasher = self.hasher
+        self._ends: dict[Partition, int] = {}
+        """Where the partitions ended when the last update began."""
+        self._hashed_to: dict[Partition, int] = {}
+        """Offsets before which every record is a leaf. Unlike `TreeState.ends`, they include transaction markers."""
         self._has_listed_keys = False
         self._resume()
+
+    @property
+    def state(self) -> TreeState:
+        """The newest tree that this writer knows."""
+        return self._head.state
+
+    @property
+    def has_all_hashes(self) -> bool:
+        """Whether the store has the hashes of `state`, which audit paths need."""
+        return self._stored is self._head
 
     def _resume(self) -> None:
         """Continue from the stored tree, or start with an empty one if the stored tree does not belong to this log."""
         source = f"{self.access.identify()} {self.keys[-1].name}"
         spans = {partition: (0, end) for partition, end in self.access.fetch_ends().items()}
-        self._offsets = dict(self.store.resume(source, spans))
+
+        def load() -> tuple[Head, Head]:
+            next_offset = self.store.resume(source, spans)[TREE_PARTITION]
+            return Head(next_offset, self.store.load_state()), self.store.load_head()
+
         try:
-            self.state = self.store.load_state()
+            stored, newest = load()
         except DamagedState:
             # The store has now marked itself as damaged, so resuming again starts with an empty file.
-            self._offsets = dict(self.store.resume(source, spans))
-            self.state = self.store.load_state()
-        if not self._is_stored_tree_usable():
+            stored, newest = load()
+        # A projector that has never appended has only a head to show which history its index belongs to.
+        heads = [stored] if newest.next_offset == stored.next_offset else [stored, newest]
+        if not all(self._is_in_log(head, spans[TREE_PARTITION][1]) for head in heads):
             self.store.clear(source)
-            self._offsets = dict.fromkeys(spans, 0)
-            self.state = self.store.load_state()
+            stored = Head(0, TreeState())
+        self._stored = self._head = stored
 
-    def _is_stored_tree_usable(self) -> bool:
-        """Return whether the last record that the stored tree has applied is still in the log, with a valid signature.
+    def _is_in_log(self, head: Head, tree_end: int) -> bool:
+        """Return whether the last record that a head has applied is still in the log, with a valid signature.
 
         Offsets alone do not show this: Kafka may have been restored from a backup and have grown again since.
         """
-        if not self.state.last_record:
+        if not head.state.last_record:
             return True
-        last_position = (*TREE_PARTITION, self._offsets[TREE_PARTITION] - 1)
-        record = self.access.get_records([last_position]).get(last_position)
-        if record is None or hash_record(record) != self.state.last_record:
+        last_position = (*TREE_PARTITION, head.next_offset - 1)
+        record = self.access.get_records([last_position]).get(last_position) if head.next_offset <= tree_end else None
+        if record is None or hash_record(record) != head.state.last_record:
             log.error("the log is not the one whose tree was stored here; checkpoints from before may not verify")
             return False
         if not any(is_signed_by(record, key) for key in self.keys):
@@ -136,64 +168,85 @@ class TreeWriter:
             return False
         return True
 
-    def update(self, *, read_only: bool = False) -> None:
-        """Bring the tree and the index up to the current end of the log, and sign a checkpoint.
+    def update(self, owners: Owners | None = None, *, read_only: bool = False) -> None:
+        """Bring the tree up to the current end of the log, and sign a checkpoint.
 
-        Nothing is written if the log has no new records. With ``read_only``, the writer only loads the tree that
-        `log.tree` already has and updates the index. Raises Unavailable if the log cannot be read or written.
+        Without ``owners``, the writer is alone: it hashes every partition itself, and completes its index and its
+        store. Nothing is written if the log has no new records. With ``read_only``, the writer only loads the tree that
+        `log.tree` already has. Raises Unavailable if the log cannot be read or written.
         """
+        self._owners = owners or self.hasher
         ends = self.access.fetch_ends()
         # The records of `log.tree` describe the tree. They are not leaves of it.
         tree_end = ends.pop(TREE_PARTITION)
-        self._read_tree(tree_end)
+        while owners is not None and self._head.next_offset < tree_end:
+            self._skip_to_newest([self.store.load_head(), *owners.fetch_heads()], tree_end)
+            self._read_tree(self._head, tree_end, time.monotonic() + ASK_FOR_HEAD_SEC)
+        self._read_tree(self._head, tree_end)
+        if not read_only:
+            self._add_records(ends)
+            self._sign()
+        if owners is None:
+            self.fill_store()
+            self.hasher.index_to(ends)
+        self._ends = ends
 
+    def find(self, lookup: Lookup) -> list[Position]:
+        """Look up a name among all records that the last update has covered. Raises Unavailable."""
+        return self._owners.find(lookup, self._ends)
+
+    def _skip_to_newest(self, heads: list[Head], tree_end: int) -> None:
+        """Continue from the newest head that is ahead of this writer and belongs to this log, if there is one."""
+        ahead = [head for head in heads if self._head.next_offset < head.next_offset <= tree_end]
+        for head in sorted(ahead, key=lambda head: head.next_offset, reverse=True):
+            if self._is_in_log(head, tree_end):
+                self._head = head
+                return
+
+    def fill_store(self, deadline: float = math.inf) -> None:
+        """Store the hashes that the writer has skipped, until ``deadline`` in `time.monotonic` seconds.
+
+        Raises Unavailable.
+        """
+        if self.has_all_hashes:
+            return
+        self._read_tree(self._stored, self._head.next_offset, deadline)
+        if self._stored.next_offset == self._head.next_offset:
+            if self._stored.state.root != self.state.root:
+                raise self.store.report_damage("its hashes do not lead to the root of the tree")
+            self._head = self._stored
+
+    def _add_records(self, ends: Offsets) -> None:
+        """Add the records before these offsets that are not leaves yet to the tree, in batches."""
         starts: dict[Partition, int] = {}
         for partition, end in ends.items():
-            next_offset = self._offsets.get(partition, 0)
-            if next_offset < end:
-                starts[partition] = next_offset
-        if starts:
-            self._add_records(starts, ends, read_only=read_only)
-        if not read_only:
-            self._sign()
+            start = max(self.state.ends.get(partition, 0), self._hashed_to.get(partition, 0))
+            if start < end:
+                starts[partition] = start
+        if not starts:
+            return
+        for hashed in self._owners.hash(starts, ends, BATCH_LEAVES_MAX):
+            self._append(hashed.batch)
+            self._hashed_to |= hashed.reached
+            if len(hashed.batch.gaps) == BATCH_LEAVES_MAX:  # A long backlog must not delay all checkpoints.
+                self._sign()
 
-    def _add_records(self, starts: Offsets, ends: Offsets, *, read_only: bool) -> None:
-        """Index the records between these offsets, and add those that are not leaves yet to the tree in batches."""
-        leaves: list[Leaf] = []
-        index_entries: list[tuple[IndexEntry, Position]] = []
-        next_offsets: dict[Partition, int] = {}
-        for count, record in enumerate(self.access.read(starts, ends), 1):
-            position = get_position(record)
-            index_entries += [(entry, position) for entry in self._indexer.list_entries(record)]
-            if not read_only and not self.state.is_covered(position):
-                leaves.append(Leaf(position, hash_record(record)))
-            next_offsets[record.topic, record.partition] = record.offset + 1
-            if count % BATCH_LEAVES_MAX == 0:
-                self._commit(leaves, index_entries, next_offsets)
-                if leaves:  # Sign after each batch, so that a long backlog does not delay all checkpoints.
-                    self._sign()
-                leaves, index_entries = [], []
-        # A partition can end with transaction markers or aborted records, so its end may lie beyond the last record.
-        self._commit(leaves, index_entries, {partition: ends[partition] for partition in starts})
-
-    def _commit(
-        self, leaves: list[Leaf], index_entries: Iterable[tuple[IndexEntry, Position]], offsets: Offsets
-    ) -> None:
-        """Add leaves to the tree, and then store the index entries and how far the log was read.
-
-        The offsets are stored last. After a crash in between, the records are read again, so none misses its leaf.
-        """
+    def _append(self, batch: TreeExtended) -> None:
+        """Make sure that the tree has the leaves of this batch, which continue its partitions without a gap."""
+        last_positions = [(*partition, offsets[-1]) for partition, offsets in iter_ranges(batch)]
         for _ in range(WRITES_MAX):
-            # Our previous write, or another projector, may have added some or all of the leaves.
-            leaves = [leaf for leaf in leaves if not self.state.is_covered(leaf.position)]
-            if not leaves:
-                break
-            self._write(build_batch(self.state.size, leaves))
-        else:
-            raise Unavailable(f"`{TREE}` takes no batch of this projector; enrol it again, or stop the other ones")
-        with self.store.transaction(offsets) as db:
-            self.store.add_names(db, index_entries)
-        self._offsets |= offsets
+            state = self.state
+            if all(map(state.is_covered, last_positions)):
+                return
+            if any(state.is_covered((each.topic, each.partition, each.first_offset)) for each in batch.ranges):
+                # Another projector has added some of the leaves.
+                batch = build_batch(0, [leaf for leaf in iter_leaves(batch) if not state.is_covered(leaf.position)])
+            batch = msgspec.structs.replace(batch, first_leaf=state.size)
+            if not state.can_extend(batch):  # `verify` would report such a batch for ever
+                raise InvariantBroken("a projector has sent a malformed batch of leaves")
+            self._write(batch)
+            self.appended += len(batch.gaps)
+        raise Unavailable(f"`{TREE}` takes no batch of this projector; enrol it again, or stop the other ones")
 
     def _sign(self) -> None:
         """Publish the trusted public keys if they have changed, and a checkpoint if the tree has grown."""
@@ -213,30 +266,38 @@ class TreeWriter:
     def _write(self, event: Event) -> None:
         """Append an event to `log.tree`, and apply it after whatever other projectors have written before it."""
         record = self.access.write(event, self.signer)
-        self._read_tree(record.offset)
-        self._apply(record)
+        self._read_tree(self._head, record.offset)
+        self._apply(self._head, record)
 
-    def _read_tree(self, end: int) -> None:
-        """Apply the records of `log.tree` before the offset ``end`` that have not been applied yet."""
-        start = self._offsets[TREE_PARTITION]
-        if start < end:
-            for record in self.access.read({TREE_PARTITION: start}, {TREE_PARTITION: end}):
-                self._apply(record)
+    def _read_tree(self, head: Head, end: int, deadline: float = math.inf) -> None:
+        """Apply the records of `log.tree` before the offset ``end`` to a head, or as many as ``deadline`` allows."""
+        if head.next_offset >= end:
+            return
+        for record in self.access.read({TREE_PARTITION: head.next_offset}, {TREE_PARTITION: end}):
+            self._apply(head, record)
+            if time.monotonic() > deadline:
+                return
+        head.next_offset = end
 
-    def _apply(self, record: Record) -> None:
-        """Apply one record of `log.tree` to the state and the store. A record that does not count is skipped."""
-        state = self.state
-        offsets = {TREE_PARTITION: record.offset + 1}
+    def _apply(self, head: Head, record: Record) -> None:
+        """Apply one record of `log.tree` to a head and to the store. A record that does not count is skipped."""
+        state, has_hashes = head.state, head is self._stored
         event = state.open_record(record, self.codec, self.keys)
-        with self.store.transaction(offsets) as db:
+        head.next_offset = record.offset + 1
+        with self.store.transaction({TREE_PARTITION: head.next_offset} if has_hashes else {}) as db:
             if isinstance(event, TreeExtended) and state.can_extend(event):
-                self.store.extend(db, state, event)
+                if has_hashes:
+                    self.store.extend(db, state, event)
+                else:
+                    state.extend(event)
             elif isinstance(event, KeysListed):
                 state.keys = event.keys
             elif isinstance(event, CheckpointSigned):
-                head = open_checkpoint(event.note, self.keys)
-                if head is not None and (head.size, head.root) == (state.size, state.root):
-                    state.checkpoint, state.signed_size = event.note, head.size
+                signed = open_checkpoint(event.note, self.keys)
+                if signed is not None and (signed.size, signed.root) == (state.size, state.root):
+                    state.checkpoint, state.signed_size = event.note, signed.size
             state.last_record = hash_record(record)
-            self.store.save_state(db, state)
-        self._offsets |= offsets
+            if has_hashes:
+                self.store.save_state(db, state)
+            else:
+                self.store.save_head(db, head)

@@ -58,7 +58,7 @@ ROLES_BY_FILE: Final[Mapping[str, tuple[str, ...]]] = {
     keys.AUDIT_MASTER: (*DRAWS, "oversight"),
     "keys.crt": ALL_ROLES,
     "keys.tls": ("keys",),
-    "audit.crt": AUDIT_CLIENT_ROLES,
+    "audit.crt": (*AUDIT_CLIENT_ROLES, "projector"),
     "audit.tls": ("projector",),
     "audit.token": (*AUDIT_CLIENT_ROLES, "projector"),
 }

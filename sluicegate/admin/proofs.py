@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final
 from sluicegate.clients.auditor import Auditor
 from sluicegate.processors.tree.access import CopyAccess
 from sluicegate.processors.tree.proof import OpenPayload, Proof, build_proof
-from sluicegate.processors.tree.store import TreeStore
-from sluicegate.processors.tree.writer import TREE_PARTITION, TreeWriter
+from sluicegate.processors.tree.store import TREE_PARTITION, TreeStore
+from sluicegate.processors.tree.writer import TreeWriter
 from sluicegate.processors.verify.proof import check_proof, decode_records, parse_proof
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, BadPayload, SealingError, Unavailable

@@ -16,7 +16,7 @@ import os
 import secrets
 import ssl
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final, Literal
 
@@ -127,6 +127,17 @@ def create_client_context(settings: Settings, service: Service) -> ssl.SSLContex
         return _create_pinned_context(read_secret(settings, f"{service}.crt", _REMEDY))
     except (ssl.SSLError, ValueError):
         raise BadInput(f"`{service}.crt` holds no certificate; {_REMEDY}") from None
+
+
+def create_peer_context(settings: Settings, service: Service) -> ssl.SSLContext:
+    """TLS with which one instance of a service reaches another. Raises BadInput if the service's file is missing.
+
+    It accepts the instance's own certificate, and those of `<service>.crt` if the instance has that file.
+    """
+    certificates = _CERTIFICATE + read_secret(settings, f"{service}.tls", _REMEDY).partition(_CERTIFICATE)[2]
+    with suppress(BadInput):  # the file only matters while a certificate is replaced
+        certificates += read_secret(settings, f"{service}.crt", _REMEDY)
+    return _create_pinned_context(certificates)
 
 
 @lru_cache(maxsize=8)

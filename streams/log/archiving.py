@@ -8,6 +8,7 @@ offsets 100 to 119 as lost. `segments.py` describes the files.
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -50,6 +51,7 @@ def archive_log(
     *,
     user: str = AUDITOR_LOGIN,
     only_expiring: bool = False,
+    is_wanted: Callable[[int], bool] = lambda _partition: True,
 ) -> ArchiveResult:
     """Archive all committed records that are not in the archive yet.
 
@@ -60,6 +62,7 @@ def archive_log(
         user: The Kafka login.
         only_expiring: Archive only the topics that Kafka deletes by age, and leave out the content of raw outputs.
             The automatic runs set this, because nothing is ever deleted from an archive.
+        is_wanted: Whether to archive the partition with this number of each topic.
 
     Raises:
         BadInput: The archive belongs to another log.
@@ -69,6 +72,7 @@ def archive_log(
         for topic, count in list_log_topics(settings, user).items()
         if not only_expiring or get_topic_spec(topic).retention_ms != FOREVER
         for partition in range(count)
+        if is_wanted(partition)
     ]
     lows, end_offsets = fetch_offset_ranges(settings, partitions, user)
     result = ArchiveResult()

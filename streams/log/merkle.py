@@ -56,6 +56,25 @@ def append_leaf(subtrees: list[bytes], size: int, leaf: bytes) -> list[bytes]:
     return completed
 
 
+def append_leaves(subtrees: list[bytes], size: int, leaves: Sequence[bytes]) -> list[list[bytes]]:
+    """As `append_leaf` for many leaves, but faster. Return the completed nodes by height, from height 1 upwards.
+
+    The first node at height ``h`` is number ``size >> h`` among those of its height.
+    """
+    completed: list[list[bytes]] = []
+    unpaired: list[bytes] = []
+    nodes = list(leaves)
+    while nodes:
+        if size & 1:  # the tree has a subtree of this height, which is the left sibling of the first new node
+            nodes.insert(0, subtrees.pop())
+        if len(nodes) & 1:
+            unpaired.append(nodes.pop())
+        nodes, size = list(map(hash_children, nodes[::2], nodes[1::2])), size >> 1
+        completed.append(nodes)
+    subtrees.extend(reversed(unpaired))
+    return completed
+
+
 def compute_root(subtrees: Sequence[bytes]) -> bytes:
     """Return the root hash of a tree from its complete subtrees, largest first."""
     if not subtrees:

@@ -153,7 +153,7 @@ def test_a_delegation_does_not_count_for_an_earlier_verdict() -> None:
             world.log.produce(sent.topic, sent.key, sent.value, sent.headers)
             world.run()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(proof._Selection, "_iter_delegations", lambda own: own._store.find_first("delegation/mia/ian", 1))
+        patch.setattr(proof._Selection, "_iter_delegations", lambda own: own._find_first("delegation/mia/ian", 1))
         added, moved = map(check, worlds)
     assert "had not made them their deputy" in " ".join(added.faults)
     assert moved.faults == []
@@ -384,7 +384,7 @@ def test_an_earlier_policy_does_not_lend_its_terms_to_a_request() -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(second_review, "draw_before_grant", lambda *_: False)
         decide(world, "ken")
-        patch.setattr(proof._Selection, "_iter_activations", lambda own: own._store.find_first(ACTIVATIONS, 9))
+        patch.setattr(proof._Selection, "_iter_activations", lambda own: own._find_first(ACTIVATIONS, 9))
         assert "lacks the second review" in " ".join(check(world).faults)
 
 

@@ -10,9 +10,9 @@ from typing import Any, Final
 from sluicegate.admin.proofs import add_payloads
 from sluicegate.admin.verify_log import Trust, build_verifier
 from sluicegate.processors.tree.proof import Proof, build_proof
-from sluicegate.processors.tree.state import Partition
-from sluicegate.processors.tree.store import TreeStore
-from sluicegate.processors.tree.writer import TREE_PARTITION, Offsets, TreeWriter
+from sluicegate.processors.tree.state import Offsets, Partition
+from sluicegate.processors.tree.store import TREE_PARTITION, TreeStore
+from sluicegate.processors.tree.writer import TreeWriter
 from sluicegate.processors.verify.proof import check_proof, parse_proof
 from sluicegate.processors.verify.proven_job import ProofReport
 from sluicegate.processors.verify.report import VerifyReport
