@@ -204,6 +204,7 @@ faketime:
 
 failures: $(DEV_STAMP) faketime ## 30 failures of three brokers under load, as root (FAILURES="--rounds 2 hang" chooses)
 	$(BIN)/python tests/support/crashes/failure_rounds.py $(FAILURES)
+	$(if $(FAILURES),,$(BIN)/python -m pytest --campaign tests/processors/test_projector_group.py)
 
 CONTAINER_TESTS := tests/infra/test_containers.py
 HAS_DOCKER = $(shell docker info >/dev/null 2>&1 && echo yes)

@@ -345,7 +345,7 @@ class AuditStore:
 
     def _read_end_offsets(self, table: str, end: str, where: str = "1") -> dict[PartitionId, int]:
         source = f"`{self.raw_database}`.`{table}`"
-        sql = f"SELECT topic, partition, max({end}) FROM {source} WHERE {where} GROUP BY topic, partition"
+        sql = f"SELECT topic, partition, {end} FROM {source} WHERE {where} GROUP BY topic, partition"
         return {
             (str(topic), int(partition)): int(offset)
             for topic, partition, offset in self._writer.query(sql).result_rows
@@ -359,12 +359,12 @@ class AuditStore:
         """
         key = (table, *names)
         settings = WRITE_SETTINGS | self._session
-        context = self._writer.create_insert_context(
-            table, names, self.raw_database, self._types.get(key), column_oriented=True, settings=settings
-        )
-        self._types[key] = context.column_types
         data = list(columns)
         try:
+            context = self._writer.create_insert_context(
+                table, names, self.raw_database, self._types.get(key), column_oriented=True, settings=settings
+            )
+            self._types[key] = context.column_types
             self._writer.insert(data=data, context=context)
         except ClickHouseError as error:
             if (code := re.search(r"Code: (\d+)", str(error))) and code[1] in (_SESSION_NOT_FOUND, _SESSION_IS_LOCKED):
@@ -410,7 +410,7 @@ class AuditStore:
         self._sync_replica()
         progress = self.read_progress()
         if partitions is None:
-            next_offsets = self._read_end_offsets(EVENTS, "offset + 1")
+            next_offsets = self._read_end_offsets(EVENTS, "max(offset) + 1")
         else:
             next_offsets = self._find_last_rows({at: progress.get(at, 0) - RESUME_OFFSETS for at in partitions})
             next_offsets |= self._find_last_rows({at: 0 for at in partitions if at not in next_offsets})
@@ -427,12 +427,12 @@ class AuditStore:
         next_offsets: dict[PartitionId, int] = {}
         for first in range(0, len(conditions), _CONDITIONS_MAX):
             where = " OR ".join(conditions[first : first + _CONDITIONS_MAX])
-            next_offsets |= self._read_end_offsets(EVENTS, "offset + 1", where)
+            next_offsets |= self._read_end_offsets(EVENTS, "max(offset) + 1", where)
         return next_offsets
 
     def read_progress(self) -> dict[PartitionId, int]:
         """Return how far each partition is copied, as its owner last recorded it."""
-        return self._read_end_offsets(LOG_ENDS, "projected_to")
+        return self._read_end_offsets(LOG_ENDS, "max(projected_to)")
 
     def read_last_measured_ms(self) -> int:
         """Return the latest time at which any projector recorded its progress, in ms since the epoch; 0 if none did."""

@@ -70,7 +70,7 @@ def append_leaves(subtrees: list[bytes], size: int, leaves: Sequence[bytes]) -> 
         if len(nodes) & 1:
             unpaired.append(nodes.pop())
         nodes, size = list(map(hash_children, nodes[::2], nodes[1::2])), size >> 1
-        completed.append(nodes)
+        completed.append(list(nodes))  # the next round changes `nodes`
     subtrees.extend(reversed(unpaired))
     return completed
 

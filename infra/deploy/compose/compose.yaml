@@ -134,15 +134,23 @@ services:
       <<: *enrolled
       SLUICEGATE_KEYS_HOST: 0.0.0.0
       SLUICEGATE_KEYS_PORT: 7443
-  projector:
+  projector: &projector
     <<: *process
     command: [run, projector]
     volumes: [projector:/data, archive:/archive]
-    environment:
+    environment: &projecting
       <<: *enrolled
       SLUICEGATE_ARCHIVE_DIR: /archive
       SLUICEGATE_AUDIT_HOST: 0.0.0.0
       SLUICEGATE_AUDIT_PORT: 7444
+  # Takes a share of the partitions: docker compose --profile second-projector up --wait
+  second-projector:
+    <<: *projector
+    profiles: [second-projector]
+    environment:
+      <<: *projecting
+      SLUICEGATE_RUN_DIR: /data/second-run
+    networks: {default: {aliases: [projector]}}
   web:
     <<: *process
     command: [run, web]

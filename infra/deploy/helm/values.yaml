@@ -43,6 +43,7 @@ roles:
   keys: {storage: 1Gi}
   # Each day it archives what Kafka deletes by age; `verify` needs that. The archive grows with the jobs.
   # It is in /data/run/archive. Or name a claim of yours as `archiveClaim`, and mount that where `verify` runs, too.
+  # Several replicas share the partitions. They need an `archiveClaim` with the access mode ReadWriteMany.
   projector: {storage: 10Gi}
   # Its index of jobs grows with the log, and stops when less than 64 MB are free. Watch this volume.
   web: {storage: 1Gi}

@@ -179,6 +179,7 @@ tests:
     input_series:
       - series: sluicegate_archive_due
         values: 0x10 1x30 0x140 1x130
+      - {series: 'sluicegate_archive_due{instance="a projector whose own partitions are archived"}', values: 0x320}
     alert_rule_test:
       - {alertname: SluicegateArchiveLate, eval_time: 170m}
       - alertname: SluicegateArchiveLate

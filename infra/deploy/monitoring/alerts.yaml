@@ -99,7 +99,7 @@ groups:
           runbook: docs/operations/monitoring.md#sluicegatecheckpointlate
 
       - alert: SluicegateArchiveLate
-        expr: min by (tenant) (max_over_time(sluicegate_archive_due[10m])) > 0
+        expr: max by (tenant) (max_over_time(sluicegate_archive_due[10m])) > 0
         for: 2h
         labels: {severity: warning}
         annotations:

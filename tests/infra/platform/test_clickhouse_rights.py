@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -13,18 +12,13 @@ from clickhouse_connect.driver.exceptions import DatabaseError
 
 from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.ddl import build_ddl
-from sluicegate.processors.clickhouse.process import serve
-from sluicegate.processors.clickhouse.projector import Projector
 from sluicegate.processors.clickhouse.server_plan import plan_server
-from sluicegate.processors.clickhouse.store import AuditStore, get_database_name
+from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.settings import Settings
 from tests.support.auditors_page import PAGE, QUESTION, QUESTION_COUNT
-from tests.support.fixtures.clickhouse import CODEC, project, record, rows, sample
-from tests.support.fixtures.kafka import TenantFactory
+from tests.support.fixtures.clickhouse import project, record, sample
 from tests.support.servers.clickhouse_server import PASSWORD, running_server
-from tests.support.servers.projector_input import DRAIN_SEC, Writer
-from tests.support.waiting import until
 
 QUERIES_MAX = 50
 PLAN = "\n".join(plan_server(Settings(clickhouse_dsn=f"http://sluicegate:{PASSWORD}@host"), ""))
@@ -100,37 +94,3 @@ def test_the_projector_does_not_resume_from_a_disconnected_replica(tmp_path: Pat
         assert kinds == {"ReplicatedMergeTree", "ReplicatedReplacingMergeTree"}
         with pytest.raises(Unavailable, match="cannot tell that it has all rows"):
             audit_store.find_resume_point()
-
-
-@pytest.mark.kafka
-def test_a_second_projector_waits_and_takes_over(
-    tenant: TenantFactory, tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    """It starts only when the first has ended, and each record is in the server once."""
-    caplog.set_level("INFO", "sluicegate.processors.clickhouse.lease")
-    settings = tenant(services=("projector",), clickhouse_dsn=f"http://sluicegate:{PASSWORD}@host")
-    with running_server(tmp_path, "\n".join(plan_server(settings, ""))) as any_user:
-        settings = settings.model_copy(update={"clickhouse_dsn": (dsn := any_user.format("sluicegate"))})
-        writer, database = Writer(settings), get_database_name(settings.tenant)
-        stops, started = [threading.Event(), threading.Event()], list[Projector]()
-        first, second = (
-            threading.Thread(target=serve, args=(settings, stop, started.append), daemon=True) for stop in stops
-        )
-        first.start()
-        until(lambda: started, wait_sec=DRAIN_SEC)
-        second.start()
-        until(lambda: caplog.text.count("waiting for the lease") == 2)
-        for count, thread in enumerate((first, second), 1):
-            writer.write("job.intents", CODEC.encode(sample("Intent")))
-            writer.flush()
-            assert started[-1].drain(DRAIN_SEC)
-            assert len(started) == count
-            stops[count - 1].set()
-            thread.join(DRAIN_SEC)
-            until(lambda: len(started) == 2, wait_sec=DRAIN_SEC)
-        with closing(AuditStore(dsn, database)) as audit_store:
-            assert (
-                rows(audit_store, "SELECT count() FROM intents")
-                == rows(audit_store, "SELECT count() FROM events")
-                == [[2]]
-            )

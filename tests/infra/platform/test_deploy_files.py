@@ -126,12 +126,20 @@ def test_state_outlives_pods_and_replicas_are_evicted_one_at_a_time() -> None:
     assert all(watched.items() < item["template"]["metadata"]["labels"].items() for item in sets.values())
 
 
+def test_several_projectors_share_one_archive() -> None:
+    """Each keeps its own volume, for the index of its partitions."""
+    objects = render_chart(roles={"projector": {"replicas": 3, "archiveClaim": "archive"}})
+    projectors = specs(objects, "StatefulSet")["projector"]
+    assert (projectors["replicas"], "volumeClaimTemplates" in projectors) == (3, True)
+    assert "projector" in specs(objects, "PodDisruptionBudget")
+
+
 @pytest.mark.parametrize(
     ("values", "named"),
     [
         ({"image": ""}, "/image"),
         ({"roles": {"gates": {}}}, "gates"),
-        ({"roles": {"projector": {"replicas": 2}}}, "projector/replicas"),
+        ({"roles": {"projector": {"replicas": 2}}}, "archiveClaim"),
         ({"defaults": {"replicas": 2}}, "defaults/replicas"),
         ({"roles": {"keys": {"storage": ""}}}, "keys/storage"),
         ({"roles": {"projector": {"storage": ""}}}, "projector/storage"),
@@ -141,7 +149,7 @@ def test_state_outlives_pods_and_replicas_are_evicted_one_at_a_time() -> None:
     ],
 )
 def test_values_that_would_do_harm_are_refused(values: dict[str, Any], named: str) -> None:
-    """A second projector is never ready, keys or an archive need a volume, a password in a value is public."""
+    """Two projectors need one archive, keys or an archive need a volume, a password in a value is public."""
     with pytest.raises(ValueError, match=named):
         render_chart(**values)
 
