@@ -38,7 +38,7 @@ from sluicegate.streams.settings import Settings
 from tests.support.worlds.tree_world import KEY, LOG_KEY, MemoryAccess, SignedLog, list_public_keys, verify_as_stranger
 from tests.support.worlds.world import CODEC, TENANT, World
 
-AGENTS = ("reader", "other", "supporter")
+AGENTS = ("reader", "other", "deployer")
 
 
 class CountingAccess(MemoryAccess):
