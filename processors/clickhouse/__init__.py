@@ -9,6 +9,7 @@ Copying the log:
 - `projector.py` reads Kafka and writes batches of rows. Start reading there.
 - `projection.py` turns a record into rows, whose columns `tables.py` derives from the event classes.
 - `ddl.py` creates the tables, and the views of `views.py`, `job_views.py` and `permission_views.py`.
+- `job_table.py` defines the table behind the view `jobs`, and `job_updates.py` keeps that table up to date.
 - `store.py` is the connection to ClickHouse, and `lease.py` lets only one projector write at a time.
 
 Answering queries:

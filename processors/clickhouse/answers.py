@@ -44,15 +44,13 @@ from sluicegate.processors.clickhouse.store import (
     QueryFailed,
     QueryResult,
 )
-from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS
+from sluicegate.processors.clickhouse.views import TIMELINE_OF_JOB
 from sluicegate.schemas.errors import BadInput, DamagedState, SluicegateError, Unavailable
 
 JOB_ID_CHARS_MAX: Final = 1_000
 REBUILD_SEC_MAX: Final = 10.0
 """How long a query waits while ClickHouse is rebuilt."""
 
-_TIMELINE: Final = f"SELECT * FROM ({AUDITOR_VIEWS['job_timeline'][1]}) WHERE job_id = {{job:String}}"
-"""The query of the view `job_timeline`, without escaping of spreadsheet formulas, so that the exact job id matches."""
 _TABLES: Final = """SELECT name, engine = 'View' AS is_view, comment FROM system.tables
 WHERE database = currentDatabase() ORDER BY name"""
 """Runs in place of `SHOW TABLES`, whose result does not say what each table is for."""
@@ -139,7 +137,7 @@ class AuditQueries:
         if not job_id or len(job_id) > JOB_ID_CHARS_MAX:
             raise BadInput(f"give a job id of 1 to {JOB_ID_CHARS_MAX} characters")
         freshness = self.get_freshness()
-        sql = _TIMELINE.replace("{db}", f"`{self._store.raw_database}`")
+        sql = TIMELINE_OF_JOB.replace("{db}", f"`{self._store.raw_database}`")
         return msgspec.structs.replace(self._store.read(sql, {"job": job_id}), **freshness)
 
     def get_coverage(self, wait_sec: float = 0) -> QueryResult:

@@ -3,7 +3,7 @@
 A tenant has two databases. For the default tenant, they are:
 
     sluicegate        the views for auditors, such as `jobs` and `verdicts`
-    sluicegate_raw    the table `events`, one table for each event class, and the views for details
+    sluicegate_raw    the table `events`, one table for each event class, `job_states`, and the views for details
 
 The tables of events use the plain MergeTree engine or its replicated form. The projector never writes a record twice,
 so ClickHouse does not have to remove duplicates and queries do not need FINAL.
@@ -14,12 +14,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from sluicegate.processors.clickhouse.store import RAW_SUFFIX
+from sluicegate.processors.clickhouse.job_table import JOB_COLUMNS, JOB_KEY, PACKED_FIELDS
+from sluicegate.processors.clickhouse.store import CREATE_VIEW, RAW_SUFFIX
 from sluicegate.processors.clickhouse.tables import (
     EVENT_COLUMNS,
     EVENTS,
+    JOB_STATES,
+    JOB_STATES_ENDS,
     LOG_ENDS,
     LOG_IDENTITY,
+    PARTITION_TOTALS,
+    PARTITION_TOTALS_SQL,
     POSITION_COLUMNS,
     Table,
     get_tables,
@@ -61,7 +66,7 @@ def build_ddl(database: str, *, replicated: bool = False, retention_days: int = 
     """
     engine_prefix = "Replicated" if replicated else ""
     raw = database + RAW_SUFFIX
-    auditor_views = {name: (doc, _escape_free_texts(query)) for name, (doc, query) in AUDITOR_VIEWS.items()}
+    auditor_views = {name: (doc, _escape_free_texts(name, query)) for name, (doc, query) in AUDITOR_VIEWS.items()}
     return (
         *[
             _build_replication_check(name) if replicated else f"CREATE DATABASE IF NOT EXISTS `{name}`"
@@ -70,6 +75,7 @@ def build_ddl(database: str, *, replicated: bool = False, retention_days: int = 
         _build_events_table(raw, engine_prefix),
         *_build_log_tables(raw, engine_prefix),
         *[_build_typed_table(raw, table, engine_prefix) for table in get_tables().values()],
+        *_build_job_tables(raw, engine_prefix),
         *_build_views(database, raw, auditor_views, retention_days),
         *_build_views(raw, raw, DETAIL_VIEWS, retention_days),
     )
@@ -87,13 +93,14 @@ def _build_replication_check(database: str) -> str:
     )
 
 
-def _build_indices(names: list[str]) -> list[str]:
-    return [f"    INDEX `{name}` {definition}" for name, definition in list_indices(names).items()]
+def _build_indices(table: str, names: list[str]) -> list[str]:
+    return [f"    INDEX `{name}` {definition}" for name, definition in list_indices(table, names).items()]
 
 
 def _build_events_table(database: str, engine_prefix: str) -> str:
     lines = [f"    {render_column(*column)}" for column in EVENT_COLUMNS]
-    lines += _build_indices([name for name, _, _ in EVENT_COLUMNS])
+    lines += _build_indices(EVENTS, [name for name, _, _ in EVENT_COLUMNS])
+    lines.append(f"    PROJECTION {PARTITION_TOTALS} {PARTITION_TOTALS_SQL}")
     body = ",\n".join(lines)
     return (
         f"CREATE TABLE IF NOT EXISTS `{database}`.`{EVENTS}` (\n{body}\n) ENGINE = {engine_prefix}MergeTree\n"
@@ -104,7 +111,7 @@ def _build_events_table(database: str, engine_prefix: str) -> str:
 def _build_typed_table(database: str, table: Table, engine_prefix: str) -> str:
     lines = [f"    {render_column(*column)}" for column in POSITION_COLUMNS]
     lines.extend(f"    {render_column(column.name, column.type, column.doc)}" for column in table.columns)
-    lines.extend(_build_indices([column.name for column in table.columns]))
+    lines.extend(_build_indices(table.name, [column.name for column in table.columns]))
     topic_names = ", ".join(spec.name for spec in TOPICS if table.event in spec.types and spec.name not in COPY_TOPICS)
     body = ",\n".join(lines)
     return (
@@ -133,7 +140,35 @@ COMMENT 'the one log that is projected into this database'""",
     ]
 
 
-def _escape_free_texts(query: str) -> str:
+def _build_job_tables(database: str, engine_prefix: str) -> list[str]:
+    lines = []
+    for column in JOB_COLUMNS:
+        fields = ", ".join(PACKED_FIELDS.get(column.name, ()))
+        doc = f"{column.doc}, separated by tabs: rank, {fields}" if fields else column.doc
+        kind = f"SimpleAggregateFunction({column.function}, {column.type})"
+        lines.append(f"    {render_column(column.name, kind, doc)}")
+    merged = ",\n".join(lines)
+    return [
+        # A lookup reads one granule of each part, so the granules are small.
+        f"""CREATE TABLE IF NOT EXISTS `{database}`.`{JOB_STATES}` (
+    `escaped_job_id` String COMMENT 'the job id as the views show it',
+    `agent_id` String COMMENT 'the agent',
+    `submission_seq` Int64 COMMENT 'tells apart jobs with the same id; negative in the row of a resolution',
+    `job_id` SimpleAggregateFunction(max, String) COMMENT 'the exact job id',
+    `log_timestamp` SimpleAggregateFunction(max, DateTime64(3, 'UTC')) COMMENT 'append time of the newest event',
+{merged}
+) ENGINE = {engine_prefix}AggregatingMergeTree ORDER BY ({JOB_KEY}) SETTINGS index_granularity = 1024
+COMMENT 'partial rows of jobs, which ClickHouse merges; read it through the view jobs'""",
+        f"""CREATE TABLE IF NOT EXISTS `{database}`.`{JOB_STATES_ENDS}` (
+    `topic` LowCardinality(String) COMMENT 'logical name of the topic',
+    `partition` Int32 COMMENT 'partition of the topic',
+    `added_to` Int64 COMMENT 'every record below this offset is in {JOB_STATES}'
+) ENGINE = {engine_prefix}ReplacingMergeTree(added_to) ORDER BY (topic, partition)
+COMMENT 'how far {JOB_STATES} has been filled'""",
+    ]
+
+
+def _escape_free_texts(view: str, query: str) -> str:
     """Wrap a view's query so that no text in its result is a formula in a spreadsheet.
 
     The view does this because auditors also export from a ClickHouse server directly, and from DataFrames. The tables
@@ -141,6 +176,8 @@ def _escape_free_texts(query: str) -> str:
     """
     escaped = {name: build_escape_sql(f"`{name}`") for name in FREE_TEXTS}
     escaped |= {name: f"arrayMap(item -> {build_escape_sql('item')}, `{name}`)" for name in FREE_TEXT_LISTS}
+    if view == "jobs":
+        del escaped["job_id"]  # it is stored escaped; escaping it again would hide the table's key from a filter
     replacements = ", ".join(f"{sql} AS `{name}`" for name, sql in escaped.items() if name in query)
     return f"SELECT * REPLACE ({replacements}) FROM ({query})"
 
@@ -150,4 +187,4 @@ def _build_views(database: str, raw: str, views: Mapping[str, tuple[str, str]], 
         query = template.replace("{db}", f"`{raw}`")
         if retention_days and (column := _ABSENCE_VIEWS.get(name)):
             query = f"SELECT * FROM ({query}) WHERE {column} >= now() - INTERVAL {retention_days} DAY ORDER BY {column}"
-        yield f"CREATE OR REPLACE VIEW `{database}`.`{name}` AS {query}\nCOMMENT {quote_string(doc)}"
+        yield f"{CREATE_VIEW} `{database}`.`{name}` AS {query}\nCOMMENT {quote_string(doc)}"

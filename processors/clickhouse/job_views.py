@@ -1,6 +1,6 @@
 """The SQL of three views for auditors. `views.py` registers them.
 
-- `JOBS` has one row for each job: what was decided, who approved it, and how it ended.
+- `JOBS` has one row for each job: what was decided, who approved it, and how it ended. It reads `job_states`.
 - `VERDICTS` has one row for each verdict that the desk accepted.
 - `RECONCILIATION` counts, for each day and agent, how many intents became jobs, were repeats, were refused, or got no
   answer.
@@ -13,102 +13,46 @@ from __future__ import annotations
 
 from typing import Final
 
+from sluicegate.processors.clickhouse.job_table import unpack
+from sluicegate.processors.clickhouse.tables import JOB_STATES
 from sluicegate.schemas.ids import AGENT_POOL, BY_POLICY
 
-_JOB: Final = "agent_id, job_id, submission_seq"
-"""The columns that identify a job. The id is not enough: an agent may reuse it after the idempotency window."""
-
-_OTHER_GATE_EVENTS: Final = "".join(
-    f"""UNION ALL
-        SELECT
-            {_JOB}, seq, fromUnixTimestamp64Milli(at_ms, 'UTC'), (cause_partition, cause_offset), '{table}', {word}, '',
-            ('', '', [], ''), ('', [], '', '', '', false, ''), NULL, [], false
-        FROM {{db}}.{table}
-        """
-    for table, word in (("held", "''"), ("compared", "''"), ("granted", "''"), ("closed", "toString(outcome)"))
-)
 _ANSWERS: Final = " UNION ALL ".join(
     f"SELECT cause_partition, cause_offset, {answer} AS kind FROM {{db}}.{table} WHERE cause_topic = 'job.intents'"
     for table, answer in (("decisions", 1), ("held", 1), ("compared", 1), ("repeated", 2), ("refused", 3))
 )
 
-# A job can have several decisions, because it is judged again after an edit, a pause or a change of policy. The view
-# shows the amount of the last decision. It shows the last decision that asked people or denied the job, or else simply
-# the last decision. A job that was paused before any decision takes its topic from its intent.
+# A row without `submitted_ms` is no job: it is a resolution, or a result that was copied before the gate's events.
 JOBS: Final = f"""
+WITH {unpack("exemption")} AS exemption, JSONExtractString({unpack("pool")}) AS pool,
+    {unpack("outcome")} AS closed_as
 SELECT
-    j.job_id AS job_id, j.agent_id AS agent_id, if(j.judged_topic = '', i.topic, j.judged_topic) AS topic,
-    j.judged.1 AS decision, toDecimal128OrNull(toString(j.amount), 6) AS amount_usd,
-    j.named AS `references`,
-    arraySort(arrayDistinct(arrayFilter(who -> NOT startsWith(who, '{BY_POLICY}'), a.people))) AS approvers,
+    escaped_job_id AS job_id, agent_id, CAST(job_topic, 'String') AS topic, {unpack("decision")} AS decision,
+    toDecimal128OrNull({unpack("amount_usd")}, 6) AS amount_usd,
+    arraySort(CAST(reference_ids, 'Array(String)')) AS `references`,
+    arraySort(arrayFilter(who -> NOT startsWith(who, '{BY_POLICY}'), CAST(approved_by, 'Array(String)'))) AS approvers,
     multiIf(
-        j.granted_at IS NULL, '', j.exemption != '', j.exemption, notEmpty(approvers), 'people',
-        notEmpty(a.people), 'timeout', j.asked_user, 'user', 'policy'
+        granted_ms IS NULL, '', exemption != '', exemption, notEmpty(approvers), 'people',
+        notEmpty(approved_by), 'timeout', asked_user, 'user', 'policy'
     ) AS allowed_by,
-    multiIf(j.closed != '', j.closed, j.judged.1 = 'DENY', 'denied', 'open') AS outcome,
-    j.submitted_at AS submitted_at, j.granted_at AS granted_at, s.started_at AS started_at,
-    if(j.closed = '' AND j.judged.1 = 'DENY', j.judged_at, j.closed_at) AS ended_at,
-    j.judged.2 AS reason, j.judged.3 AS rules, j.judged.4 AS policy_snapshot, r.review AS output_review,
-    multiIf(j.last.5 = '', '', j.last.5 = '{AGENT_POOL}', 'agent', 'worker') AS run_by, j.last.6 AS was_edited,
-    j.last.7 AS observed_decision,
-    j.last.1 AS job_hash, j.last.2 AS risk_tags, j.last.3 AS on_behalf_of, j.last.4 AS run_id,
-    j.submission_seq AS submission_seq
-FROM (
-    SELECT
-        {_JOB}, min(at) AS submitted_at, max(job_topic) AS judged_topic, argMin(cause, seq) AS first_cause,
-        argMaxIf(judgement, (judgement.1 IN ('DENY', 'REQUIRE_APPROVAL'), seq), kind = 'decision') AS judged,
-        argMaxIf(content, seq, kind = 'decision') AS last, argMaxIf((usd,), seq, kind = 'decision').1 AS amount,
-        arraySort(groupUniqArrayArray(names)) AS named, argMaxIf(word, seq, kind = 'decision') AS exemption,
-        max(asks) AS asked_user, maxIfOrNull(at, kind = 'decision') AS judged_at,
-        minIfOrNull(at, kind = 'granted') AS granted_at,
-        argMaxIf(word, seq, kind = 'closed') AS closed, maxIfOrNull(at, kind = 'closed') AS closed_at
-    FROM (
-        SELECT
-            {_JOB}, seq, fromUnixTimestamp64Milli(at_ms, 'UTC') AS at, (cause_partition, cause_offset) AS cause,
-            'decision' AS kind, multiIf(
-                break_glass IS NOT NULL, 'emergency', notEmpty(permit_ids), 'permit', is_confirmed, 'user',
-                ifNull(toString(observed_decision), 'ALLOW') != 'ALLOW'
-                    AND toString(observed_decision) != toString(decision)
-                    AND decision != 'REQUIRE_APPROVAL' AND again_after IS NULL, 'observe', ''
-            ) AS word, topic AS job_topic, (toString(decision), reason, `rules.id`, policy_snapshot) AS judgement,
-            (
-                job_hash, risk_tags, ifNull(on_behalf_of, ''), ifNull(run_id, ''), pool, submitted_hash IS NOT NULL,
-                ifNull(toString(observed_decision), '')
-            ) AS content,
-            `facts.value`[indexOf(`facts.name`, 'amount_usd')] AS usd, `references` AS names, asks_user AS asks
-        FROM {{db}}.decisions
-        {_OTHER_GATE_EVENTS}
-    ) GROUP BY {_JOB}
-) AS j
-LEFT JOIN (
-    SELECT {_JOB}, groupArrayArray(arrayFilter(
-        (who, said) -> said = 'approve', `verdicts.approver_id`, `verdicts.verdict`
-    )) AS people
-    FROM {{db}}.resolutions AS v
-    INNER JOIN (
-        SELECT DISTINCT assumeNotNull(request_id) AS asked, submission_seq FROM {{db}}.decisions
-        WHERE request_id IS NOT NULL
-    ) AS q ON q.asked = v.request_id
-    WHERE outcome = 'approved' GROUP BY {_JOB}
-) AS a USING ({_JOB})
-LEFT JOIN (
-    SELECT {_JOB}, toNullable(fromUnixTimestamp64Milli(min(at_ms), 'UTC')) AS started_at
-    FROM {{db}}.attempt_started GROUP BY {_JOB}
-) AS s USING ({_JOB})
-LEFT JOIN (
-    SELECT {_JOB}, argMax(said, seq) AS review FROM (
-        SELECT {_JOB}, seq, toString(output_safety_decision) AS said FROM {{db}}.results
-        UNION ALL SELECT {_JOB}, seq, 'QUARANTINE' FROM {{db}}.quarantined
-    ) GROUP BY {_JOB}
-) AS r USING ({_JOB})
-LEFT ANY JOIN (
-    SELECT (toInt64(log_partition), log_offset) AS position, topic FROM {{db}}.intents
-    WHERE position IN (
-        SELECT cause_partition, cause_offset FROM {{db}}.held
-        UNION ALL SELECT cause_partition, cause_offset FROM {{db}}.compared
-    )
-) AS i ON i.position = j.first_cause"""
+    multiIf(closed_as != '', closed_as, decision = 'DENY', 'denied', 'open') AS outcome,
+    fromUnixTimestamp64Milli(assumeNotNull(submitted_ms), 'UTC') AS submitted_at,
+    fromUnixTimestamp64Milli(granted_ms, 'UTC') AS granted_at,
+    fromUnixTimestamp64Milli(started_ms, 'UTC') AS started_at,
+    fromUnixTimestamp64Milli(if(closed_as = '' AND decision = 'DENY', judged_ms, closed_ms), 'UTC') AS ended_at,
+    JSONExtractString({unpack("reason")}) AS reason, JSONExtract({unpack("rules")}, 'Array(String)') AS rules,
+    JSONExtractString({unpack("policy_snapshot")}) AS policy_snapshot,
+    {unpack("output_review")} AS output_review,
+    multiIf(pool = '', '', pool = '{AGENT_POOL}', 'agent', 'worker') AS run_by,
+    {unpack("was_edited")} = '1' AS was_edited, {unpack("observed_decision")} AS observed_decision,
+    JSONExtractString({unpack("job_hash")}) AS job_hash,
+    JSONExtract({unpack("risk_tags")}, 'Array(String)') AS risk_tags,
+    JSONExtractString({unpack("on_behalf_of")}) AS on_behalf_of, JSONExtractString({unpack("run_id")}) AS run_id,
+    submission_seq
+FROM {{db}}.{JOB_STATES} FINAL
+WHERE submitted_ms IS NOT NULL"""
 
+# Both joins also compare the job id, so that a filter on it reaches the indices of all three tables.
 VERDICTS: Final = """
 SELECT
     v.log_timestamp AS decided_at, v.approver_id AS approver_id, toString(v.verdict) AS verdict, v.reason AS reason,
@@ -118,9 +62,10 @@ SELECT
     q.job_hash AS job_hash, q.policy_snapshot AS policy_snapshot, v.request_id AS request_id
 FROM {db}.verdict_accepted AS v
 LEFT ANY JOIN (
-    SELECT request_id, agent_id, agent_owner, kind, job_hash, policy_snapshot FROM {db}.approval_requests
-) AS q ON q.request_id = v.request_id
-LEFT ANY JOIN (SELECT request_id, toString(outcome) AS outcome FROM {db}.resolved) AS s ON s.request_id = v.request_id
+    SELECT request_id, job_id, agent_id, agent_owner, kind, job_hash, policy_snapshot FROM {db}.approval_requests
+) AS q ON q.request_id = v.request_id AND q.job_id = v.job_id
+LEFT ANY JOIN (SELECT request_id, job_id, toString(outcome) AS outcome FROM {db}.resolved) AS s
+    ON s.request_id = v.request_id AND s.job_id = v.job_id
 ORDER BY decided_at"""
 
 # Each of the gate's events names the record that caused it. `job.intents` also carries events that are not intents,

@@ -13,7 +13,8 @@ from __future__ import annotations
 from typing import Final
 
 # The first half of the UNION finds starts that had no grant or were refused. A refusal normally names the offset of the
-# start. If the start had to wait for its grant to arrive, the refusal names only the grant and the worker.
+# start. If the start had to wait for its grant to arrive, the refusal names only the grant and the worker. The grants
+# are compared with IN, which keeps only a hash of each in memory.
 #
 # The second half finds workers that reported an output or an end, but never a start. It searches only among refused
 # events, which are few, so the query scales to millions of jobs. A slow worker's late output is not listed, because
@@ -41,16 +42,18 @@ SELECT * FROM (
         s.log_topic AS log_topic, s.log_partition AS log_partition, s.log_offset AS log_offset,
         s.log_timestamp AS log_timestamp, s.job_id AS job_id, s.agent_id AS agent_id, s.attempt AS attempt,
         s.grant_id AS grant_id, s.worker_id AS worker_id,
-        multiIf(g.given = '', 'the gate never gave this grant', r.message != '', r.message, w.message) AS why
-    FROM {db}.started AS s
-    LEFT ANY JOIN (
-        SELECT agent_id AS of_agent, job_id AS of_job, attempt AS of_attempt, grant_id AS given FROM {db}.granted
-    ) AS g ON s.agent_id = g.of_agent AND s.job_id = g.of_job AND s.attempt = g.of_attempt AND s.grant_id = g.given
+        multiIf(s.lacks_grant, 'the gate never gave this grant', r.message != '', r.message, w.message) AS why
+    FROM (
+        SELECT *, (agent_id, job_id, attempt, grant_id) NOT IN (
+            SELECT agent_id, job_id, attempt, grant_id FROM {db}.granted
+        ) AS lacks_grant
+        FROM {db}.started
+    ) AS s
     LEFT ANY JOIN (SELECT * FROM refusals WHERE cause_topic = 'job.starts') AS r
         ON s.log_partition = r.cause_partition AND s.log_offset = r.cause_offset
     LEFT ANY JOIN (SELECT * FROM refusals WHERE cause_topic != 'job.starts' AND subject = 'start') AS w
         ON s.agent_id = w.of_agent AND s.grant_id = w.claimed AND concat('worker/', s.worker_id) = w.worker
-    WHERE g.given = '' OR r.message != '' OR w.message != ''
+    WHERE s.lacks_grant OR r.message != '' OR w.message != ''
     UNION ALL
     SELECT *, 'the worker never said that it had started' AS why FROM (
         SELECT * FROM claims ORDER BY log_timestamp, log_topic LIMIT 1 BY agent_id, job_id, attempt, grant_id, worker_id

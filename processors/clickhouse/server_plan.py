@@ -27,9 +27,10 @@ from sluicegate.streams.settings import Settings
 
 PROJECTOR_RIGHTS: Final = (
     "SELECT, INSERT, CREATE DATABASE, CREATE TABLE, CREATE VIEW, DROP VIEW, ALTER ADD COLUMN, ALTER TTL, "
-    "ALTER ADD INDEX, ALTER MATERIALIZE INDEX, SYSTEM SYNC REPLICA"
+    "ALTER ADD INDEX, ALTER MATERIALIZE INDEX, ALTER ADD PROJECTION, ALTER MATERIALIZE PROJECTION, "
+    "SYSTEM SYNC REPLICA"
 )
-ENGINES: Final = ("MergeTree", "ReplacingMergeTree")
+ENGINES: Final = ("MergeTree", "ReplacingMergeTree", "AggregatingMergeTree")
 PROJECTOR_LIMITS: Final = {
     "max_memory_usage_for_user": (READERS + 1) * READER_MEMORY_BYTES_MAX,
     "max_concurrent_queries_for_user": 16,

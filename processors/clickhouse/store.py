@@ -32,9 +32,13 @@ from clickhouse_connect.driver.exceptions import ClickHouseError
 from clickhouse_connect.driver.httpclient import HttpClient
 from clickhouse_connect.driver.httputil import get_pool_manager
 
+from sluicegate.processors.clickhouse.job_updates import JobUpdater
 from sluicegate.processors.clickhouse.tables import (
     EVENTS,
+    JOB_STATES,
     LOG_ENDS,
+    PARTITION_TOTALS,
+    PARTITION_TOTALS_SQL,
     PERMANENT_TOPICS,
     get_tables,
     list_indices,
@@ -50,6 +54,7 @@ log = logging.getLogger(__name__)
 
 RAW_SUFFIX: Final = "_raw"
 """The database of events has the name of the database of views, plus this suffix."""
+CREATE_VIEW: Final = "CREATE OR REPLACE VIEW"
 QUERY_SEC_MAX: Final = 10
 QUERY_ROWS_MAX: Final = 10_000
 EXPORT_ROWS_MAX: Final = 1_000_000
@@ -94,6 +99,19 @@ READ_SETTINGS: Final = {
     "wait_end_of_query": 1,  # so that a query that fails gives an error, and never a part of its result
     "readonly": 1,
 }
+SPILL_BYTES: Final = READER_MEMORY_BYTES_MAX // 4
+SPILL_SETTINGS: Final = {
+    "max_bytes_before_external_group_by": SPILL_BYTES,
+    "max_bytes_before_external_sort": SPILL_BYTES,
+    "max_bytes_before_external_join": SPILL_BYTES,
+    "max_temporary_data_on_disk_size_for_query": 2 * READER_MEMORY_BYTES_MAX,
+}
+"""With these settings, a query over a long history continues in temporary files instead of running out of memory."""
+_TUNING_SETTINGS: Final = {
+    **SPILL_SETTINGS,
+    "enable_join_runtime_filters_index_analysis": 1,  # `job_timeline` then finds a job's verdicts through an index
+}
+"""Further settings for readers. Older servers lack some of them, and get only those that they know."""
 _JSON_SETTINGS: Final = {
     "default_format": "JSONCompact",
     "date_time_output_format": "iso",
@@ -190,6 +208,8 @@ class AuditStore:
         except Exception as error:  # noqa: BLE001  # the driver raises many kinds of errors; all mean the same here
             raise self._build_outage_error(error) from None
         self._writer = cast(HttpClient, client)
+        self._tuning = {name: value for name, value in _TUNING_SETTINGS.items() if name in client.server_settings}
+        self._jobs = JobUpdater(self._writer, self.raw_database, WRITE_SETTINGS)
         self._retention_days = 0
         self._types: dict[tuple[str, ...], Sequence[ClickHouseType]] = {}
         """Column types by table and column names. Asking for them takes a fifth of the time of a small insert."""
@@ -253,10 +273,21 @@ class AuditStore:
             )
 
     def prepare(self, ddl: Sequence[str]) -> None:
-        """Create database, tables and views with the given statements; idempotent. Raises Unavailable."""
+        """Create database, tables and views with the given statements; idempotent. Raises Unavailable.
+
+        In the database of an earlier version, this first fills `job_states`, which takes long if there are many jobs.
+        """
+        views = [statement for statement in ddl if statement.startswith(CREATE_VIEW)]
         try:
             self._add_columns()
             for statement in ddl:
+                if statement not in views:
+                    self._writer.command(statement)
+            # Until the table is complete, auditors keep the earlier version's views, which do not read it.
+            if views and self._jobs.find_gaps():
+                self._sync_replica()
+                self._jobs.catch_up()
+            for statement in views:
                 self._writer.command(statement)
         except ClickHouseError as error:
             self.check_files()
@@ -281,11 +312,14 @@ class AuditStore:
         own_tables = {EVENTS, *(table.name for table in get_tables().values())}
         for table, columns in self._writer.query(_COLUMNS, parameters=parameters).result_rows:
             alter = f"ALTER TABLE `{self.raw_database}`.`{table}`"
-            for name, definition in list_indices(columns if table in own_tables else ()).items():
+            for name, definition in list_indices(table, columns if table in own_tables else ()).items():
                 if f"INDEX {name} " not in definitions[table]:
                     # Two statements, for replicated databases. After a crash between them, merges index the rows.
                     self._writer.command(f"{alter} ADD INDEX IF NOT EXISTS `{name}` {definition}")
                     self._writer.command(f"{alter} MATERIALIZE INDEX `{name}`")
+            if table == EVENTS and f"PROJECTION {PARTITION_TOTALS}" not in definitions[table]:
+                self._writer.command(f"{alter} ADD PROJECTION IF NOT EXISTS {PARTITION_TOTALS} {PARTITION_TOTALS_SQL}")
+                self._writer.command(f"{alter} MATERIALIZE PROJECTION {PARTITION_TOTALS}")
 
     def _add_columns(self) -> None:
         """Give tables of an earlier version the columns of new fields."""
@@ -305,12 +339,13 @@ class AuditStore:
         self._retention_days = days
         engines = self._read_engines()
         column_prefixes = {EVENTS: "", **{typed_table.name: "log_" for typed_table in get_tables().values()}}
-        for table, prefix in column_prefixes.items():
+        for table, prefix in (*column_prefixes.items(), (JOB_STATES, "log_")):
             ttl_prefix = f"TTL toStartOfDay({prefix}timestamp) + toIntervalDay"
             ttl = f"{ttl_prefix}({days + GRACE_DAYS})"
             alter = f"ALTER TABLE `{self.raw_database}`.`{table}`"
             if days and ttl not in engines[table]:
-                self._writer.command(f"{alter} MODIFY {ttl} WHERE {prefix}topic NOT IN {PERMANENT_TOPICS}")
+                exception = "" if table == JOB_STATES else f" WHERE {prefix}topic NOT IN {PERMANENT_TOPICS}"
+                self._writer.command(f"{alter} MODIFY {ttl}{exception}")
             elif not days and ttl_prefix in engines[table]:
                 self._writer.command(f"{alter} REMOVE TTL")
 
@@ -331,7 +366,7 @@ class AuditStore:
             ) from None
 
     def _read_end_offsets(self, table: str, end: str) -> dict[PartitionId, int]:
-        sql = f"SELECT topic, partition, max({end}) FROM `{self.raw_database}`.`{table}` GROUP BY topic, partition"
+        sql = f"SELECT topic, partition, {end} FROM `{self.raw_database}`.`{table}` GROUP BY topic, partition"
         return {
             (str(topic), int(partition)): int(offset)
             for topic, partition, offset in self._writer.query(sql).result_rows
@@ -354,8 +389,11 @@ class AuditStore:
     def insert_missing(self, table: str, names: Sequence[str], columns: Sequence[Sequence[Any]]) -> None:
         """Like `insert`, but skip the rows that the table already has.
 
-        The first three columns must be the topic, the partition and the offset, which identify a row.
+        The first three columns must be the topic, the partition and the offset, which identify a row. Before
+        rows go into `events`, their records are added to `job_states`, so the other tables must have them by then.
         """
+        if table == EVENTS:
+            self._jobs.add_batch(names, columns)
         offsets: dict[PartitionId, list[int]] = {}
         positions = list(zip(*columns[:3], strict=True))
         for topic, partition, offset in positions:
@@ -387,9 +425,10 @@ class AuditStore:
         the others.
         """
         self._sync_replica()
-        next_offsets = self._read_end_offsets(EVENTS, "offset + 1")
+        self._jobs.catch_up()  # a projector of an earlier version may have written since `prepare`
+        next_offsets = self._read_end_offsets(EVENTS, "max(offset) + 1")
         if self._retention_days:  # the retention may have deleted all rows of a quiet partition
-            next_offsets = self._read_end_offsets(LOG_ENDS, "projected_to") | next_offsets
+            next_offsets = self._read_end_offsets(LOG_ENDS, "max(projected_to)") | next_offsets
         return next_offsets
 
     def store_id(self) -> str:
@@ -444,7 +483,7 @@ class AuditStore:
         try:
             with writer.http.request(
                 "POST",
-                f"{writer.url}/?{urlencode({**READ_SETTINGS, **options})}",
+                f"{writer.url}/?{urlencode({**self._tuning, **READ_SETTINGS, **options})}",
                 body=sql.encode(),
                 headers={**writer.headers, "Accept-Encoding": "identity", **(headers or {})},
                 timeout=RESPONSE_SEC_MAX,

@@ -32,6 +32,11 @@ from sluicegate.text.spreadsheets import build_escape_sql
 EVENTS: Final = "events"
 LOG_ENDS: Final = "log_ends"
 LOG_IDENTITY: Final = "log_identity"
+JOB_STATES: Final = "job_states"
+JOB_STATES_ENDS: Final = "job_states_ends"
+PARTITION_TOTALS: Final = "partition_totals"
+PARTITION_TOTALS_SQL: Final = "(SELECT topic, partition, count(), max(offset) GROUP BY topic, partition)"
+"""A ClickHouse projection of `events`. With it, `coverage` and a starting projector need not read every row."""
 UNDECODABLE: Final = "undecodable"
 """The type of a record that is not an event; its position, key and hash are stored, too."""
 MISPLACED: Final = "misplaced"
@@ -42,6 +47,8 @@ PERMANENT_TOPICS: Final = (COMMANDS, SNAPSHOTS)
 _BLOOM: Final = "TYPE bloom_filter(0.001) GRANULARITY 1"
 _INDEXED_COLUMNS: Final = ("job_id", "request_id")
 """Ids that people search for; these columns get a skip index."""
+_SEARCHED_BY_CAUSE: Final = ("held", "compared")
+"""For each batch of intents, `job_updates.py` looks in these tables for the events that the intents caused."""
 
 SEALED: Final = "Sealed"
 _SCALARS: Final = frozenset({str, int, float, bool, type(None)})
@@ -85,15 +92,17 @@ def render_column(name: str, kind: str, doc: str) -> str:
     return f"`{name}` {kind} COMMENT {quote_string(doc)}"
 
 
-def list_indices(column_names: Collection[str]) -> dict[str, str]:
+def list_indices(table: str, column_names: Collection[str]) -> dict[str, str]:
     """Return the skip indices for a table with these columns, as a mapping from name to SQL definition.
 
     Each id is indexed twice. A filter on an auditor's view compares the id with spreadsheet formulas escaped, and
-    ClickHouse can only use an index on that same expression.
+    ClickHouse can only use an index on that same expression. If that expression changes, the index needs a new name.
     """
     columns = [name for name in _INDEXED_COLUMNS if name in column_names]
     exact = {f"{name}_skip": f"`{name}` {_BLOOM}" for name in columns}
-    return exact | {f"{name}_escaped_skip": f"{build_escape_sql(f'`{name}`')} {_BLOOM}" for name in columns}
+    escaped = {f"{name}_shown_skip": f"{build_escape_sql(f'`{name}`')} {_BLOOM}" for name in columns}
+    by_cause = {"cause_offset_skip": "`cause_offset` TYPE minmax GRANULARITY 1"} if table in _SEARCHED_BY_CAUSE else {}
+    return exact | escaped | by_cause
 
 
 EVENT_COLUMNS: Final[tuple[tuple[str, str, str], ...]] = (

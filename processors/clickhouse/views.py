@@ -57,7 +57,10 @@ _TIMELINE_COLUMNS: Final = """
 _IS_ABOUT_REQUEST: Final = """e.request_id != '' AND (
         (e.topic IN ('approval.requests', 'approval.verdicts') AND e.job_id = '') OR e.type = 'VerdictAccepted'
     )"""
-_JOB_TIMELINE: Final = f"""
+
+
+def _build_timeline(request_condition: str) -> str:
+    return f"""
 SELECT * FROM (
     SELECT e.job_id AS job_id, {_TIMELINE_COLUMNS.format(agent="e.agent_id")}
     FROM {{db}}.events AS e WHERE e.job_id != '' AND e.topic != 'workflow.replies' AND NOT ({_IS_ABOUT_REQUEST})
@@ -68,8 +71,20 @@ SELECT * FROM (
         SELECT DISTINCT request_id, job_id, agent_id FROM {{db}}.approval_requests
     ) AS r ON e.request_id = r.request_id
     WHERE e.topic IN ('approval.requests', 'approval.verdicts', 'approval.events') AND {_IS_ABOUT_REQUEST}
+        AND {request_condition}
 )
 ORDER BY job_id, timestamp, topic, partition, offset"""
+
+
+_JOB_TIMELINE: Final = _build_timeline("true")
+_IS_REQUEST_OF_JOB: Final = (
+    "e.request_id IN (SELECT request_id FROM {db}.approval_requests WHERE job_id = {job:String})"
+)
+TIMELINE_OF_JOB: Final = f"SELECT * FROM ({_build_timeline(_IS_REQUEST_OF_JOB)}) WHERE job_id = {{job:String}}"
+"""The rows of `job_timeline` for the exact id in the parameter `job`, without escaping of spreadsheet formulas.
+
+It looks up the job's requests first, so that even an older ClickHouse finds their events through the index.
+"""
 
 _DECISIONS_BY_RULE: Final = """
 SELECT
@@ -148,28 +163,34 @@ LEFT JOIN (
 ) AS e ON l.topic = e.topic AND l.partition = e.partition
 ORDER BY topic, partition"""
 
+# Joins keep their right sides in memory, so those have only the columns that are shown, and one hash for most of the
+# key. The job id stays a column of its own, so that a filter on it reaches the indices of every table.
+_GRANT_KEY: Final = "sipHash128(agent_id, grant_id) AS grant_key"
+_ATTEMPT_KEY: Final = "sipHash128(agent_id, grant_id, attempt) AS attempt_key"
 _ATTEMPTS: Final = f"""
 SELECT
     g.job_id AS job_id, g.agent_id AS agent_id, g.topic AS job_topic, g.attempt AS attempt, g.grant_id AS grant_id,
     g.log_timestamp AS granted_at, g.request_id AS request_id, g.constraints AS constraints,
-    g.policy_snapshot AS policy_snapshot, s.worker_id AS worker_id,
-    if(s.grant_id = '', NULL, s.log_timestamp) AS started_at,
+    g.policy_snapshot AS policy_snapshot, s.worker_id AS worker_id, s.at AS started_at,
     multiIf(
-        r.grant_id != '', if(r.succeeded, 'succeeded', 'failed'), h.grant_id != '', 'held',
-        e.grant_id != '', toString(e.outcome), s.grant_id != '', 'started', 'granted'
+        r.found, if(r.succeeded, 'succeeded', 'failed'), h.found, 'held', e.outcome != '', toString(e.outcome),
+        s.at IS NOT NULL, 'started', 'granted'
     ) AS became,
     toString(r.output_safety_decision) AS review, r.classes AS classes, r.choice AS choice,
     r.by AS decided_by, b.breaches AS breaches
-FROM {{db}}.granted AS g
-LEFT ANY JOIN {STARTS_THAT_RAN} AS s
-    ON s.agent_id = g.agent_id AND s.job_id = g.job_id AND s.attempt = g.attempt AND s.grant_id = g.grant_id
-LEFT ANY JOIN {{db}}.results AS r ON r.agent_id = g.agent_id AND r.job_id = g.job_id AND r.grant_id = g.grant_id
-LEFT ANY JOIN {{db}}.quarantined AS h ON h.agent_id = g.agent_id AND h.job_id = g.job_id AND h.grant_id = g.grant_id
-LEFT ANY JOIN {{db}}.attempt_ended AS e
-    ON e.agent_id = g.agent_id AND e.job_id = g.job_id AND e.grant_id = g.grant_id
-LEFT JOIN (
-    SELECT agent_id, job_id, grant_id, count() AS breaches FROM {{db}}.breached GROUP BY agent_id, job_id, grant_id
-) AS b ON b.agent_id = g.agent_id AND b.job_id = g.job_id AND b.grant_id = g.grant_id
+FROM (SELECT *, {_GRANT_KEY}, {_ATTEMPT_KEY} FROM {{db}}.granted) AS g
+LEFT ANY JOIN (SELECT job_id, {_ATTEMPT_KEY}, worker_id, toNullable(log_timestamp) AS at FROM {STARTS_THAT_RAN}) AS s
+    ON s.job_id = g.job_id AND s.attempt_key = g.attempt_key
+LEFT ANY JOIN (
+    SELECT job_id, {_GRANT_KEY}, true AS found, succeeded, output_safety_decision, classes, choice, by
+    FROM {{db}}.results
+) AS r ON r.job_id = g.job_id AND r.grant_key = g.grant_key
+LEFT ANY JOIN (SELECT job_id, {_GRANT_KEY}, true AS found FROM {{db}}.quarantined) AS h
+    ON h.job_id = g.job_id AND h.grant_key = g.grant_key
+LEFT ANY JOIN (SELECT job_id, {_GRANT_KEY}, outcome FROM {{db}}.attempt_ended) AS e
+    ON e.job_id = g.job_id AND e.grant_key = g.grant_key
+LEFT JOIN (SELECT job_id, {_GRANT_KEY}, count() AS breaches FROM {{db}}.breached GROUP BY job_id, grant_key) AS b
+    ON b.job_id = g.job_id AND b.grant_key = g.grant_key
 ORDER BY granted_at, job_id, attempt"""
 
 # The gate takes an agent's initial level from the policy when it first judges the agent in a domain, and later policies

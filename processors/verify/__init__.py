@@ -17,7 +17,7 @@ To check a whole log (`sluicegate verify`), start reading at `verifier.py`:
 - `payloads.py` runs a single step again. If the step needs something that is not available, the journal supplies it:
   `recorded_answers.py` for content, `recorded_secrets.py` for secret keys, and `local_time.py` for time zone data.
 - `tree.py` checks the records against the signed Merkle tree that `processors/tree/` builds.
-- `rows.py` compares the rows in ClickHouse with the records.
+- `rows.py` compares the rows in ClickHouse with the records, and `job_rows.py` compares its table of jobs with them.
 
 To check the proof of one job (`sluicegate verify --proof`), start reading at `proof.py`. A proof has only that job's
 records and not the state of its agent, so the steps cannot be replayed. These modules check the job directly:

@@ -20,6 +20,7 @@ import msgspec
 from sluicegate.admin.reporter import Reporter
 from sluicegate.clients.auditor import Auditor
 from sluicegate.processors.verify.checkpoint import Checkpoint, decode_checkpoint, encode_checkpoint
+from sluicegate.processors.verify.job_rows import verify_job_table
 from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.processors.verify.rows import PartitionOffsets, RowReport, RowVerifier, list_columns
 from sluicegate.processors.verify.tree import check_expiry, compare_unsigned, find_listed_keys
@@ -285,14 +286,18 @@ def verify_audit_store(
     ``ends_now`` returns the ends of the log after the rows were read. Raises Unavailable without an answer.
     ``retention_days`` must not come from ClickHouse, because whoever can delete rows can also change a table's TTL.
     """
-    verifier = RowVerifier(codec, log.records, (log.starts, log.ends), _fetch_projected_offsets(auditor), report)
+    covered, faults_before = _fetch_projected_offsets(auditor), report.faults_count
+    verifier = RowVerifier(codec, log.records, (log.starts, log.ends), covered, report)
     count_sql = " UNION ALL ".join([f"SELECT '{name}', count() FROM {name}" for name in verifier.tables])  # noqa: S608  # our own names
     non_empty = {name for name, count in auditor.query(count_sql, raw=True).rows if int(count)}
     for table in [name for name in verifier.tables if name in non_empty]:
         for rows in _read_pages(auditor, table):
             verifier.compare_rows(table, rows)
     retained_from_ms = int(time.time() - retention_days * 86_400) * 1000 if retention_days else 0
-    return verifier.finish(ends_now(), retained_from_ms)
+    counts = verifier.finish(ends_now(), retained_from_ms)
+    if report.faults_count == faults_before:  # the jobs are compared with the tables of events, so those must be right
+        verify_job_table(lambda sql: auditor.query(sql, raw=True).rows, covered, retained_from_ms, report)
+    return counts
 
 
 def _fetch_projected_offsets(auditor: Auditor) -> dict[tuple[str, int], int]:

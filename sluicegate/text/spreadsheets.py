@@ -52,4 +52,6 @@ def build_escape_sql(column: str) -> str:
     """
     harmless, formula = (each.replace("\\", "\\\\") for each in (f"^{_HARMLESS}$", f"({_CELL_START})({_SIGN})"))
     escaped = rf"replaceRegexpAll({column}, '{formula}', '\\1''\\2')"
-    return rf"if(match({column}, '{harmless}'), {column}, replaceRegexpOne({escaped}, '^[\\t\\r]', '''\\0'))"
+    # Almost no text has a formula, and testing for one is faster than replacing nothing.
+    is_safe = rf"NOT match({column}, '{formula}|^[\\t\\r]') OR match({column}, '{harmless}')"
+    return rf"if({is_safe}, {column}, replaceRegexpOne({escaped}, '^[\\t\\r]', '''\\0'))"

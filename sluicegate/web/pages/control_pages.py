@@ -36,11 +36,14 @@ _DONE_LABELS: Final[Mapping[ControlAction, str]] = {
     "stop": N_("Stopped"),
     "revoke": N_("Revoked"),
 }
+_RECENT: Final = "WHERE log_timestamp > now() - INTERVAL 1 DAY - INTERVAL 1 HOUR"
+"""Keeps older events out of the joins' memory. The extra hour allows for differences between the brokers' clocks."""
 _ACTIVE_GRANTS_SQL: Final = (
-    "SELECT g.job_id AS job_id, g.agent_id AS agent_id, any(g.topic) AS topic, any(g.judged_tags) AS tags, "
+    "SELECT g.job_id AS job_id, g.agent_id AS agent_id, any(g.topic) AS topic, any(g.judged_tags) AS tags, "  # noqa: S608
     "max(s.job_id != '') AS started FROM granted AS g "
-    "LEFT ANY JOIN attempt_started AS s ON s.grant_id = g.grant_id "
-    "LEFT ANY JOIN (SELECT grant_id FROM ended UNION ALL SELECT grant_id FROM outputs) AS e ON e.grant_id = g.grant_id "
+    f"LEFT ANY JOIN (SELECT grant_id, job_id FROM attempt_started {_RECENT}) AS s ON s.grant_id = g.grant_id "
+    f"LEFT ANY JOIN (SELECT grant_id FROM ended {_RECENT} UNION ALL SELECT grant_id FROM outputs {_RECENT}) AS e "
+    "ON e.grant_id = g.grant_id "
     "WHERE g.log_timestamp > now() - INTERVAL 1 DAY AND e.grant_id = '' "
     "GROUP BY agent_id, job_id LIMIT 5000"
 )

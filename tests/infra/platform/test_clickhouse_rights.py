@@ -97,7 +97,7 @@ def test_the_projector_does_not_resume_from_a_disconnected_replica(tmp_path: Pat
     with running_server(tmp_path) as dsn, closing(AuditStore(dsn.format("admin"), "sluicegate")) as audit_store:
         audit_store.prepare([*build_ddl("sluicegate")[:2], *build_ddl("sluicegate", replicated=True)[2:]])
         kinds = {engine.partition("(")[0] for engine in audit_store._read_engines().values() if engine}
-        assert kinds == {"ReplicatedMergeTree", "ReplicatedReplacingMergeTree"}
+        assert kinds == {"ReplicatedMergeTree", "ReplicatedReplacingMergeTree", "ReplicatedAggregatingMergeTree"}
         with pytest.raises(Unavailable, match="cannot tell that it has all rows"):
             audit_store.find_resume_point()
 

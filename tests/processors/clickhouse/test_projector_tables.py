@@ -174,7 +174,7 @@ def test_an_upgrade_adds_new_indices_also_for_old_rows(tmp_path: Path, monkeypat
     with embedded_store(tmp_path) as store:
         raw, command = store.raw_database, store._writer.command
         for table in ("events", "decisions"):
-            command(f"ALTER TABLE `{raw}`.{table} DROP INDEX job_id_escaped_skip")
+            command(f"ALTER TABLE `{raw}`.{table} DROP INDEX job_id_shown_skip")
         project(store, [record("job.decisions", 0, sample("Decision", job_id="old"))])
 
         def count_rows_read() -> int:
@@ -183,7 +183,7 @@ def test_an_upgrade_adds_new_indices_also_for_old_rows(tmp_path: Path, monkeypat
 
         assert count_rows_read()
         store.prepare(build_ddl(store.database))
-        assert "INDEX job_id_escaped_skip " in str(command(f"SHOW CREATE TABLE `{raw}`.decisions"))
+        assert "INDEX job_id_shown_skip " in str(command(f"SHOW CREATE TABLE `{raw}`.decisions"))
         until(lambda: not count_rows_read())
         alter = Mock(wraps=command)
         monkeypatch.setattr(store._writer, "command", alter)
@@ -198,7 +198,7 @@ def test_a_projector_without_the_right_to_add_indices_still_starts(
     rights = [right for right in clickhouse_plan.PROJECTOR_RIGHTS.split(", ") if "INDEX" not in right]
     monkeypatch.setattr(clickhouse_plan, "PROJECTOR_RIGHTS", ", ".join([*rights, "ALTER DROP INDEX"]))
     with embedded_store(tmp_path) as store:
-        store._writer.command(f"ALTER TABLE `{store.raw_database}`.events DROP INDEX job_id_escaped_skip")
+        store._writer.command(f"ALTER TABLE `{store.raw_database}`.events DROP INDEX job_id_shown_skip")
         store.prepare(build_ddl(store.database))
     assert "`sluicegate clickhouse plan`" in caplog.text
 

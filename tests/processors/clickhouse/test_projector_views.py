@@ -34,7 +34,7 @@ def test_a_timeline_is_looked_up_by_an_index(audit_store: AuditStore) -> None:
     """The view escapes formulas in the job id. With only an index of the exact id, a lookup would read all events."""
     project(audit_store, [record("job.intents", 0, sample("Intent", job_id="j"))])
     query = f"SELECT type FROM `{audit_store.database}`.job_timeline WHERE job_id = 'j'"
-    assert b"job_id_escaped_skip" in audit_store._writer.raw_query(f"EXPLAIN indexes = 1 {query}")
+    assert b"job_id_shown_skip" in audit_store._writer.raw_query(f"EXPLAIN indexes = 1 {query}")
 
 
 def test_a_timeline_tells_what_was_drawn_and_found(audit_store: AuditStore) -> None:

@@ -115,7 +115,13 @@ def test_old_rows_except_commands_expire_and_are_not_copied_again(month: AuditSt
     left = rows(month, "SELECT type, count() FROM events GROUP BY type ORDER BY type")
     assert left == [["Command", 1], ["Granted", 1], ["Started", 3]]
     assert rows(month, "SELECT (SELECT count() FROM commands), (SELECT count() FROM intents)") == [[1, 0]]
+    assert rows(month, "SELECT sum(events) FROM coverage") == [[5]]
     assert month.find_resume_point() == ENDS
+
+
+def test_a_job_is_deleted_with_its_last_event(month: AuditStore) -> None:
+    """Otherwise the table of jobs would keep what the retention should remove."""
+    assert rows(month, "SELECT job_id FROM jobs") == [["at the edge"]]
 
 
 def test_a_start_whose_grant_row_expired_is_not_reported(month: AuditStore) -> None:

@@ -15,6 +15,7 @@ from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.projection import to_rows
 from sluicegate.processors.clickhouse.service import AuditService
 from sluicegate.processors.clickhouse.store import AuditStore
+from sluicegate.processors.verify import job_rows
 from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.processors.verify.rows import PartitionOffsets, RowReport, RowVerifier, list_columns
 from sluicegate.schemas.events import AttemptStarted
@@ -180,6 +181,46 @@ def test_each_changed_row_is_named(audit_store: AuditStore, records: list[Record
     changed.service.stop()
     actual = [(fault.kind, (fault.topic, fault.partition, fault.offset)) for fault in report.faults]
     assert sorted(actual) == sorted([*positions, *[("row_foreign", position) for position in made_up]])
+
+
+def test_each_changed_job_is_named(
+    audit_store: AuditStore, records: list[Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The right to insert is enough to add an approver to a job, to change its outcome, or to make up a job."""
+    monkeypatch.setattr(job_rows, "PAGE_ROWS", 3)
+    changed = Compared(audit_store, records, tmp_path / "run")
+    table, key = f"{audit_store.raw_database}.job_states", "escaped_job_id, agent_id, submission_seq"
+    for change in (
+        f"INSERT INTO {table} ({key}, approved_by) SELECT {key}, ['ken'] FROM {table} WHERE job_id = 'read'",
+        f"INSERT INTO {table} ({key}, last_end) SELECT {key}, '9\\tdenied' FROM {table} WHERE job_id = 'look'",
+        f"INSERT INTO {table} ({key}, submitted_ms) VALUES ('made-up', 'deployer', 99, 1)",
+        f"ALTER TABLE {table} DELETE WHERE job_id = 'list' SETTINGS mutations_sync = 2",
+    ):
+        audit_store._writer.command(change)
+    with changed.service:
+        report, _ = changed.verify()
+    assert sorted((fault.kind, *fault.message.split("`")[1::2]) for fault in report.faults) == [
+        ("row_altered", "look", "deployer", "job_states", "last_end"),
+        ("row_altered", "read", "deployer", "job_states", "approved_by"),
+        ("row_foreign", "job_states", "made-up", "deployer"),
+        ("row_missing", "job_states", "list", "deployer"),
+    ]
+
+
+def test_a_job_that_is_being_written_is_no_fault(audit_store: AuditStore, records: list[Record]) -> None:
+    """Its newest events are in their own tables, but not yet in the table of jobs."""
+    early = [each for each in records if each.topic != "job.results"]
+    project(audit_store, early)
+    project(audit_store, records, until=-1)
+
+    def find_faults(covered: PartitionOffsets, kept_from_ms: int = 0) -> int:
+        report = VerifyReport(recomputed={}, records=0, pending=0, faults=[], faults_count=0)
+        job_rows.verify_job_table(lambda sql: audit_store.read(sql, raw=True).rows, covered, kept_from_ms, report)
+        return report.faults_count
+
+    assert find_faults(ends_of(early)) == 0
+    assert find_faults(ends_of(records)) == find_faults(ends_of(records), kept_from_ms=1) == 6
+    assert find_faults(ends_of(records), kept_from_ms=max(each.timestamp_ms for each in records) + 1) == 0
 
 
 CELLS_BLANKED: Final = (

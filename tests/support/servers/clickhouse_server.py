@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from sluicegate.processors.clickhouse.embedded import DEFAULT_USER, run_listener
-from sluicegate.processors.clickhouse.tables import EVENTS, get_tables
+from sluicegate.processors.clickhouse.tables import EVENTS, JOB_STATES, get_tables
 
 PASSWORD: Final = "secret"  # of every user that is not in the plan
 SECTIONS: Final = """
@@ -58,7 +58,7 @@ def build_sections(plan: str = "") -> str:
             own_login = "<no_password/>" if salt else f"<password_sha256_hex>{digest}</password_sha256_hex>"
         users.append(_build_user(name, own_login, role, grants, f"<quota>{role}</quota>"))
     for database, condition in re.findall(r"POLICY .* ON `(.+)`\.\* USING (\d) AS RESTRICTIVE TO ALL EXCEPT", plan):
-        tables = [EVENTS, *(table.name for table in get_tables().values())]
+        tables = [EVENTS, JOB_STATES, *(table.name for table in get_tables().values())]
         filters = _to_elements([(database, _to_elements((table, f"<filter>{condition}</filter>") for table in tables))])
         users.append(
             _build_user("outsider", login, "default", ["GRANT SELECT ON *.*"], f"<databases>{filters}</databases>")
