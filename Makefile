@@ -152,6 +152,15 @@ $(TOOLS)/vault/bin/vault:
 		micromamba create --quiet --yes --prefix $(abspath $(TOOLS))/vault -c conda-forge vault=1.21.4 || \
 		{ echo 'the tests of the KMS need vault; install it, or micromamba' >&2; exit 1; }; fi
 
+tools: $(TOOLS)/postgres/bin/postgres
+
+# The newest of Debian's servers if one is installed, and otherwise that of conda-forge.
+$(TOOLS)/postgres/bin/postgres:
+	@mkdir -p $(TOOLS) && debian=$$(ls /usr/lib/postgresql/*/bin/postgres 2>/dev/null | sort -V | tail -1); \
+		if test -n "$$debian"; then ln -sfn "$${debian%/bin/postgres}" $(TOOLS)/postgres; else \
+		micromamba create --quiet --yes --prefix $(abspath $(TOOLS))/postgres -c conda-forge postgresql=17 || \
+		{ echo 'the tests of the key replicas need PostgreSQL: apt-get install postgresql, or install micromamba' >&2; exit 1; }; fi
+
 test-platform: $(DEV_STAMP) browser tools ## the tests with other hosts and with the programs that operators use
 	$(TESTS) tests/infra/platform $(TEST_FLAGS)
 
@@ -202,7 +211,7 @@ faketime:
 		{ apt-get update -qq && apt-get install -y -qq --no-install-recommends libfaketime iproute2 >/dev/null; } || \
 		{ echo 'the campaign of failures needs two packages: apt-get install libfaketime iproute2' >&2; exit 1; }
 
-failures: $(DEV_STAMP) faketime ## 30 failures of three brokers under load, as root (FAILURES="--rounds 2 hang" chooses)
+failures: $(DEV_STAMP) faketime $(TOOLS)/postgres/bin/postgres ## 30 failures of brokers, key services and PostgreSQL under load, as root (FAILURES="--rounds 2 hang" chooses)
 	$(BIN)/python tests/support/crashes/failure_rounds.py $(FAILURES)
 
 CONTAINER_TESTS := tests/infra/test_containers.py
@@ -269,7 +278,7 @@ release: $(DEV_STAMP) ## wheel, source archive, SBOM, AsyncAPI and checksums of 
 	cd $(BUILT)/out && $(SHA256SUM) sluicegate* > SHA256SUMS
 	cp $(BUILT)/out/* $(DIST) && rm -rf $(BUILT)
 
-LOCKED := clickhouse embedded engine kafka kms web
+LOCKED := clickhouse embedded engine kafka kms postgres web
 
 lock: ## compile requirements.lock from pyproject.toml again (LOCK_FLAGS=--upgrade raises versions)
 	@test -x $(BIN)/uv || $(MAKE) install

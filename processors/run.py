@@ -399,7 +399,13 @@ def start_keys(service: RunningService) -> None:
     settings = service.settings
     if settings.keys_host:  # programs on this host read the port from the run folder before each request
         settings = settings.model_copy(update={"keys_port": keep_port(settings.run_dir, "keys", settings.keys_port)})
-    key_process.serve(settings, control.codec, control.key, stop, announce, control.reader.current)
+
+    def may_hold_seeds(agent_id: str) -> bool:
+        return control.current().may_hold_seeds(agent_id)
+
+    key_process.serve(
+        settings, control.codec, service.instance, control.key, may_hold_seeds, stop, announce, control.reader.current
+    )
 
 
 def run_to_exit_code(name: str, instance: str, work: Callable[[], None]) -> int:

@@ -44,6 +44,7 @@ lost, so the limit leaves room for a start, heartbeats and an output.
 """
 _WORD: Final = re.compile(r"[a-z0-9][a-z0-9_-]*")
 _SERVICE_URL: Final = r"^(https://[^\s/]+:[0-9]{1,5})?$"
+_SERVICE_URLS: Final = r"^(https://[^\s/,]+:[0-9]{1,5}(,https://[^\s/,]+:[0-9]{1,5})*)?$"
 RESERVED: Final = frozenset(
     {spec.name.split(".")[0] for spec in TOPICS}
     | {role for spec in TOPICS for role in spec.writers | spec.readers}
@@ -146,8 +147,16 @@ class Settings(BaseSettings):
     """The address on which the key service listens for other hosts, with TLS. If empty, it serves only this machine."""
     keys_port: int = Field(default=0, ge=0, le=65_535)
     """The port of the key service. 0 picks a free port, which is reused at later starts if `keys_host` is set."""
-    keys_url: str = Field(default="", pattern=_SERVICE_URL)
-    """The URL of the key service, as `https://host:port`. If empty, the key service of `run_dir` is used."""
+    keys_url: str = Field(default="", pattern=_SERVICE_URLS)
+    """The URL of the key service, as `https://host:port`, or the URLs of its replicas, separated by commas.
+
+    If empty, the key service of `run_dir` is used.
+    """
+    keys_dsn: str = Field(default="", repr=False)
+    """The PostgreSQL database that holds the key store, as `postgresql://user:password@host:port/database`.
+
+    Replicas of the key service share it. If empty, the key store is the file `keystore.db` in `run_dir`.
+    """
     keys_kms: str = Field(default="", pattern=r"^(aws:\S+|vault:\S+/[^\s/]+)?$")
     """The KMS key that encrypts the key store, as `aws:KEY` or `vault:MOUNT/KEY`.
 

@@ -578,6 +578,11 @@ class AgentEntry(StrictModel):
     """
     subjects: list[ProviderString] = []
     """The subjects at the `oidc` provider whose access tokens identify this agent."""
+    key_seeds: bool = False
+    """Whether the agent gets seeds, from which it derives the encryption keys of its jobs without asking for each.
+
+    An agent that keeps a seed can read its own jobs even after they are erased. A seed opens no held output.
+    """
 
 
 class AgentsDocument(StrictModel):

@@ -219,6 +219,11 @@ class Control:
         agent = self.policy.get_agent(agent_id)
         return "" if agent is None else agent.version
 
+    def may_hold_seeds(self, agent_id: str) -> bool:
+        """Return whether the key service may give an agent the seeds of its job keys."""
+        agent = self.policy.get_agent(agent_id) if self.is_ready else None
+        return agent is not None and agent.key_seeds
+
     def read_sealed(self, function: Callable[[*Ts], T], *args: *Ts) -> T:
         """Call a function that reads sealed content. Steps must make all such calls through this method.
 

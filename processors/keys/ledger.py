@@ -13,6 +13,11 @@ So there are three cases for any key:
 - The log does not have the unit. The key never existed.
 
 Erasures are recorded in the log too. If the store lacks an erasure, it is repeated there before the store answers.
+
+The store holds the offset up to which it has applied the log, so a backup holds its own offset. A start therefore reads
+only the events that the store has not seen, and all replicas that share a store share this progress. A process compares
+the store with the end of the log whenever the store may have been replaced: after each new connection, and when the
+store's offset has gone back.
 """
 
 from __future__ import annotations
@@ -22,51 +27,66 @@ import logging
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
-from sluicegate.schemas.errors import BadInput, NoSuchKey, Unavailable
-from sluicegate.schemas.events import KeyIssued, KeysErased, KeysMade
+from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.events import KeyIssued, KeysMade
 from sluicegate.schemas.ids import BY_RETENTION, WORKFLOW
-from sluicegate.schemas.key_ids import KeyId, job_key, to_month
+from sluicegate.schemas.key_ids import KeyId, to_month
 from sluicegate.schemas.payload import join_framed
 from sluicegate.streams.contract.topics import DAY_MS
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.identity import AHEAD_MAX_MS
 from sluicegate.streams.keys.request import ErasedUnit, Erasure, Seed, StoreStatus
-from sluicegate.streams.keys.store import KeyStore, check_erasure, make_missing_key_error
+from sluicegate.streams.keys.store import (
+    KeyEvent,
+    KeysMissing,
+    KeyStore,
+    Lookup,
+    Progress,
+    check_erasure,
+    describe_missing,
+    make_missing_key_error,
+    to_keys_made,
+)
 
 log = logging.getLogger(__name__)
 
 BUSY_SEC_MAX: Final = 10.0
-MISSING_LISTED_MAX: Final = 100
-"""How many missing units a status names."""
 AHEAD_DAYS: Final = 28
 """A backup contains the current agents' keys for at least this many days ahead."""
 ISSUED_MAX: Final = 100_000
 """The size of the cache of logged key issues. After an eviction, an issue is just logged again."""
-KeyEvent = KeysMade | KeysErased
-Unit = tuple[str, str]
-"""Agent and month."""
-_ErasureId = tuple[str, str, str | None, str | None]
-"""Agent, month, key class and job digits. The last two are None if the whole unit was erased."""
+
+
+class LogEntry(NamedTuple):
+    """A record of `key.events`, with its append time in ms. ``event`` is None if the record is no key event."""
+
+    offset: int
+    at_ms: int
+    event: KeyEvent | None
 
 
 class KeyLog(Protocol):
     """Reads and writes `key.events`. A `KeyIssued` goes to `key.issues` and is never read back. Raises Unavailable."""
 
-    def read(self) -> list[tuple[int, KeyEvent]]:
-        """Return the events since the last call, up to the current end, as pairs of append time in ms and event."""
+    def read(self, start: int) -> Iterator[list[LogEntry]]:
+        """Yield the records from an offset to the current end, in batches that are not empty."""
         ...
 
-    def write(self, event: KeyEvent | KeyIssued) -> None:
-        """Add an event, and wait until it is stored."""
+    def write(self, *events: KeyEvent | KeyIssued) -> None:
+        """Add events, and wait until they are stored."""
         ...
 
 
 class KeyManager:
-    """The keys of one tenant. Safe to share between threads. Raises Unavailable without the store or the log."""
+    """The keys of one tenant. Safe to share between threads. Raises Unavailable without the store or the log.
+
+    Attributes:
+        missing_units: How many units were missing when this process last looked.
+    """
 
     def __init__(
         self,
@@ -89,35 +109,29 @@ class KeyManager:
         self._master = master
         self._clock = clock
         self._lock = threading.Lock()
-        self._logged_units: dict[Unit, int] = {}
-        """When each unit was made, according to the log. The store has the same unit only if its time is equal."""
-        self._erased: dict[_ErasureId, KeysErased] = {}
-        self._stored_units: dict[Unit, int] = {}
-        self._usable: set[Unit] = set()
-        self._missing: set[Unit] = set()
         self._issued: set[str] = set()
-        self._changes = 0
-        """The value of `KeyStore.changes` at the last sync."""
-        self._in_sync = False
+        self._checked_connection: int | None = None
+        """The number of the connection through which the store was last compared with the end of the log."""
+        self._store_offset = 0
+        """The highest offset that the store is known to have reached."""
+        self._read_offset = 0
+        """How far this process has read the log. It is beyond the store's offset if the last records were ignored."""
+        self.missing_units = 0
 
     def get_seed(self, key_id: KeyId, create: bool = False) -> Seed:
-        """Return the seed from which a key derives. Raises NoSuchKey, and Unavailable for a missing key."""
-        unit = key_id.agent_id, key_id.month
-        if unit not in self._usable or self._store.changes() != self._changes:
-            with self._locked_and_synced():
-                # A unit that is only in the store may have been made in advance for a backup.
-                should_exist = create or unit in self._stored_units
-                if unit not in self._logged_units and self._has_begun(unit) and should_exist:
-                    self._store.seed(key_id, create=True)
-                    self._sync()
-                if unit in self._missing:
-                    raise Unavailable(_describe_missing(unit))
-                if unit not in self._usable:
-                    raise make_missing_key_error(key_id)
-        try:
-            return self._store.seed(key_id)
-        except NoSuchKey:  # the file was replaced just now
-            raise Unavailable(_describe_missing(unit)) from None
+        """Return the seed from which a key derives. Raises NoSuchKey, and KeysMissing for a missing key."""
+        found = self._store.look_up(key_id)
+        if found is None or found.state == "new" or not self._is_checked(found):
+            with self._locked():
+                self._prepare_unit(key_id, create)
+                found = self._store.look_up(key_id)
+                if found is not None and not self._is_checked(found):
+                    raise Unavailable("the key store has just been replaced or reconnected; try again")
+        if found is None or found.state == "new":
+            raise make_missing_key_error(key_id)
+        if found.seed is None:
+            raise KeysMissing(describe_missing(key_id.agent_id, key_id.month))
+        return found.seed
 
     def record_issued(self, event: KeyIssued) -> None:
         """Write to the log that a reviewer gets a key, unless this process has written the same before."""
@@ -130,137 +144,158 @@ class KeyManager:
                 self._issued.clear()
             self._issued.add(proof)
 
-    def sync_if_changed(self) -> None:
-        """Sync store and log, if the store is new to this process or somebody else has changed it."""
-        if self._store.changes() != self._changes:
-            with self._locked_and_synced():
-                pass
+    def sync_if_changed(self) -> Progress:
+        """Sync store and log, if the store may have been replaced or has something that the log lacks."""
+        progress = self._read_progress()
+        if not progress.has_unlogged and self._is_checked(progress):
+            return progress
+        with self._locked():
+            self._sync()
+            return self._read_progress()
 
     def status(self) -> StoreStatus:
-        """Return the result of the last sync. Never blocks."""
-        missing = sorted(self._missing)
-        return StoreStatus(len(self._logged_units), len(missing), missing[:MISSING_LISTED_MAX])
+        """Compare the store with the whole log."""
+        with self._locked():
+            self._sync()
+        return self._store.read_status(self._tenant)
 
     def generation(self) -> str:
-        """Return a text that changes when keys are erased, go missing or come back."""
-        if not self._in_sync or self._store.changes() != self._changes:
-            with self._locked_and_synced():
-                pass
-        return f"{len(self._erased)}/{len(self._missing)}"
-
-    def is_missing(self, key_id: KeyId) -> bool:
-        """Check whether the last sync found this key missing. Never blocks."""
-        return any((part.agent_id, part.month) in self._missing for part in key_id.parts)
+        """Return a text that changes when keys are erased, go missing or come back. All replicas give the same."""
+        progress = self.sync_if_changed()
+        return f"{progress.erased_offset}/{progress.missing_units}"
 
     def erase(self, erasure: Erasure, by: str) -> tuple[ErasedUnit, ...]:
         """Erase keys and record that in the log. Missing keys of a month are given up permanently. Raises BadInput."""
         check_erasure(erasure.reason, erasure.months)
-        if erasure.agent_id in ("", WORKFLOW) and not erasure.job_id:
+        if (erasure.agent_id in ("", WORKFLOW) or erasure.units) and not erasure.job_id:
             raise BadInput("name an agent or a job, to say whose data is erased")
-        with self._locked_and_synced():
+        tenant, agent_id = self._tenant, erasure.agent_id or None
+        with self._locked():
             self._sync()  # a month may have begun for which keys were made in advance
-            months = erasure.months or {month for _, month in self._logged_units}
-            missing = [unit for unit in sorted(self._missing) if _is_of_agent(unit, erasure) and unit[1] in months]
-            if missing and erasure.job_id:
-                raise BadInput(f"nothing was erased: {_describe_missing(missing[0])}")
-            for agent_id, month in missing:
-                at_ms = self._clock()
-                given_up = KeysErased(agent_id=agent_id, month=month, reason=erasure.reason, by=by, erased_at_ms=at_ms)
-                self._store.replay_erasures(self._tenant, [given_up])
-            self._in_sync = False
-            if erasure.job_id:
-                units = self._store.erase_job(
-                    self._tenant, erasure.agent_id or None, erasure.job_id, erasure.reason, by, months
-                )
+            months = erasure.months
+            if not months and not erasure.units:
+                last_month = self._get_last_month()
+                months = [month for month in self._store.list_months(tenant, agent_id) if month <= last_month]
+            if erasure.units:
+                units = self._store.erase_job_in(tenant, erasure.units, erasure.job_id, erasure.reason, by)
+            elif erasure.job_id:
+                units = self._store.erase_job(tenant, agent_id, erasure.job_id, erasure.reason, by, months)
             else:
-                units = self._store.erase_agent(self._tenant, erasure.agent_id, erasure.reason, by, months)
+                units = self._store.erase_agent(tenant, erasure.agent_id, erasure.reason, by, months)
             self._sync()
-        return tuple(
-            ErasedUnit(erased.agent_id, erased.month, erased.before and (erased.agent_id, erased.month) not in missing)
-            for erased in units
-        )
+        return units
 
     def erase_expired(self, retention_days: int) -> None:
         """Erase the keys of every month that ended more than this many days ago. Missing keys are left alone."""
-        with self._locked_and_synced():
-            oldest_month = to_month(self._clock() - retention_days * DAY_MS)
-            expired = sorted(
-                unit for unit in self._usable if unit[1] < oldest_month and (*unit, None, None) not in self._erased
-            )
-        for agent_id, month in expired:
-            reason = f"`content_retention_days` is {retention_days}"
-            self.erase(Erasure(agent_id=agent_id, job_id="", months=[month], reason=reason), BY_RETENTION)
+        oldest_month = to_month(self._clock() - retention_days * DAY_MS)
+        reason = f"`content_retention_days` is {retention_days}"
+        while True:
+            with self._locked():  # for one page at a time, so that new keys can be made in between
+                self._sync()
+                if not self._store.erase_months_before(self._tenant, oldest_month, reason, BY_RETENTION):
+                    return
 
     def backup(self) -> bytes:
         """Return a copy of the store. Next month's keys are made first, so that the backup covers them."""
-        with self._locked_and_synced():
-            if self._missing:
-                raise Unavailable(f"no backup was made: {_describe_missing(min(self._missing))}")
-            now = self._clock()
-            recent_agents = {
-                agent_id for agent_id, month in self._logged_units if month >= to_month(now - AHEAD_DAYS * DAY_MS)
-            }
-            for agent_id in recent_agents:
-                for at_ms in (now, now + AHEAD_DAYS * DAY_MS):
-                    self._store.seed(job_key(self._tenant, agent_id, at_ms, ""), create=True)
-            self._sync()
-            return self._store.copy()
-
-    @contextmanager
-    def _locked_and_synced(self) -> Iterator[None]:
-        """Hold the lock, with the store synced to the whole log."""
-        with self._locked():
-            self._read_log()
-            if not self._in_sync or self._store.changes() != self._changes:
-                self._sync()
-            yield
+        if missing := self.status().missing:
+            raise Unavailable(f"no backup was made: {describe_missing(*missing[0])}")
+        now = self._clock()
+        agents = self._store.list_agents(self._tenant, to_month(now - AHEAD_DAYS * DAY_MS))
+        months = {to_month(now), to_month(now + AHEAD_DAYS * DAY_MS)}
+        self._store.make_units(self._tenant, [(agent_id, month) for agent_id in agents for month in months])
+        self.sync_if_changed()
+        return self._store.copy()
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
         if not self._lock.acquire(timeout=BUSY_SEC_MAX):
-            raise Unavailable("the key service is waiting for Kafka; try again")
+            raise Unavailable("the key service is waiting for Kafka or for its database; try again")
         try:
             yield
         finally:
             self._lock.release()
 
-    def _sync(self) -> None:
-        """Write to the log what only the store has, and apply the log's erasures to the store."""
-        changes = self._store.changes()
-        self._in_sync = False
-        self._stored_units = self._store.units(self._tenant)
-        erased = {_to_erasure_id(erasure): erasure for erasure in self._store.erasures(self._tenant)}
-        new_units: list[KeyEvent] = [
-            KeysMade(agent_id=unit[0], month=unit[1], made_at_ms=at_ms)
-            for unit, at_ms in self._stored_units.items()
-            if unit not in self._logged_units and self._has_begun(unit)
-        ]
-        new_erasures = [erasure for erasure_id, erasure in erased.items() if erasure_id not in self._erased]
-        for event in new_units + new_erasures:
-            self._events.write(msgspec.structs.replace(event, proof=self._compute_proof(event)))
-        self._read_log()
-        if unapplied := [erasure for erasure_id, erasure in self._erased.items() if erasure_id not in erased]:
-            log.warning("the key store is older than the log: %d erasures are applied again", len(unapplied))
-            self._store.replay_erasures(self._tenant, unapplied)
-        mismatched = {unit for unit, at_ms in self._logged_units.items() if self._stored_units.get(unit) != at_ms}
-        missing = {unit for unit in mismatched if (*unit, None, None) not in self._erased}
-        for unit in sorted(missing - self._missing):
-            log.error("%s", _describe_missing(unit))
-        self._missing, self._usable = missing, self._logged_units.keys() - missing
-        self._in_sync, self._changes = True, changes
+    def _is_checked(self, seen: Lookup | Progress) -> bool:
+        """Check that the store is still the one that was compared with the log, and not an older copy."""
+        if seen.connection_number != self._checked_connection or seen.next_offset < self._store_offset:
+            return False
+        self._store_offset = seen.next_offset
+        return True
 
-    def _read_log(self) -> None:
-        """Take in the log's new events, and ignore those whose proof is wrong."""
-        for at_ms, event in self._events.read():
-            master = next((key for until_ms, key in self._former_masters if at_ms < until_ms), None)
-            if not hmac.compare_digest(event.proof.encode(), self._compute_proof(event, master).encode()):
-                log.error("an event in `key.events` is ignored: it was not written with this `agents.master`")
-                continue
-            self._in_sync = False
-            if isinstance(event, KeysMade):  # if two stores make the same unit, the first one counts
-                self._logged_units.setdefault((event.agent_id, event.month), event.made_at_ms)
-            else:
-                self._erased.setdefault(_to_erasure_id(event), event)
+    def _read_progress(self) -> Progress:
+        progress = self._store.read_progress(self._tenant, self._get_last_month())
+        self.missing_units = progress.missing_units
+        return progress
+
+    def _prepare_unit(self, key_id: KeyId, create: bool) -> None:
+        """Find out what the log says about a key's unit. Make it if asked to, and log it once its month begins."""
+        self._apply_log()
+        if key_id.month > self._get_last_month():
+            return
+        names = (key_id.agent_id, key_id.month)
+        unit = self._store.find_unit(self._tenant, *names)
+        if unit is None and create:
+            self._store.make_units(self._tenant, [names])
+            unit = self._store.find_unit(self._tenant, *names)
+        if unit is not None and unit.state == "new":  # it may also have been made in advance, for a backup
+            self._publish([to_keys_made(unit)])
+
+    def _sync(self) -> None:
+        """Apply the log's new events to the store, and write to the log what only the store has."""
+        self._apply_log()
+        while events := self._store.list_unlogged(self._tenant, self._get_last_month()):
+            self._publish(events)
+
+    def _publish(self, events: Sequence[KeyEvent]) -> None:
+        """Write events, and read them back, which marks them as logged."""
+        offset_before = self._read_offset
+        self._events.write(*[msgspec.structs.replace(event, proof=self._compute_proof(event)) for event in events])
+        if self._apply_log() <= offset_before:
+            self._checked_connection = None
+            raise Unavailable(
+                "`key.events` lacks what was just written to it; if Kafka was restored, restart this service"
+            )
+
+    def _apply_log(self) -> int:
+        """Bring the store up to the current end of the log. Return the offset after the last valid event."""
+        progress = self._read_progress()
+        if not self._is_checked(progress):
+            self._checked_connection = None  # no key is issued until the end of the log is reached
+            if not self._is_same_log(progress):
+                log.warning("the log lacks events that the key store has seen; they are written to the log again")
+                self._store.forget_log(self._tenant, progress.proof)
+                progress = self._read_progress()
+            self._read_offset = 0
+        store_offset = progress.next_offset
+        self._read_offset = max(self._read_offset, store_offset)
+        for entries in self._events.read(self._read_offset):
+            events = [(entry.offset, event) for entry in entries if (event := self._authenticate(entry))]
+            if events:
+                _report_lacking(self._store.apply_log(self._tenant, store_offset, events))
+                store_offset = events[-1][0] + 1
+            self._read_offset = entries[-1].offset + 1
+        self._store_offset, self._checked_connection = store_offset, progress.connection_number
+        return store_offset
+
+    def _is_same_log(self, progress: Progress) -> bool:
+        """Check that the log has the event that the store applied last. It may not, if Kafka was restored."""
+        if not progress.next_offset:
+            return True
+        entries = next(self._events.read(progress.next_offset - 1), None)
+        if entries is None or entries[0].offset != progress.next_offset - 1:
+            return False
+        event = self._authenticate(entries[0])
+        return event is not None and event.proof == progress.proof
+
+    def _authenticate(self, entry: LogEntry) -> KeyEvent | None:
+        """Return the event of a record, unless its proof is wrong."""
+        if entry.event is None:
+            return None
+        master = next((key for until_ms, key in self._former_masters if entry.at_ms < until_ms), None)
+        if hmac.compare_digest(entry.event.proof.encode(), self._compute_proof(entry.event, master).encode()):
+            return entry.event
+        log.error("an event in `key.events` is ignored: it was not written with this `agents.master`")
+        return None
 
     def _compute_proof(self, event: KeyEvent | KeyIssued, master: bytes | None = None) -> str:
         """Return the HMAC that shows that a holder of the master key wrote an event."""
@@ -271,24 +306,14 @@ class KeyManager:
         )
         return hmac.digest(master or self._master, message, "sha256").hex()
 
-    def _has_begun(self, unit: Unit) -> bool:
-        """Check whether a unit's month has begun; until then, keys made in advance are hidden from everybody."""
-        return unit[1] <= to_month(self._clock() + AHEAD_MAX_MS)
+    def _get_last_month(self) -> str:
+        """Return the last month that has begun. Keys that were made in advance for later months are hidden."""
+        return to_month(self._clock() + AHEAD_MAX_MS)
 
 
-def _is_of_agent(unit: Unit, erasure: Erasure) -> bool:
-    """Return whether a unit belongs to the agent that an erasure names, which may be all agents or all workflows."""
-    if erasure.agent_id in ("", WORKFLOW):
-        return unit[0].startswith(erasure.agent_id)
-    return unit[0] == erasure.agent_id
-
-
-def _to_erasure_id(event: KeysErased) -> _ErasureId:
-    return event.agent_id, event.month, event.key_class, event.job_digits
-
-
-def _describe_missing(unit: Unit) -> str:
-    return (
-        f"the key store lacks the keys of agent `{unit[0]}` for {unit[1]}, which the log names; "
-        "restore a newer backup, as docs/operations/keys.md describes"
-    )
+def _report_lacking(events: Sequence[KeyEvent]) -> None:
+    missing = [event for event in events if isinstance(event, KeysMade)]
+    for event in missing:
+        log.error("%s", describe_missing(event.agent_id, event.month))
+    if erasures := len(events) - len(missing):
+        log.warning("the key store is older than the log: %d erasures are applied again", erasures)

@@ -5,7 +5,7 @@ contains, and who has viewed a held output. `RequestIndex` provides both. A revi
 desk has recorded their view, so the index reads to the current end of the log before it answers no.
 
 The main loop in `serve` also tells the desk about open requests of erased jobs (`erased_requests.py`), and erases keys
-that are older than `content_retention_days`.
+that are older than `content_retention_days`. Every replica does both; doing either twice is harmless.
 """
 
 from __future__ import annotations
@@ -14,27 +14,31 @@ import logging
 import math
 import threading
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from contextlib import closing
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.processors.keys.erased_requests import FIRST_LOGIC_VERSION, ErasedRequestFinder
-from sluicegate.processors.keys.ledger import KeyEvent, KeyManager
+from sluicegate.processors.keys.ledger import KeyManager, LogEntry
 from sluicegate.processors.keys.service import KeyResponder, KeyService
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, DamagedState, SluicegateError, Unavailable
-from sluicegate.schemas.events import ApprovalRequest, Event, KeyIssued, KeysErased, KeysMade, RequestErased
+from sluicegate.schemas.events import ApprovalRequest, Event, KeyIssued, RequestErased
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.key_ids import parse_key_id
 from sluicegate.schemas.payload import NONE
+from sluicegate.streams.contract.engine import OutputRecord, Record
 from sluicegate.streams.contract.topics import INTENTS, KEY_EVENTS, KEY_ISSUES, REQUESTS
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.kafka.client import Publisher, Tail, build_event_headers
+from sluicegate.streams.keys.file import KeyFile
 from sluicegate.streams.keys.folder import MASTER, load_former_masters, load_master
 from sluicegate.streams.keys.identity import VerifierLookup
+from sluicegate.streams.keys.postgres import PostgresDatabase
 from sluicegate.streams.keys.request import derive_key
-from sluicegate.streams.keys.store import KeyStore, get_key_store_path
+from sluicegate.streams.keys.store import KeyEvent, KeysMissing, KeyStore, get_key_store_path
 from sluicegate.streams.keys.tls import create_server_context
 from sluicegate.streams.process.network import Network
 from sluicegate.streams.views.follower import Follower
@@ -51,7 +55,9 @@ POLL_INTERVAL_SEC: Final = 1.0
 ERASE_EVERY_SEC: Final = 3_600.0
 CATCH_UP_SEC_MAX: Final = 5.0
 USER: Final = "keys"
-KMS_RETRY_SEC: Final = 2.0
+START_RETRY_SEC: Final = 2.0
+SKIPPED_RECORDS_MAX: Final = 1_000
+"""Up to this many records that another replica has applied are read and skipped, which is faster than reconnecting."""
 TELL_DESK_RETRY_SEC: Final = 30.0
 
 
@@ -123,12 +129,19 @@ class EventWriter:
         self._settings, self._codec = settings, codec
         self._publisher: Publisher | None = None
 
-    def write(self, topic: str, key: str, event: Event, event_id: str) -> None:
-        """Write an event and wait until Kafka has stored it. Raises Unavailable or NotPermitted."""
+    def write(self, *events: tuple[str, str, Event, str]) -> None:
+        """Write events and wait until Kafka has stored them. Raises Unavailable or NotPermitted.
+
+        Each argument has the topic, the record's key, the event and the event's id.
+        """
         publisher = self._publisher or Publisher(self._settings, USER)
         self._publisher = None  # it is put back only after a success, so that a failed publisher is not used again
-        headers = build_event_headers(event, f"sluicegate/{self._settings.tenant}/{USER}", event_id)
-        publisher.publish(topic, key.encode(), self._codec.encode(event), headers)
+        source = f"sluicegate/{self._settings.tenant}/{USER}"
+        records = [
+            OutputRecord(topic, key.encode(), self._codec.encode(event), build_event_headers(event, source, event_id))
+            for topic, key, event, event_id in events
+        ]
+        publisher.publish_all(records)
         self._publisher = publisher
 
 
@@ -158,12 +171,13 @@ class ErasedRequestWatch:
             )
 
     def _get_key(self, text: str) -> bytes | None:
-        key_id = parse_key_id(text)
-        # A missing key is not erased: it comes back when the key store is restored from a newer backup.
-        return None if self._manager.is_missing(key_id) else derive_key(key_id, self._manager.get_seed)
+        try:
+            return derive_key(parse_key_id(text), self._manager.get_seed)
+        except KeysMissing:  # a missing key is not erased: it comes back with a newer backup of the key store
+            return None
 
     def _tell_desk(self, event: RequestErased) -> None:
-        self._writer.write(REQUESTS, event.desk, event, derive_id("erased", event.request_id))
+        self._writer.write((REQUESTS, event.desk, event, derive_id("erased", event.request_id)))
 
 
 class KafkaKeyLog:
@@ -171,22 +185,33 @@ class KafkaKeyLog:
 
     def __init__(self, settings: Settings, codec: Codec) -> None:
         self._settings, self._codec = settings, codec
-        self._tail = Tail(settings, USER, (KEY_EVENTS,), start="beginning", lasting=True)
+        self._tail = Tail(settings, USER, (KEY_EVENTS,), start={}, lasting=True)
         self._writer = EventWriter(settings, codec)
-        self._unread: list[tuple[int, KeyEvent]] = []
 
-    def read(self) -> list[tuple[int, KeyEvent]]:
+    def read(self, start: int) -> Iterator[list[LogEntry]]:
         """As `KeyLog.read`."""
-        for records in self._tail.read_to(stall_sec=CATCH_UP_SEC_MAX):
-            events = [(record.timestamp_ms, self._codec.decode_or_none(record.value)) for record in records]
-            self._unread += [(at_ms, event) for at_ms, event in events if isinstance(event, (KeysMade, KeysErased))]
-        unread, self._unread = self._unread, []
-        return unread
+        partition = (KEY_EVENTS, 0)
+        first, end = self._tail.fetch_offset_range(*partition)
+        start = max(start, first)
+        if start >= end:
+            return
+        position = self._tail.positions().get(partition)
+        if position is None or not position <= start <= position + SKIPPED_RECORDS_MAX:
+            self._tail.assign({partition: start})
+        for records in self._tail.read_to({partition: end}, CATCH_UP_SEC_MAX):
+            if entries := [self._to_entry(record) for record in records if record.offset >= start]:
+                yield entries
 
-    def write(self, event: KeyEvent | KeyIssued) -> None:
+    def _to_entry(self, record: Record) -> LogEntry:
+        event = self._codec.decode_or_none(record.value)
+        return LogEntry(record.offset, record.timestamp_ms, event if isinstance(event, KeyEvent) else None)
+
+    def write(self, *events: KeyEvent | KeyIssued) -> None:
         """As `KeyLog.write`."""
-        topic = KEY_ISSUES if isinstance(event, KeyIssued) else KEY_EVENTS
-        self._writer.write(topic, event.agent_id, event, event.proof)
+        topics = [KEY_ISSUES if isinstance(event, KeyIssued) else KEY_EVENTS for event in events]
+        self._writer.write(
+            *[(topic, event.agent_id, event, event.proof) for topic, event in zip(topics, events, strict=True)]
+        )
 
     def was_used(self) -> bool:
         """Check whether the log may hold encrypted data. An older version wrote intents, but no key events."""
@@ -206,39 +231,64 @@ class KafkaKeyLog:
 def serve(
     settings: Settings,
     codec: Codec,
+    instance: str,
     public_keys: VerifierLookup,
+    may_hold_seeds: Callable[[str], bool],
     stop: threading.Event,
     announce: Callable[[Callable[[], dict[str, int]]], None],
     get_state: Callable[[], ControlState],
 ) -> None:
     """Answer requests for keys until asked to stop.
 
-    ``public_keys`` finds the callers' public keys. ``announce`` receives the function that reports the service's
-    health, and ``get_state`` returns the current control state.
+    ``public_keys`` and ``may_hold_seeds`` are as for `KeyResponder`. ``announce`` receives the function that reports
+    the service's health, and ``get_state`` returns the current control state.
 
     Raises BadInput if the log has used a key store that is now gone, and NotPermitted or Unavailable if Kafka fails.
     """
     renewals_ms = get_state().renewals_ms
     network = Network(settings.keys_host, create_server_context(settings, "keys")) if settings.keys_host else None
-    with closing(KafkaKeyLog(settings, codec)) as events, closing(_open_store(settings, events)) as store:
+    postgres = PostgresDatabase(settings.keys_dsn, settings.tenant) if settings.keys_dsn else None
+    path = get_key_store_path(settings)
+    with closing(KafkaKeyLog(settings, codec)) as events, closing(KeyStore(postgres or path, make=True)) as store:
+        if postgres is None:
+            _require_file(path, events)
+        elif not _retry(lambda: prepare_database(postgres, path, events.was_used), stop):
+            return
         if not _wait_until_unlocked(store, settings.keys_kms, stop):
             return
         former = list(zip(renewals_ms, load_former_masters(settings, MASTER), strict=False))
         manager = KeyManager(store, events, settings.tenant, load_master(settings), former_masters=former)
         manager.sync_if_changed()
         with closing(RequestIndex(settings)) as requests:
-            responder = KeyResponder(manager, settings.tenant, public_keys, requests.has_viewed, requests.get_key_ids)
-            with KeyService(responder, settings.run_dir, settings.keys_port, network) as service:
+            responder = KeyResponder(
+                manager, settings.tenant, public_keys, requests.has_viewed, requests.get_key_ids, now_ms, may_hold_seeds
+            )
+            with KeyService(responder, settings.run_dir, settings.keys_port, network, instance) as service:
                 service.start()
-                announce(lambda: {"ready": requests.caught_up, "missing_units": manager.status().missing_units})
+                has_store = True
+                announce(lambda: {"ready": requests.caught_up and has_store, "missing_units": manager.missing_units})
                 erase_at = 0.0 if settings.content_retention_days else math.inf
                 erased_requests = ErasedRequestWatch(manager, requests, EventWriter(settings, codec))
                 while not stop.wait(POLL_INTERVAL_SEC):
                     requests.check()
+                    has_store = _check_store(manager, was_available=has_store)
+                    if not has_store:
+                        continue
                     erased_requests.poll(get_state)
                     if time.monotonic() >= erase_at:
                         erase_at = time.monotonic() + ERASE_EVERY_SEC
                         _erase_expired(manager, settings.content_retention_days)
+
+
+def _check_store(manager: KeyManager, *, was_available: bool) -> bool:
+    """Return whether the store can be used. This also logs what another replica had no time to log before it died."""
+    try:
+        manager.sync_if_changed()
+    except Unavailable as error:
+        if was_available:
+            log.warning("not ready: %s", error)
+        return False
+    return True
 
 
 def _erase_expired(manager: KeyManager, retention_days: int) -> None:
@@ -248,27 +298,46 @@ def _erase_expired(manager: KeyManager, retention_days: int) -> None:
         log.warning("old content is not erased yet; trying again in %g s: %s", ERASE_EVERY_SEC, error)
 
 
-def _open_store(settings: Settings, events: KafkaKeyLog) -> KeyStore:
-    """Open the key store; create one only if the log is new."""
-    path = get_key_store_path(settings)
+def _require_file(path: Path, events: KafkaKeyLog) -> None:
+    """Raise BadInput if the store's file is gone. A new one is made only if the log is new."""
     if not (path.exists() and path.stat().st_size) and events.was_used():
         raise BadInput(
-            f"there is no key store `{path}`, but the log has used one; mount its volume, or run "
+            f"there is no key store `{path}`, but the log has used one; mount its volume, set `keys_dsn`, or run "
             "`sluicegate restore FILE --key-store-only`; if it is lost for good, see docs/operations/keys.md"
         )
-    store = KeyStore(path, make=True)
-    store.check()
-    return store
+
+
+def prepare_database(postgres: PostgresDatabase, path: Path, was_log_used: Callable[[], bool]) -> None:
+    """Make sure that PostgreSQL has the store: move the file at ``path`` there, or create a store if the log is new.
+
+    Raises Unavailable if the database has no store yet, and BadInput if both the database and the file have one.
+    """
+    if path.exists() and path.stat().st_size:
+        with closing(KeyFile(path, make=False)) as file:
+            postgres.move_in(file)
+        log.info("the key store has moved from `%s` to `%s`", path, postgres.name)
+    elif not postgres.has_store():
+        if was_log_used():  # not BadInput, because another replica may be about to move its file there
+            raise Unavailable(
+                f"`{postgres.name}` has no key store, but the log has used one; start the key service that has "
+                f"`{path.name}`, or restore a backup, as docs/operations/keys.md describes"
+            )
+        postgres.create_store()
 
 
 def _wait_until_unlocked(store: KeyStore, kms: str, stop: threading.Event) -> bool:
     """Wait until the KMS, if there is one, has unlocked the store. Return False if the service must stop first."""
+    return _retry(lambda: store.wrap(kms), stop)
+
+
+def _retry(work: Callable[[], None], stop: threading.Event) -> bool:
+    """Repeat a part of the start while it raises Unavailable. Return False if the service must stop first."""
     while True:
         try:
-            store.wrap(kms)
+            work()
         except Unavailable as error:
             log.warning("not ready: %s", error)
         else:
             return True
-        if stop.wait(KMS_RETRY_SEC):
+        if stop.wait(START_RETRY_SEC):
             return False

@@ -4,14 +4,15 @@ Payloads and outputs in the log are encrypted, so access to Kafka alone does not
 and what it may get depends on who it is:
 
     an agent                   the keys of its own jobs; it can create those of the current month
-    a worker pool              the keys of jobs
+    the agent API              the same in an agent's name, and their seeds, as does an agent with `key_seeds`
+    a worker pool              the keys of jobs, also in batches
     a reviewer                 the keys of an approval request; that of a held output only after a recorded view
     gate, workflows            seeds, from which the keys of jobs derive
     outputs, the auditor       seeds, including those of held outputs; the auditor also gets backups
     an operator                no keys, but an operator can erase them
 
 Reviewers, the auditor, the web UI and notify also get the keys of titles, which decrypt nothing else. To prevent
-replays, a request is valid only once and only for 60 s.
+replays, a request is valid for 60 s, and each replica answers it only once.
 """
 
 from __future__ import annotations
@@ -46,13 +47,16 @@ from sluicegate.streams.keys.identity import (
 from sluicegate.streams.keys.request import (
     BODY_BYTES_MAX,
     ENDPOINT_FILE,
+    INSTANCE_ENDPOINT_FILE,
     PATH,
     WINDOW_MS,
     ErasureResult,
+    KeyBatch,
     KeyRefused,
     KeyRequest,
     KeyResponse,
     Seed,
+    SignedRequest,
     StoreCopy,
     StoreStatus,
     TitleKeys,
@@ -60,6 +64,8 @@ from sluicegate.streams.keys.request import (
     derive_key,
     parse_request,
 )
+from sluicegate.streams.keys.seeds import SeedSource, cache_seeds
+from sluicegate.streams.keys.store import KeysMissing
 from sluicegate.streams.process.metrics import get_metrics
 from sluicegate.streams.process.network import Network, Service, ServiceHandler
 
@@ -67,7 +73,8 @@ CONNECTION_SEC_MAX: Final = 10
 REQUESTS_PER_CALLER_MAX: Final = 100_000
 """How many requests one caller may send within the time for which a nonce is remembered (two minutes)."""
 VERBS: Final[dict[str, tuple[str, ...]]] = {
-    **dict.fromkeys(("agent", "pool"), ("key",)),
+    "agent": ("key",),
+    "pool": ("key", "keys"),
     "person": ("key", "titles"),
     **dict.fromkeys(("web", "notify"), ("titles",)),
     **dict.fromkeys(("gate", "outputs", "workflows"), ("seed",)),
@@ -102,8 +109,13 @@ class KeyResponder:
         has_viewed: HasViewed,
         get_key_ids: KeyIdLookup,
         clock: Callable[[], int] = now_ms,
+        may_hold_seeds: Callable[[str], bool] = lambda _: False,
     ) -> None:
-        """``verifiers`` finds the public key of a caller, such as ``agent/ID``."""
+        """``verifiers`` finds the public key of a caller, such as ``agent/ID``.
+
+        ``may_hold_seeds`` takes an agent's id, and returns whether the policy lets that agent have seeds.
+        """
+        self._may_hold_seeds = may_hold_seeds
         self._manager, self._tenant, self._verifiers = manager, tenant, verifiers
         self._has_viewed, self._get_key_ids, self._clock = has_viewed, get_key_ids, clock
         self._began_ms = clock()
@@ -115,36 +127,50 @@ class KeyResponder:
         Raises KeyRefused, saying why; KeyErased; NoSuchKey; BadInput; Unavailable if the store cannot answer.
         """
         signed, request = parse_request(body)
-        kind, name = parse_principal(signed.by)
-        verifier = self._verifiers(signed.by) if kind in VERBS and name else None
-        if verifier is None:
-            raise KeyRefused("unknown_key", f"`{signed.by[:80]}` is not in the active policy; add it and publish")
-        if not verifier.verify(build_request_message(signed.by, signed.question), signed.signature):
-            raise KeyRefused(
-                "bad_signature",
-                f"this request is not signed by `{signed.by}`; if its key was renewed, restart with the new one",
-            )
+        kind, name = self._authenticate(signed.by, signed.question, signed.signature)
         self._check_fresh(signed.by, request)
         on_authenticated(signed.by)
         if request.verb == "status":
+            if kind == "operator":  # the full status names agents
+                return self._manager.status()
             self._manager.sync_if_changed()
-            status = self._manager.status()
-            return status if kind == "operator" else StoreStatus(0, 0, [])  # the full status names agents
+            return StoreStatus(0, 0, [])
         if request.verb not in VERBS[kind]:
             raise KeyRefused("not_yours", f"`{signed.by}` may not ask for `{request.verb}`")
         if request.verb == "backup":
             return StoreCopy(self._manager.backup())
         if request.verb == "titles":
             return self._collect_title_keys(request.key_ids)
+        if request.verb == "keys":
+            return self._collect_job_keys(name, request)
         if request.verb != "erase":
-            return self._issue_key(kind, name, request)
+            with_seed = kind == "agent" and (self._is_from_agent_api(signed) or self._may_hold_seeds(name))
+            return self._issue_key(kind, name, request, with_seed=with_seed)
         if MEMBER_SEPARATOR in signed.by:  # neither `revoke` nor a backup can undo an erasure with a stolen key
             raise KeyRefused("not_yours", "an enrolled operator may not erase; do it on the host that enrolled you")
         if request.erasure is None:
             raise KeyRefused("malformed", "the request does not say what to erase")
         return ErasureResult(self._manager.erase(request.erasure, signed.by))
 
-    def _issue_key(self, kind: str, name: str, request: KeyRequest) -> KeyResponse | Seed:
+    def _authenticate(self, by: str, question: bytes, signature: bytes) -> tuple[str, str]:
+        """Return the kind and name of the principal who has signed a request. Raises KeyRefused."""
+        kind, name = parse_principal(by)
+        verifier = self._verifiers(by) if kind in VERBS and name else None
+        if verifier is None:
+            raise KeyRefused("unknown_key", f"`{by[:80]}` is not in the active policy; add it and publish")
+        if not verifier.verify(build_request_message(by, question), signature):
+            raise KeyRefused(
+                "bad_signature",
+                f"this request is not signed by `{by}`; if its key was renewed, restart with the new one",
+            )
+        return kind, name
+
+    def _is_from_agent_api(self, signed: SignedRequest) -> bool:
+        if not signed.via:
+            return False
+        return self._authenticate(signed.via, signed.question, signed.via_signature) == ("pool", AGENT_POOL)
+
+    def _issue_key(self, kind: str, name: str, request: KeyRequest, *, with_seed: bool) -> KeyResponse | Seed:
         """Return the requested key or seed, or raise KeyRefused. A key for a person is recorded in the log."""
         try:
             key_id = parse_key_id(request.key_id)
@@ -161,7 +187,11 @@ class KeyResponder:
             _check_pool(name, key_id, request)
         else:
             self._check_person(name, key_id, request)
-        key = KeyResponse(derive_key(key_id, self._manager.get_seed, request.create))
+        get_seed = self._share_seeds()
+        key = KeyResponse(derive_key(key_id, get_seed, request.create))
+        if with_seed and key_id.trigger is None:
+            # `_check_agent` allows only job keys. Held outputs have another tree, about which this seed says nothing.
+            key.seed = get_seed(key_id, False)
         if kind == "person":
             self._manager.record_issued(
                 KeyIssued(
@@ -173,13 +203,27 @@ class KeyResponder:
             )
         return key
 
-    def _collect_title_keys(self, key_ids: list[str]) -> TitleKeys:
-        title_keys = TitleKeys({}, self._manager.generation())
-        for text in key_ids:
-            with suppress(SealingError):  # one key that is gone must not hide the other titles
+    def _share_seeds(self) -> SeedSource:
+        """Return a source of seeds for one request, which reads each seed from the store only once."""
+        return cache_seeds(self._manager.get_seed, {})
+
+    def _collect_job_keys(self, pool: str, request: KeyRequest) -> KeyBatch:
+        batch, get_seed = KeyBatch({}), self._share_seeds()
+        for text in request.key_ids:
+            with suppress(SealingError, KeysMissing):  # one key that is gone or refused must not delay the other jobs
                 key_id = parse_key_id(text)
-                if key_id.tenant == self._tenant and not key_id.request and not self._manager.is_missing(key_id):
-                    title_keys.keys[text] = title_key(derive_key(key_id, self._manager.get_seed))
+                _check_pool(pool, key_id, request)
+                if key_id.tenant == self._tenant:
+                    batch.keys[text] = derive_key(key_id, get_seed)
+        return batch
+
+    def _collect_title_keys(self, key_ids: list[str]) -> TitleKeys:
+        title_keys, get_seed = TitleKeys({}, self._manager.generation()), self._share_seeds()
+        for text in key_ids:
+            with suppress(SealingError, KeysMissing):  # one key that is gone must not hide the other titles
+                key_id = parse_key_id(text)
+                if key_id.tenant == self._tenant and not key_id.request:
+                    title_keys.keys[text] = title_key(derive_key(key_id, get_seed))
         return title_keys
 
     def _check_fresh(self, by: str, request: KeyRequest) -> None:
@@ -257,10 +301,19 @@ class NonceCache:
 class KeyService(Service):
     """The HTTP server around `KeyResponder`."""
 
-    def __init__(self, responder: KeyResponder, run_dir: Path, port: int = 0, network: Network | None = None) -> None:
+    def __init__(
+        self, responder: KeyResponder, run_dir: Path, port: int = 0, network: Network | None = None, instance: str = "0"
+    ) -> None:
         """``port`` 0 picks a free one. Raises Unavailable when the port is taken."""
         super().__init__(_make_handler(responder), "keys", run_dir / ENDPOINT_FILE, port, network)
-        write_private(run_dir / ENDPOINT_FILE, self.endpoint.encode() + b"\n", replace=True)
+        self._instance_file = run_dir / INSTANCE_ENDPOINT_FILE.format(instance)
+        for file in (self._instance_file, run_dir / ENDPOINT_FILE):
+            write_private(file, self.endpoint.encode() + b"\n", replace=True)
+
+    def stop(self) -> None:
+        """Stop serving, and remove this instance's address from the run folder."""
+        self._instance_file.unlink(missing_ok=True)
+        super().stop()
 
 
 @cache

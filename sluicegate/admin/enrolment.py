@@ -67,7 +67,7 @@ ROLES_BY_SETTING: Final[Mapping[str, tuple[str, ...]]] = {
     **dict.fromkeys(("tenant", "security_protocol", "sasl_mechanism", "partitions", "registry_url"), ALL_ROLES),
     **dict.fromkeys(("control_age_ms_max", "commit_interval_ms", *StepSettings.__struct_fields__), ALL_ROLES),
     "keys_url": ALL_ROLES,
-    **dict.fromkeys(("keys_kms", "content_retention_days"), ("keys",)),
+    **dict.fromkeys(("keys_dsn", "keys_kms", "content_retention_days"), ("keys",)),
     "audit_url": AUDIT_CLIENT_ROLES,
     "handlers_max": ("worker",),
     "audit_epoch_sec": ("oversight",),

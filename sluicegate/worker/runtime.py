@@ -29,6 +29,7 @@ import time
 from collections import ChainMap, OrderedDict
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -48,7 +49,7 @@ from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.kafka.transact import NothingWritten, ProducerFenced, Transactor
 from sluicegate.streams.keys.folder import load_pool_signer
 from sluicegate.streams.keys.identity import Verifier
-from sluicegate.streams.keys.keyrings import WORKER_KEY_TIMEOUT_SEC, create_keyring
+from sluicegate.streams.keys.keyrings import WORKER_KEY_TIMEOUT_SEC, create_keyring, prefetch_keys
 from sluicegate.streams.keys.logins import build_kafka_config
 from sluicegate.worker.attempts import Attempt, build_heartbeats
 from sluicegate.worker.consumer import GrantConsumer
@@ -389,6 +390,9 @@ class Worker:
         if not grants.waiting:
             return
         free_slots = self.jobs_max - len(self._running)
+        # Only the keys of jobs that can start now: with a key fetched earlier, an erased job could still start.
+        next_grants = [waiting.grant for waiting in islice(grants.waiting, max(free_slots, 0))]
+        prefetch_keys(self._keys, [grant.payload.key_id for grant in next_grants if grant is not None])
         # Only a worker that may start a job needs a fresh control state.
         control = source.current() if free_slots > 0 else get_latest_control(source)
         now_ms = self._clock_ms()

@@ -269,7 +269,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         single_partition=True,
     ),
     _define_topic(KEY_EVENTS, "agent", "keys", "keys", "KeysMade KeysErased", single_partition=True),
-    # Separate from `key.events`, which the key service reads in full at each start: this one grows with every access.
+    # Separate from `key.events`, which the key service reads back: this one grows with every access.
     _define_topic(KEY_ISSUES, "agent", "keys", "", "KeyIssued", single_partition=True),
     _define_topic(
         DEAD_LETTERS, "the cause's", "gate outputs desk workflows", "operator", "DeadLetter", retention_ms=90 * DAY_MS

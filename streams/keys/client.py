@@ -2,6 +2,9 @@
 
 Most code does not use this client directly, but a keyring from `keyrings.py` or `seeds.py`. `request.py` defines the
 requests and responses.
+
+If the key service has replicas, each client begins with a random one. When that replica is unavailable, the client
+sends the request to another one and stays there. Repeating a request is safe, because none has an effect twice.
 """
 
 from __future__ import annotations
@@ -9,9 +12,13 @@ from __future__ import annotations
 import http.client
 import json
 import os
+import random
 import ssl
 import threading
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -23,6 +30,7 @@ from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.keys.request import (
     ENDPOINT_FILE,
+    INSTANCE_ENDPOINT_FILE,
     PATH,
     KeyRefused,
     KeyRequest,
@@ -38,6 +46,10 @@ if TYPE_CHECKING:
 T = TypeVar("T", bound=msgspec.Struct)
 TIMEOUT_SEC: Final = 15.0
 RESPONSE_BYTES_MAX: Final = 1_000_000
+TIMEOUTS_MAX: Final = 2
+"""No further replica is tried once a request has taken as long as this many timeouts."""
+FALLBACK_SEC_MAX: Final = 300.0
+"""After this long, a client tries its first replica again, so that the load spreads out after a restart."""
 TRANSIENT_CODES: Final = ("unavailable", "too_many", "stale")
 """Temporary errors of the key service: a retry may help."""
 _START_HINT: Final = "start `sluicegate up`, or `sluicegate run keys`"
@@ -53,11 +65,27 @@ def read_endpoint(run_dir: Path) -> str:
         ) from None
 
 
-def create_key_client(settings: Settings, signer: Signer, timeout_sec: float = TIMEOUT_SEC) -> KeyClient:
+def list_instance_endpoints(run_dir: Path) -> list[str]:
+    """The addresses of all instances of the key service in a run folder, including any that were killed."""
+    endpoints = []
+    for file in sorted(run_dir.glob(INSTANCE_ENDPOINT_FILE.format("*"))):
+        with suppress(OSError):  # the instance has just stopped
+            endpoints.append(file.read_text("utf-8").strip())
+    return endpoints
+
+
+def create_key_client(
+    settings: Settings, signer: Signer, timeout_sec: float = TIMEOUT_SEC, via: Signer | None = None
+) -> KeyClient:
     """A client of the key service that the settings name. Raises BadInput for `keys_url` without the certificate."""
-    url, run_dir = settings.keys_url, Path(settings.run_dir)
-    tls = create_client_context(settings, "keys") if url else None
-    return KeyClient(lambda: url or read_endpoint(run_dir), signer, settings.tenant, tls, timeout_sec)
+    if not settings.keys_url:
+        run_dir = Path(settings.run_dir)
+        first, others = partial(read_endpoint, run_dir), partial(list_instance_endpoints, run_dir)
+        return KeyClient(first, signer, settings.tenant, None, timeout_sec, others=others, via=via)
+    urls = settings.keys_url.split(",")
+    random.shuffle(urls)
+    tls = create_client_context(settings, "keys")
+    return KeyClient(lambda: urls[0], signer, settings.tenant, tls, timeout_sec, others=lambda: urls, via=via)
 
 
 class KeyClient:
@@ -70,8 +98,17 @@ class KeyClient:
         tenant: str,
         tls: ssl.SSLContext | None = None,
         timeout_sec: float = TIMEOUT_SEC,
+        *,
+        others: Callable[[], Sequence[str]] = tuple,
+        via: Signer | None = None,
     ) -> None:
-        """``endpoint`` returns the address; it is called each time, because a restarted service has another port."""
+        """``endpoint`` returns the address; it is called each time, because a restarted service has another port.
+
+        ``others`` returns the addresses to try if that one is unavailable. ``via`` is as in `SignedRequest`.
+        """
+        self._others, self._via = others, via
+        self._fallback = (0.0, "")
+        """The replica that answered when another one did not, and until when to use it."""
         self._endpoint, self._signer, self._tenant = endpoint, signer, tenant
         self._tls, self._timeout_sec = tls, timeout_sec
         self._lock = threading.Lock()
@@ -85,15 +122,52 @@ class KeyClient:
     def request(self, response_type: type[T], bytes_max: int = RESPONSE_BYTES_MAX, **fields: Any) -> T:
         """Send a `KeyRequest` with these fields and return the decoded response.
 
-        Raises KeyRefused, KeyErased, NoSuchKey, BadInput, and Unavailable if a retry may help.
+        Raises KeyRefused, KeyErased, NoSuchKey, BadInput, and Unavailable if no replica can answer now.
         """
-        endpoint = self._endpoint()  # first, because a service refuses requests issued before its start
-        now_ms = wall_clock.now_ms()
+        give_up_at = time.monotonic() + TIMEOUTS_MAX * self._timeout_sec
+        failures: list[Unavailable] = []
+        for endpoint in self._list_endpoints(failures):
+            try:
+                result = self._send(endpoint, response_type, bytes_max, fields)
+            except Unavailable as error:
+                failures.append(error)
+                if time.monotonic() >= give_up_at:
+                    break
+                continue
+            if failures:
+                self._fallback = time.monotonic() + FALLBACK_SEC_MAX, endpoint
+            if isinstance(result, SluicegateError):
+                raise result
+            return result
+        self._fallback = (0.0, "")
+        raise failures[0]
+
+    def _list_endpoints(self, failures: list[Unavailable]) -> Iterator[str]:
+        """Yield the address of each replica once, the most promising first."""
+        until, first = self._fallback
+        if time.monotonic() >= until:
+            try:
+                first = self._endpoint()
+            except Unavailable as error:
+                first = ""
+                failures.append(error)
+        if first:
+            yield first
+        others = [endpoint for endpoint in dict.fromkeys(self._others()) if endpoint != first]
+        # In a fixed order, two replicas that hang would use up the time of every request before a third was tried.
+        yield from random.sample(others, len(others))
+
+    def _send(
+        self, endpoint: str, response_type: type[T], bytes_max: int, fields: dict[str, Any]
+    ) -> T | SluicegateError:
+        """Return one replica's response, or its final refusal. Raises Unavailable."""
+        now_ms = wall_clock.now_ms()  # only now, because a service refuses requests issued before its start
         request = KeyRequest(tenant=self._tenant, issued_at_ms=now_ms, nonce=generate_nonce(), **fields)
         reused = self._take_idle_connection(endpoint)
         connection = reused or create_connection(endpoint, self._tls, self._timeout_sec)
         try:
-            connection.request("POST", PATH, sign_request(self._signer, request), {"Content-Type": "application/json"})
+            body = sign_request(self._signer, request, self._via)
+            connection.request("POST", PATH, body, {"Content-Type": "application/json"})
             response = connection.getresponse()
             content = response.read(bytes_max)
             result: T | SluicegateError
@@ -109,11 +183,11 @@ class KeyClient:
         except (OSError, ValueError, msgspec.MsgspecError, http.client.HTTPException) as error:
             connection.close()
             if reused is not None and not isinstance(error, TimeoutError):
-                return self.request(response_type, bytes_max, **fields)  # the service closes idle connections
+                return self._send(endpoint, response_type, bytes_max, fields)  # the service closes idle connections
             raise Unavailable(f"the key service does not answer at `{endpoint}` ({error}); {_START_HINT}") from None
         with self._lock:
             self._idle.append((os.getpid(), endpoint, connection))
-        if isinstance(result, SluicegateError):
+        if isinstance(result, Unavailable):
             raise result
         return result
 

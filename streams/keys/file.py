@@ -20,11 +20,12 @@ import contextlib
 import os
 import shlex
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from sluicegate.schemas.errors import BadInput, InvariantBroken, Unavailable
+from sluicegate.streams.keys.database import COLUMNS, INDEXES
 
 BUSY_SEC_MAX: Final = 10
 SEARCHED_SEEDS_MAX: Final = 200
@@ -44,10 +45,33 @@ _SCHEMA: Final = (
     "CREATE INDEX erased_of ON erased(unit, job)",
     f"PRAGMA user_version = {VERSION}",
 )
+_ADDITIONS: Final = (
+    "ALTER TABLE units ADD COLUMN state TEXT NOT NULL DEFAULT 'new'",
+    "ALTER TABLE erased ADD COLUMN is_logged INTEGER NOT NULL DEFAULT 0",
+    "CREATE TABLE IF NOT EXISTS data_key(id INTEGER PRIMARY KEY, kms TEXT, encrypted BLOB)",
+    """CREATE TABLE log_position(tenant TEXT PRIMARY KEY, next_offset INTEGER NOT NULL, proof TEXT NOT NULL,
+    erased_offset INTEGER NOT NULL)""",
+    *INDEXES,
+)
+"""What version 0.4.0 adds. A key service of 0.3.0 can still use the file: the defaults mark its rows as not logged."""
+
+
+class FileConnection(sqlite3.Connection):
+    """A `Connection` to SQLite."""
+
+    def query(self, sql: str, *parameters: Any) -> list[Any]:
+        """As `Connection.query`."""
+        return self.execute(sql, parameters).fetchall()
+
+    def insert(self, table: str, rows: Iterable[Sequence[Any]]) -> None:
+        """As `Connection.insert`."""
+        columns = COLUMNS[table]
+        sql = f"INSERT INTO {table}({', '.join(columns)}) VALUES({','.join('?' * len(columns))})"  # constants
+        self.executemany(sql, rows)
 
 
 class KeyFile:
-    """The database. It is opened at the first use, and again in a forked process.
+    """The `Database` in a file. It is opened at the first use, and again in a forked process.
 
     For one thread at a time. Raises BadInput if it is missing (unless ``make``) or if other users can read it.
     """
@@ -55,8 +79,14 @@ class KeyFile:
     def __init__(self, path: Path, *, make: bool) -> None:
         self.path, self._may_create = path, make
         self._journal = path.with_name(f"{path.name}-journal")
-        self._pid_and_connection: tuple[int, sqlite3.Connection] | None = None
+        self._pid_and_connection: tuple[int, FileConnection] | None = None
         self._inherited: list[sqlite3.Connection] = []
+        self._data_version = 0
+
+    @property
+    def name(self) -> str:
+        """As `Database.name`."""
+        return str(self.path)
 
     def close(self) -> None:
         """Close the file; the next use opens it again."""
@@ -64,15 +94,21 @@ class KeyFile:
             self._pid_and_connection[1].close()
         self._pid_and_connection = None
 
-    def get_connection(self) -> sqlite3.Connection:
-        """Return this process's connection. If it is a new object, the caller must drop everything it has cached."""
+    def get_connection(self) -> FileConnection:
+        """Return this process's connection."""
         if self._pid_and_connection is not None and self._pid_and_connection[0] != os.getpid():
             # Keep the inherited connection open, because SQLite does not allow closing it after a fork.
             self._inherited.append(self._pid_and_connection[1])
             self._pid_and_connection = None
         if self._pid_and_connection is None:
             self._pid_and_connection = os.getpid(), self._connect()
-        return self._pid_and_connection[1]
+            self._may_create = False  # a store that disappears later must not be replaced by an empty one
+        connection = self._pid_and_connection[1]
+        data_version = connection.execute("PRAGMA data_version").fetchone()[0]
+        if data_version != self._data_version:
+            self.wipe_journal(connection)  # another process has written, and may have been killed before doing this
+            self._data_version = data_version
+        return connection
 
     @contextlib.contextmanager
     def transaction(self, connection: sqlite3.Connection) -> Iterator[None]:
@@ -90,7 +126,7 @@ class KeyFile:
 
     def purge(self, connection: sqlite3.Connection, erased_seeds: Sequence[bytes]) -> None:
         """Search the file for erased bytes, and rebuild it if they are found. Raises InvariantBroken if they remain."""
-        if not _contains_any(connection, erased_seeds):
+        if not erased_seeds or not _contains_any(connection, erased_seeds):
             return
         try:
             connection.execute("VACUUM")
@@ -99,29 +135,57 @@ class KeyFile:
         if _contains_any(connection, erased_seeds):
             raise InvariantBroken(f"`{self.path}` still contains bytes of an erased key; keep the file private")
 
+    def mark_encrypted(self, connection: sqlite3.Connection) -> None:
+        """As `Database.mark_encrypted`."""
+        connection.execute(f"PRAGMA user_version = {WRAPPED_VERSION}")
+
+    def copy(self) -> bytes:
+        """As `Database.copy`."""
+        with contextlib.closing(KeyFile(self.path, make=self._may_create)) as other, other.translate_errors():
+            return other.get_connection().serialize()
+
+    @contextlib.contextmanager
+    def hand_over(self) -> Iterator[FileConnection]:
+        """Yield the connection while nobody else can write. If the block succeeds, wipe the store and delete its file.
+
+        The tables are dropped first, so that a process that still has the file open issues no more keys from it.
+        """
+        with self.translate_errors():
+            connection = self.get_connection()
+            with self.transaction(connection):
+                yield connection
+                for table in COLUMNS:
+                    connection.execute(f"DROP TABLE {table}")
+                connection.execute("PRAGMA user_version = 0")
+            self.close()
+            self.path.unlink(missing_ok=True)
+
     @contextlib.contextmanager
     def translate_errors(self) -> Iterator[None]:
         """Turn errors of SQLite and of the file into Unavailable, so that a step does not blame its input."""
         try:
             yield
         except (sqlite3.OperationalError, OSError) as error:
+            self.close()  # the file may have been replaced by a backup that still needs `_ADDITIONS`
             raise Unavailable(f"key store `{self.path}` is not available ({error}); try again") from None
         except sqlite3.DatabaseError as error:
             raise Unavailable(f"key store `{self.path}` is damaged ({error}); restore it from a backup") from None
 
-    def _connect(self) -> sqlite3.Connection:
+    def _connect(self) -> FileConnection:
         _check_file(self.path, self._may_create)
-        uri = f"{self.path.absolute().as_uri()}?mode=rw"
-        connection = sqlite3.connect(uri, uri=True, timeout=BUSY_SEC_MAX, isolation_level=None, check_same_thread=False)
+        connection = _open(f"{self.path.absolute().as_uri()}?mode=rw")
         try:
             for pragma in _PRAGMAS:
                 connection.execute(f"PRAGMA {pragma}").fetchall()
-            if read_format(connection) == 0:
+            if read_format(connection) != 0:
+                self._check_version(connection)
+            if not _is_complete(connection):
+                if not os.access(self.path, os.W_OK):  # an auditor's read-only copy of an older store
+                    with contextlib.closing(connection):
+                        return _complete_in_memory(connection)
                 with self.transaction(connection):
-                    if read_format(connection) == 0:  # no other process was faster
-                        for statement in _SCHEMA:
-                            connection.execute(statement)
-            self._check_version(connection)
+                    _complete_schema(connection)
+            self._data_version = connection.execute("PRAGMA data_version").fetchone()[0]
             self.wipe_journal(connection)
         except BaseException:
             connection.close()
@@ -154,6 +218,47 @@ class KeyFile:
 def read_format(connection: sqlite3.Connection) -> int:
     """The format of a store; 0 for an empty file."""
     return int(connection.execute("PRAGMA user_version").fetchone()[0])
+
+
+def build_file(pages: Iterable[tuple[str, list[Any]]]) -> bytes:
+    """Return the content of a store's file. Each page is the name of a table and some of its rows."""
+    with contextlib.closing(_open(":memory:")) as connection:
+        connection.execute("BEGIN")
+        _complete_schema(connection)
+        for table, rows in pages:
+            connection.insert(table, rows)
+        if connection.query("SELECT 1 FROM data_key"):
+            connection.execute(f"PRAGMA user_version = {WRAPPED_VERSION}")
+        connection.execute("COMMIT")
+        return connection.serialize()
+
+
+def _open(uri: str) -> FileConnection:
+    return sqlite3.connect(
+        uri, uri=True, timeout=BUSY_SEC_MAX, isolation_level=None, check_same_thread=False, factory=FileConnection
+    )
+
+
+def _is_complete(connection: FileConnection) -> bool:
+    return bool(connection.query("SELECT 1 FROM sqlite_master WHERE name = 'log_position'"))
+
+
+def _complete_schema(connection: FileConnection) -> None:
+    """Create whatever the store lacks. Another process may have done that just before the caller's transaction."""
+    if read_format(connection) == 0:
+        for statement in _SCHEMA:
+            connection.execute(statement)
+    if not _is_complete(connection):
+        for statement in _ADDITIONS:
+            connection.execute(statement)
+
+
+def _complete_in_memory(file: FileConnection) -> FileConnection:
+    connection = _open(":memory:")
+    file.backup(connection)
+    _complete_schema(connection)
+    connection.execute("PRAGMA query_only = ON")  # an erasure must fail, because it would not reach the file
+    return connection
 
 
 def _contains_any(connection: sqlite3.Connection, erased_seeds: Sequence[bytes]) -> bool:

@@ -19,6 +19,7 @@ from sluicegate.text.urls import mask_passwords
 
 TIMEOUT_SEC: Final = 5
 _CONTEXT: Final = {"purpose": "sluicegate key store"}
+_PROBE: Final = b"which key is current?"
 
 
 class Kms(Protocol):
@@ -30,6 +31,10 @@ class Kms(Protocol):
 
     def decrypt(self, encrypted: bytes) -> bytes:
         """Decrypt what any version of the key has encrypted."""
+        ...
+
+    def is_current(self, encrypted: bytes) -> bool:
+        """Check whether `encrypt` still uses the key, and the version of it, that has encrypted these bytes."""
         ...
 
 
@@ -50,6 +55,13 @@ class _AwsKms:
     def decrypt(self, encrypted: bytes) -> bytes:
         with self._client() as client:  # no key is named, because an alias may point to a newer one by now
             return bytes(client.decrypt(CiphertextBlob=encrypted, EncryptionContext=_CONTEXT)["Plaintext"])
+
+    def is_current(self, encrypted: bytes) -> bool:
+        # Only the key's id is compared. AWS keeps the older versions of a key for as long as the key exists.
+        with self._client() as client:
+            used = client.decrypt(CiphertextBlob=encrypted, EncryptionContext=_CONTEXT)["KeyId"]
+            current = client.encrypt(KeyId=self._key, Plaintext=_PROBE, EncryptionContext=_CONTEXT)["KeyId"]
+            return bool(used == current)
 
     @contextmanager
     def _client(self) -> Iterator[Any]:
@@ -75,6 +87,10 @@ class _VaultKms:
         with self._transit() as transit:
             response = transit.decrypt_data(self._key, encrypted.decode(), mount_point=self._mount)
             return base64.b64decode(response["data"]["plaintext"])
+
+    def is_current(self, encrypted: bytes) -> bool:
+        # Vault's ciphertexts name the key's version, as in `vault:v2:...`.
+        return self.encrypt(_PROBE).rpartition(b":")[0] == encrypted.rpartition(b":")[0]
 
     @contextmanager
     def _transit(self) -> Iterator[Any]:

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import hmac
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -28,8 +28,13 @@ from sluicegate.schemas.payload import join_framed
 from sluicegate.streams.keys.identity import Signer
 
 ENDPOINT_FILE: Final = "keys-endpoint"
+"""The file in the run folder with the address of the key service that started last."""
+INSTANCE_ENDPOINT_FILE: Final = "run/keys.{}.endpoint"
+"""The file with the address of one instance, which clients use if the first address fails."""
 PATH: Final = "/key"
 BODY_BYTES_MAX: Final = 16_384
+BATCH_BYTES_MAX: Final = BODY_BYTES_MAX // 2
+"""Maximum size of the key ids in one request; the rest is room for base64 and the signature."""
 NONCE_CHARS_MIN: Final = 16
 NONCE_CHARS_MAX: Final = 64
 WINDOW_MS: Final = 60_000
@@ -44,19 +49,21 @@ class KeyRefused(SealingError):
         self.code = code
 
 
-Verb = Literal["key", "seed", "titles", "status", "erase", "backup"]
+Verb = Literal["key", "keys", "seed", "titles", "status", "erase", "backup"]
 
 
-class Erasure(msgspec.Struct, forbid_unknown_fields=True):
+class Erasure(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """What to erase: a job, all jobs of an agent, or one job of one agent; in these months, or in all.
 
-    With a ``job_id``, the ``agent_id`` may be just `workflow/`, which stands for all workflows.
+    With a ``job_id``, the ``agent_id`` may be just `workflow/`, which stands for all workflows. If ``units``
+    lists pairs of an agent and a month, the job is erased only there.
     """
 
     agent_id: str
     job_id: str
     months: list[str]
     reason: str
+    units: list[tuple[str, str]] = []
 
     @property
     def scope(self) -> str:
@@ -82,10 +89,20 @@ class KeyRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_
     nonce: str
 
 
-class KeyResponse(msgspec.Struct):
-    """A response with one key."""
+Key = Annotated[bytes, msgspec.Meta(min_length=SEED_BYTES, max_length=SEED_BYTES)]
 
-    key: Annotated[bytes, msgspec.Meta(min_length=SEED_BYTES, max_length=SEED_BYTES)]
+
+class KeyResponse(msgspec.Struct, omit_defaults=True):
+    """A response with one key. A caller who may derive its job keys itself also gets the ``seed`` above that key."""
+
+    key: Key
+    seed: Seed | None = None
+
+
+class KeyBatch(msgspec.Struct):
+    """The answer to `keys`: the keys by their ids. Ask for a key that is left out on its own, to learn the reason."""
+
+    keys: dict[str, Key]
 
 
 class TitleKeys(msgspec.Struct):
@@ -173,12 +190,18 @@ class StoreCopy(msgspec.Struct):
     content: bytes
 
 
-class SignedRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """A request as sent; ``signature`` covers `build_request_message` of its exact bytes."""
+class SignedRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
+    """A request as sent; ``signature`` covers `build_request_message` of its exact bytes.
+
+    The agent API asks in the name of an agent. It also signs as itself, in ``via``, to show that the answer goes to one
+    of our services and not to the agent.
+    """
 
     question: bytes
     by: str
     signature: bytes
+    via: str = ""
+    via_signature: bytes = b""
 
 
 def build_request_message(by: str, question: bytes) -> bytes:
@@ -191,11 +214,29 @@ def generate_nonce() -> str:
     return secrets.token_hex(16)
 
 
-def sign_request(signer: Signer, request: KeyRequest) -> bytes:
+def split_key_ids(key_ids: Iterable[str]) -> Iterator[list[str]]:
+    """Split key ids into batches that each fit into one request."""
+    batch: list[str] = []
+    used = 0
+    for key_id in key_ids:
+        size = len(msgspec.json.encode(key_id)) + 1
+        if batch and used + size > BATCH_BYTES_MAX:
+            yield batch
+            batch, used = [], 0
+        batch.append(key_id)
+        used += size
+    if batch:
+        yield batch
+
+
+def sign_request(signer: Signer, request: KeyRequest, via: Signer | None = None) -> bytes:
     """Encode and sign a request, and return the HTTP body."""
     content = msgspec.json.encode(request)
     signature = signer.sign(build_request_message(signer.key_id, content))
-    return msgspec.json.encode(SignedRequest(question=content, by=signer.key_id, signature=signature))
+    signed = SignedRequest(question=content, by=signer.key_id, signature=signature)
+    if via is not None:
+        signed.via, signed.via_signature = via.key_id, via.sign(build_request_message(via.key_id, content))
+    return msgspec.json.encode(signed)
 
 
 def parse_request(body: bytes) -> tuple[SignedRequest, KeyRequest]:

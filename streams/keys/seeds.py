@@ -35,6 +35,23 @@ STEP_TIMEOUT_SEC: Final = 2.0
 """A step's timeout for the key service. Short, because its transaction is open meanwhile."""
 SeedSource = Callable[[KeyId, bool], Seed]
 """Finds the seed above a key; the second argument allows making it. Raises NoSuchKey or another error."""
+SeedCache = dict[tuple[str, str, str, str], Seed]
+"""Seeds by agent, month, class and prefix."""
+
+
+def cache_seeds(source: SeedSource, seeds: SeedCache) -> SeedSource:
+    """Return a source that asks ``source`` only for keys that are below none of ``seeds``, and adds the answer."""
+
+    def get_seed(key_id: KeyId, create: bool) -> Seed:
+        tree = (key_id.agent_id, key_id.month, key_id.key_class)
+        for prefix in prefixes(key_id.job):
+            if cached := seeds.get((*tree, prefix)):
+                return cached
+        seed = source(key_id, create)
+        seeds[*tree, seed.prefix] = seed
+        return seed
+
+    return get_seed
 
 
 class SeedKeyring(LeafKeyring):
@@ -51,7 +68,8 @@ class SeedKeyring(LeafKeyring):
 
     def forget(self) -> None:
         """Drop all keys from memory, so that an erasure takes effect."""
-        self._seeds: dict[tuple[str, str, str, str], Seed] = {}
+        self._seeds: SeedCache = {}
+        self._find_seed = cache_seeds(self._source, self._seeds)
         self._leaves: dict[str, bytes] = {}
         self._cache_expires_at = time.monotonic() + CACHE_SEC_MAX
 
@@ -85,18 +103,12 @@ class SeedKeyring(LeafKeyring):
     def _get_seed(self, key_id: KeyId, create: bool) -> Seed:
         if key_id.tenant != self._tenant:
             raise NoSuchKey(f"`{key_id.text}` is not a key of tenant `{self._tenant}`")
-        tree = (key_id.agent_id, key_id.month, key_id.key_class)
-        for prefix in prefixes(key_id.job):
-            if cached := self._seeds.get((*tree, prefix)):
-                return cached
         try:
-            seed = self._source(key_id, create)
+            return self._find_seed(key_id, create)
         except NoSuchKey:
             raise
         except SluicegateError as error:
             raise KeysUnavailable(str(error)) from None
-        self._seeds[*tree, seed.prefix] = seed
-        return seed
 
 
 def make_seed_source(client: KeyClient) -> SeedSource:

@@ -6,11 +6,9 @@ key service in batches.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Final
-
-import msgspec
 
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.schemas.key_ids import KEY_ID_CHARS_MAX
@@ -20,15 +18,13 @@ from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitleReader, Title, TitleReader, open_title
 from sluicegate.streams.keys.client import KeyClient, create_key_client
 from sluicegate.streams.keys.identity import Signer
-from sluicegate.streams.keys.request import BODY_BYTES_MAX, TitleKeys
+from sluicegate.streams.keys.request import TitleKeys, split_key_ids
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 TITLE_SEC_MAX: Final = 2.0
 """How long the key service may take. Short, because everything works without titles."""
-BATCH_BYTES_MAX: Final = BODY_BYTES_MAX // 2
-"""Maximum size of the key ids in one request; the rest is room for base64 and the signature."""
 
 
 def create_title_reader(settings: Settings, signer: Callable[[], Signer]) -> TitleReader:
@@ -48,7 +44,7 @@ class ServiceTitles:
         """As `TitleReader.open`."""
         keys: dict[str, bytes] = {}
         key_ids = {envelope.key_id for envelope in sealed if 0 < len(envelope.key_id) <= KEY_ID_CHARS_MAX}
-        for batch in _split_batches(key_ids):
+        for batch in split_key_ids(key_ids):
             keys |= self._fetch_keys(batch).keys
         return [open_title(envelope, keys.get(envelope.key_id)) for envelope in sealed]
 
@@ -61,17 +57,3 @@ class ServiceTitles:
             return self._client().request(TitleKeys, verb="titles", key_ids=key_ids)
         except SluicegateError as error:  # a refusal may be temporary, too: the service may be of an older version
             raise Unavailable(f"titles cannot be shown: {error}") from None
-
-
-def _split_batches(key_ids: Iterable[str]) -> Iterator[list[str]]:
-    batch: list[str] = []
-    used = 0
-    for key_id in key_ids:
-        size = len(msgspec.json.encode(key_id)) + 1
-        if used + size > BATCH_BYTES_MAX:
-            yield batch
-            batch, used = [], 0
-        batch.append(key_id)
-        used += size
-    if batch:
-        yield batch

@@ -344,10 +344,9 @@ def test_an_erased_job_ends_and_the_log_is_still_verified(cli: Cli) -> None:
     assert (asked.code, "give --yes" in asked.err) == (2, True)
     result = cli("erase", "--job", job, "--reason", "asked to", "--yes", "--json")
     assert result.code == 0, result
-    assert "deployer" in [unit["agent_id"] for unit in result.json()["units"]]
-    every_agent, unchecked = result.json()["notes"]
-    assert "erased for every agent, because --agent was not given" in every_agent
-    assert "does not check that the job exists" in unchecked
+    assert ([unit["agent_id"] for unit in result.json()["units"]], result.json()["notes"]) == (["deployer"], [])
+    mistyped = cli("erase", "--job", f"{job}x", "--reason", "asked to", "--yes")
+    assert (mistyped.code != 0, "the log has no job" in mistyped.err) == (True, True)
     ended = cli("job", "status", job, "--as", "deployer", "--wait", "60", "--json").json()
     assert ended["outcome"]["outcome"] == "withdrawn"
     cli_result = cli("verify", "--json")
@@ -368,8 +367,7 @@ def test_erasing_a_run_erases_the_copies_in_its_steps(cli: Cli, up: Tenant) -> N
     assert b"prior_refunds" in create_auditor_keyring(up.settings()).open(intent.context or intent.payload)[0]
     erased = cli("erase", "--job", "run:private", "--reason", "asked to", "--yes")
     assert erased.code == 0
-    assert "erased for workflow run private of every agent and all its steps: " in erased.out
-    assert "does not check that the run exists" in erased.out
+    assert "erased for workflow run private of supporter and all its steps: " in erased.out
     with pytest.raises(KeyErased):
         create_auditor_keyring(up.settings()).open(intent.context or intent.payload)
     assert cli("verify").code == 0

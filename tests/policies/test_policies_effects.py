@@ -32,7 +32,7 @@ ROOT = Path(__file__).parents[2]
 SHIPPED = sorted(path.parent for path in (ROOT / "policies/bundles").glob("*/README.md"))
 READ_LATER = [
     ("sluicegate/api/catalogue.py", "ActionEntry", "description"),
-    ("processors/base/control.py", "AgentEntry", "key owner version"),
+    ("processors/base/control.py", "AgentEntry", "key key_seeds owner version"),
     ("processors/base/control.py", "AgentKey", "kind public_key"),
     ("processors/base/control.py", "BreakGlass", "max_sec role"),
     ("processors/base/control.py", "SignOff", "people roles"),

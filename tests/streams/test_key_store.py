@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from sluicegate.schemas.errors import BadInput, InvariantBroken, KeyErased, SealingError, Unavailable
+from sluicegate.schemas.events import KeysErased
 from sluicegate.schemas.key_ids import CLASSES, job_digits, job_key, quarantine_key
 from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.streams.keys import store as key_store
@@ -99,7 +100,7 @@ def test_a_unit_is_made_once_and_only_when_asked(store: KeyStore) -> None:
         store.leaf(key_of("j"))
     first = store.leaf(key_of("j"), create=True)
     assert store.leaf(key_of("j")) == first
-    assert KeyStore(store._file.path).leaf(key_of("j"), create=True) == first
+    assert KeyStore(store._database.path).leaf(key_of("j"), create=True) == first
 
 
 def test_every_name_has_a_key_of_its_own(store: KeyStore) -> None:
@@ -245,7 +246,7 @@ def test_bytes_that_sqlite_leaves_behind_are_found_and_overwritten(store: KeySto
     """The file is searched after each erasure and rebuilt if needed, so erasure does not rely on `secure_delete`."""
     store.leaf(key_of("j"), create=True)
     before = seeds_in(path)
-    store._file.get_connection().execute("PRAGMA secure_delete = OFF")
+    store._database.get_connection().execute("PRAGMA secure_delete = OFF")
     store.erase_agent("t", "support", *WHY)
     assert not any(seed in on_disk(path) for seed in before)
 
@@ -339,7 +340,7 @@ def test_processes_that_begin_at_once_agree_on_a_key(
 
     With two seeds for one unit, one process's data would be lost.
     """
-    transaction = store._file.transaction
+    transaction = store._database.transaction
     begun: list[sqlite3.Connection] = []
     keys_of_other: list[str] = []
 
@@ -349,7 +350,7 @@ def test_processes_that_begin_at_once_agree_on_a_key(
         begun.append(connection)
         return transaction(connection)
 
-    monkeypatch.setattr(store._file, "transaction", let_other_go_first)
+    monkeypatch.setattr(store._database, "transaction", let_other_go_first)
     key = store.leaf(key_of("j"), create=True)
     assert keys_of_other == [key.hex()]
     assert len(seeds_in(path)) == len(CLASSES)
@@ -381,7 +382,10 @@ def test_two_threads_can_erase_at_once(store: KeyStore, race: Race, monkeypatch:
         lambda: store.erase_job("t", "support", "j", *WHY), lambda: store.erase_job("t", "support", "k", *WHY)
     )
     assert (first.exception(), second.exception()) == (None, None)
-    assert {erasure.job_digits for erasure in store.erasures("t")} == {job_digits("j"), job_digits("k")}
+    assert {erasure.job_digits for erasure in store.list_unlogged("t", "") if isinstance(erasure, KeysErased)} == {
+        job_digits("j"),
+        job_digits("k"),
+    }
     assert store.leaf(key_of("keep")) == kept
 
 
@@ -404,7 +408,7 @@ def test_a_forked_process_opens_the_file_anew(store: KeyStore) -> None:
     child = os.fork()
     if child == 0:
         actual = store.leaf(key_of("j"))
-        own = store._file._pid_and_connection is not None and store._file._pid_and_connection[0] == os.getpid()
+        own = store._database._pid_and_connection is not None and store._database._pid_and_connection[0] == os.getpid()
         os.write(writing, actual if own else b"the parent's connection")
         os._exit(0)
     os.waitpid(child, 0)

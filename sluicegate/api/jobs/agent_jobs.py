@@ -121,7 +121,9 @@ class AgentJobs:
     def __init__(self, backend: Backend, agent_id: str) -> None:
         self._backend, self.agent_id, self.tenant = backend, agent_id, backend.settings.tenant
         self._signer = load_agent_signer(backend.settings, agent_id, first_salts=True)  # callers repeat to poll
-        self._keys = create_keyring(backend.settings, self._signer, may_create=True, timeout_sec=WORKER_KEY_TIMEOUT_SEC)
+        self._keys = create_keyring(
+            backend.settings, self._signer, may_create=True, timeout_sec=WORKER_KEY_TIMEOUT_SEC, via=backend.pool_signer
+        )
         self._threads = asyncio.Semaphore(THREADS_MAX)
         self._large_jobs = AgentSlots()
         self._fault_at_ms = 0

@@ -14,10 +14,11 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 from typer import Option
 
 from sluicegate.cli.configuration import load_settings
-from sluicegate.cli.jobs.runs import format_run_id, parse_run_id
+from sluicegate.cli.jobs.runs import parse_run_id
 from sluicegate.cli.options import AsOperator, JsonOption, ReasonOption
 from sluicegate.cli.output import Output
-from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.schemas.errors import BadInput, NoSuchJob, SluicegateError
+from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.text.safe_text import escape_line
 
@@ -32,10 +33,12 @@ REMAINING_TEXTS: Final = (
     "hashes, decisions, facts, verdicts and resolutions, from which `sluicegate verify` still checks every decision",
     "the names of the fields that review redacted or a reviewer edited",
     "changes that a handler made in other systems, and copies that an agent or a person has made",
-    "copies of `keystore.db` in backups: delete them, because an old copy makes the data readable again",
+    "copies of the key store in backups: delete them, because an old copy makes the data readable again",
     "titles in notifications that were sent, and in evidence that was written",
-    "keys in the memory of running clients, for up to 60 s",
+    "keys in the memory of running clients, for up to 60 s, and seeds that an agent with `key_seeds` has kept",
 )
+UNITS_PER_REQUEST_MAX: Final = 30
+"""So many agents and months fit into one request to the key service, even with the longest ids."""
 
 
 def erase(
@@ -46,8 +49,8 @@ def erase(
     job: Annotated[
         str | None,
         Option(
-            help="The job to erase, or `run:ID` for a workflow run with all its steps. Without --agent, this id is "
-            "erased for every agent."
+            help="The job to erase, or `run:ID` for a workflow run with all its steps. Without --agent, it is "
+            "erased for every agent that has used this id."
         ),
     ] = None,
     month: Annotated[
@@ -65,11 +68,11 @@ def erase(
     Hashes and decisions stay in the log. The keys are deleted first, and then the erasure is recorded. If the command
     fails between these steps, run it again.
 
-    The command does not check that the job exists, so a mistyped id also succeeds. Look the job up first with
-    `sluicegate audit job`.
+    With --job, the command searches the log for the id, and fails if there is no such job. If you give both --agent and
+    --month, it erases the id there without searching.
 
     Example:
-        sluicegate erase --agent researcher --job job-1234 --reason "customer request 88"
+        sluicegate erase --job job-1234 --reason "customer request 88"
     """
     agent, job = _check_subject(agent, job)
     if not reason.strip():
@@ -79,17 +82,18 @@ def erase(
     is_run = parse_run_id(job) is not None
     job = job.removeprefix("run:")
     months = sorted(set(month or ()))
-    target = _describe_target(agent, job, months, is_run=is_run)
-    notes = _list_notes(agent, job, is_run=is_run)
+    from sluicegate.streams.keys.request import Erasure
+
+    erasure, notes = Erasure(agent, job, months, reason), list[str]()
+    if job:
+        erasure.units, notes = _find_units(out, settings, operator, erasure, is_run=is_run)
+    target = _describe_target(erasure, is_run=is_run)
     if not yes:
         if out.can_ask:
             for note in notes:
                 out.note(f"note: {note}")
         off_terminal = "this cannot be undone; confirm it on a terminal, or give --yes"
         out.confirm("erase", f"erase the data of {target}", "nothing was erased", off_terminal)
-    from sluicegate.streams.keys.request import Erasure
-
-    erasure = Erasure(agent, job, months, reason)
     units, command_id, has_steps = _erase_with_steps(out, settings, operator, erasure, target)
     if has_steps and not is_run:
         target += ", and the steps of workflow runs from before `control upgrade`"
@@ -113,13 +117,18 @@ def _erase_with_steps(
         client = create_key_client(settings, load_operator_signer(settings, operator))
 
         def erase_and_record(part: Erasure, logged_reason: str) -> tuple[tuple[ErasedUnit, ...], str]:
-            erased = client.request(ErasureResult, verb="erase", erasure=part).units
+            erased: tuple[ErasedUnit, ...] = ()
             try:
+                for piece in _split(part):
+                    erased += client.request(ErasureResult, verb="erase", erasure=piece).units
+                if part.units and not erased:
+                    raise BadInput(f"nothing was erased: {target} names only keys that never existed")
                 return erased, operator_client.command("erase", part.scope, logged_reason)
             except SluicegateError:
-                out.note(
-                    f"error: the keys of {target} are deleted, but this is not recorded yet; run the same command again"
-                )
+                if erased:
+                    out.note(
+                        f"error: keys of {target} are deleted, but this is not recorded yet; run the command again"
+                    )
                 raise
 
         logged_target = _describe_logged_target(agent, job, months)
@@ -144,9 +153,62 @@ def _check_subject(agent: str | None, job: str | None) -> tuple[str, str]:
     return agent or "", job or ""
 
 
-def _describe_target(agent: str, job: str, months: list[str], *, is_run: bool) -> str:
+def _find_units(
+    out: Output, settings: Settings, operator: str, erasure: Erasure, *, is_run: bool
+) -> tuple[list[tuple[str, str]], list[str]]:
+    """Return the agents and months in which a job has keys, and notes for the operator.
+
+    Without any agent and month, the key service erases the id wherever the options allow. Raises NoSuchJob, and
+    BadInput if the job cannot be erased or the search cannot be sure.
+    """
+    from sluicegate.admin.job_keys import find_job_keys
+    from sluicegate.streams.keys.folder import load_operator_signer
+    from sluicegate.streams.keys.store import check_erasure
+
+    agent, months, noun = erasure.agent_id, erasure.months, "run" if is_run else "job"
+    check_erasure(erasure.reason, months)
+    if agent and months:
+        return [], [f"the log was not searched for the {noun}, because --agent and --month were given"]
+    load_operator_signer(settings, operator)  # fail before a search that may take long
+    found = find_job_keys(settings, erasure.job_id, is_run=is_run, tell=out.note)
+    if not found.is_complete:
+        gap = f"old records are in neither Kafka, ClickHouse nor `{settings.archive_path}`"
+        if not agent:
+            raise BadInput(f"nothing was erased: {gap}, so the {noun} could be missed; give --agent, or the archive")
+        return [], [f"the id is erased in all months of this agent, because {gap}"]
+
+    def is_chosen(agent_id: str) -> bool:
+        return agent in ("", agent_id) or (agent == WORKFLOW and agent_id.startswith(WORKFLOW))
+
+    units = sorted(unit for unit in found.units if is_chosen(unit[0]) and (not months or unit[1] in months))
+    name = f"{noun} `{escape_line(erasure.job_id)}`"
+    notes = [
+        f"`{escape_line(agent_id)}` has sent content of {name} without the {noun}'s own key, and that content stays"
+        for agent_id in sorted(filter(is_chosen, found.unerasable))
+    ]
+    if units:
+        return units, notes
+    if notes:
+        raise BadInput(f"nothing was erased: {notes[0]}")
+    if found.units:
+        places = ", ".join(f"`{escape_line(agent_id)}` in {month}" for agent_id, month in sorted(found.units)[:10])
+        raise NoSuchJob(f"nothing was erased: {name} was used only by {places}; check --agent and --month")
+    raise NoSuchJob(f"nothing was erased: the log has no {name}; check the id")
+
+
+def _split(erasure: Erasure) -> list[Erasure]:
+    """Split an erasure into parts that each fit into one request."""
+    import msgspec
+
+    starts = range(0, len(erasure.units), UNITS_PER_REQUEST_MAX)
+    parts = [erasure.units[start : start + UNITS_PER_REQUEST_MAX] for start in starts]
+    return [msgspec.structs.replace(erasure, units=units) for units in parts] or [erasure]
+
+
+def _describe_target(erasure: Erasure, *, is_run: bool) -> str:
     """Say what is erased, for the prompt and the output."""
-    owner = escape_line(agent) or "every agent"
+    job, months = erasure.job_id, erasure.months
+    owner = escape_line(", ".join(dict.fromkeys(agent_id for agent_id, _ in erasure.units)) or erasure.agent_id)
     if not job:
         subject = f"all of {owner}"
     elif is_run:
@@ -169,24 +231,6 @@ def _describe_logged_target(agent: str, job: str, months: list[str]) -> str:
 
 def _add_months(subject: str, months: list[str]) -> str:
     return f"{subject} in {', '.join([escape_line(month) for month in months])}" if months else subject
-
-
-def _list_notes(agent: str, job: str, *, is_run: bool) -> list[str]:
-    """List what an operator must know before reporting that a job is erased.
-
-    Keys are derived from the id, so the key service can erase any id and cannot tell whether a job has used it. The
-    lookup of `job status` does not help, because it misses jobs that are older than the idempotency window.
-    """
-    if not job:
-        return []
-    notes = [] if agent else ["this id is erased for every agent, because --agent was not given"]
-    noun = "run" if is_run else "job"
-    lookup = f"job status {format_run_id(job)}" if is_run else f"audit job {job}"
-    notes.append(
-        f"this command does not check that the {noun} exists, so a mistyped id also succeeds; "
-        f"check the id with `sluicegate {escape_line(lookup)}`"
-    )
-    return notes
 
 
 def _print_result(

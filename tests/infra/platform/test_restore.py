@@ -21,7 +21,7 @@ from sluicegate.infra.supervisor import Supervisor, build_health_url
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import KeyErased, Unavailable
 from sluicegate.schemas.events import Intent, Refused, Result
-from sluicegate.schemas.key_ids import job_key
+from sluicegate.schemas.key_ids import job_key, to_month
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.folder import load_pool_signer
@@ -90,7 +90,8 @@ def before_the_loss(settings: Settings) -> None:
         assert run(["backup", "old.zip"]) == 0
         with Agent(settings, EARLY) as agent:
             agent.keys.leaf(job_key(settings.tenant, EARLY, now_ms(), "too-late").text)
-            assert run(["erase", "--job", "too-late", "--reason", "asked to", "--yes"]) == 0
+            not_in_log = ["--job", "too-late", "--agent", EARLY, "--month", to_month(now_ms())]
+            assert run(["erase", *not_in_log, "--reason", "asked to", "--yes"]) == 0
             assert run(["control", "pause", "agent:cleaner", "--reason", "waits until the gate has read on"]) == 0
             agent.submit(TOPIC, {}, job_id="too-late").decision(WAIT_SEC)
         steps.remove("gate")

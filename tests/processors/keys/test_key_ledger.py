@@ -12,7 +12,7 @@ import pytest
 from sluicegate.cli.main import run
 from sluicegate.cli.operate.keys import restore
 from sluicegate.processors.gate.edits import apply_edits
-from sluicegate.processors.keys.ledger import KeyEvent, KeyManager
+from sluicegate.processors.keys.ledger import KeyManager
 from sluicegate.schemas.errors import BadInput, KeyErased, KeysUnavailable, NoSuchKey, SealingError, Unavailable
 from sluicegate.schemas.events import KeysErased, Refused
 from sluicegate.schemas.key_ids import KeyId, job_key, quarantine_key, to_month
@@ -22,7 +22,7 @@ from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.request import Erasure, Seed, derive_key
 from sluicegate.streams.keys.seeds import SeedKeyring
-from sluicegate.streams.keys.store import KeyStore
+from sluicegate.streams.keys.store import KeyEvent, KeyStore
 from tests.support.waiting import until
 from tests.support.worlds.key_log import MemoryKeyLog, make_key_manager
 from tests.support.worlds.world import World, agent_key, policy_files

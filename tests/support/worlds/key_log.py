@@ -2,30 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
-from sluicegate.processors.keys.ledger import KeyEvent, KeyManager
+from sluicegate.processors.keys.ledger import KeyManager, LogEntry
 from sluicegate.schemas.events import KeyIssued
 from sluicegate.streams.contract.wall_clock import now_ms
-from sluicegate.streams.keys.store import KeyStore
+from sluicegate.streams.keys.store import KeyEvent, KeyStore
 
 
 class MemoryKeyLog:
     """One reader of a list that others may share."""
 
     def __init__(self, events: list[KeyEvent]) -> None:
-        self._events, self._next = events, 0
+        self._events = events
         self.issued: list[KeyIssued] = []
+        self.records_read = 0
 
-    def read(self) -> list[tuple[int, KeyEvent]]:
-        found, self._next = self._events[self._next :], len(self._events)
-        return [(0, event) for event in found]
+    def read(self, start: int) -> Iterator[list[LogEntry]]:
+        if entries := [LogEntry(offset, 0, event) for offset, event in enumerate(self._events[start:], start)]:
+            self.records_read += len(entries)
+            yield entries
 
-    def write(self, event: KeyEvent | KeyIssued) -> None:
-        if isinstance(event, KeyIssued):
-            self.issued.append(event)
-        else:
-            self._events.append(event)
+    def write(self, *events: KeyEvent | KeyIssued) -> None:
+        for event in events:
+            if isinstance(event, KeyIssued):
+                self.issued.append(event)
+            else:
+                self._events.append(event)
 
 
 def make_key_manager(store: KeyStore, events: list[KeyEvent], clock: Callable[[], int] = now_ms) -> KeyManager:
