@@ -17,11 +17,13 @@ A missed record would be a leak, so each offset of these topics is searched in o
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from sluicegate.clients.auditor import Auditor
+from sluicegate.files.names import AGENT
 from sluicegate.processors.clickhouse.tables import to_stored_body
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SealingError, SluicegateError, Unavailable
@@ -66,7 +68,8 @@ class JobKeys:
                 key_id = None if envelope["algorithm"] == NONE else parse_key_id(envelope["key_id"])
             except SealingError:
                 key_id = None
-            if key_id is not None and (key_id.tenant, key_id.job) == (tenant, job_digits(job_id)):
+            is_own = key_id is not None and (key_id.tenant, key_id.job) == (tenant, job_digits(job_id))
+            if key_id is not None and is_own and re.fullmatch(AGENT, key_id.agent_id):
                 self.units.add((key_id.agent_id, key_id.month))
             else:  # if that key were erased, an agent could have any job erased by naming its key
                 self.unerasable.add(body.get("agent_id", ""))

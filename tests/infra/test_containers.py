@@ -96,6 +96,14 @@ def test_a_process_has_no_root_and_cannot_change_its_image() -> None:
         assert re.search(f"^{line}", status, re.MULTILINE), line
 
 
+@pytest.mark.parametrize("replica", ["keys", "keys-2"])
+def test_jobs_run_without_one_key_service(token: str, replica: str) -> None:
+    """The worker needs a new key for each job."""
+    compose("kill", replica)
+    assert output(token, f"without-{replica}") == {"echo": {"name": f"without-{replica}"}}
+    compose("up", "--wait", "--no-deps", replica)
+
+
 def test_the_pods_of_the_chart_go_on_with_the_same_data(token: str, tmp_path: Path) -> None:
     """After SIGTERM, new containers get the chart's commands, variables and names, and secrets of mode 0440."""
     assert output(token, "before") == {"echo": {"name": "before"}}

@@ -8,6 +8,7 @@
 #   Python      Debian's, from debootstrap, with this machine's certificates
 #   Kafka       the real jars of infra/kafka.lock, behind two scripts with the names of Kafka's own
 #   ClickHouse  clickhouse_server.py: the real engine and its HTTP server, from chdb
+#   PostgreSQL  the server of `make tools`, with the libraries that it needs
 set -euo pipefail
 folder=$(realpath -m "$1")
 shift
@@ -16,6 +17,7 @@ mkdir -p "$folder"
 export CONTAINERS_CONF=$folder/containers.conf CONTAINERS_STORAGE_CONF=$folder/storage.conf
 export DOCKER_HOST=unix://$folder/socket BUILDAH_ISOLATION=chroot
 export IMAGE=localhost/sluicegate KAFKA_IMAGE=localhost/kafka CLICKHOUSE_IMAGE=localhost/clickhouse
+export POSTGRES_IMAGE=localhost/postgres
 
 configure() {
 	cat >"$CONTAINERS_STORAGE_CONF" <<-END
@@ -71,6 +73,18 @@ clickhouse_image() {
 	buildah commit -q --rm "$made" $CLICKHOUSE_IMAGE
 }
 
+postgres_image() {
+	local made root home
+	made=$(buildah from localhost/python) root=$(buildah mount "$made") home=$(realpath .venv/tools/postgres)
+	cp -r --parents "$home" $(ls -d /usr/share/postgresql 2>/dev/null) "$root"
+	ldd "$home"/bin/{initdb,postgres,pg_isready} | awk '$3 ~ /^\// { print $3 }' | sort -u | while read -r library; do
+		test -e "$root$library" || install -D "$library" "$root$library"
+	done
+	echo 'postgres:x:999:999::/postgres:/bin/false' >>"$root/etc/passwd"
+	buildah config --env "PATH=$home/bin:/usr/bin" "$made"
+	buildah commit -q --rm "$made" $POSTGRES_IMAGE
+}
+
 # Without systemd, podman starts no health checks.
 check_health() {
 	while sleep 3; do
@@ -86,6 +100,7 @@ build)
 	podman build -q --network=host --build-arg BASE=localhost/python -f infra/deploy/Containerfile -t $IMAGE .
 	podman image exists $KAFKA_IMAGE || kafka_image
 	podman image exists $CLICKHOUSE_IMAGE || clickhouse_image
+	podman image exists $POSTGRES_IMAGE || postgres_image
 	STAGE=run exec unshare --net "$0" "$folder" "$@"
 	;;
 run)

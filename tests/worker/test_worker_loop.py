@@ -158,6 +158,16 @@ def test_a_full_worker_asks_for_no_key() -> None:
     assert isinstance(of._judge(signed(), 0, (), control, has_slot=False), Refuse)
 
 
+def test_a_worker_fetches_the_keys_for_its_free_slots_together(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It fetches no key in advance: a job that is erased while it waits for a slot must not start."""
+    control, batches = Control("everything"), list[int]()
+    of = worker(control)
+    of._gates, of.jobs_max = {GATE.key_id: Ed25519Verifier(GATE.public())}, 2
+    monkeypatch.setattr("sluicegate.worker.runtime.prefetch_keys", lambda _, key_ids: batches.append(len(key_ids)))
+    run_iteration(of, Grants(signed(0), signed(1), signed(2)), control)
+    assert batches == [2]
+
+
 def test_stops_are_handled_and_answered_while_no_grant_can_be_taken(running: Running) -> None:
     """Every transaction that takes grants aborts, but stops and ends are still written."""
     control = Control()

@@ -1,4 +1,4 @@
-# Sluicegate with Kafka and ClickHouse on one machine. Each role has its own container, volume, login and key.
+# Sluicegate with Kafka, ClickHouse and PostgreSQL on one machine. Each role has its own container, volume and login.
 # See docs/operations/containers.md. There is no password in this file: `secrets` makes them at the first start.
 name: sluicegate
 
@@ -17,6 +17,7 @@ x-process: &process
   stop_grace_period: 45s
   environment: &enrolled
     SLUICEGATE_CONFIG: /data/enrolment.yaml
+    SLUICEGATE_KEYS_URL: &keys-url https://keys:7443,https://keys-2:7443
   depends_on:
     init: {condition: service_completed_successfully}
     kafka: {condition: service_healthy}
@@ -35,6 +36,7 @@ x-all-volumes: &all-volumes
   - admin:/data
   - archive:/archive
   - kafka:/hosts/kafka
+  - postgres:/hosts/postgres
   - clickhouse-plan:/hosts/clickhouse-plan
   - gate:/hosts/gate
   - outputs:/hosts/outputs
@@ -43,6 +45,7 @@ x-all-volumes: &all-volumes
   - timers:/hosts/timers
   - oversight:/hosts/oversight
   - keys:/hosts/keys
+  - keys-2:/hosts/keys-2
   - projector:/hosts/projector
   - web:/hosts/web
   - api:/hosts/api
@@ -83,6 +86,24 @@ services:
       secrets: {condition: service_completed_successfully}
     healthcheck: {<<: *health, test: [CMD, bash, -c, "</dev/tcp/clickhouse/8123"]}
 
+  # The key store. Unlike ClickHouse, it cannot be rebuilt from Kafka.
+  postgres:
+    image: ${POSTGRES_IMAGE:-postgres:17-bookworm}
+    user: "999:999"
+    entrypoint:
+      - sh
+      - -ec
+      - |
+        cd /postgres
+        test -e data || { rm -rf new && initdb -U keys --pwfile=password -A scram-sha-256 -E UTF8 new && mv new data; }
+        exec postgres -D data -c hba_file=/postgres/hba.conf -c listen_addresses='*' -c unix_socket_directories=
+    restart: unless-stopped
+    stop_signal: SIGINT
+    volumes: [postgres:/postgres]
+    depends_on:
+      secrets: {condition: service_completed_successfully}
+    healthcheck: {<<: *health, test: [CMD, pg_isready, --host=postgres, --username=keys, --dbname=postgres]}
+
   # Makes topics and logins, publishes the first policy, and enrols each role.
   init:
     <<: *locked
@@ -98,6 +119,7 @@ services:
     profiles: [admin]
     environment:
       SLUICEGATE_API_URL: https://localhost:8444
+      SLUICEGATE_KEYS_URL: *keys-url
       TMPDIR: /data  # `verify` needs more room than memory has
       SLUICEGATE_ARCHIVE_DIR: /archive
     volumes: [admin:/data, archive:/archive, *policies]
@@ -126,7 +148,7 @@ services:
     <<: *process
     command: [run, oversight]
     volumes: [oversight:/data]
-  keys:
+  keys: &keys
     <<: *process
     command: [run, keys]
     volumes: [keys:/data]
@@ -134,6 +156,13 @@ services:
       <<: *enrolled
       SLUICEGATE_KEYS_HOST: 0.0.0.0
       SLUICEGATE_KEYS_PORT: 7443
+    depends_on:
+      init: {condition: service_completed_successfully}
+      kafka: {condition: service_healthy}
+      postgres: {condition: service_healthy}
+  keys-2:
+    <<: *keys
+    volumes: [keys-2:/data]
   projector:
     <<: *process
     command: [run, projector]
@@ -176,6 +205,7 @@ volumes:
   admin:
   archive:
   kafka:
+  postgres:
   clickhouse:
   clickhouse-plan:
   gate:
@@ -185,6 +215,7 @@ volumes:
   timers:
   oversight:
   keys:
+  keys-2:
   projector:
   web:
   api:

@@ -1,6 +1,6 @@
 """Fill the volumes of compose.yaml, so that the deployment starts without manual setup.
 
-    python first_start.py secrets    # before Kafka and ClickHouse start: passwords, certificates, configuration
+    python first_start.py secrets    # before the three servers start: passwords, certificates, configuration
     python first_start.py enrol      # afterwards: prepare the tenant, and write an enrolment file for each role
 
 Both steps can run again. They keep the secrets and enrolment files of an earlier start.
@@ -15,6 +15,7 @@ import secrets
 import sys
 from pathlib import Path
 from typing import Final
+from urllib.parse import quote
 
 import yaml
 from cryptography import x509
@@ -30,8 +31,9 @@ from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.logins import ADMIN, BROKER, CONTROLLER, generate_password, save_logins
 
 DATA, HOSTS, ARCHIVE = Path("/data"), Path("/hosts"), Path("/archive")
-KAFKA, PLAN = HOSTS / "kafka", HOSTS / "clickhouse-plan"
-USER_ID, KAFKA_USER_ID = 10001, 1000
+KAFKA, PLAN, POSTGRES = HOSTS / "kafka", HOSTS / "clickhouse-plan", HOSTS / "postgres"
+SECOND_KEYS = HOSTS / "keys-2"
+USER_ID, KAFKA_USER_ID, POSTGRES_USER_ID = 10001, 1000, 999
 CERTIFICATE_DAYS: Final = 825
 SETTINGS: Final = {
     "bootstrap": "kafka:9092",
@@ -42,12 +44,18 @@ SETTINGS: Final = {
 
 
 def roles() -> list[Path]:
-    """Return the volumes of all roles. Each volume is a folder that is named after its role."""
-    return sorted(set(HOSTS.iterdir()) - {KAFKA, PLAN})
+    """Return the volumes of all roles. Each volume is a folder that is named after its role, or is `keys-2`."""
+    return sorted(set(HOSTS.iterdir()) - {KAFKA, PLAN, POSTGRES})
 
 
 def make_secrets() -> None:
-    """Write passwords, certificates and the configuration of both servers."""
+    """Write passwords, certificates and the configuration of the servers."""
+    make_first_secrets()
+    add_postgres()
+
+
+def make_first_secrets() -> None:
+    """Write what Kafka, ClickHouse, the web UI and the agent API need."""
     done = DATA / ".secrets-made"
     if done.exists():
         return
@@ -71,10 +79,35 @@ def make_secrets() -> None:
     for role in ("web", "api"):
         make_certificate(role)
     for volume in (DATA, ARCHIVE, KAFKA, *roles()):
-        owner = KAFKA_USER_ID if volume == KAFKA else USER_ID
-        for path in (volume, *volume.rglob("*")):
-            os.lchown(path, owner, owner)
+        give_to(KAFKA_USER_ID if volume == KAFKA else USER_ID, volume, *volume.rglob("*"))
     done.touch()
+
+
+def add_postgres() -> None:
+    """Write PostgreSQL's password, and give it to the key services.
+
+    The volumes may be from a version without PostgreSQL. The key service then moves its file into the database.
+    """
+    done = DATA / ".postgres-added"
+    if done.exists():
+        return
+    password = generate_password()
+    write_private(POSTGRES / "password", password.encode())
+    write_private(POSTGRES / "hba.conf", b"host postgres keys all scram-sha-256\n")
+    dsn = f"postgresql://keys:{quote(password, safe='')}@postgres/postgres?sslmode=disable"
+    for file in (DATA / "sluicegate.yaml", HOSTS / "keys" / "enrolment.yaml"):
+        if file.exists():
+            write_private(file, yaml.safe_dump(yaml.safe_load(file.read_text()) | {"keys_dsn": dsn}).encode())
+            give_to(USER_ID, file)
+    give_to(POSTGRES_USER_ID, POSTGRES, *POSTGRES.iterdir())
+    give_to(USER_ID, SECOND_KEYS)
+    done.touch()
+
+
+def give_to(owner: int, *paths: Path) -> None:
+    """Make a user, and the group with the same number, the owner of these files and folders."""
+    for path in paths:
+        os.lchown(path, owner, owner)
 
 
 def make_certificate(role: str) -> None:
@@ -96,7 +129,9 @@ def enrol() -> None:
     """Prepare the tenant, and give each role its file. A later start leaves the active policy alone."""
     new = [volume for volume in roles() if not (volume / "enrolment.yaml").exists()]
     commands = [["init", "--policies", "/policies"] if new == roles() else ["init", "--prefer", "active"]]
-    commands += [["enrol", each.name, f"{each.name}-1", "--out", str(each / "enrolment.yaml")] for each in new]
+    for volume in new:
+        role, _, number = volume.name.partition("-")
+        commands.append(["enrol", role, f"{role}-{number or 1}", "--out", str(volume / "enrolment.yaml")])
     for command in commands:
         if code := run(command):
             sys.exit(code)

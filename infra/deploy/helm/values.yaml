@@ -39,8 +39,10 @@ roles:
   workflows: {storage: 10Gi}
   timers: {}
   oversight: {}
-  # Its volume cannot be made again from Kafka. Back it up.
-  keys: {storage: 1Gi}
+  # The key store cannot be made again from Kafka. Back it up.
+  # Name a Secret with a PostgreSQL DSN under the key `uri` as `databaseSecret`, and two replicas share that database.
+  # Without it, there is one pod, and the key store is on its volume.
+  keys: {storage: 1Gi, databaseSecret: ""}
   # Each day it archives what Kafka deletes by age; `verify` needs that. The archive grows with the jobs.
   # It is in /data/run/archive. Or name a claim of yours as `archiveClaim`, and mount that where `verify` runs, too.
   projector: {storage: 10Gi}

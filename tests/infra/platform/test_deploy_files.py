@@ -33,6 +33,7 @@ def full() -> Objects:
             "notify": {"replicas": 1, "env": [{"name": "A", "valueFrom": {"secretKeyRef": {"name": "a", "key": "a"}}}]},
             "web": {"tlsSecret": "page", "serviceType": "LoadBalancer", "tolerations": [{"operator": "Exists"}]},
             "projector": {"archiveClaim": "shared"},
+            "keys": {"databaseSecret": "postgres"},
             "worker-deploy": {"image": "mine", "command": ["python", "worker.py"], "secret": "other"},
         },
     )
@@ -134,6 +135,8 @@ def test_state_outlives_pods_and_replicas_are_evicted_one_at_a_time() -> None:
         ({"roles": {"projector": {"replicas": 2}}}, "projector/replicas"),
         ({"defaults": {"replicas": 2}}, "defaults/replicas"),
         ({"roles": {"keys": {"storage": ""}}}, "keys/storage"),
+        ({"roles": {"keys": {"replicas": 2}}}, "keys/replicas"),
+        ({"roles": {"keys": {"settings": {"keys_dsn": "postgresql://a:b@c/d"}}}}, "keys_dsn"),
         ({"roles": {"projector": {"storage": ""}}}, "projector/storage"),
         ({"roles": {"worker": {}}}, "command"),
         ({"defaults": {"settings": {"clickhouse_dsn": "http://a:b@c"}}}, "clickhouse_dsn"),
@@ -157,6 +160,18 @@ def test_the_compose_file_gives_each_process_its_own_volume() -> None:
         assert (actual["command"], [volume["source"] for volume in actual["volumes"]]) == (["run", role], own)
         settings = settings_of(actual["environment"])
         assert all(port["target"] == getattr(settings, f"{role}_port") for port in actual.get("ports", ()))
+
+
+def test_two_key_services_share_postgresql(full: Objects) -> None:
+    """In the chart only they get the DSN, from a Secret. In compose every client knows both."""
+    sets = specs(full, "StatefulSet")
+    assert (sets["keys"]["replicas"], "keys" in specs(full, "PodDisruptionBudget")) == (2, True)
+    dsn = {"name": "SLUICEGATE_KEYS_DSN", "valueFrom": {"secretKeyRef": {"name": "postgres", "key": "uri"}}}
+    assert [role for role, spec in sets.items() if dsn in spec["template"]["spec"]["containers"][0]["env"]] == ["keys"]
+    services = yaml.safe_load((ROOT / "infra/deploy/compose/compose.yaml").read_text())["services"]
+    assert services["keys-2"] == services["keys"] | {"volumes": ["keys-2:/data"]}
+    for name in ("gate", "worker", "api", "admin"):
+        assert services[name]["environment"]["SLUICEGATE_KEYS_URL"] == "https://keys:7443,https://keys-2:7443"
 
 
 def test_the_archive_outlives_the_projector_and_verify_can_read_it(full: Objects) -> None:

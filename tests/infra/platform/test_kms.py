@@ -16,11 +16,13 @@ import hvac
 import pytest
 from moto.server import ThreadedMotoServer
 
-from sluicegate.processors.keys.process import _wait_until_unlocked
+from sluicegate.processors.keys.process import _wait_until_unlocked, prepare_database
 from sluicegate.schemas.errors import KeyErased, Unavailable
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.streams.keys.folder import write_private
+from sluicegate.streams.keys.postgres import PostgresDatabase
 from sluicegate.streams.keys.store import KeyStore
+from tests.support.servers.postgres import Postgres
 from tests.support.waiting import until
 
 JOB, OTHER = (job_key("default", "support", 0, job) for job in "jk")
@@ -112,12 +114,31 @@ def test_a_start_moves_the_store_to_the_newest_key(vault: Any, store: KeyStore, 
     """Once the old key version is retired, older backups cannot be decrypted."""
     store.wrap("vault:transit/rotated")
     key, old = store.leaf(JOB.text), store.copy()
+    store.wrap("vault:transit/rotated")
+    assert store.copy() == old, "a start with an unchanged KMS key must not rewrite the store"
     vault.secrets.transit.rotate_key("rotated")
     store.wrap("vault:transit/rotated")
     vault.secrets.transit.update_key_configuration("rotated", min_decryption_version=2)
     assert restored(tmp_path, store.copy()).leaf(JOB.text) == key
     with pytest.raises(Unavailable, match="too old"):
         restored(tmp_path, old).leaf(JOB.text)
+
+
+def test_replicas_follow_a_new_data_key(names: dict[str, str], store: KeyStore, tmp_path: Path) -> None:
+    """An encrypted file moves to PostgreSQL. One replica then encrypts the store again while another is running."""
+    store.wrap(names["vault"])
+    key = store.leaf(JOB.text)
+    with Postgres(tmp_path / "postgres") as server:
+        databases = [PostgresDatabase(server.dsn, "default") for _ in range(2)]
+        prepare_database(databases[0], tmp_path / "keystore.db", lambda: True)
+        running, started = map(KeyStore, databases)
+        running.erase_job("default", "support", "k", "asked to", "operator/omar")
+        started.wrap(names["aws"])
+        encrypted_once = started.copy()
+        started.wrap(names["aws"])
+        assert started.copy() == encrypted_once
+        assert running.leaf(JOB.text) == restored(tmp_path, encrypted_once).leaf(JOB.text) == key
+        assert (running.seed(JOB).seed or b"") not in encrypted_once
 
 
 def test_a_store_moves_to_another_kms(

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sqlite3
 import zipfile
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -14,11 +16,12 @@ from sluicegate.cli.operate.keys import restore
 from sluicegate.processors.gate.edits import apply_edits
 from sluicegate.processors.keys.ledger import KeyManager
 from sluicegate.schemas.errors import BadInput, KeyErased, KeysUnavailable, NoSuchKey, SealingError, Unavailable
-from sluicegate.schemas.events import KeysErased, Refused
+from sluicegate.schemas.events import KeysErased, KeysMade, Refused
 from sluicegate.schemas.key_ids import KeyId, job_key, quarantine_key, to_month
 from sluicegate.schemas.sealing import AES_256_GCM, seal_with
 from sluicegate.streams.contract.topics import DAY_MS
 from sluicegate.streams.contract.wall_clock import now_ms
+from sluicegate.streams.keys.file import _SCHEMA
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.request import Erasure, Seed, derive_key
 from sluicegate.streams.keys.seeds import SeedKeyring
@@ -151,6 +154,68 @@ def test_a_backup_has_the_keys_of_the_next_month(service: Service) -> None:
     key = service.key()
     service.start(copy)
     assert service.key() == key
+
+
+def count_work(folder: Path, agents: int) -> tuple[int, int]:
+    """Return SQLite's steps and the log's records for a start, a new month, an erasure and a probe, after a year."""
+    store, events = KeyStore(folder / "keystore.db", make=True), list[KeyEvent]()
+    months = [to_month(NOW_MS - days * DAY_MS) for days in range(31, 365, 31)]
+    store.make_units("default", [(f"agent-{number}", month) for number in range(agents) for month in months])
+    for number in range(0, agents, 10):
+        store.erase_job_in("default", [(f"agent-{number}", months[-1])], "old", "asked to", "operator/omar")
+    make_key_manager(store, events).sync_if_changed()
+    steps: list[None] = []
+    store._database.get_connection().set_progress_handler(lambda: steps.append(None), 10)
+    manager = KeyManager(store, log := MemoryKeyLog(events), "default", b"m" * 32)
+    manager.sync_if_changed()
+    manager.get_seed(job_key("default", "agent-1", NOW_MS, "j"), create=True)
+    manager.erase(Erasure("", "j", [], "asked to", [("agent-1", MONTH), ("nobody", MONTH)]), "operator/omar")
+    manager.erase_expired(1_000)
+    manager.generation()
+    assert [(type(event), event.month) for event in events[-2:]] == [(KeysMade, MONTH), (KeysErased, MONTH)]
+    return len(steps), log.records_read
+
+
+def test_the_work_does_not_grow_with_agents_and_history(tmp_path: Path) -> None:
+    """Each start read the whole log, and the first job of each agent's month read the whole store."""
+    (few_steps, few_records), (steps, records) = (count_work(tmp_path / str(agents), agents) for agents in (2, 200))
+    assert (records, few_records) == (3, 3)
+    assert steps < 1.1 * few_steps
+
+
+def test_a_log_that_was_restored_to_an_earlier_time_gets_the_lost_events_again(service: Service) -> None:
+    """Another event may have taken the offset at which the store had stopped."""
+    service.key(agent="ops")
+    service.key()
+    service.erase("j")
+    service.events[1:] = [service.events[0]] * 2
+    service.start(service.store.copy())
+    service.ledger.sync_if_changed()
+    assert {(type(event), event.agent_id) for event in service.events[3:]} == {
+        (KeysMade, "deployer"),
+        (KeysErased, "deployer"),
+    }
+
+
+def test_a_file_of_version_0_3_0_is_used_in_place(service: Service) -> None:
+    """What an old key service adds to the shared file is logged, too. An auditor's read-only copy stays unchanged."""
+    add_unit = "INSERT INTO units(tenant, agent, month, created_at_ms) VALUES('default', ?, ?, 5)"
+    with closing(sqlite3.connect(service.path, isolation_level=None)) as old_service:
+        old_service.executescript(";".join(_SCHEMA))
+        old_service.execute(add_unit, ("deployer", MONTH))
+        old_service.execute("INSERT INTO seeds VALUES(1, 'job', '', ?)", (bytes(32),))
+        expected, before = (
+            Seed("", bytes(32)).derive_leaf(job_key("default", "deployer", NOW_MS, "j")),
+            service.path.read_bytes(),
+        )
+        with pytest.MonkeyPatch.context() as patched:
+            patched.setattr("os.access", lambda *_: False)  # root may write to any file
+            assert KeyStore(service.path).leaf(job_key("default", "deployer", NOW_MS, "j").text) == expected
+        assert service.path.read_bytes() == before
+        assert service.key() == expected
+        old_service.execute(add_unit, ("ops", MONTH))
+    service.ledger.sync_if_changed()
+    assert [event.agent_id for event in service.events] == ["deployer", "ops"]
 
 
 def submitted(service: Service) -> tuple[World, SeedKeyring]:

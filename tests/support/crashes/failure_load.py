@@ -43,6 +43,8 @@ API_EVERY: Final = 4
 APPROVAL_EVERY: Final = 10
 HELD_TOPIC: Final = "job.vault.read"
 PLAIN: Final = "plain"
+REVIEWING: Final = threading.Lock()
+"""Held while the reviewer decides. A failure that makes requests unreadable holds it too: a person would wait."""
 JOB_TOPICS: Final = ("job.decisions", "job.starts", "job.outputs", "job.results")
 
 
@@ -196,5 +198,6 @@ def _follow(caller: Agent | Client, reviewer: Reviewer | None, job: LoadJob) -> 
 def _approve(reviewer: Reviewer | None, job: LoadJob) -> None:
     if reviewer is not None:
         (request,) = until(lambda: [one for one in reviewer.requests() if one.job_id == job.job_id], str, JOB_SEC_MAX)
-        answer = reviewer.approve(request.request_id, "fine", timeout_sec=JOB_SEC_MAX)
+        with REVIEWING:
+            answer = reviewer.approve(request.request_id, "fine", timeout_sec=JOB_SEC_MAX)
         assert answer.status == "accepted", answer

@@ -25,6 +25,7 @@ from typing import Final, NamedTuple
 from sluicegate.clients.operator import Operator
 from sluicegate.streams.contract.topics import COMMANDS
 from tests.support.crashes.crash_process import effects_dir, victim_file
+from tests.support.crashes.failure_keys import KEY_FAILURES
 from tests.support.crashes.failure_world import SECOND, START_SEC_MAX, FailureWorld, run
 from tests.support.waiting import until
 
@@ -142,7 +143,7 @@ SUDDEN: Final = (
     *(cut_broker, isolate_leader, cut_gate, cut_and_kill, full_disk),
 )
 KINDS: Final[dict[str, Callable[[FailureWorld], None]]] = {
-    kind.__name__: kind for kind in (*ORDERLY, *SUDDEN, clock_jump)
+    kind.__name__: kind for kind in (*ORDERLY, *SUDDEN, clock_jump, *KEY_FAILURES)
 }
 
 

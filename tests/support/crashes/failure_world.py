@@ -1,5 +1,7 @@
 """The hosts of the campaign of failures: three brokers, one with all processors, one with a second gate and `outputs`.
 
+The first host of processors also has PostgreSQL, and two replicas of the key service.
+
 This changes networks and mounts, so it must run in namespaces of its own; `failure_rounds.py` sees to that.
 """
 
@@ -7,12 +9,13 @@ from __future__ import annotations
 
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import threading
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,18 +24,27 @@ from confluent_kafka import ElectionType, KafkaException
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.infra.supervisor import PROCESSORS, WEB, Supervisor
+from sluicegate.schemas.errors import NoSuchKey, SluicegateError
+from sluicegate.schemas.key_ids import KeyId, job_key
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
+from sluicegate.streams.keys.client import create_key_client
+from sluicegate.streams.keys.folder import load_service_signer
 from sluicegate.streams.keys.logins import API_LOGIN
+from sluicegate.streams.keys.request import derive_key
+from sluicegate.streams.keys.seeds import make_seed_source
 from sluicegate.streams.settings import settings_to_env
 from tests.support.crashes.failure_load import HELD_TOPIC, Load
 from tests.support.servers.cluster import Cluster, Host, Node
+from tests.support.servers.postgres import Postgres
 from tests.support.waiting import until
 
 HERE: Final = "10.26.0.254"
 SECOND: Final = 4
 """The number of the second host of processors; the brokers have 1 to 3."""
-FEW: Final = ("gate", "outputs", "keys")
-"""The processors without which no job ends."""
+FEW: Final = ("gate", "outputs")
+"""The processors without which no job ends, apart from the key service."""
+KEY_PORTS: Final = {"keys.first": 8443, "keys.second": 8445}
+"""The replicas of the key service, and their ports."""
 START_SEC_MAX: Final = 180.0
 COMMAND: Final = (sys.executable, "-m", "sluicegate.cli.main")
 
@@ -48,6 +60,7 @@ class RestartedProgram:
     def __init__(self, command: Sequence[str], environment: Mapping[str, str], log: Path) -> None:
         self.restarts = 0
         self._closed = threading.Event()
+        self._restarting = threading.Lock()
         self._given = command, {**os.environ, **environment}, log
         self.process = self._spawn()
         threading.Thread(target=self._keep, daemon=True).start()
@@ -59,9 +72,26 @@ class RestartedProgram:
 
     def _keep(self) -> None:
         while not self._closed.wait(0.5):
-            if self.process.poll() is not None:
-                self.restarts += 1
-                self.process = self._spawn()
+            with self._restarting:
+                if self.process.poll() is not None and not self._closed.is_set():
+                    self.restarts += 1
+                    self.process = self._spawn()
+
+    @contextmanager
+    def killed(self) -> Iterator[None]:
+        """Kill the program, and start it again only after the block."""
+        with self._restarting:
+            self.process.kill()
+            self.process.wait()
+            yield
+
+    @contextmanager
+    def frozen(self) -> Iterator[None]:
+        self.process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self.process.send_signal(signal.SIGCONT)
 
     def close(self) -> None:
         self._closed.set()
@@ -84,34 +114,68 @@ class FailureWorld:
             (node.folder / "data").mkdir(parents=True)
             run(f"mount -t tmpfs -o size=512m none {node.folder}/data")
         stack.enter_context(self.cluster)
-        keys: dict[str, Any] = {"keys_host": HERE, "keys_port": 8443, "keys_url": f"https://{HERE}:8443"}
+        self.postgres = stack.enter_context(Postgres(folder / "postgres"))
+        keys_url = ",".join(f"https://{HERE}:{port}" for port in KEY_PORTS.values())
+        keys: dict[str, Any] = {"keys_dsn": self.postgres.dsn, "keys_url": keys_url}
         policies = Path(shutil.copytree(get_built_in_folder(), folder / "policies"))
         rule = f"{{id: held, match: {{topics: [{HELD_TOPIC}]}}, decision: require_approval}}"
         (policies / "held.yaml").write_text(f"rules: [{rule}]")
         contract = policies / "reviewer-operations.yaml"  # its reviewer is a program, which needs no break
         contract.write_text(contract.read_text().replace("after_approvals: 60", "after_approvals: 6000"))
         self.settings = prepare(self.cluster.settings(folder / "run", api_port=8444, **keys), policies).settings
-        self.supervisor = stack.enter_context(Supervisor(self.settings, FEW if few else (*PROCESSORS, WEB, API_LOGIN)))
+        self.kept = {name: self._start_key_replica(name, stack) for name in KEY_PORTS}
+        everything = [name for name in (*PROCESSORS, WEB, API_LOGIN) if name != "keys"]
+        self.supervisor = stack.enter_context(Supervisor(self.settings, FEW if few else everything))
         self.supervisor.start()
         self.supervisor.wait_ready(START_SEC_MAX)
         logs, second = self.settings.run_dir / "logs", self._host(SECOND)
         special = (sys.executable, str(Path(__file__).with_name("crash_process.py")))
         worker = (*special, "worker", "--instance", "1")
-        self.kept = {"worker": RestartedProgram(worker, settings_to_env(self.settings), logs / "worker.log")}
+        self.kept["worker"] = RestartedProgram(worker, settings_to_env(self.settings), logs / "worker.log")
         for name, program in (("gate", (*special, "deadly")), ("outputs", (*COMMAND, "run", "outputs"))):
             command = (*second.enter, *program, "--instance", "second")
             self.kept[f"{name}.second"] = RestartedProgram(command, self._enrolled(name), logs / f"{name}.second.log")
         for restarted_program in self.kept.values():
             stack.callback(restarted_program.close)
         self.await_members()
+        self.await_key_replicas()
         self.load = Load(self.cluster, self.settings, jobs_per_sec, few=few)
         self.load.await_flow()
 
-    def _enrolled(self, name: str) -> dict[str, str]:
+    def _start_key_replica(self, name: str, stack: ExitStack) -> RestartedProgram:
+        instance = name.partition(".")[2]
+        address = {"SLUICEGATE_KEYS_HOST": HERE, "SLUICEGATE_KEYS_PORT": str(KEY_PORTS[name])}
+        environment = self._enrolled("keys", instance) | address | {"SLUICEGATE_RUN_DIR": str(self.folder / name)}
+        (logs := self.settings.run_dir / "logs").mkdir(exist_ok=True)
+        replica = RestartedProgram((*COMMAND, "run", "keys", "--instance", instance), environment, logs / f"{name}.log")
+        stack.callback(replica.close)
+        return replica
+
+    def ask_for_key(self, replica: str, key_id: KeyId, *, create: bool = False) -> bytes | SluicegateError:
+        """Return one replica's answer to the workflow processor, which is a key or an error."""
+        settings = self.settings.model_copy(update={"keys_url": f"https://{HERE}:{KEY_PORTS[replica]}"})
+        with closing(create_key_client(settings, load_service_signer(settings, "workflows"))) as client:
+            try:
+                return derive_key(key_id, make_seed_source(client), create)
+            except SluicegateError as error:
+                return error
+
+    def await_key_replicas(self) -> None:
+        """Wait until each replica can use the key store."""
+        unknown = job_key(self.settings.tenant, "nobody", 0, "j")
+        for name in KEY_PORTS:
+            until(lambda: isinstance(self.ask_for_key(name, unknown), NoSuchKey), str, START_SEC_MAX)  # noqa: B023  # called at once
+
+    def run_command(self, *words: str) -> subprocess.CompletedProcess[str]:
+        """Run a command of the tenant's operator."""
+        environment = os.environ | settings_to_env(self.settings)
+        return subprocess.run((*COMMAND, *words), env=environment, capture_output=True, text=True, check=False)
+
+    def _enrolled(self, name: str, member: str = "second") -> dict[str, str]:
         """The environment of a process that has one file and an empty run folder."""
-        file, environment = self.folder / f"{name}.yaml", os.environ | settings_to_env(self.settings)
-        command = (*COMMAND, "enrol", name, "second", "--out", str(file))
-        subprocess.run(command, env=environment, check=True, stdout=subprocess.DEVNULL)
+        file = self.folder / f"{name}.{member}.yaml"
+        enrolled = self.run_command("enrol", name, member, "--out", str(file))
+        assert not enrolled.returncode, enrolled.stderr
         return {"SLUICEGATE_CONFIG": str(file), "SLUICEGATE_RUN_DIR": str(self.folder / name)}
 
     def _host(self, number: int) -> Host:
@@ -197,4 +261,5 @@ class FailureWorld:
         admin = self.cluster.admin()
         admin.elect_leaders(ElectionType.PREFERRED).result(START_SEC_MAX)
         self.await_members()
+        self.await_key_replicas()
         self.load.await_flow()

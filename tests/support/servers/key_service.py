@@ -57,6 +57,7 @@ class KeyServiceWorld:
         self.viewed: set[tuple[str, str]] = set()
         self.carried: dict[str, set[str]] = {}
         self.ahead_ms = 0
+        self.seed_holders: set[str] = set()
         self.log = MemoryKeyLog([])
         self.manager = KeyManager(self.store, self.log, TENANT, b"m" * 32)
         self.answers = KeyResponder(
@@ -66,6 +67,7 @@ class KeyServiceWorld:
             lambda request_id, person_id: (request_id, person_id) in self.viewed,
             lambda request_id: self.carried.get(request_id, ()),
             lambda: now_ms() + self.ahead_ms,
+            lambda agent_id: agent_id in self.seed_holders,
         )
         self.service = KeyService(self.answers, run_dir)
         self.service.start()

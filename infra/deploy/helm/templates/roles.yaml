@@ -4,6 +4,10 @@
 
 {{- range $role, $own := .Values.roles }}
 {{- $v := mergeOverwrite (deepCopy $.Values.defaults) $own }}
+{{- $database := and (eq $role "keys") $own.databaseSecret }}
+{{- if and $database (not (hasKey $own "replicas")) }}
+  {{- $_ := set $v "replicas" 2 }}
+{{- end }}
 {{- if $v.replicas }}
 {{- $name := printf "%s-%s" $.Release.Name $role }}
 {{- if gt (len $name) 52 }}
@@ -80,6 +84,9 @@ spec:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             {{- range $setting, $value := mergeOverwrite $settings $v.settings }}
             - {name: SLUICEGATE_{{ upper $setting }}, value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}}
+            {{- end }}
+            {{- with $database }}
+            - {name: SLUICEGATE_KEYS_DSN, valueFrom: {secretKeyRef: {name: {{ quote . }}, key: uri}}}
             {{- end }}
             {{- range $v.env }}
             - {{ toJson . }}
