@@ -18,6 +18,7 @@ from sluicegate.streams.keys.identity import HmacKey, Signer
 from sluicegate.streams.keys.keyrings import ServiceKeyring
 from sluicegate.streams.keys.request import KeyBatch, KeyRefused, KeyResponse
 from sluicegate.streams.settings import Settings
+from sluicegate.testing.tenant import ControlSource
 from tests.support.servers.key_service import OPS, POOL, SERVICES, SUPPORT, TENANT, KeyServiceWorld, key_of, world
 from tests.support.worlds.world import World, policy_files
 
@@ -123,7 +124,7 @@ def test_the_policy_says_which_agent_may_hold_seeds() -> None:
     files = policy_files()
     document = yaml.safe_load(files["agents.yaml"])
     document["agents"][0]["key_seeds"] = True
-    control = World(files | {"agents.yaml": yaml.safe_dump(document)}).current()
+    control = ControlSource(World(files | {"agents.yaml": yaml.safe_dump(document)}), "gate").current()
     assert [control.may_hold_seeds(agent) for agent in ("deployer", "reader", "nobody")] == [True, False, False]
 
 
