@@ -340,4 +340,4 @@ def _to_csv(value: Any) -> str:
         return ""
     if isinstance(value, bytes):
         return f"\\x{value.hex()}"
-    return '"' + _replace_nul(str(value)).replace('"', '""') + '"'
+    return '"' + str(_replace_nul(value)).replace('"', '""') + '"'

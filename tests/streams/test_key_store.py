@@ -20,6 +20,7 @@ from sluicegate.schemas.events import KeysErased
 from sluicegate.schemas.key_ids import CLASSES, job_digits, job_key, quarantine_key
 from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.streams.keys import store as key_store
+from sluicegate.streams.keys.file import KeyFile
 from sluicegate.streams.keys.request import ErasedUnit
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
 from tests.support.races import Race
@@ -100,7 +101,7 @@ def test_a_unit_is_made_once_and_only_when_asked(store: KeyStore) -> None:
         store.leaf(key_of("j"))
     first = store.leaf(key_of("j"), create=True)
     assert store.leaf(key_of("j")) == first
-    assert KeyStore(store._database.path).leaf(key_of("j"), create=True) == first
+    assert KeyStore(Path(store._database.name)).leaf(key_of("j"), create=True) == first
 
 
 def test_every_name_has_a_key_of_its_own(store: KeyStore) -> None:
@@ -404,11 +405,13 @@ def test_a_reading_thread_does_not_cache_a_key_that_is_being_erased(
 def test_a_forked_process_opens_the_file_anew(store: KeyStore) -> None:
     """SQLite connections must not cross a fork. The parent's connection keeps working."""
     first = store.leaf(key_of("j"), create=True)
+    file = store._database
+    assert isinstance(file, KeyFile)
     reading, writing = os.pipe()
     child = os.fork()
     if child == 0:
         actual = store.leaf(key_of("j"))
-        own = store._database._pid_and_connection is not None and store._database._pid_and_connection[0] == os.getpid()
+        own = file._pid_and_connection is not None and file._pid_and_connection[0] == os.getpid()
         os.write(writing, actual if own else b"the parent's connection")
         os._exit(0)
     os.waitpid(child, 0)

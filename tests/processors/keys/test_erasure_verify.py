@@ -360,6 +360,6 @@ def test_a_refusal_as_erased_is_a_fault_if_the_key_exists(world: ErasureWorld) -
     world.erase("j1")
     world.signed(agent_key("deployer"), "job.intents", "deployer", intent)
     world.run()
-    there = KeyStore(world.store._database.path.parent / "other.db", make=True)
+    there = KeyStore(Path(world.store._database.name).parent / "other.db", make=True)
     type(world).keys = StoreKeyring(there, may_create=True)
     assert not world.verify().clean

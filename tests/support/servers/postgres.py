@@ -52,7 +52,7 @@ class Postgres:
         log = self.folder / "log"
         with log.open("ab") as file:
             self._process = subprocess.Popen(command, stdout=file, stderr=file)
-        probe = [PROGRAMS / "pg_isready", "--quiet", "--host=127.0.0.1", f"--port={self.port}"]
+        probe = [str(PROGRAMS / "pg_isready"), "--quiet", "--host=127.0.0.1", f"--port={self.port}"]
         until(lambda: subprocess.run(probe, check=False, timeout=WAIT_SEC).returncode == 0, log.read_text)
 
     def crash(self) -> None:
