@@ -18,7 +18,7 @@ timeout approved, and the jobs that ran under emergency access ("break glass").
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from decimal import Decimal
 from fractions import Fraction
 from typing import Final
@@ -166,7 +166,7 @@ class AuditReport(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def build_audit_report(
-    records: Sequence[Record],
+    records: Iterable[Record],
     codec: Codec,
     tenant: str,
     operators: Mapping[str, Ed25519Verifier],
@@ -178,9 +178,9 @@ def build_audit_report(
     ``operators`` are the keys whose control commands count. With ``agent_id``, every use of emergency access is still
     reported, but lists only that agent's jobs.
     """
-    log = read_audits(records, codec)
+    log = read_audits(records, codec, period)
     from_ms, to_ms = period
-    control = summarize_control(records, codec, tenant, operators, to_ms)
+    control = summarize_control(log.control_records, codec, tenant, operators, to_ms)
 
     def is_selected(at_ms: int, agent: str) -> bool:
         return from_ms <= at_ms < to_ms and agent_id in (None, agent)
@@ -192,8 +192,7 @@ def build_audit_report(
     waiting = [_to_unreviewed_job(job, log.newest_ms) for job in finished if job.waiting]
     samples = sum(job.event.drawn for job in finished)
     # The current rates depend on all agents.
-    all_finished = [job for job in log.drawn if from_ms <= job.event.at_ms < to_ms]
-    rates = compute_current_rates(control.terms, Decimal(control.rate_scale), all_finished)
+    rates = compute_current_rates(control.terms, Decimal(control.rate_scale), log.drawn)
     return AuditReport(
         timed_out_count=len(timed_out),
         timed_out=timed_out[:LISTED_MAX],

@@ -13,6 +13,7 @@ order in which the jobs ended. Three events of a job are needed for that:
 
 from __future__ import annotations
 
+import sys
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from typing import Any, Final
@@ -26,6 +27,8 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Closed, Decision, Result
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import DECISIONS, RESULTS
+from sluicegate.streams.log.scratch import store_records
+from sluicegate.text.progress import Progress
 
 REQUIRED_TOPICS: Final = (DECISIONS, RESULTS)
 """The topics whose records `learn_baseline` needs."""
@@ -52,31 +55,27 @@ class _FinishedJob(msgspec.Struct, frozen=True, order=True):
     features: tuple[int, ...]
 
 
-def learn_baseline(records: Iterable[Record], codec: Codec, since_ms: int = 0) -> LearnedBaseline:
+def learn_baseline(
+    records: Iterable[Record], codec: Codec, since_ms: int = 0, progress: Progress | None = None
+) -> LearnedBaseline:
     """Learn the baseline from jobs that ended since a time. The order of the records does not matter."""
-    journals: defaultdict[bytes, list[Any]] = defaultdict(list)
-    results: dict[tuple[int, int], Record] = {}
-    for record in records:
-        if record.topic == RESULTS:
-            results[record.partition, record.offset] = record
-        elif record.topic == DECISIONS:
-            event = codec.decode_or_none(record.value)
-            if isinstance(event, (Decision, Closed)):
-                journals[record.key].append(event)
+    stored, progress = store_records(records), progress or Progress()
+    progress.begin("computing the baseline", stored.count_topics(DECISIONS))
     finished: list[_FinishedJob] = []
-    for events in journals.values():
-        features: dict[str, list[int]] = {}
-        for event in sorted(events, key=lambda item: item.seq):
-            if isinstance(event, Decision):
-                features[event.job_id] = event.features
-                continue
-            bins = features.pop(event.job_id, [])
+    features: dict[tuple[bytes, str], list[int]] = {}
+    for record in progress.count(stored.iter_records(DECISIONS)):
+        event = codec.decode_or_none(record.value)
+        if isinstance(event, Decision):
+            features[record.key, event.job_id] = event.features
+        elif isinstance(event, Closed):
+            bins = features.pop((record.key, event.job_id), [])
             if event.cause.topic != RESULTS or event.at_ms < since_ms:
                 continue
-            source = results.get((event.cause.partition, event.cause.offset))
+            source = stored.get_record((RESULTS, event.cause.partition, event.cause.offset))
             result = None if source is None else codec.decode_or_none(source.value)
             if isinstance(result, Result) and result.output_safety_decision in CLEAN_DECISIONS:
-                finished.append(_FinishedJob(event.at_ms, event.agent_id, event.seq, result.topic, tuple(bins)))
+                agent_id, topic = sys.intern(event.agent_id), sys.intern(result.topic)
+                finished.append(_FinishedJob(event.at_ms, agent_id, event.seq, topic, tuple(bins)))
     return _build_baseline(sorted(finished))
 
 

@@ -14,7 +14,7 @@ stated confidence and the outcome (Brier, Verification of forecasts expressed in
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from fractions import Fraction
 from itertools import pairwise
 from typing import Final
@@ -104,15 +104,11 @@ class _JobConfidence(msgspec.Struct, frozen=True):
 
 
 def build_confidence_report(
-    records: Sequence[Record], codec: Codec, period: tuple[int, int], agent_id: str | None = None
+    records: Iterable[Record], codec: Codec, period: tuple[int, int], agent_id: str | None = None
 ) -> ConfidenceReport:
     """Return the report on the jobs that ended in ``period`` (start inclusive, end exclusive)."""
     from_ms, to_ms = period
-    finished = [
-        job
-        for job in read_audits(records, codec).drawn
-        if from_ms <= job.event.at_ms < to_ms and agent_id in (None, job.event.agent_id)
-    ]
+    finished = [job for job in read_audits(records, codec, period).drawn if agent_id in (None, job.event.agent_id)]
     groups: defaultdict[tuple[str, str], list[_JobConfidence]] = defaultdict(list)
     without_confidence = 0
     for job in finished:

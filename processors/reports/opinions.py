@@ -14,7 +14,6 @@ Each job gets one `Opinion`. The first line that applies decides:
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final
 
@@ -23,7 +22,7 @@ import msgspec
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.policies.suggestions.evaluate import SuggestionReport, suggest_changes
-from sluicegate.policies.suggestions.history import OBJECTING, Opinion
+from sluicegate.policies.suggestions.history import OBJECTING, Opinion, PastJob
 from sluicegate.processors.reports import replay
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import (
@@ -37,6 +36,8 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import APPROVAL_EVENTS, DECISIONS, RESOLUTIONS
+from sluicegate.streams.log.scratch import DiskDict, DiskLists, store_records
+from sluicegate.text.progress import Progress
 
 REQUIRED_TOPICS: Final = (*replay.REQUIRED_TOPICS, APPROVAL_EVENTS)
 _LATER_REVIEWS: Final = ("audit", "second_review", "break_glass")
@@ -50,24 +51,24 @@ class _Opinions:
     """
 
     def __init__(self, events: Iterable[Event | None]) -> None:
-        self._resolutions: defaultdict[tuple[str, str, str], list[Resolution]] = defaultdict(list)
-        self._answers: dict[tuple[str, int | None], str] = {}
+        self._resolutions: DiskLists[tuple[str, str, str], Resolution] = DiskLists(tuple[str, str, str], Resolution)
+        self._answers: DiskDict[tuple[str, int | None], str] = DiskDict(tuple[str, int | None], str)
         self._incidents: set[tuple[str, str | None]] = set()
-        self._seen_whole: set[tuple[str, str]] = set()
+        self._seen_whole: DiskDict[tuple[str, str], None] = DiskDict(tuple[str, str], None)
         for event in events:
             if isinstance(event, Resolution) and event.verdicts:
-                self._resolutions[event.agent_id, event.job_id, event.job_hash].append(event)
+                self._resolutions.append((event.agent_id, event.job_id, event.job_hash), event)
             elif isinstance(event, ConfirmationRecorded):
                 self._answers[event.agent_id, event.submission_seq] = event.answer
             elif isinstance(event, IncidentRecorded):
                 self._incidents.add((event.agent_id, event.job_id))
             elif isinstance(event, VerdictAccepted) and event.shown_whole:
-                self._seen_whole.add((event.request_id, event.verdict_id))
+                self._seen_whole[event.request_id, event.verdict_id] = None
 
     def find(self, decision: Decision) -> Opinion:
         """Return the opinion on a job, from its first decision. An objection outweighs everything else."""
         key = decision.agent_id, decision.job_id, decision.job_hash
-        resolutions = self._resolutions.get(key, [])
+        resolutions = list(self._resolutions.iter_values(key))
         answer = self._answers.get((decision.agent_id, decision.submission_seq))
         denied_kinds = {
             resolution.kind
@@ -97,22 +98,35 @@ class _Opinions:
 
 
 def suggest_from_log(
-    records: Iterable[Record], codec: Codec, bundle: Bundle, since_ms: int = 0, keys: Keyring | None = None
+    records: Iterable[Record],
+    codec: Codec,
+    bundle: Bundle,
+    since_ms: int = 0,
+    keys: Keyring | None = None,
+    progress: Progress | None = None,
 ) -> SuggestionReport:
     """Return what the log suggests for a policy. Objections count even if they are older than ``since_ms``.
 
     Raises Unavailable if the key store cannot be read.
     """
-    records = [*records]
+    stored, progress = store_records(records), progress or Progress()
     topics = (RESOLUTIONS, APPROVAL_EVENTS, DECISIONS)
-    opinions = _Opinions(codec.decode_or_none(record.value) for record in records if record.topic in topics)
-    jobs = []
+    progress.begin("reading verdicts", stored.count_topics(*topics))
+    opinions = _Opinions(codec.decode_or_none(record.value) for record in progress.count(stored.iter_records(*topics)))
+    jobs: list[tuple[str, PastJob]] = []
     unreadable = 0
-    for decision, job in replay.list_past_jobs(records, codec, compile_bundle(bundle), keys):
+
+    def keep_if_needed(decision: Decision, job: PastJob | None) -> None:
+        nonlocal unreadable
         opinion = opinions.find(decision)
         if job is None:
             unreadable += opinion in OBJECTING
         elif decision.at_ms >= since_ms or opinion in OBJECTING:
             job.opinion = opinion
-            jobs.append(job)
-    return msgspec.structs.replace(suggest_changes(bundle, jobs), unreadable_objections=unreadable)
+            jobs.append((decision.agent_id, job))
+
+    replay.visit_past_jobs(stored, codec, compile_bundle(bundle), keys, keep_if_needed, progress)
+    progress.begin("trying changes")
+    # Sorted, so that the order of jobs with the same time does not depend on the partitions of their agents.
+    report = suggest_changes(bundle, [job for _, job in sorted(jobs, key=lambda entry: entry[0])])
+    return msgspec.structs.replace(report, unreadable_objections=unreadable)

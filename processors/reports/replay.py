@@ -9,7 +9,8 @@ order, and rebuilds the agent's history with the gate's own functions:
     Closed                         learn from the job's result, as the gate did at that point
 
 Time windows, retries, first-time actions and the anomaly score therefore work as they do in the gate. Intents that are
-missing or cannot be decrypted are skipped and counted.
+missing or cannot be decrypted are skipped and counted. The log is kept in a temporary file, so memory grows only with
+the number of jobs in the report's period.
 
 Start at `compute_log_impact` for the log, or at `compute_intents_impact` for a file of recorded intents. `impact.py`
 builds the report.
@@ -18,8 +19,9 @@ builds the report.
 from __future__ import annotations
 
 import json
+import sys
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -31,7 +33,15 @@ from sluicegate.policies.rules.facts import DONE_BEFORE
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.subject import NO_SESSION
 from sluicegate.policies.suggestions.history import PastJob
-from sluicegate.processors.gate.facts import AgentHistory, collect_facts, open_session, remember_marks, update_baseline
+from sluicegate.processors.gate.facts import (
+    MARKS_RETENTION_MS,
+    PROFILE_RETENTION_MS,
+    AgentHistory,
+    collect_facts,
+    open_session,
+    remember_marks,
+    update_baseline,
+)
 from sluicegate.processors.gate.judge import add_requested_approval
 from sluicegate.processors.gate.state import FactFields, GateState
 from sluicegate.processors.gate.step import CLEAN_DECISIONS
@@ -65,6 +75,8 @@ from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.session import Session
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import AUTONOMY, COMMANDS, DECISIONS, INTENTS, RESOLUTIONS, RESULTS
+from sluicegate.streams.log.scratch import DiskDict, store_records
+from sluicegate.text.progress import Progress
 
 REQUIRED_TOPICS: Final = (
     INTENTS,
@@ -75,13 +87,15 @@ REQUIRED_TOPICS: Final = (
     COMMANDS,
 )
 """The topics whose records a replay of the log needs."""
-INTENT_DELETED_REASON: Final = "the intent is not in the log any more"
+INTENT_DELETED_REASON: Final = "the intent is not in the log any more, or is long before the period"
 SEALED: Final = "there is no key to decrypt the payload"
 ERASED: Final = "the key of the payload was erased"
 UNREADABLE: Final = "the intent cannot be read"
 NO_TIME: Final = "the time is unknown"
 _NOT_ENROLLED: Final = "the policy does not list the agent"
 _OPEN_REQUESTS_SCOPE: Final = "open_requests_max"
+_ENTRIES_UNPRUNED_MAX: Final = 1_000
+_NEVER_MS: Final = 2**63
 
 
 S = TypeVar("S")
@@ -90,12 +104,13 @@ S = TypeVar("S")
 class _AgentHistory:
     """The past of one agent under the new policy. It stands in for the gate's state store, in memory."""
 
-    __slots__ = ("entries", "jobs", "state")
+    __slots__ = ("_prune_at_count", "entries", "jobs", "state")
 
     def __init__(self) -> None:
         self.state = GateState()
         self.entries: dict[str, Any] = {}
         self.jobs: dict[str, FactFields] = {}
+        self._prune_at_count = _ENTRIES_UNPRUNED_MAX
 
     def advance_to(
         self, policy: CompiledPolicy, at_ms: int, level: int | None = None, session: Session = NO_SESSION
@@ -109,8 +124,11 @@ class _AgentHistory:
         return entry
 
     def put_expiring(self, name: str, entry: msgspec.Struct, *, queue: str, new: bool) -> None:
-        """Store an entry, as the gate's state does, but never delete any."""
+        """Store an entry, as the gate's state does. Expired entries are dropped from time to time."""
         self.entries[name] = entry
+        if len(self.entries) > self._prune_at_count:
+            self.entries = {key: kept for key, kept in self.entries.items() if kept.forget_at_ms > self.state.at_ms}
+            self._prune_at_count = 2 * len(self.entries) + _ENTRIES_UNPRUNED_MAX
 
 
 class LevelOverride(msgspec.Struct, frozen=True):
@@ -197,6 +215,16 @@ class PolicyReplay:
 # --- from the log
 
 
+def compute_history_ms(policy: CompiledPolicy) -> int | None:
+    """Return how far back an agent's earlier jobs can change a decision of this policy; None if there is no limit."""
+    if "anomaly_score" in policy.used_facts:
+        return None
+    spans_ms = [MARKS_RETENTION_MS, *(window.length_ms + window.slice_ms for window in policy.windows)]
+    if "first_time_action" in policy.used_facts:
+        spans_ms.append(PROFILE_RETENTION_MS)
+    return max(spans_ms)
+
+
 def compute_log_impact(
     records: Iterable[Record],
     codec: Codec,
@@ -204,6 +232,7 @@ def compute_log_impact(
     since_ms: int = 0,
     keys: Keyring | None = None,
     override: LevelOverride | None = None,
+    progress: Progress | None = None,
 ) -> ImpactReport:
     """Report what a policy would have done with the intents since a time. Earlier ones are only learned from.
 
@@ -211,23 +240,22 @@ def compute_log_impact(
     is trusted here; `verify` checks it. Raises Unavailable if the key store cannot be read.
     """
     log = _LogIndex(codec, records, NoKeyring() if keys is None else keys)
-    skipped: Counter[str] = Counter()
-    judged: list[JudgedIntent] = []
-    for key, events in log.journals:
-        if override is None or key == override.agent_id.encode():
-            judged += _AgentJournalPass(log, PolicyReplay(policy, keys), skipped, since_ms, override).run(events)
-    return build_impact_report(judged, policy, skipped)
+    journals = _JournalPass(log, PolicyReplay(policy, keys), since_ms, override)
+    journals.run(progress or Progress())
+    return build_impact_report(journals.in_period, policy, journals.skipped)
 
 
-def list_past_jobs(
-    records: Iterable[Record], codec: Codec, policy: CompiledPolicy, keys: Keyring | None
-) -> list[tuple[Decision, PastJob | None]]:
-    """Return the first decision of each job, with the job as a policy sees it; None if it cannot be judged again."""
+def visit_past_jobs(
+    records: Iterable[Record],
+    codec: Codec,
+    policy: CompiledPolicy,
+    keys: Keyring | None,
+    on_job: Callable[[Decision, PastJob | None], None],
+    progress: Progress,
+) -> None:
+    """Call ``on_job`` with each job's first decision, and the job as a policy sees it (None if it is unreadable)."""
     log = _LogIndex(codec, records, NoKeyring() if keys is None else keys)
-    jobs: list[Any] = []
-    for _, events in log.journals:
-        _AgentJournalPass(log, PolicyReplay(policy, keys), Counter(), 0, on_job=jobs.append).run(events)
-    return jobs
+    _JournalPass(log, PolicyReplay(policy, keys), _NEVER_MS, on_job=on_job).run(progress)
 
 
 class _LogIndex:
@@ -235,39 +263,40 @@ class _LogIndex:
 
     def __init__(self, codec: Codec, records: Iterable[Record], keys: Keyring) -> None:
         self._codec, self._keys = codec, keys
-        self._inputs: dict[tuple[str, int, int], Record] = {}
-        self.requests: dict[str, RequestEnding] = {}
+        self._records = store_records(records)
+        self.requests: DiskDict[str, RequestEnding] = DiskDict(str, RequestEnding)
         self.reviews: dict[tuple[str, str], RequestEnding] = {}
         self.break_glass: dict[str, BreakGlass] = {}
         self.level_changed_ms: dict[str, int] = {}
         """When an agent's level first changed from its initial one."""
-        journals: defaultdict[bytes, list[Any]] = defaultdict(list)
-        for record in records:
-            if record.topic in (INTENTS, RESULTS):
-                self._inputs[record.topic, record.partition, record.offset] = record
-            elif record.topic == DECISIONS:
-                event = self._codec.decode_or_none(record.value)
-                if isinstance(event, (Decision, Held, Compared, Closed, IncidentRecorded)):
-                    journals[record.key].append(event)
-            elif record.topic == RESOLUTIONS:
-                event = self._codec.decode_or_none(record.value)
-                if isinstance(event, Resolution) and event.origin == "gate":
-                    self.requests[event.request_id] = event.outcome
-                    if event.kind == "break_glass":
-                        self.reviews[event.agent_id, event.job_id] = event.outcome
-            elif record.topic == AUTONOMY:
-                event = self._codec.decode_or_none(record.value)
-                if isinstance(event, LevelChanged) and event.change != "requested":
-                    self.level_changed_ms.setdefault(event.agent_id, event.at_ms)
-            elif record.topic == COMMANDS:
-                event = self._codec.decode_or_none(record.value)
-                if isinstance(event, Command) and event.kind == "break_glass":
-                    self.break_glass[event.command_id] = BreakGlass(event.by, event.reason or "")
-        self.journals = [(key, sorted(events, key=lambda event: event.seq)) for key, events in sorted(journals.items())]
+        for record in self._records.iter_records(RESOLUTIONS, AUTONOMY, COMMANDS):
+            event = self._codec.decode_or_none(record.value)
+            if record.topic == RESOLUTIONS and isinstance(event, Resolution) and event.origin == "gate":
+                self.requests[event.request_id] = event.outcome
+                if event.kind == "break_glass":
+                    self.reviews[event.agent_id, event.job_id] = event.outcome
+            elif record.topic == AUTONOMY and isinstance(event, LevelChanged) and event.change != "requested":
+                self.level_changed_ms.setdefault(event.agent_id, event.at_ms)
+            elif record.topic == COMMANDS and isinstance(event, Command) and event.kind == "break_glass":
+                self.break_glass[event.command_id] = BreakGlass(event.by, event.reason or "")
+
+    def iter_journals(self, agent_id: str | None, progress: Progress) -> Iterator[Any]:
+        """Yield the gate's events about the jobs of one agent, or of all. Each agent's events are in order."""
+        progress.begin("judging the log again", self._records.count_topics(DECISIONS))
+        wanted_key = None if agent_id is None else agent_id.encode()
+        for record in progress.count(self._records.iter_records(DECISIONS)):
+            event = self._codec.decode_or_none(record.value) if wanted_key in (None, record.key) else None
+            if isinstance(event, (Decision, Held, Compared, Closed, IncidentRecorded)):
+                yield event
+
+    def _get_input(self, cause: Cause | None, topic: str) -> Record | None:
+        if cause is None or cause.topic != topic:
+            return None
+        return self._records.get_record((topic, cause.partition, cause.offset))
 
     def find_intent(self, cause: Cause | None) -> tuple[Intent, Any] | str:
         """Return the intent at an offset and its payload, or why it cannot be used."""
-        record = None if cause is None else self._inputs.get((cause.topic, cause.partition, cause.offset))
+        record = self._get_input(cause, INTENTS)
         if record is None:
             return INTENT_DELETED_REASON
         event = self._codec.decode_or_none(record.value)
@@ -284,85 +313,95 @@ class _LogIndex:
 
     def find_result(self, cause: Cause) -> Result | None:
         """Return the result at an offset, or None."""
-        record = self._inputs.get((cause.topic, cause.partition, cause.offset))
+        record = self._get_input(cause, RESULTS)
         event = None if record is None else self._codec.decode_or_none(record.value)
         return event if isinstance(event, Result) else None
 
 
-class _AgentJournalPass:
-    """One pass through the events of one agent."""
+class _JournalPass:
+    """One pass through the gate's events. Jobs are known by agent and id."""
 
     def __init__(
         self,
         log: _LogIndex,
         replay: PolicyReplay,
-        skipped: Counter[str],
         since_ms: int,
         override: LevelOverride | None = None,
-        on_job: Callable[[tuple[Decision, PastJob | None]], None] = lambda _: None,
+        on_job: Callable[[Decision, PastJob | None], None] = lambda _decision, _job: None,
     ) -> None:
         self._on_job = on_job
         self._log = log
         self._replay = replay
-        self._skipped = skipped
         self._since_ms = since_ms
         self._override = override
-        self._intent_causes: dict[str, Cause] = {}
-        self._decided: set[str] = set()
-        self._entries: dict[str, JudgedIntent] = {}
-        self._in_period: list[JudgedIntent] = []
+        self._intent_causes: dict[tuple[str, str], Cause] = {}
+        self._decided: set[tuple[str, str]] = set()
+        self._entries: defaultdict[str, dict[str, JudgedIntent]] = defaultdict(dict)
+        self._decisions: dict[str, PolicyDecision] = {}
+        self.skipped: Counter[str] = Counter()
+        self.in_period: list[JudgedIntent] = []
+        """The jobs that were judged in the period, each once."""
 
-    def run(self, events: Sequence[Any]) -> list[JudgedIntent]:
-        """Return the jobs that were judged in the period, each once."""
-        for event in events:
+    def run(self, progress: Progress) -> None:
+        """Go through the events of all agents, or only of the agent whose level is overridden."""
+        agent_id = None if self._override is None else self._override.agent_id
+        for event in self._log.iter_journals(agent_id, progress):
             if isinstance(event, Held):
                 self._on_held(event)
             elif isinstance(event, Compared):
                 if event.cause.topic == INTENTS:
-                    self._intent_causes[event.job_id] = event.cause
+                    self._intent_causes[event.agent_id, event.job_id] = event.cause
             elif isinstance(event, Decision):
                 self._on_decision(event)
             elif isinstance(event, Closed):
                 self._on_closed(event)
-            elif event.job_id in self._entries:  # an `IncidentRecorded`
-                self._entries[event.job_id].incident = True
-        return self._in_period
+            elif entry := self._entries[event.agent_id].get(event.job_id):  # an `IncidentRecorded`
+                entry.incident = True
 
     def _on_held(self, event: Held) -> None:
+        job = (event.agent_id, event.job_id)
         if event.cause.topic == INTENTS:
-            self._intent_causes[event.job_id] = event.cause
-        if event.scope == _OPEN_REQUESTS_SCOPE and event.job_id not in self._decided:
+            self._intent_causes[job] = event.cause
+        if event.scope == _OPEN_REQUESTS_SCOPE and job not in self._decided:
             # The agent has too many open requests, so the decision is deferred. The gate has nevertheless judged the
             # job and added it to the agent's history at this time.
-            opened = self._log.find_intent(self._intent_causes.get(event.job_id))
+            opened = self._log.find_intent(self._intent_causes.get(job))
             if not isinstance(opened, str):
                 self._replay.judge(*opened, event.at_ms)
 
     def _on_decision(self, event: Decision) -> None:
-        if event.job_id not in self._decided:  # otherwise it was judged again, after an approval or a lapse
-            self._decided.add(event.job_id)
-            self._judge_again(event)
+        job = (event.agent_id, event.job_id)
+        if job not in self._decided:  # otherwise it was judged again, after an approval or a lapse
+            self._decided.add(job)
+            self._judge_again(event, event.cause if event.cause.topic == INTENTS else self._intent_causes.get(job))
         if event.decision == "DENY":
-            self._forget_job(event.agent_id, event.job_id)
+            self._forget_job(*job)
 
-    def _judge_again(self, event: Decision) -> None:
-        cause = event.cause if event.cause.topic == INTENTS else self._intent_causes.get(event.job_id)
-        opened = self._log.find_intent(cause)
+    def _judge_again(self, event: Decision, intent_cause: Cause | None) -> None:
+        opened = self._log.find_intent(intent_cause)
         in_period = event.at_ms >= self._since_ms
         if isinstance(opened, str):
-            self._skipped[opened] += in_period
-            self._on_job((event, None))
+            if in_period:
+                self.skipped[opened] += 1
+            self._on_job(event, None)
             return
         intent, payload = opened
         job = self._replay.rebuild_job(intent, payload, event.at_ms, self._get_level(event), event.facts)
-        self._on_job((event, job))
+        self._on_job(event, job)
+        if not in_period:
+            return
         after = _NOT_ENROLLED if job is None else self._replay.policy.judge(job.subject)
         entry = _build_judged_intent(event.at_ms, intent, after, event.observed is not None)
-        entry.before = _to_recorded_decision(event, intent)
+        # A period can have a million jobs, but has only a few different decisions, agents and topics.
+        entry.before, entry.after = self._share(_to_recorded_decision(event, intent)), self._share(entry.after)
+        entry.agent_id, entry.topic = sys.intern(entry.agent_id), sys.intern(entry.topic)
         self._add_review_outcomes(event, entry)
-        self._entries[event.job_id] = entry
-        if in_period:
-            self._in_period.append(entry)
+        self._entries[entry.agent_id][entry.job_id] = entry
+        self.in_period.append(entry)
+
+    def _share(self, decision: PolicyDecision) -> PolicyDecision:
+        """Return one object for all equal decisions."""
+        return self._decisions.setdefault(repr(decision), decision)
 
     def _get_level(self, event: Decision) -> int | None:
         """Return the level that the agent had at that time, or None if it still had its initial one."""
@@ -381,7 +420,7 @@ class _AgentJournalPass:
             entry.review = self._log.reviews.get((event.agent_id, event.job_id), "open")
 
     def _on_closed(self, event: Closed) -> None:
-        entry = self._entries.get(event.job_id)
+        entry = self._entries[event.agent_id].get(event.job_id)
         if entry is not None:
             entry.failed = event.outcome == "failed"
         if event.cause.topic == RESULTS:
@@ -391,8 +430,8 @@ class _AgentJournalPass:
         self._forget_job(event.agent_id, event.job_id)
 
     def _forget_job(self, agent_id: str, job_id: str) -> None:
-        self._decided.discard(job_id)
-        self._intent_causes.pop(job_id, None)
+        self._decided.discard((agent_id, job_id))
+        self._intent_causes.pop((agent_id, job_id), None)
         self._replay.forget(agent_id, job_id)
 
 

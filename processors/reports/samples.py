@@ -103,10 +103,12 @@ class AuditLog(msgspec.Struct, frozen=True, kw_only=True):
     """The data for a report."""
 
     drawn: list[FinishedJob]
-    """The finished jobs, in the order in which they ended."""
+    """The jobs that finished in the period, in the order in which they ended."""
     timed_out: list[TimeoutApproval]
     break_glass_jobs: dict[str, list[BreakGlassJob]]
     """The jobs that ran under each emergency access command."""
+    control_records: list[Record]
+    """The policies and commands."""
     records: int
     newest_ms: int
     ends: dict[str, int]
@@ -114,7 +116,8 @@ class AuditLog(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _AuditCollector:
-    def __init__(self) -> None:
+    def __init__(self, period: tuple[int, int]) -> None:
+        self._period = range(*period)
         self.drawn: list[AuditDrawn] = []
         self.findings: dict[str, Finding] = {}
         self.overdue: dict[str, int] = {}
@@ -125,7 +128,7 @@ class _AuditCollector:
         self.ends: dict[str, int] = {}
 
     def add(self, event: object) -> None:
-        if isinstance(event, AuditDrawn):
+        if isinstance(event, AuditDrawn) and event.at_ms in self._period:
             self.drawn.append(event)
         elif isinstance(event, Finding):
             self.findings[event.request_id] = event
@@ -154,9 +157,10 @@ class _AuditCollector:
         return min(later, key=lambda resolution: resolution.resolved_at_ms).outcome if later else "open"
 
 
-def read_audits(records: Iterable[Record], codec: Codec) -> AuditLog:
-    """Read the data for a report. The order of the records does not matter."""
-    collector = _AuditCollector()
+def read_audits(records: Iterable[Record], codec: Codec, period: tuple[int, int]) -> AuditLog:
+    """Read the data for a report on a period (start inclusive, end exclusive). The records may be in any order."""
+    collector = _AuditCollector(period)
+    control_records = []
     count = 0
     newest_ms = 0
     for record in records:
@@ -165,7 +169,9 @@ def read_audits(records: Iterable[Record], codec: Codec) -> AuditLog:
         if record.topic == AUDITS:
             partition_name = f"{record.topic}/{record.partition}"
             collector.ends[partition_name] = max(record.offset + 1, collector.ends.get(partition_name, 0))
-        if record.topic in REQUIRED_TOPICS:
+        if record.topic in (SNAPSHOTS, COMMANDS):
+            control_records.append(record)
+        elif record.topic in REQUIRED_TOPICS:
             collector.add(codec.decode_or_none(record.value))
     drawn = sorted(collector.drawn, key=lambda draw: (draw.at_ms, draw.agent_id, draw.number))
     approved = sorted(collector.approved, key=lambda resolution: (resolution.resolved_at_ms, resolution.request_id))
@@ -173,6 +179,7 @@ def read_audits(records: Iterable[Record], codec: Codec) -> AuditLog:
         drawn=[_to_finished_job(collector, draw) for draw in drawn],
         timed_out=[_to_timeout_approval(collector, resolution) for resolution in approved],
         break_glass_jobs=_group_break_glass_jobs(collector),
+        control_records=control_records,
         records=count,
         newest_ms=newest_ms,
         ends=dict(sorted(collector.ends.items())),

@@ -41,6 +41,7 @@ from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.registry import get_registry, has_own_id
 from sluicegate.streams.contract.topics import APPLICATIONS
 from sluicegate.streams.log.scratch import DiskDict, DiskLists, ScratchFailed, StoredRecords
+from sluicegate.text.progress import Progress
 
 SETTLED_MS: Final = 20_000
 """Within this time before the newest record, one partition may already show a transaction and another not yet."""
@@ -65,6 +66,8 @@ class ReplayInput(msgspec.Struct, frozen=True):
     history: ControlHistory
     draws: EpochKeys
     replayer: Replayer
+    progress: Progress
+    """Counts each journal event when it is replayed."""
 
     def is_new(self, position: Position) -> bool:
         """Check whether a record comes after the last checkpoint."""
@@ -172,7 +175,7 @@ class _JournalReplay:
             events = (
                 (record, get_decoder(EVENT_TYPES[name]).decode(raw)) for record, name, raw in by_key.iter_values(key)
             )
-            self._verify_key(key, events)
+            self._verify_key(key, self._log.progress.count(events))
         self._verify_complete()
         self._written.close()
         self._unexplained_erasures.close()

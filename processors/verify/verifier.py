@@ -83,6 +83,7 @@ from sluicegate.streams.keys.identity import Ed25519Verifier, check_signature
 from sluicegate.streams.keys.members import build_key_lookup
 from sluicegate.streams.log.notes import NoteKey
 from sluicegate.streams.log.scratch import DiskDict, StoredRecords, TempFolder, store_records
+from sluicegate.text.progress import Progress
 
 PROCESSORS: Final[tuple[Processor[Any], ...]] = (gate.PROCESSOR, outputs.PROCESSOR, desk.PROCESSOR, workflows.PROCESSOR)
 WRITTEN_BY_STEPS: Final = tuple(
@@ -162,7 +163,11 @@ class Verifier:
         self._history = ControlHistory(codec, tenant, masters, trusted, self._keys, self._epoch_keys, erasures)
 
     def run(
-        self, records: Iterable[Record], end_offsets: Offsets | None = None, since: Checkpoint | None = None
+        self,
+        records: Iterable[Record],
+        end_offsets: Offsets | None = None,
+        since: Checkpoint | None = None,
+        progress: Progress | None = None,
     ) -> VerifyReport:
         """Verify these records, in any order between partitions. Call once.
 
@@ -174,11 +179,15 @@ class Verifier:
         self._since = since or self._since
         self._records = store_records(records)
         report, folder = VerifyReport(), TempFolder()
-        self._log = self._prepare(end_offsets, report)
+        progress = progress or Progress()
+        progress.begin("recomputing", self._records.count_topics(*(one.journal_topic for one in PROCESSORS)))
+        self._log = self._prepare(end_offsets, report, progress)
         self._replays = self._replay_all(self._log, folder.path, report.records)
         self._merge_replays(report)
         self._history.check_snapshots(self._next_checkpoint.reported_offsets, report)
-        for checked in run_tasks(self._list_checks(), report.records):
+        checks = [partial(_run_counted, check, progress) for check in self._list_checks()]
+        progress.begin("checking the other topics", len(checks))
+        for checked in run_tasks(checks, report.records):
             report.merge(checked.report)
             self._next_checkpoint.pending_records += checked.pending_records
             self._next_checkpoint.timers += checked.timers
@@ -191,7 +200,7 @@ class Verifier:
         """Return where the next run can continue, after a clean run with ``end_offsets``."""
         return self._next_checkpoint
 
-    def _prepare(self, end_offsets: Offsets | None, report: VerifyReport) -> ReplayInput:
+    def _prepare(self, end_offsets: Offsets | None, report: VerifyReport, progress: Progress) -> ReplayInput:
         """Count the new records, apply the control topics, and return what the replays need."""
         records, since = self._records, self._since
         if since.events_ahead:
@@ -219,7 +228,15 @@ class Verifier:
         records.close()  # each forked process opens the file for itself
         replayer = Replayer(self._codec, self._keys, records)
         return ReplayInput(
-            records, self._starts, end_offsets, self._newest_ms, since, self._history, self._epoch_keys, replayer
+            records,
+            self._starts,
+            end_offsets,
+            self._newest_ms,
+            since,
+            self._history,
+            self._epoch_keys,
+            replayer,
+            progress,
         )
 
     def _iter_new_records(self) -> Iterator[Record]:
@@ -533,6 +550,12 @@ class Verifier:
             if name == topic and start > self._since.ends.get((name, partition), 0):
                 return True
         return False
+
+
+def _run_counted(check: Callable[[], _CheckResult], progress: Progress) -> _CheckResult:
+    result = check()
+    progress.advance()
+    return result
 
 
 def _hash_record(key: bytes, value: bytes) -> bytes:

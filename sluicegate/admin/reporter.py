@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from sluicegate.text.progress import Progress
+
 LINES_MAX: Final = 20
 """How many entries of one list a person is shown."""
 _LOGGER: Final = logging.getLogger("sluicegate.admin")
@@ -32,6 +34,11 @@ class Reporter:
     def show_progress(self, describe: Callable[[], str]) -> Iterator[None]:
         """Periodically report what ``describe`` returns while the block runs."""
         yield
+
+    @contextmanager
+    def track(self, stage: str, total: int = 0) -> Iterator[Progress]:
+        """Show how far a long block has come. The block counts its work in the `Progress` that it gets."""
+        yield Progress(stage, total)
 
 
 LOG_REPORTER: Final = Reporter()

@@ -46,6 +46,7 @@ from sluicegate.streams.log.reading import (
 )
 from sluicegate.streams.log.scratch import StoredRecords
 from sluicegate.streams.settings import Settings
+from sluicegate.text.progress import Progress
 from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
@@ -145,10 +146,10 @@ def verify_whole(
     """Verify the whole log on the broker; also returns what was read."""
 
     def verify_once() -> tuple[VerifyReport, Log[StoredRecords]]:
-        with out.show_status("reading the log"):
-            log = read_into(StoredRecords, settings)
-        with out.show_status("recomputing"):
-            return verify_with_clock(lambda: build_verifier(settings, log, trust).run(log.records)), log
+        with out.track("reading the log") as progress:
+            log = read_into(StoredRecords, settings, progress)
+            report = verify_with_clock(lambda: build_verifier(settings, log, trust).run(log.records, progress=progress))
+        return report, log
 
     return _confirm_faults(verify_once)
 
@@ -169,12 +170,11 @@ def verify_since(
     checkpoints: list[Checkpoint] = []
 
     def verify_once(since: Checkpoint | None = None) -> tuple[VerifyReport, Log[StoredRecords]]:
-        with out.show_status("reading the log"):
-            log = _read_since(settings, since)
-        with out.show_status("recomputing"):
+        with out.track("reading the log") as progress:
+            log = _read_since(settings, since, progress)
             earlier = () if since is not None else [*trust.earlier, *signed]
             verifier = build_verifier(settings, log, msgspec.structs.replace(trust, earlier=earlier))
-            report = verify_with_clock(lambda: verifier.run(log.records, log.ends, since))
+            report = verify_with_clock(lambda: verifier.run(log.records, log.ends, since, progress))
         if report.clean:
             checkpoints.append(verifier.checkpoint())
         return report, log
@@ -224,7 +224,7 @@ def _confirm_faults(
     return msgspec.structs.replace(report, faults=repeated, faults_count=len(repeated) + unlisted_count), log
 
 
-def _read_since(settings: Settings, since: Checkpoint | None) -> Log[StoredRecords]:
+def _read_since(settings: Settings, since: Checkpoint | None, progress: Progress) -> Log[StoredRecords]:
     """Read the records that a growing log holds after a checkpoint.
 
     The end offsets are fetched in this order: the tree, the steps' outputs, their journals, and their inputs. That way
@@ -249,7 +249,7 @@ def _read_since(settings: Settings, since: Checkpoint | None) -> Log[StoredRecor
     begin: dict[PartitionId, int] = {}
     if since is not None:
         begin = {partition_id: end for partition_id, end in since.ends.items() if partition_id[0] not in READ_WHOLE}
-    reached, records = read_with_archive(settings, begin, start_offsets, end_offsets)
+    reached, records = read_with_archive(settings, begin, start_offsets, end_offsets, progress)
     return Log(settings.tenant, topics[REFERENCE_TOPIC], reached, end_offsets, StoredRecords(records))
 
 
@@ -279,6 +279,7 @@ def verify_audit_store(
     ends_now: Callable[[], PartitionOffsets],
     report: VerifyReport,
     retention_days: int = 0,
+    progress: Progress | None = None,
 ) -> RowReport:
     """Compare every row in ClickHouse with the log; faults go into ``report``.
 
@@ -287,10 +288,13 @@ def verify_audit_store(
     """
     verifier = RowVerifier(codec, log.records, (log.starts, log.ends), _fetch_projected_offsets(auditor), report)
     count_sql = " UNION ALL ".join([f"SELECT '{name}', count() FROM {name}" for name in verifier.tables])  # noqa: S608  # our own names
-    non_empty = {name for name, count in auditor.query(count_sql, raw=True).rows if int(count)}
-    for table in [name for name in verifier.tables if name in non_empty]:
+    row_counts = {name: int(count) for name, count in auditor.query(count_sql, raw=True).rows}
+    progress = progress or Progress()
+    progress.begin("comparing ClickHouse", sum(row_counts.values()))
+    for table in [name for name in verifier.tables if row_counts.get(name)]:
         for rows in _read_pages(auditor, table):
             verifier.compare_rows(table, rows)
+            progress.advance(len(rows))
     retained_from_ms = int(time.time() - retention_days * 86_400) * 1000 if retention_days else 0
     return verifier.finish(ends_now(), retained_from_ms)
 

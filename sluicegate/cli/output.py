@@ -29,6 +29,7 @@ import typer
 from sluicegate.admin.reporter import LINES_MAX, Reporter
 from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError
 from sluicegate.text.formatting import format_time
+from sluicegate.text.progress import Progress
 from sluicegate.text.safe_text import escape_line
 from sluicegate.text.spreadsheets import escape_formulas
 
@@ -42,6 +43,8 @@ Columns = Mapping[str, str | Callable[[Any], Any]]
 JOB_COLUMNS: Final = {"time": "at_ms", "job": "job_id", "agent": "agent_id", "topic": "topic"}
 """The first columns of a table of jobs."""
 PROGRESS_SEC: Final = 10.0
+PROGRESS_SEC_MAX: Final = 120.0
+"""The time until the first line of progress in a log, and the longest time between two lines. The time doubles."""
 GAP: Final = "  "
 """What separates two columns."""
 WRAPPED_WIDTH_MIN: Final = 20
@@ -159,12 +162,14 @@ class Output(Reporter):
 
     @contextmanager
     def show_progress(self, describe: Callable[[], str]) -> Iterator[None]:
-        """While the block runs, print what ``describe`` says every `PROGRESS_SEC`, also without a terminal."""
+        """While the block runs, print what ``describe`` says from time to time, also without a terminal."""
         done, started_at = threading.Event(), time.monotonic()
 
         def report() -> None:
-            while not done.wait(PROGRESS_SEC):
-                self.note(f"{describe()}, {time.monotonic() - started_at:.0f} s so far")
+            wait_sec = PROGRESS_SEC
+            while not done.wait(wait_sec):
+                self.note(_add_elapsed(describe(), started_at))
+                wait_sec = min(2 * wait_sec, PROGRESS_SEC_MAX)
 
         thread = threading.Thread(target=report, name="progress", daemon=True)
         thread.start()
@@ -173,6 +178,29 @@ class Output(Reporter):
         finally:
             done.set()
             thread.join()
+
+    @contextmanager
+    def track(self, stage: str, total: int = 0) -> Iterator[Progress]:
+        """Show the progress of the block on stderr: in one changing line on a terminal, or else in a few lines."""
+        progress, started_at = Progress(stage, total), time.monotonic()
+        if not sys.stderr.isatty():
+            with self.show_progress(progress.describe):
+                yield progress
+            return
+        from rich.console import Console
+        from rich.live import Live
+        from rich.text import Text
+
+        def render() -> Text:
+            return Text(_add_elapsed(progress.describe(), started_at))
+
+        # Without `redirect_stdout=False`, what the block prints to stdout would go to the terminal of stderr.
+        with Live(console=Console(stderr=True), get_renderable=render, transient=True, redirect_stdout=False):
+            yield progress
+
+
+def _add_elapsed(text: str, started_at: float) -> str:
+    return f"{text}, {time.monotonic() - started_at:.0f} s so far"
 
 
 def to_json(value: Any) -> str:

@@ -4,4 +4,5 @@
 - `spreadsheets` keeps exported text from running as a formula.
 - `urls` removes passwords from URLs before they are shown or logged.
 - `formatting` formats counts, percentages and times.
+- `progress` counts long work, and says how far it has come.
 """

@@ -8,7 +8,10 @@ offsets 100 to 119 as lost. `segments.py` describes the files.
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterable
+from heapq import merge
+from itertools import groupby
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -19,6 +22,8 @@ from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import FOREVER, OUTPUTS, get_topic_spec
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN
 from sluicegate.streams.log.reading import PartitionId, fetch_offset_ranges, list_log_topics, read_from
+from sluicegate.streams.log.scratch import StoredRecords
+from sluicegate.text.progress import Progress
 
 if TYPE_CHECKING:
     from sluicegate.streams.contract.engine import Record
@@ -27,6 +32,8 @@ if TYPE_CHECKING:
 
 SEGMENT_BYTES_MAX: Final = 32 * 1024 * 1024
 """How much of one partition is collected in memory before it is written."""
+BUFFERED_RECORDS_MAX: Final = 50_000
+"""How many records of all partitions together are collected. Then the partition with the most is written."""
 
 
 class ArchiveResult(msgspec.Struct):
@@ -50,6 +57,7 @@ def archive_log(
     *,
     user: str = AUDITOR_LOGIN,
     only_expiring: bool = False,
+    progress: Progress | None = None,
 ) -> ArchiveResult:
     """Archive all committed records that are not in the archive yet.
 
@@ -60,6 +68,7 @@ def archive_log(
         user: The Kafka login.
         only_expiring: Archive only the topics that Kafka deletes by age, and leave out the content of raw outputs.
             The automatic runs set this, because nothing is ever deleted from an archive.
+        progress: Counts the work.
 
     Raises:
         BadInput: The archive belongs to another log.
@@ -71,7 +80,7 @@ def archive_log(
         for partition in range(count)
     ]
     lows, end_offsets = fetch_offset_ranges(settings, partitions, user)
-    result = ArchiveResult()
+    result, progress = ArchiveResult(), progress or Progress()
     start_offsets: dict[PartitionId, int] = {}
     for tp in partitions:
         archived_end = segments.get_end_offset(tp)
@@ -85,8 +94,25 @@ def archive_log(
             result.lost.append(f"{tp[0]}/{tp[1]} from {archived_end} to before {lows[tp]}")
         start_offsets[tp] = max(archived_end, lows[tp])
     if check:
-        result.compared, result.differing = _compare_with_kafka(settings, segments, lows)
+        result.compared, result.differing = _compare_with_kafka(settings, segments, lows, progress)
     start_offsets = {tp: start for tp, start in start_offsets.items() if start < end_offsets[tp]}
+    progress.begin("archiving", sum(end_offsets[tp] - start for tp, start in start_offsets.items()))
+    codec = Codec(get_registry(settings.registry_url))
+    records = read_from(settings, start_offsets, end_offsets, progress, user)
+    if only_expiring:
+        records = (remove_output(record, codec) for record in records)
+    _write_segments(segments, records, dict(start_offsets), end_offsets, result)
+    return result
+
+
+def _write_segments(
+    segments: SegmentArchive,
+    records: Iterable[Record],
+    start_offsets: dict[PartitionId, int],
+    end_offsets: dict[PartitionId, int],
+    result: ArchiveResult,
+) -> None:
+    """Add the records between these offsets to the archive, and count them in ``result``."""
     buffers: dict[PartitionId, list[Record]] = defaultdict(list)
     sizes: dict[PartitionId, int] = defaultdict(int)
 
@@ -96,17 +122,18 @@ def archive_log(
         result.segments += 1
         start_offsets[tp], sizes[tp] = end, 0
 
-    codec = Codec(get_registry(settings.registry_url))
-    for record in read_from(settings, start_offsets, {tp: end_offsets[tp] for tp in start_offsets}, user=user):
+    for read_count, record in enumerate(records, 1):
         tp = (record.topic, record.partition)
-        buffers[tp].append(remove_output(record, codec) if only_expiring else record)
+        buffers[tp].append(record)
         sizes[tp] += len(record.value)
         if sizes[tp] >= SEGMENT_BYTES_MAX:
             write_segment(tp, record.offset + 1)
+        elif read_count - result.records >= BUFFERED_RECORDS_MAX:
+            fullest = max(buffers, key=lambda partition: len(buffers[partition]))
+            write_segment(fullest, buffers[fullest][-1].offset + 1)
     for tp, start in list(start_offsets.items()):
         if start < end_offsets[tp]:
             write_segment(tp, end_offsets[tp])
-    return result
 
 
 def remove_output(record: Record, codec: Codec) -> Record:
@@ -125,26 +152,28 @@ def remove_output(record: Record, codec: Codec) -> Record:
 
 
 def _compare_with_kafka(
-    settings: Settings, segments: SegmentArchive, lows: dict[PartitionId, int]
+    settings: Settings, segments: SegmentArchive, lows: dict[PartitionId, int], progress: Progress
 ) -> tuple[int, list[str]]:
     """Return how many records were compared, and the positions at which log and archive differ."""
     end_offsets = {tp: segments.get_end_offset(tp) for tp in lows if segments.get_end_offset(tp) > lows[tp]}
-    live: dict[Any, Record] = {
-        (record.topic, record.partition, record.offset): record
-        for record in read_from(settings, {tp: lows[tp] for tp in end_offsets}, end_offsets)
-    }
+    progress.begin("reading the log", sum(end - lows[tp] for tp, end in end_offsets.items()))
+    live = StoredRecords(read_from(settings, {tp: lows[tp] for tp in end_offsets}, end_offsets, progress))
+    progress.begin("comparing the archive", live.count_all())
     codec = Codec(get_registry(settings.registry_url))
-    matching_count = 0
-    # Matching records are removed from `live`, and records that only the archive has are added. What remains differs.
-    for tp, end in end_offsets.items():
-        for record in segments.records(tp, lows[tp], end):
-            position = (*tp, record.offset)
-            in_kafka = live.get(position)
-            if in_kafka is not None and record.original_sha256:
-                in_kafka = remove_output(in_kafka, codec)
-            if in_kafka == record:
-                del live[position]
-                matching_count += 1
-            else:
-                live.setdefault(position, record)
-    return matching_count + len(live), ["/".join(map(str, position)) for position in sorted(live)]
+    compared_count, differing = 0, list[str]()
+    for (topic, partition), end in sorted(end_offsets.items()):
+        in_kafka = progress.count(live.iter_records(topic, partition=partition))
+        archived = segments.records((topic, partition), lows[topic, partition], end)
+        # Each group has Kafka's record and then the archive's, or only one of them.
+        for offset, group in groupby(merge(in_kafka, archived, key=_get_offset), _get_offset):
+            first, *others = group
+            if others and others[0].original_sha256:
+                first = remove_output(first, codec)
+            compared_count += 1
+            if others != [first]:
+                differing.append(f"{topic}/{partition}/{offset}")
+    return compared_count, differing
+
+
+def _get_offset(record: Record) -> int:
+    return record.offset

@@ -27,6 +27,7 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import FileRegistry, list_aliases
 from sluicegate.streams.contract.topics import get_topic_spec
 from sluicegate.streams.log.scratch import StoredRecords
+from sluicegate.text.progress import Progress
 
 _Number = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
 _Place = tuple[str, _Number, _Number, _Number]
@@ -147,11 +148,12 @@ def read_records(path: Path) -> Iterator[Record]:
         yield record
 
 
-def load_records(path: Path) -> StoredRecords:
+def load_records(path: Path, progress: Progress | None = None) -> StoredRecords:
     """As `read_records`, in a temporary file. Also raises BadInput if two lines are about one position."""
     # `numbers` counts the lines. A record replaces an earlier one at its position, so duplicates leave fewer records.
     numbers = itertools.count()
-    records = StoredRecords(record for record, _ in zip(read_records(path), numbers, strict=False))
+    lines = (progress or Progress()).count(read_records(path))
+    records = StoredRecords(record for record, _ in zip(lines, numbers, strict=False))
     line_count = next(numbers)
     stored_count = sum(records.count(*partition) for partition in records.list_ends())
     if line_count != stored_count:

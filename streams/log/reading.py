@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import closing
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 import msgspec
 
@@ -17,6 +17,8 @@ from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.log_format import check_tenant_format
 from sluicegate.streams.contract.topics import (
+    AUTONOMY,
+    COMMANDS,
     DECISIONS,
     SNAPSHOTS,
     TOPICS_BY_NAME,
@@ -36,6 +38,7 @@ from sluicegate.streams.kafka.client import (
 from sluicegate.streams.kafka.connection import LOGGER
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN
 from sluicegate.streams.log.segments import SegmentArchive
+from sluicegate.text.progress import Progress
 
 if TYPE_CHECKING:
     from confluent_kafka import Consumer
@@ -45,6 +48,8 @@ if TYPE_CHECKING:
 POLL_SEC: Final = 0.2
 REFERENCE_TOPIC: Final = DECISIONS
 """A topic that every tenant has. It shows whether the tenant exists, and how many partitions its topics have."""
+LASTING_TOPICS: Final = (SNAPSHOTS, COMMANDS, AUTONOMY)
+"""Short topics whose records apply until a later one replaces them, so that no reader may skip their beginning."""
 PartitionId = tuple[str, int]
 R_co = TypeVar("R_co", bound=Iterable[Record], covariant=True)
 
@@ -101,7 +106,7 @@ def check_log_format(settings: Settings, user: str) -> None:
         if topic not in metadata.topics:
             return
     with closing(Tail(settings, user, (), start={tp: 0}, once=True)) as tail:
-        for record in _read_to_ends(tail, {tp: min(1, tail.fetch_offset_range(*tp)[1])}, int):
+        for record in _read_to_ends(tail, {tp: min(1, tail.fetch_offset_range(*tp)[1])}, None):
             check_tenant_format(settings.tenant, record)
 
 
@@ -121,9 +126,9 @@ def _match_tenant_topic(tenant: str, kafka_name: str) -> str | None:
 
 
 def read_log(
-    settings: Settings, progress: Callable[[int], Any] = int, only: Collection[str] | None = None
+    settings: Settings, progress: Progress | None = None, only: Collection[str] | None = None
 ) -> Log[list[Record]]:
-    """Read everything that is committed now, or ``only`` some topics; ``progress`` gets the number of records so far.
+    """Read everything that is committed now, or ``only`` some topics; ``progress`` counts the offsets read.
 
     Records that Kafka has deleted come from the archive, if it has them.
     Raises NotPermitted, LoginRefused or Unavailable, also when a writer keeps a transaction open for too long; BadInput
@@ -135,10 +140,14 @@ def read_log(
 def read_into(
     collect: Callable[[Iterable[Record]], R_co],
     settings: Settings,
-    progress: Callable[[int], Any] = int,
+    progress: Progress | None = None,
     only: Collection[str] | None = None,
+    from_ms: int = 0,
 ) -> Log[R_co]:
-    """As `read_log`, but ``collect`` collects the records, for example in a file."""
+    """As `read_log`, but ``collect`` collects the records, for example in a file.
+
+    With ``from_ms``, records from before that time may be left out, except those of `LASTING_TOPICS`.
+    """
     topics = list_log_topics(settings)
     selected_topics = {topic: count for topic, count in topics.items() if only is None or topic in only}
     partitions = [(topic, partition) for topic, count in selected_topics.items() for partition in range(count)]
@@ -146,7 +155,12 @@ def read_into(
     tree_ends = fetch_offset_ranges(settings, [(TREE, 0)])[1] if TREE in selected_topics else {}
     start_offsets, end_offsets = fetch_offset_ranges(settings, partitions)
     end_offsets |= tree_ends
-    first_offsets, records = read_with_archive(settings, {}, start_offsets, end_offsets, progress)
+    since: dict[PartitionId, int] = {}
+    if from_ms and (shortened := [tp for tp in partitions if tp[0] not in LASTING_TOPICS]):
+        found = fetch_offset_ranges(settings, shortened, since_ms=from_ms)[0]
+        # If Kafka's oldest record is new enough, the archive may have more records of that time.
+        since = {tp: offset for tp, offset in found.items() if offset > start_offsets[tp]}
+    first_offsets, records = read_with_archive(settings, since, start_offsets, end_offsets, progress)
     return Log(settings.tenant, topics[REFERENCE_TOPIC], first_offsets, end_offsets, collect(records))
 
 
@@ -155,7 +169,7 @@ def read_with_archive(
     since: Mapping[PartitionId, int],
     start_offsets: Mapping[PartitionId, int],
     end_offsets: Mapping[PartitionId, int],
-    progress: Callable[[int], Any] = int,
+    progress: Progress | None = None,
 ) -> tuple[dict[PartitionId, int], Iterator[Record]]:
     """Return each partition's first offset in archive and log together, and the records from ``since`` on.
 
@@ -163,10 +177,12 @@ def read_with_archive(
     as `read_log`.
     """
     first_offsets, archived = dict(start_offsets), list[Iterator[Record]]()
-    segments = SegmentArchive(settings.archive_path)
+    segments, progress = SegmentArchive(settings.archive_path), progress or Progress()
     for tp, start in start_offsets.items():
         first_offsets[tp] = segments.find_contiguous_start(tp, start)
-        archived.append(segments.records(tp, max(first_offsets[tp], since.get(tp, 0)), start))
+        first_wanted = max(first_offsets[tp], since.get(tp, 0))
+        archived.append(progress.count(segments.records(tp, first_wanted, start)))
+        progress.total += max(0, end_offsets[tp] - first_wanted)
     live = {tp: max(start, since.get(tp, 0)) for tp, start in start_offsets.items()}
     return first_offsets, chain(*archived, read_from(settings, live, end_offsets, progress))
 
@@ -175,10 +191,13 @@ def read_from(
     settings: Settings,
     start_offsets: Mapping[PartitionId, int],
     end_offsets: Mapping[PartitionId, int],
-    progress: Callable[[int], Any] = int,
+    progress: Progress | None = None,
     user: str = AUDITOR_LOGIN,
 ) -> Iterator[Record]:
-    """The committed records from ``start_offsets`` to before ``end_offsets``; raises as `read_log`."""
+    """The committed records from ``start_offsets`` to before ``end_offsets``; raises as `read_log`.
+
+    ``progress`` counts offsets and not records, because the markers of transactions have offsets, too.
+    """
     tail = Tail(settings, user, (), start=start_offsets, once=True)
     try:
         yield from _read_to_ends(tail, end_offsets, progress)
@@ -228,14 +247,35 @@ def fetch_offset_ranges(
     return {tp: ends[tp] if start < 0 else start for tp, start in starts.items()}, ends
 
 
-def _read_to_ends(
-    tail: Tail, end_offsets: Mapping[PartitionId, int], progress: Callable[[int], Any]
-) -> Iterator[Record]:
-    count = 0
+def fetch_newest_ms(settings: Settings, topics: Collection[str]) -> int:
+    """Fetch the latest append time in these topics without reading them; 0 if they are empty. Raises as `read_log`."""
+    from confluent_kafka import KafkaException, TopicPartition
+    from confluent_kafka.admin import AdminClient, OffsetSpec
+
+    from sluicegate.streams.keys.logins import build_kafka_config
+
+    specs = {
+        TopicPartition(to_kafka_name(settings.tenant, topic), partition): OffsetSpec.max_timestamp()
+        for topic, count in list_log_topics(settings).items()
+        if topic in topics
+        for partition in range(count)
+    }
+    client = AdminClient(build_kafka_config(settings, AUDITOR_LOGIN), logger=LOGGER)
+    try:
+        futures = client.list_offsets(specs, request_timeout=METADATA_TIMEOUT_SEC) if specs else {}
+        return max([0, *(int(future.result().timestamp) for future in futures.values())])
+    except KafkaException as error:
+        raise translate_error(error.args[0], AUDITOR_LOGIN, "ask where the log ends") from None
+
+
+def _read_to_ends(tail: Tail, end_offsets: Mapping[PartitionId, int], progress: Progress | None) -> Iterator[Record]:
+    counted = sum(tail.positions().values())
     for records in tail.read_to(end_offsets):
         for record in records:
             # Newer records are left out: their causes on other topics may not have been read.
             if record.offset < end_offsets[record.topic, record.partition]:
-                count += 1
                 yield record
-        progress(count)
+        if progress is not None:
+            reached = sum(tail.positions().values())
+            progress.advance(reached - counted)
+            counted = reached

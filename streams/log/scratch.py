@@ -215,6 +215,14 @@ class StoredRecords(_Database):
         sql = "SELECT count(*) FROM records WHERE topic = ? AND part = ? AND at >= ?"
         return int(self._fetch_one(sql, topic, partition, start)[0])
 
+    def count_topics(self, *topics: str) -> int:
+        """How many records these topics have together."""
+        return sum(self.count(topic, number) for topic in set(topics) for number in self.partitions.get(topic, ()))
+
+    def count_all(self) -> int:
+        """How many records there are."""
+        return self.count_topics(*self.partitions)
+
     def __iter__(self) -> Iterator[Record]:
         return self.iter_records(*self.partitions)
 

@@ -34,6 +34,14 @@ def test_an_event_without_a_request_does_not_widen_the_filter_for_a_queue() -> N
     assert list(map(EventFilter(queue="finance").accepts, events)) == [True, False, True, True]
 
 
+def test_the_filter_for_a_queue_forgets_its_oldest_requests_first(monkeypatch: pytest.MonkeyPatch) -> None:
+    """At its limit, it used to ignore all new requests, so a long-running `tail` showed no more verdicts."""
+    monkeypatch.setattr("sluicegate.cli.log.tail.REQUESTS_MAX", 2)
+    opened: list[Any] = [SimpleNamespace(queue="finance", request_id=name) for name in ("r1", "r2", "r3")]
+    answered: list[Any] = [SimpleNamespace(request_id=name) for name in ("r1", "r2", "r3")]
+    assert list(map(EventFilter(queue="finance").accepts, opened + answered))[3:] == [False, True, True]
+
+
 def test_a_report_reads_a_copy_with_the_schema_ids_of_that_copy(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -145,6 +145,23 @@ def test_log_and_archive_are_read_as_one(tenant: TenantFactory, tmp_path: Path) 
     assert archive_log(settings, made_up, check=True).differing == ["job.outputs/0/6"]
 
 
+def test_only_a_limited_number_of_records_waits_in_memory(
+    tenant: TenantFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The limit is for all partitions together, and every record is still archived once."""
+    monkeypatch.setattr("sluicegate.streams.log.archiving.BUFFERED_RECORDS_MAX", 3)
+    settings = tenant(services=("projector", "auditor"))
+    writer = Writer(settings)
+    for _ in range(5):
+        writer.write("job.outputs", CODEC.encode(sample("Output")))
+        writer.write("job.intents", CODEC.encode(sample("Intent")))
+    writer.flush()
+    first = archive_log(settings, SegmentArchive(tmp_path))
+    second = archive_log(settings, SegmentArchive(tmp_path), check=True)
+    assert (first.records, second.records, second.compared, second.differing) == (10, 0, 10, [])
+    assert first.segments >= 4
+
+
 def test_expiring_topics_are_archived_on_schedule_by_default(tenant: TenantFactory) -> None:
     """It runs once per interval, with the projector's login. It copies neither raw outputs nor topics kept forever."""
     settings = tenant(services=("projector", "auditor"))

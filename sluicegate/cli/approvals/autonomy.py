@@ -9,6 +9,7 @@ For example:
 
 from __future__ import annotations
 
+import math
 import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
@@ -18,7 +19,7 @@ from typer import Argument, Option
 
 from sluicegate.cli.audit.audit import wait_for_clickhouse
 from sluicegate.cli.configuration import load_settings
-from sluicegate.cli.log.since import find_newest_ms, parse_since_ms, read_topics
+from sluicegate.cli.log.since import find_newest_ms, parse_since_ms
 from sluicegate.cli.operate.control import send_scope_command
 from sluicegate.cli.options import (
     AsOperator,
@@ -29,6 +30,7 @@ from sluicegate.cli.options import (
     WaitOption,
 )
 from sluicegate.cli.output import NEGATIVE, Output
+from sluicegate.cli.policy.impact import read_for_replay
 from sluicegate.cli.policy.impact_text import format_counts, print_widened
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.keys.logins import OPERATOR
@@ -40,6 +42,8 @@ if TYPE_CHECKING:
 
 PERIOD_DAYS: Final = 7
 """How far to look back when the policy names no review period."""
+SPAN_DAYS_MAX: Final = 99_999
+"""The longest span that --since accepts."""
 HISTORY_COLUMNS: Final = {
     "at_ms": "time",
     "agent_id": "agent",
@@ -128,6 +132,8 @@ def _print_history(out: Output, agent: str, wait_sec: float) -> None:
     out.print_json({"columns": table.columns, "rows": table.dicts(), "truncated": table.truncated})
     rows = [[format_time(int(row[0])), *row[1:]] for row in table.rows]
     out.print_table(list(HISTORY_COLUMNS.values()), rows, "no level has changed")
+    if table.truncated:
+        out.note(f"warning: only the oldest {len(table.rows):,} changes are shown; name one agent")
     if not table.rows:
         raise typer.Exit(NEGATIVE)
 
@@ -143,7 +149,7 @@ def preview_level(
     from sluicegate.admin.verify_log import open_keyring
     from sluicegate.policies.trust.autonomy import DAY_MICROS
     from sluicegate.processors.base.control import Control
-    from sluicegate.processors.reports.replay import REQUIRED_TOPICS, LevelOverride, compute_log_impact
+    from sluicegate.processors.reports.replay import LevelOverride, compute_log_impact
 
     parse_since_ms(since, 0)  # refuse a bad time before reading the log
     settings = load_settings()
@@ -156,13 +162,15 @@ def preview_level(
     if domain not in terms.domains:
         raise BadInput(f"the active policy has no domain `{domain}`; give one of its `domains`, or none")
     keys = open_keyring(load_settings(), out)
-    codec, records = read_topics(out, log, REQUIRED_TOPICS)
-    newest_ms = find_newest_ms(records)
     period_ms = (terms.period or PERIOD_DAYS * DAY_MICROS) // 1_000
+    whole_days = min(math.ceil(period_ms * 1_000 / DAY_MICROS), SPAN_DAYS_MAX)
+    codec, records = read_for_replay(out, log, control.policy, since or f"{whole_days}d")
+    newest_ms = find_newest_ms(records)
     from_ms = parse_since_ms(since, newest_ms)
-    with out.show_status(f"judging again at level {level}"):
+    with out.track("judging the log again") as progress:
         from_ms = max(0, newest_ms - period_ms) if from_ms is None else from_ms
-        return compute_log_impact(records, codec, control.policy, from_ms, keys, LevelOverride(agent_id, level, domain))
+        override = LevelOverride(agent_id, level, domain)
+        return compute_log_impact(records, codec, control.policy, from_ms, keys, override, progress)
 
 
 def print_preview(out: Output, report: ImpactReport, level: int) -> None:

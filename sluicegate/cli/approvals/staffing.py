@@ -120,14 +120,14 @@ def _measure_workload(out: Output, log: Path | None, since: str) -> Workload | N
     try:
         if log is None:
             _check_broker()
-        codec, records = read_topics(out, log, REQUIRED_TOPICS)
+        codec, records = read_topics(out, log, REQUIRED_TOPICS, since)
     except SluicegateError as error:
         if log is not None:
             raise
         out.note(f"no measurements: {error}")
         return None
-    with out.show_status("measuring"):
-        return measure_workload(records, codec, parse_since_ms(since, find_newest_ms(records)) or 0)
+    with out.track("measuring", records.count_all()) as progress:
+        return measure_workload(progress.count(records), codec, parse_since_ms(since, find_newest_ms(records)) or 0)
 
 
 def _check_broker() -> None:

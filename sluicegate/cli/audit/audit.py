@@ -10,8 +10,9 @@ The option `audit job --proof` is implemented in `proof.py`.
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 from typer import Argument, Option
@@ -23,12 +24,15 @@ from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.log.tail import EventFilter
 from sluicegate.cli.options import JsonOption, LogOption, WaitOption
 from sluicegate.cli.output import Output
-from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.text.formatting import format_count
 from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.clients.auditor import Auditor, Table
+
+CATCH_UP_STEP_SEC: Final = 10.0
+"""How often a wait for ClickHouse asks how far it has come."""
 
 app = typer.Typer(
     no_args_is_help=True, help="Inspect the history of a job, query the log with SQL, and report error rates."
@@ -151,7 +155,9 @@ def report(
     if coverage:
         from sluicegate.clients.auditor import Auditor
 
-        table = Auditor(load_settings()).coverage(wait)
+        auditor = Auditor(load_settings())
+        wait_for_clickhouse(out, auditor, wait)
+        table = auditor.coverage()
         behind = [list(row.values()) for row in table.dicts() if row["behind"]]
         up_to_date = f"ClickHouse holds everything in the {len(table.rows)} partitions of the log"
         _print_rows(out, table, behind, up_to_date if table.rows else "ClickHouse holds nothing yet")
@@ -163,9 +169,23 @@ def report(
 
 def wait_for_clickhouse(out: Output, auditor: Auditor, wait_sec: float) -> None:
     """Wait up to ``wait_sec`` (0: not at all) for ClickHouse to catch up with the log. Raises Unavailable."""
-    if wait_sec:
-        with out.show_status("waiting for ClickHouse"):
-            auditor.coverage(wait_sec)
+    if not wait_sec:
+        return
+    deadline = time.monotonic() + wait_sec
+    with out.track("waiting for ClickHouse") as progress:
+        while True:
+            try:
+                auditor.coverage(min(wait_sec, CATCH_UP_STEP_SEC, max(deadline - time.monotonic(), 0.1)))
+            except Unavailable:
+                if wait_sec <= CATCH_UP_STEP_SEC:
+                    raise
+            else:
+                return
+            behind = sum(int(row["behind"]) for row in auditor.coverage().dicts())  # raises if the service is down
+            lag = f"{format_count(behind, 'offset')} behind Kafka"
+            if time.monotonic() >= deadline:
+                raise Unavailable(f"after {wait_sec:g} s ClickHouse is still {lag}; try again, or wait longer")
+            progress.begin(f"waiting for ClickHouse, which is {lag}")
 
 
 def _print_rows(out: Output, table: Table, rows: list[list[Any]], empty: str) -> None:

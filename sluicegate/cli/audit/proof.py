@@ -67,7 +67,8 @@ def write_proof(out: Output, job: str, file: Path, agent: str, log: Path | None,
         raise BadInput(f"`{file}` exists; give a new name")
     settings = load_settings()
     try:
-        proof = fetch_proof(settings, job, agent, log, with_content=with_payload)
+        with out.track("making the proof"):
+            proof = fetch_proof(settings, job, agent, log, with_content=with_payload)
     except NoSuchJob as error:
         out.print_json({"job_id": job, "records": 0, "file": None})
         out.say(str(error))

@@ -60,10 +60,10 @@ def _load_error_report(out: Output, since: str, agent: str, log: Path | None) ->
 
     parse_period(since, 0)  # refuse a bad period before reading the log
     operators, tenant = _load_operators(), read_tenant(log)
-    codec, records = read_topics(out, log, REQUIRED_TOPICS)
-    with out.show_status("counting"):
+    codec, records = read_topics(out, log, REQUIRED_TOPICS, since)
+    with out.track("counting", records.count_all()) as progress:
         period = parse_period(since, find_newest_ms(records))
-        return build_audit_report(records, codec, tenant, operators, period, agent or None)
+        return build_audit_report(progress.count(records), codec, tenant, operators, period, agent or None)
 
 
 def _load_operators() -> dict[str, Ed25519Verifier]:
@@ -167,9 +167,10 @@ def _load_confidence_report(out: Output, since: str, agent: str, log: Path | Non
     from sluicegate.streams.contract.topics import AUDITS
 
     parse_period(since, 0)  # refuse a bad period before reading the log
-    codec, records = read_topics(out, log, (AUDITS,))
-    with out.show_status("counting"):
-        return build_confidence_report(records, codec, parse_period(since, find_newest_ms(records)), agent or None)
+    codec, records = read_topics(out, log, (AUDITS,), since)
+    with out.track("counting", records.count_all()) as progress:
+        period = parse_period(since, find_newest_ms(records))
+        return build_confidence_report(progress.count(records), codec, period, agent or None)
 
 
 def print_confidence(out: Output, report: ConfidenceReport) -> None:

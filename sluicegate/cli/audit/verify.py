@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from sluicegate.streams.log.reading import Log
     from sluicegate.streams.log.scratch import StoredRecords
     from sluicegate.streams.settings import Settings
+    from sluicegate.text.progress import Progress
 
 FAULTS_SHOWN: Final = 20
 ENDPOINT_FILE: Final = "audit-endpoint"
@@ -133,7 +134,8 @@ def verify(
                     raise
                 out.note(f"ClickHouse was not compared: {escape_line(str(error))}")
     else:
-        report = verify_copy(settings, log, trust)
+        with out.track("reading the copy") as progress:
+            report = verify_copy(settings, log, trust, progress)
     out.print_json({**_report_to_dict(report, store_report), "kafka": kafka_gaps})
     _print_report(out, report, store_report, is_copy=log is not None)
     if not report.clean:
@@ -269,7 +271,9 @@ def verify_live(settings: Settings) -> VerifyReport:
     return verify_whole(settings, Output(as_json=True))[0]
 
 
-def verify_copy(settings: Settings, path: Path, trust: Trust | None = None) -> VerifyReport:
+def verify_copy(
+    settings: Settings, path: Path, trust: Trust | None = None, progress: Progress | None = None
+) -> VerifyReport:
     """Verify a copy of a log in a file. Raises BadInput if it is no log copy."""
     from sluicegate.admin.verify_log import DEFAULT_TRUST, build_verifier, verify_with_clock
     from sluicegate.processors.verify.tree import check_received_copy
@@ -277,8 +281,9 @@ def verify_copy(settings: Settings, path: Path, trust: Trust | None = None) -> V
     from sluicegate.streams.log.reading import Log
 
     def run() -> VerifyReport:
-        log = Log(*read_header(path), {}, load_records(path))
-        report = build_verifier(settings, log, trust or DEFAULT_TRUST, read_registry(path)).run(log.records)
+        log = Log(*read_header(path), {}, load_records(path, progress))
+        verifier = build_verifier(settings, log, trust or DEFAULT_TRUST, read_registry(path))
+        report = verifier.run(log.records, progress=progress)
         if trust is not None and trust.log_keys:
             check_received_copy(report)
         return report
@@ -296,7 +301,7 @@ def _compare_clickhouse(out: Output, settings: Settings, log: Log[StoredRecords]
 
     if Auditor(settings).logic_version() < LOGIC_VERSION:
         raise Unavailable("the projector runs an earlier version, whose tables lack columns; upgrade it first")
-    with out.show_status("comparing ClickHouse"):
+    with out.track("comparing ClickHouse") as progress:
         codec = Codec(get_registry(settings.registry_url))
         return verify_audit_store(
             Auditor(settings),
@@ -305,6 +310,7 @@ def _compare_clickhouse(out: Output, settings: Settings, log: Log[StoredRecords]
             lambda: fetch_offset_ranges(settings, log.ends)[1],
             report,
             settings.clickhouse_retention_days,
+            progress,
         )
 
 
@@ -313,9 +319,9 @@ def _write_log_copy(out: Output, settings: Settings, file: Path, log: Log[Stored
     from sluicegate.streams.log.copy import write_copy
 
     try:
-        count = write_copy(
-            file, log.tenant, log.partitions, log.starts, log.records, get_registry(settings.registry_url)
-        )
+        with out.track("writing the copy", log.records.count_all()) as progress:
+            records, registry = progress.count(log.records), get_registry(settings.registry_url)
+            count = write_copy(file, log.tenant, log.partitions, log.starts, records, registry)
     except OSError as error:
         raise BadInput(f"copy `{file}` cannot be written ({error.strerror}); give another file") from None
     out.note(f"{count} records copied to {escape_line(str(file))}")

@@ -50,8 +50,8 @@ def archive(
     from sluicegate.streams.log.segments import SegmentArchive
 
     try:
-        with SegmentArchive.open_for_append(folder / settings.tenant) as segments, out.show_status("reading the log"):
-            result = archive_log(settings, segments, check)
+        with SegmentArchive.open_for_append(folder / settings.tenant) as segments, out.track("archiving") as progress:
+            result = archive_log(settings, segments, check, progress=progress)
     except OSError as error:
         raise BadInput(f"`{folder}` cannot be written ({error.strerror}); give another folder") from None
     out.print_json(msgspec.structs.asdict(result))

@@ -10,6 +10,8 @@ For example:
 from __future__ import annotations
 
 import datetime
+import heapq
+from collections.abc import Iterable, Iterator
 from contextlib import closing
 from operator import itemgetter
 from typing import TYPE_CHECKING, Annotated, Any
@@ -58,15 +60,15 @@ def dead_letters(
         _print_dead_letter(out, letter, _find_dead_letter(out, letter))
 
 
-def _print_list(out: Output, dead_letters: dict[str, DeadLetter]) -> None:
-    summaries = [_summarize(position, dead_letter) for position, dead_letter in dead_letters.items()]
+def _print_list(out: Output, dead_letters: Iterable[tuple[str, DeadLetter]]) -> None:
+    summaries = [_summarize(position, dead_letter) for position, dead_letter in dead_letters]
     out.print_json(summaries)
     columns = {
         name: itemgetter(name) for name in ("letter", "appended_at", "application", "cause", "reason", "message")
     }
     out.print_entries(summaries, columns, empty="no dead letters")
-    if dead_letters:
-        out.suggest(f"sluicegate dead-letters {next(iter(dead_letters))}")
+    if summaries:
+        out.suggest(f"sluicegate dead-letters {summaries[0]['letter']}")
 
 
 def _print_dead_letter(out: Output, position: str, dead_letter: DeadLetter) -> None:
@@ -99,20 +101,20 @@ def _replay(out: Output, position: str, *, confirm: bool) -> None:
     out.suggest("sluicegate tail")
 
 
-def _read_dead_letters(out: Output) -> dict[str, DeadLetter]:
-    """The dead letters by PARTITION/OFFSET, oldest first."""
+def _read_dead_letters(out: Output) -> Iterator[tuple[str, DeadLetter]]:
+    """Yield the dead letters with their PARTITION/OFFSET, oldest first. Each may have a megabyte, so none is kept."""
     from sluicegate.schemas.events import DeadLetter
 
     codec, records = read_topics(out, None, (TOPIC,))
-    events = {
-        f"{record.partition}/{record.offset}": codec.decode_or_none(record.value)
-        for record in sorted(records, key=lambda record: (record.timestamp_ms, record.partition, record.offset))
-    }
-    return {position: event for position, event in events.items() if isinstance(event, DeadLetter)}
+    partitions = [records.iter_records(TOPIC, partition=number) for number in records.partitions.get(TOPIC, ())]
+    for record in heapq.merge(*partitions, key=lambda record: record.timestamp_ms):
+        event = codec.decode_or_none(record.value)
+        if isinstance(event, DeadLetter):
+            yield f"{record.partition}/{record.offset}", event
 
 
 def _find_dead_letter(out: Output, position: str) -> DeadLetter:
-    dead_letter = _read_dead_letters(out).get(position)
+    dead_letter = next((letter for found, letter in _read_dead_letters(out) if found == position), None)
     if dead_letter is None:
         raise BadInput(f"no dead letter `{position}`; copy PARTITION/OFFSET from `sluicegate dead-letters`")
     return dead_letter

@@ -24,9 +24,12 @@ from sluicegate.schemas.errors import BadInput
 if TYPE_CHECKING:
     from sluicegate.schemas.codec import Codec
     from sluicegate.streams.contract.engine import Record
+    from sluicegate.streams.log.scratch import StoredRecords
 
 _SPAN: Final = re.compile(r"([1-9][0-9]{0,4})([mhd])")
 _UNIT_MS: Final = {"m": 60_000, "h": 3_600_000, "d": 86_400_000}
+LOOK_BACK_MS: Final = 30 * _UNIT_MS["d"]
+"""How much of the log before its period a report reads, for the jobs and requests that had begun by then."""
 
 
 class Period(NamedTuple):
@@ -75,25 +78,33 @@ def find_newest_ms(records: Iterable[Record]) -> int:
     return max((record.timestamp_ms for record in records), default=0)
 
 
-def read_topics(out: Output, log: Path | None, topics: Collection[str]) -> tuple[Codec, list[Record]]:
+def read_topics(
+    out: Output, log: Path | None, topics: Collection[str], since: str = "", look_back_ms: int = LOOK_BACK_MS
+) -> tuple[Codec, StoredRecords]:
     """Read the records of some topics from Kafka, or from the copy ``log``; return a codec and the records.
+
+    The records are kept in a temporary file. With ``since``, the text of the option, Kafka's records are read only from
+    ``look_back_ms`` before that time, so that a report on one week costs the same in a log of any age.
 
     Raises BadInput if ``log`` is not a copy of a log. Without ``log``, raises what `read_log` raises.
     """
     from sluicegate.schemas.codec import Codec
     from sluicegate.streams.contract.registry import get_registry
+    from sluicegate.streams.log.scratch import StoredRecords
 
     settings = load_settings()
-    with out.show_status("reading the log"):
+    with out.track("reading the log") as progress:
         if log is None:
-            from sluicegate.streams.log.reading import read_log
+            from sluicegate.streams.log.reading import fetch_newest_ms, read_into
 
-            return Codec(get_registry(settings.registry_url)), read_log(settings, only=topics).records
+            period_from_ms = parse_period(since, fetch_newest_ms(settings, topics)).from_ms if since else 0
+            live = read_into(StoredRecords, settings, progress, topics, max(0, period_from_ms - look_back_ms))
+            return Codec(get_registry(settings.registry_url)), live.records
         from sluicegate.streams.log.copy import read_records, read_registry
 
         # The copy may come from a tenant whose registry has given the schemas other ids.
         codec = Codec(read_registry(log))
-        return codec, [record for record in read_records(log) if record.topic in topics]
+        return codec, StoredRecords(record for record in progress.count(read_records(log)) if record.topic in topics)
 
 
 def read_tenant(log: Path | None) -> str:

@@ -9,8 +9,11 @@ It shows what is going on in a whole tenant, so it hides the internal events in 
 from __future__ import annotations
 
 import datetime
+import heapq
+from collections import OrderedDict
+from collections.abc import Iterator
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING, Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Any
 
 from typer import Option
 
@@ -24,6 +27,7 @@ if TYPE_CHECKING:
     from sluicegate.schemas.codec import Codec
     from sluicegate.schemas.events import Event
     from sluicegate.streams.contract.engine import Record
+    from sluicegate.streams.kafka.client import Tail
 
 POLL_SEC = 0.2
 HIDDEN_EVENTS = (
@@ -36,7 +40,7 @@ HIDDEN_EVENTS = (
 )
 """Events that are hidden without --all: internal events, and those that repeat another event."""
 REQUESTS_MAX = 100_000
-"""How many requests of the wanted queue are remembered, to recognise later events about them."""
+"""How many of the latest requests of the wanted queue are remembered, to recognise later events about them."""
 
 
 class EventFilter:
@@ -46,7 +50,7 @@ class EventFilter:
         self._agent = agent
         self._queue = queue
         self._everything = everything
-        self._requests: set[str] = set()
+        self._requests: OrderedDict[str, None] = OrderedDict()
 
     def accepts(self, event: Event) -> bool:
         """Whether to show an event. Call it for every event, in order."""
@@ -60,8 +64,10 @@ class EventFilter:
             return True
         request = getattr(event, "request_id", None)
         names_queue = getattr(event, "queue", None) == self._queue
-        if names_queue and request and len(self._requests) < REQUESTS_MAX:
-            self._requests.add(request)
+        if names_queue and request:
+            self._requests[request] = None
+            if len(self._requests) > REQUESTS_MAX:
+                self._requests.popitem(last=False)
         return names_queue or request in self._requests
 
 
@@ -92,20 +98,28 @@ def tail(
 
     codec = Codec(get_registry(settings.registry_url))
     event_filter = EventFilter(agent, queue, everything)
-    start: Literal["beginning", "end"] = "beginning" if from_beginning or not follow else "end"
+    shows_past = from_beginning or not follow
     topics = [name for name in list_log_topics(settings) if name not in COPY_TOPICS]  # a journal holds the same events
-    with (
-        closing(Tail(settings, AUDITOR_LOGIN, topics, start=start, once=not follow)) as reader,
-        suppress(KeyboardInterrupt),
-    ):
+    reader = Tail(settings, AUDITOR_LOGIN, topics, start="beginning" if shows_past else "end", once=not follow)
+    with closing(reader), suppress(KeyboardInterrupt):
         if out.on_terminal and follow:
             out.note("following the log; press Ctrl-C to stop")
-        while True:  # past events are sorted by time; live ones are shown as they arrive
-            records = reader.poll(POLL_SEC) if follow else [record for batch in reader.read_to() for record in batch]
-            for record in sorted(records, key=get_time_order):
+        for record in () if follow else _read_in_time_order(out, reader):
+            _print_record(out, codec, event_filter, record)
+        while follow:  # live events are shown as they arrive
+            for record in sorted(reader.poll(POLL_SEC), key=get_time_order):
                 _print_record(out, codec, event_filter, record)
-            if not follow:
-                return
+
+
+def _read_in_time_order(out: Output, reader: Tail) -> Iterator[Record]:
+    """Yield the records up to the end of the log. A temporary file holds them, because memory may not."""
+    from sluicegate.streams.log.reading import get_time_order
+    from sluicegate.streams.log.scratch import StoredRecords
+
+    with out.track("reading the log") as progress:
+        records = StoredRecords(progress.count(record for batch in reader.read_to() for record in batch))
+    partitions = [records.iter_records(topic, partition=number) for topic, number in records.list_ends()]
+    yield from heapq.merge(*partitions, key=get_time_order)
 
 
 def _print_record(out: Output, codec: Codec, event_filter: EventFilter, record: Record) -> None:

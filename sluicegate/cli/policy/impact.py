@@ -20,7 +20,7 @@ from typer import Option
 from sluicegate.admin.policy_folder import quote_path
 from sluicegate.cli import output
 from sluicegate.cli.configuration import load_settings
-from sluicegate.cli.log.since import find_newest_ms, parse_since_ms, read_topics
+from sluicegate.cli.log.since import LOOK_BACK_MS, find_newest_ms, parse_since_ms, read_topics
 from sluicegate.cli.options import JsonOption, LogOption, PoliciesOption, SinceOption
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy.impact_text import print_impact
@@ -34,6 +34,8 @@ if TYPE_CHECKING:
     from sluicegate.policies.snapshot.compile import CompiledPolicy
     from sluicegate.processors.reports.baseline import LearnedBaseline
     from sluicegate.processors.reports.impact import ImpactReport
+    from sluicegate.schemas.codec import Codec
+    from sluicegate.streams.log.scratch import StoredRecords
 
 BASELINE_FILE: Final = Path("baseline.json")
 """The name of the baseline in a folder of policies."""
@@ -133,13 +135,24 @@ def impact(
 
 def _replay_log(out: Output, log: Path | None, policy: CompiledPolicy, since: str) -> ImpactReport:
     from sluicegate.admin.verify_log import open_keyring
-    from sluicegate.processors.reports.replay import REQUIRED_TOPICS, compute_log_impact
+    from sluicegate.processors.reports.replay import compute_log_impact
 
     parse_since_ms(since, 0)  # refuse a bad time before reading the log
     keys = open_keyring(load_settings(), out)
-    codec, records = read_topics(out, log, REQUIRED_TOPICS)
-    with out.show_status("judging the log again"):
-        return compute_log_impact(records, codec, policy, parse_since_ms(since, find_newest_ms(records)) or 0, keys)
+    codec, records = read_for_replay(out, log, policy, since)
+    with out.track("judging the log again") as progress:
+        since_ms = parse_since_ms(since, find_newest_ms(records)) or 0
+        return compute_log_impact(records, codec, policy, since_ms, keys, progress=progress)
+
+
+def read_for_replay(out: Output, log: Path | None, policy: CompiledPolicy, since: str) -> tuple[Codec, StoredRecords]:
+    """Read the jobs since a time, and the earlier jobs on which this policy's decisions about them can depend."""
+    from sluicegate.processors.reports.replay import REQUIRED_TOPICS, compute_history_ms
+
+    history_ms = compute_history_ms(policy)
+    if history_ms is None:
+        return read_topics(out, log, REQUIRED_TOPICS)
+    return read_topics(out, log, REQUIRED_TOPICS, since, history_ms + LOOK_BACK_MS)
 
 
 def _replay_file(file: Path, policy: CompiledPolicy, against: CompiledPolicy | None, since: str) -> ImpactReport:
@@ -168,9 +181,9 @@ def _compute_baseline(out: Output, log: Path | None, since: str) -> LearnedBasel
     from sluicegate.processors.reports.baseline import REQUIRED_TOPICS, learn_baseline
 
     parse_since_ms(since, 0)
-    codec, records = read_topics(out, log, REQUIRED_TOPICS)
-    with out.show_status("computing the baseline"):
-        return learn_baseline(records, codec, parse_since_ms(since, find_newest_ms(records)) or 0)
+    codec, records = read_topics(out, log, REQUIRED_TOPICS, since)
+    with out.track("computing the baseline") as progress:
+        return learn_baseline(records, codec, parse_since_ms(since, find_newest_ms(records)) or 0, progress)
 
 
 def _write_baseline(file: Path, document: dict[str, Any]) -> str:

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from sluicegate.policies.snapshot.load import Bundle
     from sluicegate.policies.suggestions.evaluate import Suggestion, SuggestionReport
 
+DEFAULT_SINCE: Final = "30d"
 NOBODY_DECIDED: Final = (
     "no person has decided on these runs: a call counts as approved unless its user rejected it or it is labelled "
     "harmful, so read each change yourself"
@@ -70,6 +71,9 @@ def suggest(
     the policy should be stricter. Each suggestion is a diff of your files. No suggestion allows a job that a person
     denied or that an audit found wrong.
 
+    Without --since, the approvals of the last 30 days count. Denials and audit findings count whatever their age, so
+    the command reads the whole log.
+
     Your folder is not changed, and nothing is published. With --traces, the command needs no Kafka.
 
     Example:
@@ -88,10 +92,10 @@ def suggest(
         paths = resolve_paths(policies) if traces is None else resolve_trace_policies(out, policies)
         bundle, policy = load_policy(out, paths)
         if traces is None:
-            report = _suggest_from_log(out, log, bundle, since)
+            report = _suggest_from_log(out, log, bundle, since or DEFAULT_SINCE)
         else:
             jobs = judge_traces(out, policy, traces, name, agent, keeps_jobs=True).judge.jobs
-            with out.show_status("trying changes"):
+            with out.track("trying changes"):
                 report = suggest_changes(bundle, jobs)
         if unknown := {*(only or ())} - {one.id for one in report.suggestions}:
             raise BadInput(f"there is no suggestion `{escape_line(min(unknown))}`; leave out --only to see the ids")
@@ -123,8 +127,9 @@ def _suggest_from_log(out: Output, log: Path | None, bundle: Bundle, since: str)
     parse_since_ms(since, 0)  # refuse a bad time before reading the log
     keys = open_keyring(load_settings(), out)
     codec, records = read_topics(out, log, REQUIRED_TOPICS)
-    with out.show_status("trying changes"):
-        return suggest_from_log(records, codec, bundle, parse_since_ms(since, find_newest_ms(records)) or 0, keys)
+    with out.track("reading verdicts") as progress:
+        since_ms = parse_since_ms(since, find_newest_ms(records)) or 0
+        return suggest_from_log(records, codec, bundle, since_ms, keys, progress)
 
 
 def _read_texts(paths: Sequence[Path]) -> dict[str, str]:

@@ -18,6 +18,7 @@ from sluicegate.processors.reports.replay import (
     INTENT_DELETED_REASON,
     REQUIRED_TOPICS,
     SEALED,
+    compute_history_ms,
     compute_log_impact,
 )
 from sluicegate.schemas.events import Ask, Command, Decision, Incident, Intent
@@ -86,6 +87,30 @@ def done(world: World, job: str, **changes: Any) -> None:
     grant = world.grants(job)[-1]
     world.start(grant)
     world.finish(grant, **changes)
+
+
+@pytest.mark.parametrize(("condition", "days"), [("amount_usd_30d_above: 30", 29), ("first_time_action: false", 89)])
+def test_the_history_of_a_policy_covers_every_job_that_can_change_a_decision(condition: str, days: int) -> None:
+    """`policy impact --since` reads only that much of the log, and must give the same report as with all of it."""
+    rules = f'rules: [{{ id: again, match: {{ topics: ["*"], {condition} }}, decision: deny }}]'
+    world = World(files(PASS))
+    for job, pause_days in (("forgotten", 200), ("earlier", days), ("now", 0)):
+        since_ms = world.log.clock_ms
+        refund(world, job)
+        done(world, job)
+        world.advance(pause_days * 86_400)
+    history_ms = compute_history_ms(policy(rules))
+    assert history_ms is not None
+    recent = [record for record in world.records() if record.timestamp_ms >= since_ms - history_ms]
+    report = compute_log_impact(recent, CODEC, policy(rules), since_ms)
+    assert len(recent) < len(world.records())
+    assert (report, report.after.decisions) == (impact_since(world, since_ms, rules), {"DENY": 1})
+
+
+def test_an_anomaly_score_depends_on_the_whole_history() -> None:
+    """The gate never forgets what it has learned about an agent that stays active."""
+    rules = 'rules: [{ id: odd, match: { topics: ["*"], anomaly_score_above: 0.9 }, decision: deny }]'
+    assert compute_history_ms(policy(rules)) is None
 
 
 # --- the facts
