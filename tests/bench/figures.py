@@ -51,6 +51,8 @@ class BenchResults(msgspec.Struct):
     versions: dict[str, str]
     figures: list[Figure] = []
     texts: list[TextBlock] = []
+    wrong: list[str] = []
+    """The checks of correctness that failed. The benchmark then fails, after it has printed its results."""
 
 
 def compute_spread(values: Sequence[float]) -> Spread:

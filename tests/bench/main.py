@@ -17,7 +17,6 @@ from typing import Final
 import msgspec
 
 from tests.bench import (
-    age,
     api,
     desk,
     figures,
@@ -33,6 +32,8 @@ from tests.bench import (
     trust,
     verify,
 )
+from tests.bench.age import desk as age_desk
+from tests.bench.age import measure as age
 from tests.bench.bench_cluster import BenchCluster
 from tests.bench.figures import BenchResults
 from tests.bench.honest import alterations
@@ -57,6 +58,7 @@ class Size(msgspec.Struct, frozen=True):
     idle_sec: float
     against: str
     age: age.Load
+    age_desk: age_desk.Load
     traces: Path | None = None
 
 
@@ -71,6 +73,7 @@ FULL: Final = Size(
     idle_sec=15.0,
     against="8118a3c",
     age=age.Load(),
+    age_desk=age_desk.Load(),
 )
 QUICK: Final = Size(
     rounds=1,
@@ -82,7 +85,8 @@ QUICK: Final = Size(
     jobs=12,
     idle_sec=2.0,
     against=".",
-    age=age.Load(days=2, requests=30, reviewers=2, processes=("keys",)),
+    age=age.Load(days=40, jobs_per_day=2, cache=None, verifies=True),
+    age_desk=age_desk.Load(days=2, requests=30, reviewers=2, processes=("keys",)),
 )
 
 Measure = Callable[[BenchCluster, BenchResults, Size], None]
@@ -129,13 +133,16 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     "page": lambda cluster, results, size: page.measure(
         cluster, results, load=page.LARGE if size.rounds > 1 else page.SMALL, count=size.jobs // 8
     ),
-    "age": lambda cluster, results, size: age.measure(cluster, results, rounds=size.rounds, load=size.age),
+    "age": lambda _, results, size: age.measure(results, rounds=size.rounds, load=size.age),
+    "age-desk": lambda cluster, results, size: age_desk.measure(
+        cluster, results, rounds=size.rounds, load=size.age_desk
+    ),
     "trust": lambda _, results, size: trust.measure(results, trust.FULL if size.rounds > 1 else trust.TINY),
 }
 
 
-OPTIONAL: Final = ("temporal",)
-"""Measurements that install other software, and so run only when they are named."""
+OPTIONAL: Final = ("temporal", "age")
+"""Measurements that install other software or take hours, and so run only when they are named."""
 DEFAULT: Final = tuple(name for name in MEASUREMENTS if name not in OPTIONAL)
 
 
@@ -152,6 +159,7 @@ def measure(names: Sequence[str], size: Size, *, printing: bool) -> BenchResults
                 MEASUREMENTS[name](cluster, partial, size)
                 bench_results.figures += partial.figures
                 bench_results.texts += partial.texts
+                bench_results.wrong += partial.wrong
                 if printing:
                     print(figures.format_results(partial), end="\n\n", flush=True)
                 print(f"{name}: done in {time.monotonic() - began:.0f} s", file=sys.stderr, flush=True)
@@ -160,16 +168,29 @@ def measure(names: Sequence[str], size: Size, *, printing: bool) -> BenchResults
     return bench_results
 
 
+def _add_age_options(parser: argparse.ArgumentParser) -> None:
+    group, default = parser.add_argument_group("options of `age`"), FULL.age
+    group.add_argument("--days", type=int, help=f"how old the log is, also for `age-desk`; default {default.days}")
+    group.add_argument("--jobs-per-day", type=int, metavar="COUNT", help=f"default {default.jobs_per_day}")
+    group.add_argument("--cache", type=Path, metavar="FOLDER", help="where the tenants are kept; default .cache/age")
+    group.add_argument("--verify", dest="verifies", action="store_true", help="also verify the whole old log")
+    group.add_argument("--only", metavar="REGEX", help="run only the checks with such a name, as in `^job|restart`")
+
+
 def main() -> None:
     """Measure what the command line names, all by default."""
     parser = argparse.ArgumentParser(prog="bench", description=__doc__)
     parser.add_argument(
-        "names", nargs="*", metavar="NAME", help=f"one of {', '.join(MEASUREMENTS)}; by default all but `temporal`"
+        "names",
+        nargs="*",
+        metavar="NAME",
+        help=f"one of {', '.join(MEASUREMENTS)}; `temporal` and `age` run only if named",
     )
     parser.add_argument("--quick", action="store_true", help="a few hundred records, once: no figures")
     parser.add_argument("--json", action="store_true", help="print JSON")
     parser.add_argument("--against", metavar="COMMIT", help=f"or an installed folder; default {FULL.against}")
-    parser.add_argument("--days", type=int, help=f"how old the log of `age` is; default {FULL.age.days}")
+    parser.add_argument("--rounds", type=int, help=f"how often each figure is measured; default {FULL.rounds}")
+    _add_age_options(parser)
     parser.add_argument(
         "--traces", type=Path, metavar="FOLDER", help="recorded runs of agents, for `judgement`, `hooks`"
     )
@@ -178,10 +199,18 @@ def main() -> None:
         parser.error(f"no measurement is called `{unknown[0]}`; there are {', '.join(MEASUREMENTS)}")
     size = QUICK if options.quick else FULL
     size = msgspec.structs.replace(size, against=options.against or size.against, traces=options.traces)
-    size = msgspec.structs.replace(size, age=size.age._replace(days=options.days or size.age.days))
+    age_options = {name: value for name in age.Load._fields if (value := getattr(options, name))}
+    size = msgspec.structs.replace(
+        size,
+        rounds=options.rounds or size.rounds,
+        age=size.age._replace(**age_options),
+        age_desk=size.age_desk._replace(days=options.days or size.age_desk.days),
+    )
     results = measure(options.names or DEFAULT, size, printing=not options.json)
     if options.json:
         print(msgspec.json.encode(results).decode())
+    if results.wrong:
+        sys.exit(f"wrong answers: {', '.join(results.wrong)}")
 
 
 if __name__ == "__main__":

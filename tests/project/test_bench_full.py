@@ -74,6 +74,14 @@ def test_the_default_baseline_can_be_measured() -> None:
     assert f"`{FULL.against}`" in done.stdout
 
 
+def test_a_small_old_tenant_gives_the_known_answers() -> None:
+    """`age` runs only when it is named. It fails if a command, query or page gives a wrong answer."""
+    done = bench("--quick", "age")
+    assert done.returncode == 0, done.stdout[-6000:] + done.stderr[-3000:]
+    assert done.stdout.count("checks were correct and 0 wrong") == 2
+    assert "restart after 40 days" in done.stdout
+
+
 def test_an_unknown_name_is_refused_before_anything_starts() -> None:
     """A typo does not start a broker."""
     done = bench("gaet")

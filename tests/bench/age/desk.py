@@ -1,4 +1,4 @@
-"""The cost of an old log: restarts and `approvals list` on a generated log of many days, compared with one day.
+"""`BENCH=age-desk`: restarts and `approvals list` on a log of many days of requests, compared with one day.
 
 Each day has requests that a person approves, logins of all reviewers, and a new policy. The records are constructed and
 written with their past times, without encryption. There are no jobs, so the web index holds only requests.
