@@ -25,12 +25,11 @@ from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.api.instances.placement import get_group_name
 from sluicegate.infra.supervisor import PROCESSORS, WEB, Supervisor
+from sluicegate.schemas.errors import NoSuchKey, SluicegateError
+from sluicegate.schemas.key_ids import KeyId, job_key
 from sluicegate.streams.contract.services import get_ready_path
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.kafka.group import Directory
-from sluicegate.schemas.errors import NoSuchKey, SluicegateError
-from sluicegate.schemas.key_ids import KeyId, job_key
-from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.keys.client import create_key_client
 from sluicegate.streams.keys.folder import load_service_signer
 from sluicegate.streams.keys.logins import API_LOGIN
