@@ -404,8 +404,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         return
     mark_in_flight(ctx, job)
     job.phase = "granted"
-    job.attempt = attempt
-    job.grant_id = grant_id
+    job.attempt, job.grant_id = attempt, grant_id
     job.by_agent = by_agent
     job.granted_at_ms = ctx.at_ms
     job.failures_count = action.failures_count
@@ -423,7 +422,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     )
     # Workers share one agent's jobs. An agent API needs an agent's grants in the same partition as its decisions.
     key = intent.agent_id if by_agent and ctx.logic_version >= 2 else intent.job_id
-    ctx.send(GRANTS_PREFIX + action.pool, key, grant_event, job.grant_id)
+    ctx.send(GRANTS_PREFIX + action.pool, key, grant_event, grant_id)
 
 
 def _estimate_record_bytes(ctx: GateContext, grant: Grant) -> int:

@@ -221,7 +221,7 @@ class _LiveFollower(Follower):
                 self.polled_at, self.is_doubted = -math.inf, False
             asked_at = time.monotonic()
             self._catch_up(tail)
-            if not self.closed and time.monotonic() - asked_at < LAG_SEC_MAX / 2:
+            if not self._closing.is_set() and time.monotonic() - asked_at < LAG_SEC_MAX / 2:
                 self.polled_at = asked_at
                 break
         tail.close_metadata_consumer()

@@ -60,7 +60,7 @@ class Instance(NamedTuple):
     def await_payment(self, job_id: str) -> str:
         """Return the state that ends the wait for an approval, or the code of any error."""
         body = {"job_id": job_id, "topic": "job.refund.pay", "payload": {}, "claim": job_id, "wait_sec": 55}
-        answer = until(lambda: (answer := self.http.post("/v1/jobs", json=body)).status_code != 202 and answer.json())
+        answer: Any = until(lambda: (got := self.http.post("/v1/jobs", json=body)).status_code != 202 and got.json())
         return str(answer.get("state") or answer["code"])
 
 
@@ -188,8 +188,8 @@ def test_two_instances_read_and_store_only_their_shares(api_tenant: ApiTenant, s
     # Without a standby copy, the survivor has to read the partitions first. Meanwhile no job is unknown.
     second.process.kill()
     path, own = f"/v1/jobs/{job}-0", headers[min(moved)]
-    answer = until(lambda: (got := first.http.get(path, headers=own)).status_code != 503 and got.json())
-    assert answer.get("state") == "succeeded", answer
+    ended: Any = until(lambda: (got := first.http.get(path, headers=own)).status_code != 503 and got.json())
+    assert ended.get("state") == "succeeded", ended
 
 
 def test_calls_survive_a_rebalance_and_the_loss_of_their_owner(

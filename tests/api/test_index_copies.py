@@ -74,6 +74,7 @@ def api(tenant: TenantFactory) -> Iterator[Api]:
 def test_grants_that_are_keyed_by_job_are_read_only_up_to_the_upgrade(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """An index finds its agents' old grants in any partition, and then reads only its own."""
     monkeypatch.setattr(feed, "UPGRADE_MS_MAX", 1)
     mine, theirs = NAMES[0], NAMES[1]
     api.copies.keep([0])
@@ -83,7 +84,12 @@ def test_grants_that_are_keyed_by_job_are_read_only_up_to_the_upgrade(
     assert api.copies.feeds[0].index.list_open(theirs, "") == []
 
     api.latest_control = ControlState(logic_version=2, left_first_logic_at_ms=upgraded_ms)
-    until(lambda: api.copies.keep([0]) or not api.copies.feeds[0].reads_old_grants)  # type: ignore[func-returns-value]  # to poll
+
+    def reads_only_its_own() -> bool:
+        api.copies.keep([0])
+        return not api.copies.feeds[0].reads_old_grants
+
+    until(reads_only_its_own)
     api.grant(theirs, "new", key=theirs)
     api.grant(mine, "new", key=mine)
     api.await_jobs(0, theirs, "new")
@@ -94,6 +100,7 @@ def test_grants_that_are_keyed_by_job_are_read_only_up_to_the_upgrade(
 
 
 def test_a_partition_that_is_catching_up_does_not_delay_the_others(api: Api) -> None:
+    """It is not current meanwhile, and begins where a peer says. A dropped partition loses its files."""
     api.latest_control = ControlState(logic_version=2)
     api.copies.note_needed_since({1: api.grant(NAMES[1], "forgotten", key=NAMES[1]) + 1})
     api.grant(NAMES[1], "slow", key=NAMES[1])

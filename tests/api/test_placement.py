@@ -36,12 +36,14 @@ def status(*current: int, loading: tuple[int, ...] = ()) -> Status:
     ],
 )
 def test_a_copy_is_spare_only_when_its_successors_are_current(statuses: dict[str, Status], expected: Plan) -> None:
+    """Otherwise a rebalance could leave a partition without a current index."""
     assert plan_copies("a", {0}, GROUP, statuses, partitions=3, standby=True) == expected
 
 
 @pytest.mark.parametrize("count", [2, 4, 8])
 @pytest.mark.parametrize("standby", [False, True])
 def test_an_instances_share_does_not_grow_with_the_group(count: int, *, standby: bool) -> None:
+    """A standby copy doubles the share, whatever the number of instances."""
     members = tuple("abcdefgh"[:count])
     group = GroupView(members, dict(enumerate(members * 3)))
     for number, member in enumerate(members):
@@ -52,6 +54,7 @@ def test_an_instances_share_does_not_grow_with_the_group(count: int, *, standby:
 
 
 def test_only_an_agent_api_that_is_not_revoked_can_make_a_ticket(tmp_path: Path) -> None:
+    """A worker's key, an unknown key and a ticket for another instance do not count."""
     settings, state = Settings(run_dir=tmp_path), ControlState()
     for pool in (AGENT_POOL, "default"):
         create_pool_key(settings, pool)
@@ -76,6 +79,7 @@ def test_only_an_agent_api_that_is_not_revoked_can_make_a_ticket(tmp_path: Path)
 
 
 def test_a_server_on_all_interfaces_names_the_one_that_leads_to_kafka(tmp_path: Path) -> None:
+    """Other pods cannot resolve the name of its host."""
     settings = Settings(run_dir=tmp_path, bootstrap="localhost:9092", api_tls_cert=tmp_path)
     with socket.socket() as unbound:  # its address is 0.0.0.0
         assert find_own_address(settings, unbound) == "https://127.0.0.1:0"

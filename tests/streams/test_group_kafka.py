@@ -17,6 +17,7 @@ pytestmark = pytest.mark.kafka
 
 
 def test_members_share_the_partitions_and_find_each_other(tenant: TenantFactory) -> None:
+    """Each partition has one owner, whose current address Kafka lists."""
     settings = tenant(partitions=4)
     connection = build_kafka_config(settings, "api")
     name, topic = to_kafka_name(settings.tenant, "api.test"), to_kafka_name(settings.tenant, DECISIONS)
