@@ -150,7 +150,7 @@ class Peers:
             )
         if status != HTTPStatus.OK:
             raise Unavailable(json.loads(answer))
-        return cast("T", msgspec.msgpack.decode(answer, type=cls))
+        return msgspec.msgpack.decode(answer, type=cls)
 
     def _post(self, address: str, body: bytes, timeout_sec: float) -> tuple[int, bytes]:
         tls = create_peer_context(self._settings, "audit") if address.startswith("https://") else None

@@ -276,7 +276,7 @@ class _Selection:
         """
         manifests = [*filter(None, (read_manifest(event.documents) for event in self._list(ev.SnapshotPublished)))]
         digests = {digest for manifest in manifests for digest in manifest.digests}
-        positions = {digest: self._store.find_first(f"snapshot/{digest}", 1) for digest in digests}
+        positions = {digest: self._find_first(f"snapshot/{digest}", 1) for digest in digests}
         self._add(position for digest_positions in positions.values() for position in digest_positions)
         parts = [event for event in self._list(ev.SnapshotPublished) if event.digest in digests]
         # Parts are canonical JSON, and an id needs no escapes. A quotation of this text would have escaped quotes.

@@ -70,9 +70,9 @@ def _compare_submissions(name: _JobName, rows: list[_JobRow], kept_from_ms: int,
     """Compare all rows that have one job id and one agent."""
     stored = {row.submission_seq: row for row in rows if row.position is None}
     events: dict[int, list[_JobRow]] = {}
-    for row in rows:
-        if row.position is not None:
-            events.setdefault(row.submission_seq, []).append(row)
+    for event in rows:
+        if event.position is not None:
+            events.setdefault(event.submission_seq, []).append(event)
     expected = {submission: _merge(row.values for row in own) for submission, own in events.items()}
     resolutions = [values for submission, values in expected.items() if submission < 0]
     for submission, values in expected.items():
@@ -101,7 +101,7 @@ def _may_have_expired(stored: _JobRow | None, events: list[_JobRow], kept_from_m
         has_beginning = any(event.is_first or event.submission_seq < 0 for event in events)
         return not has_beginning or min(event.appended_ms for event in events) < kept_from_ms
     assert stored is not None
-    shown_times = [value for column, value in stored.values.items() if column.endswith("_ms")]
+    shown_times: list[int] = [value for column, value in stored.values.items() if column.endswith("_ms")]
     return max([stored.appended_ms, *shown_times]) < kept_from_ms
 
 

@@ -146,7 +146,7 @@ class Tenant:
         intents = [record for record in records if record.topic == INTENTS]
         oldest_and_newest = [{one.partition: one for one in order}.values() for order in (intents[::-1], intents)]
         for intent in (one for chosen in oldest_and_newest for one in chosen):
-            job_id = CODEC.decode(intent.value).job_id  # type: ignore[union-attr]  # it is an intent
+            job_id = CODEC.decode(intent.value).job_id  # type: ignore[attr-defined]  # it is an intent
             proof = parse_proof(instance.auditor.proof(job_id, with_content=True), job_id)
             assert check_proof(proof, self.keys).faults == []
             own = [one for one in records if one.topic in (INTENTS, DECISIONS) and job_id.encode() in one.value]

@@ -84,7 +84,7 @@ def generate(
         override_topic_settings(settings, {})
         if not is_complete:
             saved.write_bytes(pickle.dumps((script, state)))
-    return is_complete
+    return bool(is_complete)
 
 
 def _live(actors: Actors, script: Script, stop: threading.Event) -> None:

@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import IO, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl, urlsplit
 
 import httpx2
@@ -77,7 +77,7 @@ class Installation:
         environment = {name: value for name, value in os.environ.items() if not name.startswith("SLUICEGATE_")}
         with file.open("wb") as stdout, file.with_suffix(".err").open("wb") as stderr:
             command = [sys.executable, "-m", "sluicegate", *words]
-            streams: dict[str, int | IO[bytes]] = {"stdin": subprocess.DEVNULL, "stdout": stdout, "stderr": stderr}
+            streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": stdout, "stderr": stderr}
             return psutil.Popen(command, cwd=self.folder, env=environment, **streams), file
 
     def run(self, *words: str) -> Answer:
