@@ -42,6 +42,7 @@ from sluicegate.schemas.payload import join_framed
 from sluicegate.streams.contract.engine import Position
 from sluicegate.streams.keys.identity import Ed25519Signer
 from sluicegate.streams.keys.tls import create_connection, create_peer_context
+from sluicegate.streams.process.listening import find_address_towards
 from sluicegate.streams.process.loopback import LOOPBACK
 
 if TYPE_CHECKING:
@@ -106,13 +107,7 @@ def find_own_address(settings: Settings) -> str:
     if not host:
         return f"http://{LOOPBACK}:{settings.audit_port}"
     if host in _ANY_ADDRESS:
-        broker, _, port = settings.servers.split(",")[0].strip().rpartition(":")
-        try:
-            with socket.socket(_ANY_ADDRESS[host], socket.SOCK_DGRAM) as probe:
-                probe.connect((broker.strip("[]"), int(port)))  # this only chooses a route, and sends nothing
-                host = probe.getsockname()[0]
-        except (OSError, ValueError):
-            host = socket.getfqdn()
+        host = find_address_towards(settings.servers, _ANY_ADDRESS[host])
     return f"https://[{host}]:{settings.audit_port}" if ":" in host else f"https://{host}:{settings.audit_port}"
 
 

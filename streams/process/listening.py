@@ -11,9 +11,10 @@ import socket
 import ssl
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import urlsplit
 
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.process.ports import (
@@ -136,3 +137,13 @@ def serve_in_thread(app: ASGIApp, listener: socket.socket, **options: Any) -> It
         server.should_exit = True
         thread.join(SHUTDOWN_SEC_MAX * 2)
         listener.close()
+
+
+def find_address_towards(servers: str, family: socket.AddressFamily) -> str:
+    """Return this host's address on the route to one of Kafka's ``servers``; without any route, the host's name."""
+    for server in servers.split(","):
+        with suppress(OSError, ValueError), socket.socket(family, socket.SOCK_DGRAM) as probe:
+            url = urlsplit(f"//{server.strip().rpartition('://')[2]}")
+            probe.connect((url.hostname or "", url.port or 9092))  # this only chooses a route, and sends nothing
+            return str(probe.getsockname()[0])
+    return socket.gethostname()

@@ -29,6 +29,7 @@ from tests.bench import (
     peer,
     projection,
     review,
+    scale,
     tree,
     trust,
     verify,
@@ -106,7 +107,8 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     "gate": lambda cluster, results, size: gate.measure(
         cluster, results, rounds=size.rounds, count_max=size.intents, settings=size.gates
     ),
-    "scale": lambda cluster, results, size: gate.measure_scale(
+    "scale": lambda cluster, results, size: scale.measure(cluster, results, jobs_per_host=max(size.jobs // 2, 100)),
+    "gates": lambda cluster, results, size: gate.measure_scale(
         cluster, results, rounds=min(size.rounds, 2), count=size.intents // 2
     ),
     "bytes": lambda _, results, size: jobs.measure_bytes(results, jobs=size.jobs // 2, requests=size.intents // 4),

@@ -41,7 +41,7 @@ from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.folder import load_trusted_pools
 from sluicegate.streams.keys.identity import Ed25519Verifier, Signer, parse_principal
 from sluicegate.streams.keys.members import build_key_lookup
-from sluicegate.streams.process.listening import WILDCARD_HOSTS, is_loopback
+from sluicegate.streams.process.listening import WILDCARD_HOSTS, find_address_towards, is_loopback
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -244,14 +244,5 @@ def find_own_address(settings: Settings, listener: socket.socket) -> str:
     """
     host, port = listener.getsockname()[:2]
     if host in WILDCARD_HOSTS:
-        host = _find_address_towards(settings.servers.split(","), listener.family) or socket.gethostname()
+        host = find_address_towards(settings.servers, listener.family)
     return f"{'https' if settings.api_tls_cert else 'http'}://{f'[{host}]' if ':' in host else host}:{port}"
-
-
-def _find_address_towards(servers: list[str], family: socket.AddressFamily) -> str | None:
-    for server in servers:
-        with suppress(OSError, ValueError), socket.socket(family, socket.SOCK_DGRAM) as probe:
-            url = urlsplit(f"//{server.strip().rpartition('://')[2]}")
-            probe.connect((url.hostname or "", url.port or 9092))  # this only chooses a route, and sends nothing
-            return str(probe.getsockname()[0])
-    return None

@@ -127,7 +127,7 @@ def test_a_new_owner_waits_for_an_insert_that_is_running(audit_store: AuditStore
 def test_resuming_finds_the_last_row_however_far_the_recorded_progress_is(audit_store: AuditStore) -> None:
     """The progress only says where to look first. A partition can end in many aborted records."""
     audit_store.insert("events", POSITION, [["near", "far", "none"], [0, 0, 0], [RESUME_OFFSETS * 2, 4, 7]])
-    progress = [["near", "far"], [0, 0], [RESUME_OFFSETS * 2 - 1, RESUME_OFFSETS * 2]]
+    progress: list[list[object]] = [["near", "far"], [0, 0], [RESUME_OFFSETS * 2 - 1, RESUME_OFFSETS * 2]]
     audit_store.insert("log_ends", ("topic", "partition", "projected_to"), progress)
     expected = {("near", 0): RESUME_OFFSETS * 2 + 1, ("far", 0): 5, ("none", 0): 8}
     assert audit_store.find_resume_point([*expected, ("empty", 0)]) == expected
