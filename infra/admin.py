@@ -10,11 +10,9 @@ with the expected and the actual `retention.ms`, because Kafka would delete reco
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
@@ -37,7 +35,6 @@ from confluent_kafka.admin import (
     UserScramCredentialUpsertion,
 )
 
-from sluicegate.files.locks import try_lock
 from sluicegate.infra import acls
 from sluicegate.infra.batches import split_into_batches
 from sluicegate.infra.plan.desired import (
@@ -61,6 +58,7 @@ from sluicegate.streams.keys.logins import (
     build_kafka_config,
     generate_password,
     load_logins,
+    lock_logins,
     resolve_login,
     save_logins,
 )
@@ -71,8 +69,6 @@ if TYPE_CHECKING:
 REQUEST_TIMEOUT_SEC: Final = 30.0
 PROPAGATION_SEC_MAX: Final = 15.0
 """How long to wait until accepted rights take effect; about 26 ms were measured."""
-LOCK_SEC_MAX: Final = 120.0
-"""How long to wait while other processes create logins."""
 _FILTERS_MAX: Final = 500
 """For more logins, all ACLs are fetched at once, because the broker searches all of them for each filter."""
 RETENTION: Final = "retention.ms"
@@ -124,7 +120,7 @@ def ensure_users(settings: Settings, users: Iterable[str], client: AdminClient |
     desired = [resolve_login(settings, user) for user in users]
     passwords, new_logins = load_logins(settings.logins_path), set[str]()
     if not passwords.keys() >= set(desired):
-        with _lock_logins(settings):
+        with lock_logins(settings):
             passwords = load_logins(settings.logins_path)
             new_logins = set(desired) - passwords.keys()
             passwords |= {login: generate_password() for login in new_logins}
@@ -152,24 +148,6 @@ def _set_passwords(client: AdminClient, mechanism: ScramMechanism, passwords: Ma
     for batch in split_into_batches(list(passwords)):
         changes: list[Any] = [UserScramCredentialUpsertion(login, info, passwords[login].encode()) for login in batch]
         _await_all(client.alter_user_scram_credentials(changes), "create logins")
-
-
-@contextmanager
-def _lock_logins(settings: Settings) -> Iterator[None]:
-    """Keep two processes from overwriting each other's passwords. Raises Unavailable after `LOCK_SEC_MAX`."""
-    # The logins file itself cannot be locked, because each change replaces it.
-    path = settings.logins_path.with_name(f".{settings.logins_path.name}.lock")
-    try:
-        descriptor = os.open(path, os.O_CREAT | os.O_RDWR, 0o600)
-    except OSError as error:
-        advice = "create the login on the host that ran `sluicegate init`"
-        raise BadInput(f"logins file `{settings.logins_path}` cannot be changed ({error.strerror}); {advice}") from None
-    try:
-        if not try_lock(descriptor, LOCK_SEC_MAX):
-            raise Unavailable(f"other processes have been creating Kafka logins for {LOCK_SEC_MAX:g} s; try again")
-        yield
-    finally:
-        os.close(descriptor)
 
 
 def ensure_topics(settings: Settings, client: AdminClient | None = None) -> None:
@@ -245,7 +223,7 @@ def add_agent_login(settings: Settings, agent_id: str) -> None:
         ensure_users(settings, [user], client)
         _ensure_rights(rights, client)
         return
-    with _lock_logins(settings):
+    with lock_logins(settings):
         if login in load_logins(settings.logins_path):
             return  # another process has just created it
         password = generate_password()

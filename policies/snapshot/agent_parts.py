@@ -153,8 +153,9 @@ def merge_agents(parts: Sequence[AgentsPart]) -> dict[str, docs.AgentEntry]:
 def check_across_parts(parts: Sequence[AgentsPart], *, has_token_issuer: bool) -> None:
     """Raise PolicyFaults for the mistakes that no single part shows."""
     subjects = [subject for part in parts for subject in part.subjects]
-    if len(merge_agents(parts)) < sum(len(part.agents) for part in parts):
-        raise build_part_fault("an agent is listed twice")
+    ids = [agent_id.casefold() for part in parts for agent_id in part.agents]
+    if len(set(ids)) < len(ids):
+        raise build_part_fault("an agent is listed twice, or two ids differ only in capitals")
     if len(set(subjects)) < len(subjects):
         raise build_part_fault("a subject is listed twice")
     if subjects and not has_token_issuer:

@@ -35,12 +35,11 @@ from sluicegate.streams.keys.enrolment import KAFKA_CA, MEMBER_KEY, SALTS, build
 from sluicegate.streams.keys.identity import Ed25519Signer, derive_agent_secret
 from sluicegate.streams.keys.logins import (
     OPERATOR,
+    add_passwords,
     delete_passwords,
     find_revoked_logins,
     generate_password,
-    load_logins,
     resolve_login,
-    save_logins,
 )
 from sluicegate.streams.keys.members import PRINCIPALS_BY_ROLE, TICKETS, Member, build_consent_message
 from sluicegate.streams.keys.randomness import generate_key
@@ -220,7 +219,7 @@ def add_login(settings: Settings, enrolment: PendingEnrolment) -> bool:
     """Save the host's login, so that `init` and `kafka plan` maintain its ACLs. Return whether Kafka has it now."""
     keys.write_private(keys.get_keys_dir(settings) / keys.ENROLLED_MARKER, b"")
     new_login = {resolve_login(settings, enrolment.login): enrolment.document["enrolment"]["password"]}
-    save_logins(settings.logins_path, load_logins(settings.logins_path) | new_login)
+    add_passwords(settings, new_login)
     if self_managed := is_self_managed(settings):
         admin.ensure_members(settings, [enrolment.login])
     return self_managed

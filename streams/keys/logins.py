@@ -9,12 +9,15 @@ The passwords are in one JSON file that only its owner can read (0600). They are
 from __future__ import annotations
 
 import json
+import os
 import shlex
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from sluicegate.schemas.errors import BadInput
+from sluicegate.files.locks import try_lock
+from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.keys.enrolment import KAFKA_CA, build_member_login, is_private_mode, list_role_logins
@@ -25,6 +28,8 @@ from sluicegate.streams.keys.randomness import generate_token
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
+LOCK_SEC_MAX: Final = 120.0
+"""How long to wait while other processes create logins."""
 ADMIN: Final = "admin"
 BROKER: Final = "broker"
 CONTROLLER: Final = "controller"
@@ -132,10 +137,36 @@ def find_revoked_logins(settings: Settings, members: Mapping[str, Member]) -> di
     return {login: member for login, member in by_login.items() if login in passwords and not member.is_valid_at(None)}
 
 
+@contextmanager
+def lock_logins(settings: Settings) -> Iterator[None]:
+    """Keep two processes from overwriting each other's passwords. Raises Unavailable after `LOCK_SEC_MAX`."""
+    # The logins file itself cannot be locked, because each change replaces it.
+    path = settings.logins_path.with_name(f".{settings.logins_path.name}.lock")
+    try:
+        descriptor = os.open(path, os.O_CREAT | os.O_RDWR, 0o600)
+    except OSError as error:
+        advice = "create the login on the host that ran `sluicegate init`"
+        raise BadInput(f"logins file `{settings.logins_path}` cannot be changed ({error.strerror}); {advice}") from None
+    try:
+        if not try_lock(descriptor, LOCK_SEC_MAX):
+            raise Unavailable(f"other processes have been creating Kafka logins for {LOCK_SEC_MAX:g} s; try again")
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def add_passwords(settings: Settings, passwords: Mapping[str, str]) -> None:
+    """Put passwords into the logins file, by the Kafka names of their logins. Raises as `lock_logins`."""
+    with lock_logins(settings):
+        save_logins(settings.logins_path, load_logins(settings.logins_path) | dict(passwords))
+
+
 def delete_passwords(settings: Settings, logins: Collection[str]) -> None:
     """Take these logins (Kafka names) out of the logins file."""
-    passwords = load_logins(settings.logins_path)
-    save_logins(settings.logins_path, {name: password for name, password in passwords.items() if name not in logins})
+    with lock_logins(settings):
+        passwords = load_logins(settings.logins_path)
+        kept = {name: password for name, password in passwords.items() if name not in logins}
+        save_logins(settings.logins_path, kept)
 
 
 def read_password(settings: Settings, user: str) -> str:

@@ -241,11 +241,14 @@ class KeyStore:
                 rows = connection.query(
                     "SELECT unit, class, prefix, seed FROM seeds WHERE unit BETWEEN ? AND ?", *unit_ids
                 )
-                stored = {(unit_id, key_class, prefix): seed for unit_id, key_class, prefix, seed in rows}
-                seeds = {place: self._wrapping.unwrap(old_key, place, seed) for place, seed in stored.items()}
                 connection.query("DELETE FROM seeds WHERE unit BETWEEN ? AND ?", *unit_ids)
-                connection.insert("seeds", new_wrapping.build_rows(new_key, seeds))
-                erased_seeds.extend(stored.values())
+                # One unit can have very many seeds, and PostgreSQL ends a transaction that is silent for too long.
+                for start in range(0, len(rows), ROWS_PER_PAGE):
+                    page = rows[start : start + ROWS_PER_PAGE]
+                    stored = {(unit_id, key_class, prefix): seed for unit_id, key_class, prefix, seed in page}
+                    seeds = {place: self._wrapping.unwrap(old_key, place, seed) for place, seed in stored.items()}
+                    connection.insert("seeds", new_wrapping.build_rows(new_key, seeds))
+                    erased_seeds.extend(stored.values())
             connection.query("DELETE FROM data_key")
             connection.insert("data_key", [(1, *new_key)])
             self._database.mark_encrypted(connection)

@@ -457,6 +457,15 @@ def test_confidence_for_workflows_is_a_change() -> None:
     assert any("confidence is expected" in line for line in _lines(old, new))
 
 
+def test_seeds_for_an_agent_are_marked_as_wider() -> None:
+    """Erasure cannot reach a seed that an agent has kept, so those who sign off must notice this setting."""
+    agent = {"id": "bot", "owner": "ken", "version": "1", "key": {"kind": "hmac"}}
+    old, new = (
+        parse_documents({"agents.yaml": {"agents": [entry]}}) for entry in (agent, {**agent, "key_seeds": True})
+    )
+    assert [line.startswith(WIDER_PREFIX) for line in diff_bundles(old, new)] == [True]
+
+
 def test_another_issuer_of_agents_tokens_is_marked_as_wider() -> None:
     """Whoever runs it can act as each agent that has `subjects`."""
     files = read_folder(BUNDLES / "demo")

@@ -146,6 +146,7 @@ _RULE = {"match": {"topics": ["*"]}, "decision": "deny"}
 _OIDC = {"issuer": "https://login.example.com", "client_id": "sluicegate"}
 MISTAKES: dict[str, Callable[[dict[str, Any], list[dict[str, Any]]], object]] = {
     "is used twice": lambda _, agents: agents.append(agents[0]),
+    "differ only in capitals": lambda _, agents: agents.append({**agents[0], "id": agents[0]["id"].upper()}),
     "unknown key": lambda _, agents: agents[-1].update(admin=True),
     "needs a `public_key`": lambda _, agents: agents[-1].update(key={"kind": "ed25519"}),
     "no login provider": lambda _, agents: agents[-1].update(subjects=["s"]),
