@@ -68,8 +68,10 @@ class JobIndexer:
         """Index the blocks before the number ``complete_blocks`` that the index lacks, and return how many."""
         topic, partition = place
         if place not in self._next_blocks:
-            # The index can be ahead of the log only if Kafka was restored from a backup. Those blocks are replaced.
-            self._next_blocks[place] = min(self._find_next_block(tail, place), complete_blocks)
+            # After a power cut or a restore, the index can describe records that the log has lost. So the blocks beyond
+            # the log's end are written again, and so is the newest block, which the log may have filled again since.
+            newest_block = max(self._find_next_block(tail, place) - 1, 0)
+            self._next_blocks[place] = min(newest_block, complete_blocks)
         oldest_offset, _ = tail.fetch_offset_range(topic, partition)
         missing = range(max(self._next_blocks[place], oldest_offset // job_index.BLOCK_OFFSETS), complete_blocks)
         if not missing:

@@ -62,6 +62,12 @@ def choose_partitions(settings: Settings, jobs_per_sec: int | None, out: Reporte
             + advice
         )
     if is_fixed:
+        was_embedded = not settings.embedded and settings.endpoint_path.exists()
+        if was_embedded and "partitions" not in settings.model_fields_set:
+            out.note(
+                f"warning: the Kafka topics get only {settings.partitions} partitions, because the embedded Kafka has "
+                "run in this run folder; for a new tenant, set `partitions` or use a new run folder before they exist"
+            )
         return settings
     try:
         keys.hide_run_folder(settings)

@@ -13,7 +13,7 @@ The index is in Kafka, and not in a service, so that whoever may read these topi
 connection. It costs 8 bytes for each job and topic.
 
 The index is not a part of the log. It only says which records to read, and a search reads every block in full that the
-index lacks. A missing or outdated index therefore makes a search slow, but not wrong. The content of a block's record
+index lacks. A missing or incomplete index therefore makes a search slow, but not wrong. The content of a block's record
 depends only on the log, so it does no harm if two projectors write it.
 """
 

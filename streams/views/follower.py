@@ -268,7 +268,8 @@ class Follower:
             self.is_rebuilding = False
             self.changed.notify_all()
 
-    def _read_batch(self, tail: Tail) -> None:
+    def _read_batch(self, tail: Tail) -> int:
+        """Poll once, apply the events, and return the number of records."""
         with self.changed:
             self._sink.maintain(wall_clock.now_ms(), self.caught_up_at_ms)
         is_wanted = self._checks_wanted > self._checks_done or tail.quiet_sec < QUIET_AFTER_SEC
@@ -276,7 +277,7 @@ class Follower:
         while self._batched and records and len(records) < BATCH_RECORDS_MAX and (more := tail.poll(0)):
             records += more
         if not records:
-            return
+            return 0
         events: list[tuple[Event, Record]] = []
         for record in records:
             if self._sink.key not in (None, record.key):
@@ -289,3 +290,4 @@ class Follower:
             self._sink.apply(events, tail.positions())
             self.version += bool(events)
             self.changed.notify_all()
+        return len(records)

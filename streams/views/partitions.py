@@ -23,7 +23,7 @@ from confluent_kafka import OFFSET_BEGINNING, OFFSET_END
 
 from sluicegate.schemas.events import Event
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.kafka.client import Offsets, Tail
+from sluicegate.streams.kafka.client import RECORDS_PER_POLL_MAX, Offsets, Tail
 from sluicegate.streams.views.follower import Follower, Sink, Source
 
 if TYPE_CHECKING:
@@ -204,12 +204,12 @@ class _LiveFollower(Follower):
         try:
             self._catch_up_fully(tail)
             while not self.closed:
-                self._read_batch(tail)
+                has_backlog = self._read_batch(tail) >= RECORDS_PER_POLL_MAX // 2
                 polled_at = time.monotonic()
-                if self.is_current:
-                    self.polled_at = polled_at
-                else:
+                if not self.is_current:
                     self._catch_up_fully(tail)
+                elif not has_backlog:  # a follower that is busy but falls behind must not count as current
+                    self.polled_at = polled_at
         finally:
             if not self.closed:
                 self.polled_at = -math.inf

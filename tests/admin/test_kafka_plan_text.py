@@ -105,6 +105,19 @@ def test_an_existing_tenant_keeps_its_partitions(cli: Cli) -> None:
     assert choose_partitions(Settings(), None, LOG_REPORTER).partitions == Settings().partitions == 3
 
 
+def test_a_run_folder_from_a_trial_does_not_limit_the_partitions_silently(
+    cli: Cli, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Somebody tries the embedded Kafka, and then names the company's Kafka in the same folder."""
+    settings = Settings()
+    make_master(settings)
+    settings.endpoint_path.parent.mkdir()
+    settings.endpoint_path.touch()
+    with caplog.at_level("INFO"):
+        choose_partitions(settings, None, LOG_REPORTER)
+    assert "only 3 partitions" in caplog.text
+
+
 def test_the_setting_overrides_the_choice_of_partitions(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
     """The recorded number is only a default."""
     assert count_planned_partitions(cli) == 24

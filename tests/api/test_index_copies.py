@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sqlite3
 import threading
 from collections import Counter
 from collections.abc import Iterator
@@ -11,7 +12,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from sluicegate.api.jobs import feed
+from sluicegate.api.jobs import copies, feed
 from sluicegate.api.jobs.copies import Copies
 from sluicegate.api.jobs.feed import GRANTS
 from sluicegate.schemas.ids import AGENT_POOL
@@ -97,6 +98,22 @@ def test_grants_that_are_keyed_by_job_are_read_only_up_to_the_upgrade(
 
     api.copies.keep([0, 1])  # a partition that is assigned after the upgrade needs the old grants too
     api.await_jobs(1, mine, "new")
+
+
+def test_an_old_open_job_survives_the_replacement_of_a_0_3_0_index(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The new index begins at the old file's oldest job, even if that is before the time of the first known call."""
+    monkeypatch.setattr(copies, "CLOCK_SKEW_MS_MAX", 0)
+    api.latest_control, api.retention_ms = ControlState(logic_version=2), 0
+    api.grant(NAMES[0], "forgotten", key=NAMES[0])
+    oldest_ms = api.grant(NAMES[0], "open", key=NAMES[0])
+    path = api.copies._folder / f"{api.copies._settings.tenant}.sqlite"
+    path.parent.mkdir(parents=True)
+    with closing(sqlite3.connect(path)) as db, db:
+        db.execute("CREATE TABLE entries AS SELECT 'job.decisions' AS topic, ? AS at_ms", (oldest_ms,))
+    api.copies.open_stored()
+    api.copies.keep([0])
+    api.await_jobs(0, "open")
+    assert not path.exists()
 
 
 def test_a_partition_that_is_catching_up_does_not_delay_the_others(api: Api) -> None:

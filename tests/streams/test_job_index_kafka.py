@@ -154,13 +154,13 @@ def test_job_status_reports_an_old_job_or_says_that_it_gave_up(
 
 @kafka
 def test_a_new_indexer_continues_where_the_last_one_stopped(settings: Settings) -> None:
-    """It also leaves alone the partitions that it does not own."""
+    """It repeats only the newest block of each topic, and leaves alone the partitions that it does not own."""
     write_other_jobs(settings, 2)
     assert JobIndexer(settings, is_owned=lambda _partition: False).update() == 0
     assert JobIndexer(settings).update() == 4
     write_other_jobs(settings, 1)
     indexer = JobIndexer(settings)
-    assert (indexer.update(), indexer.update()) == (2, 0)
+    assert (indexer.update(), indexer.update()) == (2 + 2, 0)
 
 
 @kafka

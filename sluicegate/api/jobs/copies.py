@@ -6,13 +6,18 @@
 from __future__ import annotations
 
 import re
+import sqlite3
 from collections.abc import Callable, Collection, Mapping
+from contextlib import closing, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from sluicegate.api.jobs.feed import GRANTS, TOPICS, Host, IndexFeed, get_old_grants_end_ms
 from sluicegate.api.jobs.index import JobIndex, delete_index
 from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract import wall_clock
+from sluicegate.streams.contract.topics import DECISIONS
+from sluicegate.streams.kafka.client import CLOCK_SKEW_MS_MAX
 from sluicegate.streams.keys.logins import API_LOGIN
 from sluicegate.streams.views.partitions import LAG_SEC_MAX, PartitionFollower
 
@@ -66,9 +71,19 @@ class Copies:
     def open_stored(self) -> None:
         """Follow the partitions whose index is on the disk. Raises Unavailable or OSError."""
         tenant = self._settings.tenant
-        delete_index(self._folder / f"{tenant}.sqlite")  # version 0.3.0 kept all partitions in this file
+        self._replace_old_index(self._folder / f"{tenant}.sqlite")
         names = (re.fullmatch(rf"{re.escape(tenant)}\.(\d+)\.sqlite", path.name) for path in self._folder.glob("*"))
         self.keep([int(name[1]) for name in names if name and int(name[1]) < self._settings.partitions])
+
+    def _replace_old_index(self, path: Path) -> None:
+        """Delete the file in which version 0.3.0 kept all partitions. The new indexes begin at its oldest job."""
+        uri, oldest_ms = f"{path.resolve().as_uri()}?mode=ro", None
+        with suppress(sqlite3.Error), closing(sqlite3.connect(uri, uri=True)) as db:
+            (oldest_ms,) = db.execute("SELECT min(at_ms) FROM entries WHERE topic = ?", (DECISIONS,)).fetchone()
+        if isinstance(oldest_ms, int):
+            since_ms = min(oldest_ms, wall_clock.now_ms() - self._host.retention_ms) - CLOCK_SKEW_MS_MAX
+            self.note_needed_since(dict.fromkeys(range(self._settings.partitions), since_ms))
+        delete_index(path)
 
     def keep(self, partitions: Collection[int]) -> None:
         """Follow these partitions, and delete the indexes of all others. Raises Unavailable or OSError."""
@@ -92,7 +107,7 @@ class Copies:
     def _open_feed(self, partition: int) -> IndexFeed:
         def find_start_ms() -> int:
             # A job can stay open for any time, so only an index knows how old the oldest one is.
-            return max(self._find_first_use_ms() - self._host.retention_ms, self._needed_since_ms.get(partition, 0))
+            return self._needed_since_ms.get(partition) or self._find_first_use_ms() - self._host.retention_ms
 
         settings = self._settings
         path = self._folder / f"{settings.tenant}.{partition}.sqlite"
