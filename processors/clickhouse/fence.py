@@ -3,8 +3,8 @@
 ClickHouse does not reject duplicate rows, and Kafka cannot stop a process that has lost its partitions. For example, a
 projector freezes just before an insert, another one takes over and writes the same rows, and the first one wakes up.
 
-So a projector sends every insert in an HTTP session of ClickHouse, and demands that the session exists. ClickHouse runs
-only one request of a session at a time. A projector that gets partitions does this:
+So a projector inserts records only in an HTTP session of ClickHouse, and demands that the session exists. ClickHouse
+runs only one request of a session at a time. A projector that gets partitions does this:
 
 1. It opens a new session, and records the session and its partition numbers in the table `log_writers`.
 2. It closes every other session that the table lists for these numbers. That waits for an insert that is running.

@@ -142,7 +142,8 @@ class OnDemandStore:
         assert process.stdout is not None
         has_answered = select.select([process.stdout], [], [], START_SEC_MAX)[0]
         line = process.stdout.readline() if has_answered else b""
-        failure = json.loads(line or b'"see the log of the projector"')  # `main` prints null if it has started
+        advice = "after an upgrade it first fills the table of jobs, so try again; else see the log of the projector"
+        failure = json.loads(line) if line else advice  # `main` prints null if it has started
         if failure is not None:
             self._stop()
             raise Unavailable(f"ClickHouse did not start: {failure}")

@@ -438,6 +438,8 @@ class Projector:
             new = [at for at in self._listed if at not in self._read_offsets and self._is_own(at)]
             if not new:
                 return
+            # This comes first, because another owner could write rows beyond an end that was read earlier.
+            resume_offsets = self._store.find_resume_point(new)
             earliest = self._fetch_offsets(new, OffsetSpec.earliest())
             end_offsets = self._fetch_end_offsets(new)
         except KafkaException as error:
@@ -445,7 +447,7 @@ class Projector:
             self._renew_admin()
             _LOG.warning("cannot list the topics of Kafka: %s", error.args[0].str())
             return
-        self._resume_offsets = self._store.find_resume_point(new) | self._resume_offsets
+        self._resume_offsets = resume_offsets | self._resume_offsets
         start_offsets: dict[PartitionId, int] = {}
         for topic_partition in new:
             resume_at = self._resume_offsets.get(topic_partition, 0)

@@ -21,6 +21,7 @@ from __future__ import annotations
 import logging
 import secrets
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from functools import cache
@@ -69,6 +70,7 @@ class Share:
         self.has_joined = not self.is_shared
         """Whether Kafka has assigned this share. It may be empty, if there are more projectors than partitions."""
         self._directories: dict[str, Directory] = {}
+        self._resigning = threading.Event()
 
     def get_number(self, partition: int) -> int:
         """Return the number under which a partition is owned. It differs only if a topic has too many partitions."""
@@ -90,6 +92,11 @@ class Share:
     def fetch_appender(self) -> str | None:
         """Ask Kafka for the address of the appender; None during a rebalance. Raises Unavailable."""
         return self._directories[APPENDER_GROUP].fetch_addresses().get(0)
+
+    def resign_as_appender(self) -> None:
+        """Let Kafka choose another appender, if there is another projector. Raises Unavailable."""
+        if len(self._directories[APPENDER_GROUP].fetch_members()) > 1:
+            self._resigning.set()
 
     @contextmanager
     def join(self, instance: str, address: str) -> Iterator[None]:
@@ -140,16 +147,29 @@ class Share:
 
         while not stop.is_set():
             try:
-                with open_group(OWNERS_GROUP, DECISIONS) as owners, open_group(APPENDER_GROUP, TREE) as appenders:
+                with open_group(OWNERS_GROUP, DECISIONS) as owners:
                     while not stop.is_set():
-                        self._update(owners.poll(POLL_SEC), is_appender=bool(appenders.poll()))
-                        self.has_joined = owners.has_joined and appenders.has_joined
+                        with open_group(APPENDER_GROUP, TREE) as appenders:
+                            self._take_part(owners, appenders, stop)
+                        self._stand_back(owners, stop)
             except Exception as error:  # the thread must go on, whatever the reason
                 is_known = isinstance(error, SluicegateError)
                 log.warning("this projector owns nothing for now: %s", error, exc_info=not is_known)
             self.has_joined = False
             self._update(frozenset(), is_appender=False)
             stop.wait(RETRY_SEC)
+
+    def _take_part(self, owners: Group, appenders: Group, stop: threading.Event) -> None:
+        self._resigning.clear()
+        while not stop.is_set() and not self._resigning.is_set():
+            self._update(owners.poll(POLL_SEC), is_appender=bool(appenders.poll()))
+            self.has_joined = owners.has_joined and appenders.has_joined
+
+    def _stand_back(self, owners: Group, stop: threading.Event) -> None:
+        """Give another projector the time to become the appender. Kafka's assignment is sticky, so it then stays."""
+        deadline = time.monotonic() + owners.session_timeout_sec
+        while not stop.is_set() and time.monotonic() < deadline:
+            self._update(owners.poll(POLL_SEC), is_appender=False)
 
     def _update(self, owned: frozenset[int], *, is_appender: bool) -> None:
         if (owned, is_appender) != (self.owned, self.is_appender):

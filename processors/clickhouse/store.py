@@ -77,8 +77,12 @@ SERVER_SETTINGS: Final = {
     "receive_timeout": REPLICA_SEC_MAX,
     "distributed_ddl_task_timeout": REPLICA_SEC_MAX,
     "distributed_ddl_output_mode": "none_only_active",  # a replica that is down does not hold up a start
+    # A statement names each of its partitions, so the default limits of the parser end at about 200 partitions.
+    "max_query_size": 16 * 1024 * 1024,
+    "max_ast_elements": 2_000_000,
+    "max_expanded_ast_elements": 8_000_000,
 }
-"""For the writer; they matter only for replicated tables."""
+"""For the writer. The first ones matter only for replicated tables."""
 GRACE_DAYS: Final = 2
 """Rows are deleted at midnight, one to two days after the retention ends.
 

@@ -68,6 +68,8 @@ FAILOVER_SEC_MAX: Final = 30.0
 """How long a request waits for an appender. Kafka replaces one that has died after the session timeout."""
 FORWARD_SEC_MAX: Final = 120.0
 RETRY_SEC: Final = 0.25
+FAILURES_MAX: Final = 3
+"""After this many failed updates in a row, an appender lets another projector take its role."""
 FORGET_AFTER_SEC: Final = 3_600.0
 """How long the assignment must stay the same before a projector deletes the index of partitions that it has lost."""
 FaultFinder = Callable[[Proof, Sequence[NoteKey]], list[str]]
@@ -99,6 +101,7 @@ class TreeService:
         self._recent_ends: deque[Offsets] = deque(maxlen=3)
         """Where the partitions ended at the last calls of `work`."""
         self._owned, self._forget_at = frozenset[int](), 0.0
+        self._failures = 0
         self._forgetting: Iterator[None] = iter(())
         self.checkpoint = ("", 0)
         """The last checkpoint, and its size, if this projector is the appender and has its hashes."""
@@ -192,7 +195,16 @@ class TreeService:
     def work(self) -> None:
         """Do what is due every `UPDATE_EVERY_SEC`: update the tree, and keep the index in line with the share."""
         next_update_at = time.monotonic() + UPDATE_EVERY_SEC
-        self.update(UPDATE_EVERY_SEC - LOAD_SEC_MIN)
+        try:
+            self.update(UPDATE_EVERY_SEC - LOAD_SEC_MIN)
+        except Exception:
+            self._failures += 1
+            # Kafka replaces only an appender that is gone, and not one that is alive but has a full disk.
+            if self._share is not None and self._failures % FAILURES_MAX == 0:
+                with suppress(SluicegateError):
+                    self._share.resign_as_appender()
+            raise
+        self._failures = 0
         if self._share is not None:
             deadline = max(next_update_at, time.monotonic() + LOAD_SEC_MIN)
             self._index_own_partitions(self._share, deadline)

@@ -89,7 +89,7 @@ class TreeStore(SqliteStore):
     """The cache of one tenant's tree in ``folder``. Its methods raise the same errors as those of `SqliteStore`."""
 
     def __init__(self, folder: Path) -> None:
-        super().__init__(folder, _TABLES_SQL, TreeState.__struct_fields__)
+        super().__init__(folder, _TABLES_SQL, (TreeState.__struct_fields__, Head.__struct_fields__))
 
     def load_state(self) -> TreeState:
         """Return the stored tree; an empty one in a new file."""
