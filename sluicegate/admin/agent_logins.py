@@ -8,8 +8,10 @@ first connects (`clients/agent_login.py`), or from `sluicegate agents add NAME -
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
+from urllib.parse import unquote
 
-from sluicegate.infra.admin import list_agents
+from sluicegate.clients.agent_login import get_requests_folder
+from sluicegate.infra.admin import add_agent_login, list_agents
 from sluicegate.policies.snapshot.agent_parts import FEW_AGENTS_MAX
 from sluicegate.schemas.ids import WORKFLOW
 
@@ -45,3 +47,13 @@ def list_planned_agents(settings: Settings, policy: CompiledPolicy, state: Contr
     """
     undecided = list_undecided_agents(settings, policy, state)
     return (*list_login_agents(settings, policy), *(undecided if len(undecided) <= FEW_AGENTS_MAX else ()))
+
+
+def create_requested_logins(settings: Settings) -> None:
+    """Create the logins that agents have asked for in the run folder. Raises BadInput or Unavailable.
+
+    Each request is tried once, so that one which cannot succeed does not hold up the others.
+    """
+    for request in sorted(get_requests_folder(settings).glob("[!.]*")):
+        request.unlink(missing_ok=True)
+        add_agent_login(settings, unquote(request.name))

@@ -1,39 +1,50 @@
-"""Create an agent's Kafka login when the agent first connects to Kafka.
+"""Get an agent a Kafka login when the agent first connects to Kafka.
 
-An agent that only calls the agent API needs no login, so a policy with many agents does not give each of them one. This
-works on a host that sets up Kafka itself, such as a laptop. Elsewhere, the connection fails with advice.
+An agent that only calls the agent API needs no login, so a policy with many agents does not give each of them one. The
+client leaves a request in the run folder, and `sluicegate up` creates the login (`admin/agent_logins.py`). The client
+does not create it itself, because an agent's environment need not have the libraries for Kafka's administration.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+from urllib.parse import quote
 
 from sluicegate.schemas.errors import BadInput
-from sluicegate.streams.keys.folder import has_secret
+from sluicegate.streams.keys.folder import has_secret, write_private
 from sluicegate.streams.keys.logins import ADMIN, load_logins, resolve_login
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
+WAIT_SEC_MAX: Final = 30.0
+POLL_SEC: Final = 0.1
+
+
+def get_requests_folder(settings: Settings) -> Path:
+    """Return the folder with one empty file for each agent that waits for its login, named by its URL-quoted id."""
+    return settings.run_dir / "run" / "wanted-logins" / settings.tenant
+
 
 def ensure_agent_login(settings: Settings, agent_id: str, *, has_key: bool = False) -> None:
-    """Create the login of an agent if it has none, and if this host has the login `admin`.
+    """Have the login of an agent created if it has none, and if this host has the login `admin`.
 
     Unless the caller holds the agent's key (``has_key``), the run folder must have it, so that a mistyped name creates
-    nothing. Raises BadInput if this host cannot create it after all, and Unavailable.
+    nothing. Raises BadInput if the login does not exist after `WAIT_SEC_MAX`.
     """
     if settings.enrolment is not None:
         return
-    logins = load_logins(settings.logins_path)
-    if resolve_login(settings, f"agent.{agent_id}") in logins or ADMIN not in logins:
+    login, logins = resolve_login(settings, f"agent.{agent_id}"), load_logins(settings.logins_path)
+    if login in logins or ADMIN not in logins or not (has_key or has_secret(settings, f"agent.{agent_id}.key")):
         return
-    if has_key or has_secret(settings, f"agent.{agent_id}.key"):
-        from sluicegate.infra.admin import add_agent_login
-
-        try:
-            add_agent_login(settings, agent_id)
-        except BadInput as error:  # for example, the agent's environment has only the clients' dependencies
-            advice = f"run `sluicegate agents add {agent_id} --kafka` where `sluicegate up` runs"
+    write_private(get_requests_folder(settings) / quote(agent_id, safe=""), b"", replace=False)
+    deadline = time.monotonic() + WAIT_SEC_MAX
+    while login not in load_logins(settings.logins_path):
+        if time.monotonic() > deadline:
             raise BadInput(
-                f"agent `{agent_id}` has no Kafka login yet; {advice}. Creating it here failed: {error}"
-            ) from None
+                f"agent `{agent_id}` has no Kafka login yet; check that `sluicegate up` is running, or run "
+                f"`sluicegate agents add {agent_id} --kafka`"
+            )
+        time.sleep(POLL_SEC)

@@ -5,14 +5,17 @@ from __future__ import annotations
 import asyncio
 import json
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from sluicegate.admin.active_policy import load_control_state, to_documents
+from sluicegate.admin.agent_logins import create_requested_logins
 from sluicegate.admin.policy_folder import write_texts
 from sluicegate.clients.agent import Agent
+from sluicegate.clients.agent_login import get_requests_folder
 from sluicegate.clients.operator import read_control_state
 from sluicegate.infra import acls
 from sluicegate.infra.admin import list_agents
@@ -26,6 +29,7 @@ from sluicegate.streams.settings import Settings
 from tests.support.cli_runner import Cli
 from tests.support.fixtures.kafka import RunningBroker
 from tests.support.many_agents import build_agents, with_agents
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
 
@@ -39,7 +43,7 @@ def test_a_tenant_with_many_agents_is_set_up_changed_and_rolled_back(
 ) -> None:
     """The rules are as large as `policy check` allows. Only the agents that use Kafka get a login."""
     monkeypatch.chdir(tmp_path)
-    for name, value in {"tenant": "crowd", "bootstrap": broker.bootstrap, "sealing": "none"}.items():
+    for name, value in {"tenant": "crowd", "bootstrap": broker.bootstrap, "partitions": "3", "sealing": "none"}.items():
         monkeypatch.setenv(f"SLUICEGATE_{name.upper()}", value)
     settings, cli, agents = Settings(), Cli(capsys), build_agents(300)
     save_logins(settings.logins_path, {ADMIN: load_logins(kafka_dir / "logins.json")[ADMIN]})
@@ -61,8 +65,16 @@ def test_a_tenant_with_many_agents_is_set_up_changed_and_rolled_back(
         with Agent(settings, agents[0]["id"]) as agent:
             agent.submit("job.logs.read", {})
 
-    asyncio.run(submit())
-    cli("job", "status", "j1", "--as", agents[2]["id"])
+    def serve_requests() -> None:  # as `sluicegate up` does once a second
+        for _ in range(2):
+            until(lambda: list(get_requests_folder(settings).glob("[!.]*")))
+            create_requested_logins(settings)
+
+    with ThreadPoolExecutor(1) as thread:
+        served = thread.submit(serve_requests)
+        asyncio.run(submit())
+        cli("job", "status", "j1", "--as", agents[2]["id"])
+        served.result()
     cli("job", "status", "j1", "--as", "mistyped")
     assert list_agents(settings) == ["by-kafka", agents[0]["id"], agents[2]["id"]]
 

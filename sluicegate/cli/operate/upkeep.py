@@ -10,6 +10,7 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from sluicegate.admin.agent_logins import create_requested_logins
 from sluicegate.admin.tokens import publish_pending_tokens
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.streams.process.derived_state import delete_old_copies
@@ -49,6 +50,7 @@ class Upkeep:
                 self._broker.start()
             self._supervisor.resume()
             publish_pending_tokens(self._settings, self._operator)  # a token may have been revoked while Kafka was down
+            create_requested_logins(self._settings)
         except (SluicegateError, OSError) as error:
             self._out.note(f"error: {escape_line(str(error), 600)}; trying again in {RETRY_SEC:g} s")
             time.sleep(RETRY_SEC)
