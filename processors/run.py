@@ -370,7 +370,8 @@ def start_projector(service: RunningService) -> None:
     else:
         from sluicegate.processors.clickhouse.process import serve_through_outages
 
-        outage = {"ready": False, "running": True, "state": "ClickHouse does not answer; checkpoints are still signed"}
+        state = "ClickHouse does not answer; checkpoints are still signed"
+        outage = {"ready": False, "running": True, "has_clickhouse": False, "state": state}
         serve_through_outages(
             settings,
             service.listen_for_stop(),

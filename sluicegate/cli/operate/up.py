@@ -222,9 +222,12 @@ def _print_all_ready(out: Output, prepared: PreparedTenant, supervisor: Supervis
     out.say(f"web UI: {web_url}; `sluicegate reviewers login NAME` prints a link to log in")
     registry_url, clickhouse_url = f"{api_url}/registry", None
     out.say(f"schema registry: {registry_url}")
-    try:
-        clickhouse_url = (settings.run_dir / ENDPOINT_FILE).read_text().strip()
-    except FileNotFoundError:
+    # A projector listens even while its ClickHouse server is unavailable, because other projectors need its hashes.
+    projectors = [state for state in supervisor.status() if state.name == "projector" and settings.clickhouse_dsn]
+    if all(_fetch_health(state, settings.metrics_host).get("has_clickhouse", True) for state in projectors):
+        with suppress(FileNotFoundError):
+            clickhouse_url = (settings.run_dir / ENDPOINT_FILE).read_text().strip()
+    if clickhouse_url is None:
         log = settings.run_dir / "logs" / "projector.0.log"
         if not log.exists():  # By default, the projector shares the key service's process and its log.
             log = log.with_name("keys.0.log")
@@ -298,19 +301,24 @@ def _build_status_table(states: list[ProcessState], host: str) -> Table:
     return table
 
 
-def _fetch_lag(state: ProcessState, host: str) -> int | None:
-    """Fetch the consumer lag that a process reports; None if it reports none."""
+def _fetch_health(state: ProcessState, host: str) -> dict[str, Any]:
+    """Fetch what a process reports about itself; empty if it does not answer."""
     import httpx2
 
     from sluicegate.infra.supervisor import build_health_url
 
     if state.health_port is None:
-        return None
+        return {}
     try:  # loopback never goes through a proxy
         response = httpx2.get(build_health_url(state.health_port, host), timeout=HEALTH_SEC_MAX, trust_env=False)
-        health = response.raise_for_status().json()
+        return dict(response.json())
     except (httpx2.HTTPError, ValueError):
-        return None
+        return {}
+
+
+def _fetch_lag(state: ProcessState, host: str) -> int | None:
+    """Fetch the consumer lag that a process reports; None if it reports none."""
+    health = _fetch_health(state, host)
     lag = next((health[name] for name in LAG_NAMES if name in health), None)
     if isinstance(lag, dict):
         return sum([int(number) for number in lag.values()])
