@@ -148,6 +148,7 @@ def _without_provider(module: str) -> str:
     module = re.sub(r"terraform \{.*?\n\}", "", module, count=1, flags=re.DOTALL)
     resource = r'resource "(\w+)" "sluicegate" \{\n((?:  (?:for_each|depends_on) .*\n)+)((?:  \w+ += .*\n)+)'
     module = re.sub(resource, r'resource "terraform_data" "\1" {\n\2  input = {\n\3  }\n', module)
+    module = module.replace("ignore_changes  = [partitions]", "ignore_changes  = [input.partitions]")
     return re.sub(r"\[(kafka_\w+)\.sluicegate\]", r"[terraform_data.\1]", module)
 
 
