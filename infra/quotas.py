@@ -13,7 +13,6 @@ import asyncio
 import ssl
 import time
 from collections.abc import Awaitable, Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from sluicegate.extras import format_install_advice
@@ -75,9 +74,7 @@ def _run_with_client(settings: Settings, action: Callable[[Any], Awaitable[T]]) 
             await client.close()
 
     try:
-        # In a thread of its own, because an agent that creates its login may already run an event loop.
-        with ThreadPoolExecutor(1, "quotas") as thread:
-            return thread.submit(asyncio.run, run()).result()
+        return asyncio.run(run())
     except (KafkaError, OSError, TimeoutError) as error:
         raise Unavailable(f"Kafka did not accept the quotas: {error}; check that it is running") from None
 

@@ -31,7 +31,7 @@ from sluicegate.schemas.codec import read_schema_id
 from sluicegate.schemas.errors import BadInput, NoSuchJob, Unavailable
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.payload import NONE
-from sluicegate.schemas.snapshot_parts import read_manifest
+from sluicegate.schemas.snapshot_parts import Manifest, read_manifest
 from sluicegate.streams.contract.engine import Position, Record, get_position
 from sluicegate.streams.contract.topics import OUTPUTS, RESULTS
 from sluicegate.streams.control.scopes import format_job_scope
@@ -180,6 +180,9 @@ class _Selection:
     def _list(self, cls: type[E]) -> list[E]:
         return [event for _, event in self.found.values() if isinstance(event, cls)]
 
+    def _list_manifests(self) -> list[Manifest]:
+        return [*filter(None, (read_manifest(event.documents) for event in self._list(ev.SnapshotPublished)))]
+
     def _find_first(self, name: str, count: int, *, minor: bool = False) -> list[Position]:
         return self._writer.find(Lookup(name, count, is_minor=minor))
 
@@ -274,7 +277,7 @@ class _Selection:
 
         If a policy does not list the agent, only all of its parts can show that.
         """
-        manifests = [*filter(None, (read_manifest(event.documents) for event in self._list(ev.SnapshotPublished)))]
+        manifests = self._list_manifests()
         digests = {digest for manifest in manifests for digest in manifest.digests}
         positions = {digest: self._find_first(f"snapshot/{digest}", 1) for digest in digests}
         self._add(position for digest_positions in positions.values() for position in digest_positions)
@@ -366,8 +369,7 @@ class _Selection:
     def _iter_logins(self) -> Iterator[Position]:
         """Yield the last OIDC login of everybody who gave a verdict or a permit, or for whom a deputy acted."""
         published = self._list(ev.SnapshotPublished)
-        manifests = [*filter(None, (read_manifest(event.documents) for event in published))]
-        agent_parts = {digest for manifest in manifests for digest in manifest.agents}
+        agent_parts = {digest for manifest in self._list_manifests() for digest in manifest.agents}
         policies = [
             compile_snapshot(event.digest, event.documents, ())
             for event in published

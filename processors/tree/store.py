@@ -40,7 +40,7 @@ from sluicegate.schemas.events import TreeExtended
 from sluicegate.streams.contract.engine import Position
 from sluicegate.streams.contract.topics import TREE
 from sluicegate.streams.log.merkle import HASH_BYTES, hash_children
-from sluicegate.streams.views.store import SqliteStore, add_checksum, encode_row
+from sluicegate.streams.views.store import USED_BYTES_SQL, SqliteStore, add_checksum, encode_row
 
 TILE_HEIGHT: Final = 8
 """A tile is one row with the 256 leaves of a subtree of this height. Lower nodes are computed when they are needed."""
@@ -120,8 +120,7 @@ class TreeStore(SqliteStore):
 
     def measure_bytes(self) -> int:
         """Return the size of the store's data. A file can be larger, because it never shrinks."""
-        sql = "SELECT (page_count - freelist_count) * page_size FROM pragma_page_count, pragma_freelist_count, "
-        return int(self.rows(sql + "pragma_page_size")[0][0])
+        return int(self.rows(USED_BYTES_SQL)[0][0])
 
     def extend(self, db: sqlite3.Connection, state: TreeState, batch: TreeExtended) -> None:
         """Append a batch to ``state`` and store its hashes. The caller must have checked `TreeState.can_extend`."""

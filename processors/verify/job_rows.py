@@ -132,14 +132,12 @@ def _read_stored(query: Query) -> Iterator[tuple[_JobName, _JobRow]]:
         f"toUnixTimestamp64Milli(log_timestamp), job_id, {', '.join(_COLUMNS)} FROM {JOB_STATES} FINAL"
     )
     where, size = "", PAGE_ROWS
+
+    def build_sql(count: int) -> str:
+        return f"{select} {where} ORDER BY {JOB_KEY} LIMIT {count}"
+
     while True:
-        try:
-            rows = query(f"{select} {where} ORDER BY {JOB_KEY} LIMIT {size}")
-        except BadInput:
-            if size == 1:
-                raise
-            size = max(1, size // 8)
-            continue
+        rows, size = _query_page(query, build_sql, size)
         for _, _, job_id, agent_id, submission, appended_ms, *values in rows:
             yield (job_id, agent_id), _JobRow(submission, appended_ms, _name_values(("job_id", *_COLUMNS), values))
         if len(rows) < size:
@@ -171,14 +169,23 @@ def _read_events(query: Query, source: str) -> Iterator[tuple[_JobName, _JobRow]
 def _read_span(query: Query, select: str, source: str, partition: int, offsets: range) -> Iterator[list[list[Any]]]:
     """Read a source's events at some offsets, fewer at a time if they are too large for one answer."""
     start, size = offsets.start, PAGE_OFFSETS
+
+    def build_sql(count: int) -> str:
+        ranges = {(SOURCES[source].topic, partition): (start, start + count - 1)}
+        return f"{select} FROM {build_source_rows('', source, ranges)}"
+
     while start < offsets.stop:
-        ranges = {(SOURCES[source].topic, partition): (start, start + size - 1)}
+        rows, size = _query_page(query, build_sql, size)
+        yield rows
+        start += size
+
+
+def _query_page(query: Query, build_sql: Callable[[int], str], size: int) -> tuple[list[list[Any]], int]:
+    """Return a page and the size that it was read with, which is smaller if a result of ``size`` was too large."""
+    while True:
         try:
-            rows = query(f"{select} FROM {build_source_rows('', source, ranges)}")
+            return query(build_sql(size)), size
         except BadInput:
             if size == 1:
                 raise
             size = max(1, size // 8)
-            continue
-        yield rows
-        start += size

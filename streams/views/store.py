@@ -34,6 +34,10 @@ from sluicegate.streams.process.derived_state import set_aside
 T = TypeVar("T")
 
 log = logging.getLogger(__name__)
+USED_BYTES_SQL: Final = (
+    "SELECT (page_count - freelist_count) * page_size FROM pragma_page_count, pragma_freelist_count, pragma_page_size"
+)
+"""The size of a store's data. Its file can be larger, because a file never shrinks."""
 QUERY_SEC_MAX: Final = 2.0
 FILES_MAX: Final = 16
 """How many processes may share a folder. Each has a file of its own."""

@@ -22,7 +22,7 @@ from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import DECISIONS
 from sluicegate.streams.keys.identity import STALE_AFTER_MS
 from sluicegate.streams.views.jobs import get_outcome, get_runner_at_grant
-from sluicegate.streams.views.store import SqliteStore, encode_row
+from sluicegate.streams.views.store import USED_BYTES_SQL, SqliteStore, encode_row
 
 KEPT_LONGER_MS: Final = STALE_AFTER_MS
 """How much longer than the gate the index keeps a job. It must know every id that the gate would not take as new."""
@@ -102,10 +102,9 @@ class JobIndex(SqliteStore):
 
     def measure(self) -> tuple[int, int | None]:
         """Return the bytes in use, and when the gate wrote the oldest entry, in ms since the epoch, if there is one."""
-        size = "SELECT (page_count - freelist_count) * page_size FROM pragma_page_count, pragma_freelist_count, "
         oldest = "SELECT (SELECT at_ms FROM entries WHERE topic = ? ORDER BY rowid LIMIT 1)"
         with self.connection() as db:
-            return db.execute(f"{size} pragma_page_size").fetchone()[0], db.execute(oldest, (DECISIONS,)).fetchone()[0]
+            return db.execute(USED_BYTES_SQL).fetchone()[0], db.execute(oldest, (DECISIONS,)).fetchone()[0]
 
     def get_entries(self, agent: str, job: str) -> list[Entry]:
         """Return the entries of one job, ordered by topic and offset."""
