@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, Final
 from confluent_kafka import OFFSET_END
 
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import SluicegateError
 from sluicegate.streams.contract.engine import OutputRecord, Record
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import JOB_INDEX, RUNS
 from sluicegate.streams.kafka.client import Publisher, Tail
 from sluicegate.streams.log import job_index
 from sluicegate.streams.log.job_index import INDEXED_TOPICS, build_block_key, encode_entries, hash_name, parse_block_key
+from sluicegate.streams.process.repeat import repeat
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -124,19 +124,13 @@ def indexing_jobs(settings: Settings, is_owned: Callable[[int], bool] = lambda _
     """Keep the index of the owned partitions up to date in a thread, during a ``with`` block."""
     indexer, stop = JobIndexer(settings, is_owned), threading.Event()
 
+    def update_while_busy() -> None:
+        while indexer.update(stop) and not stop.wait(BUSY_INTERVAL_SEC):
+            pass
+
     def keep_current() -> None:
-        interval_sec, last_error = BUSY_INTERVAL_SEC, ""
-        while not stop.wait(interval_sec):
-            interval_sec = QUIET_INTERVAL_SEC
-            try:
-                if indexer.update(stop):
-                    interval_sec = BUSY_INTERVAL_SEC
-                last_error = ""
-            except Exception as error:  # the thread must go on, whatever the reason
-                if str(error) != last_error:
-                    is_bug = not isinstance(error, SluicegateError)
-                    log.error("the index of jobs is not updated: %s", error, exc_info=is_bug)  # noqa: TRY400
-                last_error = str(error)
+        stop.wait(BUSY_INTERVAL_SEC)  # the machine is busy while everything starts
+        repeat(update_while_busy, QUIET_INTERVAL_SEC, stop, log, "the index of jobs is not updated")
 
     thread = threading.Thread(target=keep_current, name="job index", daemon=True)
     thread.start()

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 import uuid
 from collections.abc import Collection, Iterator
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from confluent_kafka import OFFSET_END
 
@@ -23,7 +23,7 @@ from sluicegate.schemas.events import Event
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Position, Record, get_position
 from sluicegate.streams.contract.topics import TREE, to_kafka_name
-from sluicegate.streams.kafka.client import Publisher, Tail, build_signed_headers
+from sluicegate.streams.kafka.client import Publisher, Tail, build_signed_headers, fetch_records
 from sluicegate.streams.keys.identity import Ed25519Signer
 from sluicegate.streams.log.reading import fetch_offset_ranges, fetch_topics, read_from
 from sluicegate.streams.log.scratch import StoredRecords
@@ -31,9 +31,6 @@ from sluicegate.streams.log.segments import SegmentArchive
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
-
-GAP_MAX: Final = 2_000
-"""Two wanted records that are at most this many offsets apart are read in one pass, which saves a new connection."""
 
 
 class KafkaAccess:
@@ -94,26 +91,8 @@ class KafkaAccess:
 
     def get_records(self, positions: Collection[Position]) -> dict[Position, Record]:
         """As `LogAccess.get_records`."""
-        wanted = set(positions)
-        unread = sorted(positions)
-        found: dict[Position, Record] = {}
-        while unread:
-            # Each pass reads one span per partition. The span grows until the next wanted record is too far away.
-            starts: dict[Partition, int] = {}
-            ends: dict[Partition, int] = {}
-            for topic, partition, offset in unread:
-                span_end = ends.get((topic, partition), offset)
-                if offset <= span_end + GAP_MAX:
-                    starts.setdefault((topic, partition), offset)
-                    ends[topic, partition] = offset + 1
-            for record in read_from(self._settings, starts, ends, user=USER):
-                if get_position(record) in wanted:
-                    found[get_position(record)] = record
-            unread = [
-                (topic, partition, offset) for topic, partition, offset in unread if offset >= ends[topic, partition]
-            ]
-
-        missing = wanted - found.keys()
+        found = fetch_records(self._settings, USER, positions)
+        missing = set(positions) - found.keys()
         if missing:
             archive = SegmentArchive(self._settings.archive_path)
             for topic, partition, offset in missing:

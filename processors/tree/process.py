@@ -51,6 +51,7 @@ from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.keys.folder import load_log_signer, load_new_pool_keys, load_public_keys
 from sluicegate.streams.log.notes import NoteKey
 from sluicegate.streams.process.metrics import get_metrics
+from sluicegate.streams.process.repeat import repeat
 from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
@@ -338,7 +339,7 @@ def running_tree(settings: Settings, find_faults: FaultFinder, share: Share | No
         get_meters().stored_bytes.labels("tree").set_function(measure_store)
 
         def keep_current() -> None:
-            _repeat(service.work, stop, "no checkpoint can be signed")
+            repeat(service.work, UPDATE_EVERY_SEC, stop, log, "no checkpoint can be signed")
             with suppress(SluicegateError):  # the next start signs the rest
                 service.update()
 
@@ -346,8 +347,9 @@ def running_tree(settings: Settings, find_faults: FaultFinder, share: Share | No
         thread.start()
         if settings.witness_url:
             witness_delay.set_function(lambda: time.monotonic() - service.witnessed_at)
-            arguments = (_make_sender(settings.witness_url, service), stop, "the checkpoint was not sent")
-            threading.Thread(target=_repeat, args=arguments, name="witness", daemon=True).start()
+            send = _make_sender(settings.witness_url, service)
+            arguments = (send, UPDATE_EVERY_SEC, stop, log, "the checkpoint was not sent")
+            threading.Thread(target=repeat, args=arguments, name="witness", daemon=True).start()
         try:
             yield service
         finally:
@@ -372,21 +374,6 @@ def _make_sender(url: str, service: TreeService) -> Callable[[], None]:
             service.witnessed_at = began
 
     return send
-
-
-def _repeat(work: Callable[[], None], stop: threading.Event, failure: str) -> None:
-    """Call ``work`` every `UPDATE_EVERY_SEC` until ``stop`` is set. An error that repeats is logged only once."""
-    last_error = ""
-    while not stop.is_set():
-        began = time.monotonic()
-        try:
-            work()
-            last_error = ""
-        except Exception as error:  # the thread must go on, whatever the reason
-            if str(error) != last_error:
-                log.error("%s: %s", failure, error, exc_info=not isinstance(error, SluicegateError))  # noqa: TRY400
-            last_error = str(error)
-        stop.wait(max(0.0, began + UPDATE_EVERY_SEC - time.monotonic()))
 
 
 @cache

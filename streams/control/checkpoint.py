@@ -38,7 +38,7 @@ from sluicegate.streams.control.listener import CommandHistory, with_listener
 from sluicegate.streams.control.members import is_revoked
 from sluicegate.streams.control.state import ControlState, Snapshot, SnapshotEntry
 from sluicegate.streams.control.terms import SnapshotTerms
-from sluicegate.streams.kafka.client import Tail
+from sluicegate.streams.kafka.client import Tail, fetch_records
 from sluicegate.streams.keys.enrolment import MEMBER_KEY
 from sluicegate.streams.keys.folder import load_trusted_operators, load_trusted_services, read_private, write_private
 from sluicegate.streams.keys.logins import read_password
@@ -50,8 +50,6 @@ log = logging.getLogger(__name__)
 
 FOLDER: Final = "control"
 _MAC_BYTES: Final = 32
-_GAP_MAX: Final = 500
-"""Two wanted records that are at most this many offsets apart are read in one pass, which saves a new connection."""
 
 
 class _Checkpoint(msgspec.Struct, frozen=True):
@@ -130,7 +128,8 @@ class CheckpointedFold:
             if not hmac.compare_digest(mac, hmac.digest(self._key, body, "sha256")):
                 raise InvariantBroken("it was not written by this version with these keys")
             saved = msgspec.msgpack.decode(body, type=_Checkpoint)
-            last = self._read_at({topic: offset for topic, (offset, _) in saved.last_records.items()})
+            positions = [(topic, 0, offset) for topic, (offset, _) in saved.last_records.items()]
+            last = {record.topic: record for record in fetch_records(self._settings, self._user, positions).values()}
             if _fingerprints(last) != saved.last_records:
                 raise InvariantBroken("it belongs to another log")
             if is_revoked(saved.state, self._settings.enrolment):
@@ -201,7 +200,8 @@ class CheckpointedFold:
         """Read the documents of snapshots or parts from Kafka, and return them by digest."""
         # A worker has no active policy, and would otherwise read the same rules again for every new agent.
         found = {entry.digest: self._last_read[entry.digest] for entry in entries if entry.digest in self._last_read}
-        for record in self._read_snapshot_records({entry.offset for entry in entries if entry.digest not in found}):
+        unread = [(SNAPSHOTS, 0, entry.offset) for entry in entries if entry.digest not in found]
+        for record in fetch_records(self._settings, self._user, unread).values():
             event = self._codec.decode_or_none(record.value)
             if isinstance(event, SnapshotPublished):
                 found[compute_digest(event.documents)] = event.documents
@@ -212,42 +212,12 @@ class CheckpointedFold:
         self._last_read = found
         return found
 
-    def _read_snapshot_records(self, offsets: set[int]) -> list[Record]:
-        """Read the records of `policy.snapshots` at these offsets. An offset that the topic lacks is left out."""
-        records: list[Record] = []
-        if not offsets:
-            return records
-        with closing(Tail(self._settings, self._user, (), start={}, once=True)) as tail:
-            kept = range(*tail.fetch_offset_range(SNAPSHOTS, 0))
-            spans: list[list[int]] = []
-            for offset in sorted(offset for offset in offsets if offset in kept):
-                if not spans or offset > spans[-1][-1] + _GAP_MAX:
-                    spans.append([])
-                spans[-1].append(offset)
-            for span in spans:
-                tail.assign({(SNAPSHOTS, 0): span[0]})
-                in_span = tail.read_before({(SNAPSHOTS, 0): span[-1] + 1})
-                records += (record for record in in_span if record.offset in offsets)
-        return records
-
     def _read_terms(self, snapshot: Snapshot) -> SnapshotTerms | None:
         """Call ``get_terms``, and remember an unusable snapshot so that `load` can try it again."""
         terms = None if self._get_terms is None else self._get_terms(snapshot)
         if terms is None:
             self._unusable.add((snapshot.digest, snapshot.name))
         return terms
-
-    def _read_at(self, offsets: Mapping[str, int]) -> dict[str, Record]:
-        """Read one record from each topic, at the given offset. A topic that lacks the offset is left out."""
-        with closing(Tail(self._settings, self._user, (), start={}, once=True)) as tail:
-            start_offsets = {
-                (topic, 0): offset
-                for topic, offset in offsets.items()
-                if offset in range(*tail.fetch_offset_range(topic, 0))
-            }
-            tail.assign(start_offsets)
-            end_offsets = {place: offset + 1 for place, offset in start_offsets.items()}
-            return {record.topic: record for record in tail.read_before(end_offsets)}
 
 
 def _fingerprints(records: Mapping[str, Record]) -> dict[str, tuple[int, bytes]]:

@@ -15,8 +15,8 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeVar
 
 from confluent_kafka import OFFSET_END, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
@@ -24,7 +24,7 @@ from confluent_kafka import OFFSET_END, Consumer, KafkaError, KafkaException, Me
 from sluicegate.schemas.errors import LoginRefused, RecordTooLarge, SluicegateError, Unavailable
 from sluicegate.schemas.events import Event
 from sluicegate.streams.contract import wall_clock
-from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, Headers, OutputRecord, Record
+from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, Headers, OutputRecord, Position, Record, get_position
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX, get_topic_spec, to_kafka_name, to_logical_name
 from sluicegate.streams.kafka.connection import (
@@ -57,6 +57,8 @@ RECORDS_PER_POLL_MAX: Final = 500
 WINDOW_OFFSETS_MIN: Final = 200
 WINDOW_OFFSETS_MAX: Final = 20_000
 """The first and the largest window of a backward search, in offsets. Each window costs a new connection."""
+GAP_OFFSETS_MAX: Final = 2_000
+"""Two wanted records that are at most this many offsets apart are read in one pass, which saves a new connection."""
 CLOCK_SKEW_MS_MAX: Final = 3_600_000
 """By how much the clocks of the brokers may differ without a search by time missing a record."""
 STALL_SEC_MAX: Final = 30.0
@@ -626,3 +628,25 @@ class Tail:
         consumer, self._metadata_consumer = self._metadata_consumer, None
         if consumer is not None:
             consumer.close()
+
+
+def fetch_records(settings: Settings, user: str, positions: Collection[Position]) -> dict[Position, Record]:
+    """Read the records at these positions. A position that Kafka lacks is left out. Raises as `Tail.read_to`."""
+    wanted, found = set(positions), dict[Position, Record]()
+    if not wanted:
+        return found
+    with closing(Tail(settings, user, (), start={}, once=True)) as tail:
+        kept = {place: range(*tail.fetch_offset_range(*place)) for place in {position[:2] for position in wanted}}
+        unread = sorted(position for position in wanted if position[2] in kept[position[:2]])
+        while unread:
+            # Each pass reads one span per partition. The span grows until the next wanted record is too far away.
+            starts: dict[tuple[str, int], int] = {}
+            ends: dict[tuple[str, int], int] = {}
+            for topic, partition, offset in unread:
+                if offset <= ends.get((topic, partition), offset) + GAP_OFFSETS_MAX:
+                    starts.setdefault((topic, partition), offset)
+                    ends[topic, partition] = offset + 1
+            tail.assign(starts)
+            found |= {at: record for record in tail.read_before(ends) if (at := get_position(record)) in wanted}
+            unread = [position for position in unread if position[2] >= ends[position[:2]]]
+    return found

@@ -12,14 +12,12 @@ When an instance joins or leaves, Kafka moves as few partitions as it can. An in
 partitions over within a heartbeat. An instance that is killed keeps them for the session timeout, and gets them back at
 once if it restarts within that time under the same member name.
 
-An instance that was frozen, or is cut off from Kafka, may have lost its partitions without knowing it. `Group.confirm`
-finds that out.
+An instance that was frozen, or is cut off from Kafka, may have lost its partitions without knowing it.
 """
 
 from __future__ import annotations
 
 import logging
-import math
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -38,8 +36,6 @@ log = logging.getLogger(__name__)
 HEARTBEAT_MS: Final = SESSION_TIMEOUT_MS // 3
 DESCRIBE_SEC_MAX: Final = 3.0
 LEAVE_SEC_MAX: Final = 1.0
-PROOF_SEC: Final = 1.0
-"""How long `Group.confirm` reuses its last proof."""
 _FENCED: Final = (KafkaError.FENCED_INSTANCE_ID, KafkaError._FATAL)
 
 
@@ -62,7 +58,7 @@ class Group:
             differ between running instances, because Kafka gives a member's partitions to a namesake without any wait.
         user: The login, for error messages.
         address: Where the other instances reach this one; see `Directory`.
-        on_change: Called by `poll`, `confirm` and `close` with the new value of `owned`. Unless the session has timed
+        on_change: Called by `poll` and `close` with the new value of `owned`. Unless the session has timed
             out, Kafka gives a partition to another instance only after this call has returned.
 
     Raises:
@@ -87,7 +83,6 @@ class Group:
         self._assigned: frozenset[int] = frozenset()
         self._is_assigned = False
         self._is_address_listed = not address
-        self._proven_at = -math.inf
         self.owned: frozenset[int] = frozenset()
         """The partition numbers that this instance owned at the last `poll`."""
         self.has_joined = False
@@ -126,28 +121,6 @@ class Group:
         self._errors.check()
         if self._is_assigned and not self._is_address_listed:
             self._check_address()
-        return self.owned
-
-    def confirm(self) -> frozenset[int]:
-        """Prove that this instance is still a member, and return `owned`.
-
-        No other instance gets these partitions before `on_change` was called, or `session_timeout_sec` less `PROOF_SEC`
-        have passed. Kafka accepts a commit only from a current member, so a commit both proves and renews membership.
-
-        Raises:
-            Unavailable: Kafka gave no proof within two session timeouts; other errors as `poll`.
-        """
-        deadline = time.monotonic() + 2 * self.session_timeout_sec
-        while self.poll() and time.monotonic() > self._proven_at + PROOF_SEC:
-            asked_at = time.monotonic()
-            if asked_at > deadline:
-                raise Unavailable(f"Kafka does not confirm that `{self._member}` is in the group `{self._name}`")
-            with suppress(KafkaException):  # a commit also fails during a rebalance
-                offsets = [TopicPartition(self._topic, min(self.owned), 0)]
-                if not any(answer.error for answer in self._consumer.commit(offsets=offsets, asynchronous=False)):
-                    self._proven_at = asked_at
-                    continue
-            self.poll(POLL_SEC)
         return self.owned
 
     def close(self) -> None:
@@ -197,7 +170,6 @@ class Group:
         is_changed = self._assigned != self.owned or not self.has_joined
         self.owned, self.has_joined = self._assigned, True
         if is_changed:
-            self._proven_at = -math.inf
             self._on_change(self.owned)
 
 

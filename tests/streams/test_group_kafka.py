@@ -31,19 +31,18 @@ def test_members_share_the_partitions_and_find_each_other(tenant: TenantFactory)
     with ExitStack() as stack:
         replaced = stack.enter_context(closing(join("a", "http://a:1")))
         until(lambda: replaced.poll() == everything)
-        assert replaced.confirm() == everything
 
         # As after `kill -9`: the old member has not left, and Kafka would go on listing its address.
         first = stack.enter_context(closing(join("a", "http://a:2")))
         until(lambda: first.poll() == everything)
         assert directory.fetch_addresses() == dict.fromkeys(everything, "http://a:2")
         with pytest.raises(Unavailable, match="different name"):
-            until(lambda: replaced.confirm() is None)
+            until(lambda: replaced.poll() is None)
 
         with closing(join("b", "http://b:1")) as second:
             until(lambda: (len(first.poll()), len(second.poll())) == (2, 2))
-            kept = first.confirm()
-            assert kept | second.confirm() == everything
+            kept = first.owned
+            assert kept | second.owned == everything
             expected = dict.fromkeys(kept, "http://a:2") | dict.fromkeys(second.owned, "http://b:1")
             assert directory.fetch_addresses() == expected
         until(lambda: first.poll() == everything)
