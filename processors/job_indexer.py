@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 from confluent_kafka import OFFSET_END
 
 from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import Undecodable
 from sluicegate.streams.contract.engine import OutputRecord, Record
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import JOB_INDEX, RUNS
@@ -115,7 +116,10 @@ class JobIndexer:
         """Return the hash of the job or run that a record is about; None if it is about neither."""
         if record.topic == RUNS:
             return hash_name(record.key)
-        job_id = getattr(self._codec.decode_known_fields(record.value, record.headers), "job_id", None)
+        try:
+            job_id = self._codec.peek_job_id(record.value)
+        except Undecodable:  # a later version may have written it
+            job_id = getattr(self._codec.decode_known_fields(record.value, record.headers), "job_id", None)
         return hash_name(record.key, job_id) if job_id else None
 
 

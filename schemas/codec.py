@@ -84,6 +84,7 @@ class Codec:
         self._registry = registry
         self._writers: dict[type[Event], list[tuple[bytes, dict[str, Any]]]] = {}
         self._readers: dict[int, tuple[type[Event], dict[str, Any], SchemaVersion]] = {}
+        self._job_id_schemas: dict[bytes, dict[str, Any]] = {}
 
     def encode(self, event: Event) -> bytes:
         """Return the wire bytes of an event. Raises ValueError when a field does not fit its schema."""
@@ -157,6 +158,26 @@ class Codec:
             with suppress(Undecodable):
                 return _read(EVENT_TYPES[name], parse_schema(list_versions(name)[-1]), value)[0]
         return None
+
+    def peek_job_id(self, value: bytes) -> str | None:
+        """Return the `job_id` in wire bytes, if the event has one. Raises Undecodable.
+
+        This is faster than `decode`, because it neither reads the later fields nor checks any value.
+        """
+        prefix = value[: _PREFIX.size]
+        if prefix not in self._job_id_schemas:
+            schema = self._get_reader(value)[1]
+            names = [field["name"] for field in schema["fields"]]
+            count = names.index("job_id") + 1 if "job_id" in names else 0
+            self._job_id_schemas[prefix] = schema | {"fields": schema["fields"][:count]}
+        try:
+            fields: Any = fastavro.schemaless_reader(
+                io.BytesIO(value[_PREFIX.size :]), self._job_id_schemas[prefix], None
+            )
+        except Exception as error:  # noqa: BLE001  # as in `_read`
+            raise Undecodable(f"the body does not fit its schema ({type(error).__name__}: {error})") from None
+        job_id: str | None = fields.get("job_id")
+        return job_id
 
     def _get_reader(self, value: bytes) -> tuple[type[Event], dict[str, Any], SchemaVersion]:
         schema_id = read_schema_id(value)

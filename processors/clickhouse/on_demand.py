@@ -12,6 +12,7 @@ parent's loop, and `main` is the child.
 
 from __future__ import annotations
 
+import gc
 import http.client
 import json
 import logging
@@ -56,6 +57,8 @@ CHECK_SEC: Final = 5.0
 START_SEC_MAX: Final = 120.0
 CATCH_UP_SEC_MAX: Final = 15.0
 """How long the first request waits for the copy to catch up. After that, the answer says how far the copy is behind."""
+OBJECTS_BETWEEN_COLLECTIONS: Final = 50_000
+"""With Python's default of 700, the garbage collector scans the rows of a batch again and again."""
 _FOLDER: Final = "run/clickhouse"
 """Where the process of ClickHouse writes its address and token, in the run folder."""
 _OWN_HEADERS: Final = frozenset(("authorization", "content-length", "transfer-encoding", "x-clickhouse-key"))
@@ -208,6 +211,8 @@ def main() -> None:
     """
     from sluicegate.processors.clickhouse.process import serve
 
+    gc.freeze()  # imported objects are never freed
+    gc.set_threshold(OBJECTS_BETWEEN_COLLECTIONS)
     set_up_logs("clickhouse", "0")
     Watchdog().start()
     stop = threading.Event()

@@ -45,7 +45,7 @@ from sluicegate.streams.log.segments import SegmentArchive
 WRITE_EVERY_SEC: Final = 1.0
 """A batch that is not full is written at most this often, because each insert has a high fixed cost."""
 DISCOVER_EVERY_SEC: Final = 5.0
-BATCH_ROWS_MAX: Final = 20_000
+BATCH_ROWS_MAX: Final = 50_000
 BATCH_BYTES_MAX: Final = 64 * 1024 * 1024
 POLL_SEC: Final = 0.05
 IDLE_SEC: Final = 0.25
@@ -285,7 +285,8 @@ class Projector:
         now = time.monotonic()
         # Keep a burst in one batch: wait for an empty poll, but no longer than a second.
         is_due = now >= self._due_at["write"] and (is_quiet or now >= self._due_at["latest"])
-        if is_full or (batch.events and is_due):
+        has_backlog = len(messages) == RECORDS_PER_POLL_MAX  # the batch then fills, however slow the machine is
+        if is_full or (batch.events and is_due and not has_backlog):
             self._write_batch()
         elif not batch.events:
             self._mark_written()

@@ -92,6 +92,12 @@ def test_what_is_encoded_is_decoded(name: str) -> None:
         assert CODEC.decode(CODEC.encode(event)) == event
 
 
+@pytest.mark.parametrize("name", NAMES)
+def test_peeking_finds_the_job_id_that_decoding_finds(name: str) -> None:
+    for event in events_of(name, 5):
+        assert CODEC.peek_job_id(CODEC.encode(event)) == getattr(event, "job_id", None)
+
+
 def test_threads_may_decode_the_first_event_of_a_type_concurrently() -> None:
     """Without the lock, about every second process ends with a segmentation fault."""
     values = "\n".join(CODEC.encode(events_of(name, 1)[0]).hex() for name in NAMES)

@@ -141,6 +141,23 @@ def test_a_full_batch_is_written_at_once(
         until(lambda: projector.status().events == 2)
 
 
+def test_a_backlog_is_written_in_one_batch_however_slow_the_projector_is(
+    tenant: TenantFactory, audit_store: AuditStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each batch has a high fixed cost. Here a write is due after every poll, as on a busy machine."""
+    for name, value in {"WRITE_EVERY_SEC": 0, "RECORDS_PER_POLL_MAX": 2}.items():
+        monkeypatch.setattr(f"sluicegate.processors.clickhouse.projector.{name}", value)
+    settings, batch_sizes = tenant(services=("projector",)), list[int]()
+    monkeypatch.setattr(audit_store, "insert_missing", lambda _, __, columns: batch_sizes.append(len(columns[0])))
+    writer = Writer(settings)
+    for _ in range(10):
+        writer.write("job.intents", b"old")
+    writer.flush()
+    with running(settings, audit_store):
+        until(lambda: sum(batch_sizes) == 10)
+    assert batch_sizes == [10]
+
+
 def test_a_store_takes_one_log_only(tenant: TenantFactory, audit_store: AuditStore) -> None:
     """Another tenant's log is refused, and so is a log that ends before the last projected offset."""
     first, second = tenant(), tenant()
