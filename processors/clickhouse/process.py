@@ -5,7 +5,7 @@ this:
 
     the embedded ClickHouse is damaged     `serve` sets its folder aside, and rebuilds it from the log
     the embedded ClickHouse was stuck      it is killed, and `serve_through_outages` starts a new one
-    a ClickHouse server is unavailable     `serve_through_outages` keeps listening, waits and tries again
+    a ClickHouse server is unavailable     `serve_through_outages` hands over its share of the copy, and tries again
 """
 
 from __future__ import annotations
@@ -188,6 +188,8 @@ def _serve_store(
         projector = Projector(connection, settings.tenant, store, codec, share, settings.archive_path)
         service.answer_from(store, AuditQueries(store, projector, rebuilding))
         on_start(projector)
+        if share is not None:
+            stack.enter_context(share.copying())
 
         def was_killed() -> bool:
             return stuck.is_set() and not settings.clickhouse_dsn

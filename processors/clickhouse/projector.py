@@ -185,7 +185,7 @@ class Projector:
         with self._changed:
             lags = {at: max(end - self._get_copied(at), 0) for at, end in self._end_offsets.items()}
             behind = sum(lag for at, lag in lags.items() if self._is_own(at))
-            has_share = self._share is None or self._share.has_joined
+            has_share = self._share is None or (self._share.has_joined and self._share.copied is not None)
             return ProjectorStatus(
                 ready=bool(self._end_offsets) and has_share and self._broker_reachable and not self._ended,
                 partitions=len(self._read_offsets),
@@ -267,7 +267,7 @@ class Projector:
     def _run_cycle(self) -> None:
         """Run one cycle: discover partitions, poll, and write what is due."""
         self._store.raise_if_damaged()
-        if self._share is not None and (numbers := self._share.owned) != self._numbers:
+        if self._share is not None and (numbers := self._share.copied or frozenset()) != self._numbers:
             self._take_partitions(numbers)
         now = time.monotonic()
         if now >= self._due_at["discover"]:

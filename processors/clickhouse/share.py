@@ -1,4 +1,4 @@
-"""Which partitions this projector owns. The copy, the tree, the archive and telemetry all work on the same share.
+"""Which partitions this projector owns for the tree, the archive, telemetry and the job index, and which it copies.
 
 Projectors that use a ClickHouse server form a Kafka consumer group, and Kafka divides the partition numbers among them.
 The owner of a number owns that partition of every topic, so a topic with one partition belongs to the owner of 0. With
@@ -9,6 +9,9 @@ two projectors and four partitions, the shares could be:
 
 A second group, on the one partition of `log.tree`, chooses the *appender*: the projector that appends to the Merkle
 tree. It is a separate group so that a projector which joins never takes that role away from one that has the tree.
+
+A third group divides the same numbers for the copy to ClickHouse. A projector is a member only while ClickHouse answers
+it. So one that is cut off hands over its part of the copy, and no outage of ClickHouse moves or stops any other work.
 
 The projector of an embedded ClickHouse is always alone. It owns everything, and joins no group.
 
@@ -22,20 +25,20 @@ import logging
 import secrets
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
-from functools import cache
+from functools import cache, partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from prometheus_client import Counter, Gauge
 
 from sluicegate.files.atomic import write_atomically
-from sluicegate.schemas.errors import SluicegateError
 from sluicegate.streams.contract.topics import DECISIONS, TREE, to_kafka_name
 from sluicegate.streams.kafka.group import Directory, Group
 from sluicegate.streams.keys.logins import build_kafka_config
 from sluicegate.streams.log.reading import list_log_topics
 from sluicegate.streams.process.metrics import get_metrics
+from sluicegate.streams.process.repeat import repeat
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -45,6 +48,7 @@ log = logging.getLogger("sluicegate.projector")
 USER: Final = "projector"
 OWNERS_GROUP: Final = "projector.owners"
 APPENDER_GROUP: Final = "projector.appender"
+COPIERS_GROUP: Final = "projector.copiers"
 MEMBER_FILE: Final = "projector-id"
 POLL_SEC: Final = 0.25
 RETRY_SEC: Final = 2.0
@@ -69,6 +73,9 @@ class Share:
         """Whether this projector appends to the tree."""
         self.has_joined = not self.is_shared
         """Whether Kafka has assigned this share. It may be empty, if there are more projectors than partitions."""
+        self.copied = None if self.is_shared else self.owned
+        """The partition numbers that this projector copies to ClickHouse now; None until Kafka has assigned them."""
+        self._member = ""
         self._directories: dict[str, Directory] = {}
         self._resigning = threading.Event()
 
@@ -100,29 +107,34 @@ class Share:
 
     @contextmanager
     def join(self, instance: str, address: str) -> Iterator[None]:
-        """Be a member of the groups during the block, unless this projector is alone.
+        """Be an owner, and perhaps the appender, during the block, unless this projector is alone.
 
         ``address`` is where the other projectors reach this one. Raises LoginRefused or Unavailable at its start.
         """
         meters = get_meters()
         meters.owned.set_function(lambda: len(self.owned))
+        meters.copied.set_function(lambda: len(self.copied or ()))
         meters.is_appender.set_function(lambda: self.is_appender)
         if not self.is_shared:
             yield
             return
-        settings, stop = self._settings, threading.Event()
+        settings = self._settings
         self.count = list_log_topics(settings, USER)[DECISIONS]
         connection = build_kafka_config(settings, USER)
         for name in (OWNERS_GROUP, APPENDER_GROUP):
             self._directories[name] = Directory(connection, to_kafka_name(settings.tenant, name), user=USER)
-        member = f"{instance}-{self._load_folder_id()}"
-        thread = threading.Thread(target=self._stay, args=(member, address, stop), name="share", daemon=True)
-        thread.start()
-        try:
+        self._member = f"{instance}-{self._load_folder_id()}"
+        with _staying(partial(self._stay_owner, address), "this projector owns nothing for now"):
             yield
-        finally:
-            stop.set()
-            thread.join(LEAVE_SEC_MAX)
+
+    @contextmanager
+    def copying(self) -> Iterator[None]:
+        """Have a part of the copy to ClickHouse during the block. Call it after `join`, while ClickHouse answers."""
+        if not self.is_shared:
+            yield
+            return
+        with _staying(self._stay_copier, "this projector copies nothing for now"):
+            yield
 
     def _load_folder_id(self) -> str:
         """Return a lasting id of the run folder. Projectors on different hosts often have the same instance name."""
@@ -137,27 +149,33 @@ class Share:
             write_atomically(path, folder_id.encode())
         return folder_id
 
-    def _stay(self, member: str, address: str, stop: threading.Event) -> None:
-        """Take part in both groups until ``stop`` is set, and join them again after an error."""
+    def _open_group(self, name: str, topic: str, address: str = "") -> closing[Group]:
         settings = self._settings
+        names = to_kafka_name(settings.tenant, name), to_kafka_name(settings.tenant, topic)
+        connection = build_kafka_config(settings, USER)
+        return closing(Group(connection, *names, member=self._member, user=USER, address=address))
 
-        def open_group(name: str, topic: str) -> closing[Group]:
-            names = to_kafka_name(settings.tenant, name), to_kafka_name(settings.tenant, topic)
-            return closing(Group(build_kafka_config(settings, USER), *names, member=member, user=USER, address=address))
-
-        while not stop.is_set():
-            try:
-                with open_group(OWNERS_GROUP, DECISIONS) as owners:
-                    while not stop.is_set():
-                        with open_group(APPENDER_GROUP, TREE) as appenders:
-                            self._take_part(owners, appenders, stop)
-                        self._stand_back(owners, stop)
-            except Exception as error:  # the thread must go on, whatever the reason
-                is_known = isinstance(error, SluicegateError)
-                log.warning("this projector owns nothing for now: %s", error, exc_info=not is_known)
+    def _stay_owner(self, address: str, stop: threading.Event) -> None:
+        try:
+            with self._open_group(OWNERS_GROUP, DECISIONS, address) as owners:
+                while not stop.is_set():
+                    with self._open_group(APPENDER_GROUP, TREE, address) as appenders:
+                        self._take_part(owners, appenders, stop)
+                    self._stand_back(owners, stop)
+        finally:
             self.has_joined = False
             self._update(frozenset(), is_appender=False)
-            stop.wait(RETRY_SEC)
+
+    def _stay_copier(self, stop: threading.Event) -> None:
+        try:
+            with self._open_group(COPIERS_GROUP, DECISIONS) as copiers:
+                while not stop.is_set():
+                    copied = copiers.poll(POLL_SEC)
+                    if copiers.has_joined and copied != self.copied:
+                        log.info("this projector copies the partitions %s of %d", sorted(copied), self.count)
+                        self.copied = copied
+        finally:
+            self.copied = None
 
     def _take_part(self, owners: Group, appenders: Group, stop: threading.Event) -> None:
         self._resigning.clear()
@@ -178,10 +196,25 @@ class Share:
             self.owned, self.is_appender = owned, is_appender
 
 
+@contextmanager
+def _staying(stay: Callable[[threading.Event], None], failure: str) -> Iterator[None]:
+    """Run ``stay`` in a thread, and again after an error. It must return when its event is set, after the block."""
+    stop = threading.Event()
+    arguments = (partial(stay, stop), RETRY_SEC, stop, log, failure)
+    thread = threading.Thread(target=repeat, args=arguments, name="share", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join(LEAVE_SEC_MAX)
+
+
 class Meters(NamedTuple):
     """The metrics that show how the work is divided among projectors."""
 
     owned: Gauge
+    copied: Gauge
     is_appender: Gauge
     records_read: Counter
     stored_bytes: Gauge
@@ -194,6 +227,7 @@ def get_meters() -> Meters:
     registry = get_metrics(USER)
     return Meters(
         Gauge("sluicegate_owned_partitions", "Partition numbers that this instance owns.", registry=registry),
+        Gauge("sluicegate_copied_partitions", "Partition numbers that this instance copies.", registry=registry),
         Gauge("sluicegate_tree_appender", "1 while this instance appends to the Merkle tree.", registry=registry),
         Counter("sluicegate_records_read_total", "Records read from Kafka.", ["reader"], registry=registry),
         Gauge("sluicegate_stored_bytes", "Size of a store in the run folder.", ["store"], registry=registry),

@@ -41,6 +41,7 @@ from tests.support.crashes.crash_world import Process
 from tests.support.fixtures.clickhouse import CODEC
 from tests.support.fixtures.kafka import RunningBroker
 from tests.support.servers.clickhouse_server import PASSWORD, running_server
+from tests.support.servers.tcp_link import TcpLink
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
@@ -53,9 +54,12 @@ JOBS: Final = len(list_agent_ids())
 class Instance(Process):
     """A projector with a run folder of its own, as on another host. All have the same instance name."""
 
-    def __init__(self, tenant: Settings, folder: Path) -> None:
+    def __init__(self, tenant: Settings, folder: Path, stack: ExitStack) -> None:
         shutil.copytree(tenant.run_dir / "keys", folder / "keys")
-        own = {"run_dir": folder, "audit_host": "127.0.0.1", "metrics_port": find_free_port()}
+        server, _, port = tenant.clickhouse_dsn.rpartition(":")
+        self.clickhouse_link = stack.enter_context(closing(TcpLink(int(port))))
+        dsn = f"{server}:{self.clickhouse_link.port}"
+        own = {"run_dir": folder, "audit_host": "127.0.0.1", "metrics_port": find_free_port(), "clickhouse_dsn": dsn}
         self.settings = tenant.model_copy(update=own)
         super().__init__(self.settings, "projector", "0")
         self.auditor = Auditor(self.settings)
@@ -88,6 +92,7 @@ class Tenant:
             archive_dir=folder / "archive",
             partitions=PARTITIONS,
             sealing="none",
+            standby_state=name == "failing",  # the other test counts the records that a projector reads
             control_age_ms_max=2_000,
             clickhouse_dsn=f"http://sluicegate:{PASSWORD}@host",
         )
@@ -96,7 +101,7 @@ class Tenant:
         dsn = self.clickhouse.enter_context(running_server(folder / "clickhouse", "\n".join(plan_server(settings, ""))))
         self.settings = settings.model_copy(update={"clickhouse_dsn": dsn.format("sluicegate")})
         self.keys = list_log_keys(name, load_public_keys(settings))
-        self.instances = [Instance(self.settings, folder / host) for host in ("a", "b")]
+        self.instances = [Instance(self.settings, folder / host, stack) for host in ("a", "b")]
         for process in (Process(settings, "gate", "0"), *self.instances):
             process.start()
             stack.callback(process.end)
@@ -110,10 +115,9 @@ class Tenant:
 
         def is_settled() -> bool:
             metrics = [instance.read_metrics() for instance in instances]
-            is_shared = all(each["owned_partitions"] == PARTITIONS // len(instances) for each in metrics)
-            return (
-                is_shared and all(each["ready"] for each in metrics) and sum(m["tree_appender"] for m in metrics) == 1
-            )
+            shares = {each[name] for each in metrics for name in ("owned_partitions", "copied_partitions")}
+            is_ready = all(each["ready"] for each in metrics) and sum(each["tree_appender"] for each in metrics) == 1
+            return is_ready and shares == {PARTITIONS // len(instances)}
 
         until(is_settled, lambda: [instance.log.read_text()[-3000:] for instance in instances], WAIT_SEC)
         return sorted(instances, key=lambda instance: -instance.read_metrics()["tree_appender"])
@@ -180,20 +184,21 @@ def test_each_projector_reads_its_share_and_a_kill_loses_nothing(group: Tenant) 
     group.submit("first")
     group.assert_whole(other)
     before = [instance.read_metrics() for instance in (appender, other)]
-    size_before = sum(record.topic != TREE for record in group.await_decisions())
+    log_before = group.await_decisions()
 
     group.submit("second")
     group.assert_whole(other)
-    new = sum(record.topic != TREE for record in group.await_decisions()) - size_before
+    log = group.await_decisions()
+    new = sum(record.topic != TREE for record in log) - sum(record.topic != TREE for record in log_before)
 
     def count_since(name: str) -> list[int]:
         return [one.read_metrics()[name] - old[name] for one, old in zip((appender, other), before, strict=True)]
 
     hashed, copied = count_since("records_read_total/tree"), count_since("records_read_total/copy")
-    tree_records = sum(copied) - new  # the owner of partition 0 also copies `log.tree`
     assert (sum(hashed), count_since("tree_leaves_total")) == (new, [new, 0])
     assert max(hashed) < 0.7 * new  # grants have the job as their key, so the shares are not exactly equal
-    assert sorted(copied[at] - hashed[at] for at in range(2)) == [0, tree_records]
+    assert sum(copied) == len(log) - len(log_before)  # unlike the tree, the copy includes `log.tree`
+    assert min(copied) > 0.3 * new
     assert other.read_metrics()["records_read_total/appender"] == 0
     until(lambda: count_since("decisions_total") == [JOBS // 2] * 2, lambda: count_since("decisions_total"))
 
@@ -228,6 +233,17 @@ def test_a_freeze_a_restart_and_an_outage_of_clickhouse_lose_nothing(group: Tena
         group.assert_whole(victim)
 
     appender, other = group.await_shares(*group.instances)
+    other.clickhouse_link.is_cut = True
+    group.submit("cut-off")
+    group.assert_whole(appender)
+    other.clickhouse_link.is_cut = False
+    group.await_shares(*group.instances)
+    group.assert_whole(other)
+
+    def count_rebalances() -> list[int]:
+        return [instance.log.read_text().count("this projector owns") for instance in group.instances]
+
+    rebalances_before = count_rebalances()
     group.clickhouse.close()
     group.submit("without-clickhouse")
     until(lambda: not appender.read_metrics()["ready"] and not other.read_metrics()["ready"], str, WAIT_SEC)
@@ -237,3 +253,4 @@ def test_a_freeze_a_restart_and_an_outage_of_clickhouse_lose_nothing(group: Tena
     assert other.read_metrics()["records_read_total/tree"] > hashed_before
     with pytest.raises(Unavailable, match="ClickHouse does not answer"):
         other.auditor.query("SELECT 1")
+    assert count_rebalances() == rebalances_before

@@ -5,11 +5,14 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from typing import Any
+from urllib.parse import urlsplit
 
 import pytest
 
+from sluicegate.processors.clickhouse import process
 from sluicegate.processors.clickhouse.answers import AuditQueries
 from sluicegate.processors.clickhouse.fence import become_writer
 from sluicegate.processors.clickhouse.projector import Projector
@@ -20,6 +23,7 @@ from sluicegate.streams.settings import Settings
 from tests.support.fixtures.clickhouse import CODEC, rows, sample
 from tests.support.fixtures.kafka import TenantFactory
 from tests.support.servers.projector_input import DRAIN_SEC, Writer
+from tests.support.servers.tcp_link import TcpLink
 from tests.support.waiting import until
 
 POSITION = ("topic", "partition", "offset")
@@ -44,7 +48,7 @@ class FreezingStore(AuditStore):
 def running(settings: Settings, store: AuditStore, *owned: int) -> Iterator[tuple[Projector, Share]]:
     """A projector whose share the test sets, in place of Kafka."""
     share = Share(settings.model_copy(update={"clickhouse_dsn": store.dsn}))
-    share.owned, share.has_joined = frozenset(owned), True
+    share.copied, share.has_joined = frozenset(owned), True
     projector = Projector(build_kafka_config(settings, "projector"), settings.tenant, store, CODEC, share)
     stop = threading.Event()
     with closing(store), ThreadPoolExecutor() as pool:
@@ -75,7 +79,7 @@ def test_a_frozen_owner_that_wakes_up_writes_nothing(
         assert frozen.is_frozen.wait(DRAIN_SEC)
         with running(settings, FreezingStore(audit_store), 1) as (successor, _):
             until(lambda: successor.status().events == 2)
-            former_share.owned = frozenset({0})
+            former_share.copied = frozenset({0})
             frozen.wakes.set()
             write_intents(settings, 0, 1)
             assert former.drain(DRAIN_SEC)
@@ -101,9 +105,40 @@ def test_every_projector_knows_how_complete_the_whole_copy_is(tenant: TenantFact
         coverage = queries.get_coverage()
         lags = [(*row[:2], row[coverage.columns.index("behind")]) for row in coverage.rows]
         assert (coverage.behind, [lag for lag in lags if lag[2]]) == (2, [("job.intents", 1, 2)])
-        share.owned = frozenset({0, 1})
+        share.copied = frozenset({0, 1})
         assert survivor.drain(DRAIN_SEC)
         assert (queries.get_coverage().behind, rows(audit_store, COUNTS)) == (0, [[4, 4, 4]])
+
+
+@pytest.mark.kafka
+def test_a_projector_that_loses_clickhouse_hands_over_only_its_part_of_the_copy(
+    tenant: TenantFactory, audit_store: AuditStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Kafka assigns the shares. The partitions for the tree and the other work stay where they are."""
+    monkeypatch.setattr(process, "get_database_name", lambda _: audit_store.database)
+    for name in ("check_rights", "prepare"):  # the fixture has made the tables, and its user is an administrator
+        monkeypatch.setattr(AuditStore, name, lambda *_: None)
+    settings, port = tenant(services=("projector",)), urlsplit(audit_store.dsn).port or 0
+    shares, projectors, stop = list[Share](), dict[int, Projector](), threading.Event()
+    with ExitStack() as stack:
+        links = [stack.enter_context(closing(TcpLink(port))) for _ in range(2)]
+        pool = ThreadPoolExecutor()
+        for number, link in enumerate(links):
+            dsn = audit_store.dsn.replace(f":{port}", f":{link.port}")
+            own = settings.model_copy(update={"clickhouse_dsn": dsn})
+            shares.append(share := Share(own))
+            stack.enter_context(share.join(str(number), ""))
+            on_start = partial(projectors.__setitem__, number)
+            pool.submit(process.serve_through_outages, own, stop, on_start, list, None, share)
+        stack.callback(pool.shutdown)
+        stack.callback(stop.set)
+        until(lambda: [(len(share.owned), len(share.copied or ())) for share in shares] == [(1, 1)] * 2)
+        owned_before = [share.owned for share in shares]
+        links[0].is_cut = True
+        write_intents(settings, 0, 1)
+        assert projectors[1].drain(DRAIN_SEC)
+        assert [share.owned for share in shares] == owned_before
+    assert rows(audit_store, COUNTS) == [[2, 2, 2]]
 
 
 def test_a_new_owner_waits_for_an_insert_that_is_running(audit_store: AuditStore) -> None:
