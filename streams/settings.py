@@ -231,7 +231,8 @@ class Settings(BaseSettings):
     """
     standby_state: bool = True
     """Whether each instance of a stream processor keeps a copy of the other instances' state, so that it can take over
-    at once. An instance of the agent API keeps a copy of one other instance's index.
+    at once. An instance of the agent API keeps a copy of one other instance's index. A projector keeps a copy of the
+    whole Merkle tree and its index.
     """
     handlers_max: int = Field(default=8, ge=1, le=1_000)
     """The number of jobs that one worker runs at the same time."""

@@ -7,10 +7,12 @@ write, because a checkpoint that exists only in a copy could differ from the rea
 
 from __future__ import annotations
 
+import logging
 import math
+import time
 import uuid
 from collections.abc import Collection, Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from confluent_kafka import OFFSET_END
 
@@ -32,6 +34,12 @@ from sluicegate.streams.log.segments import SegmentArchive
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
+log = logging.getLogger("sluicegate.tree")
+
+PROGRESS_AFTER_SEC: Final = 2.0
+PROGRESS_EVERY_SEC: Final = 10.0
+"""A read that takes longer than `PROGRESS_AFTER_SEC` logs its progress, but all reads together at most this often."""
+
 
 class KafkaAccess:
     """The `LogAccess` of a projector. What Kafka has deleted comes from the archive.
@@ -45,6 +53,7 @@ class KafkaAccess:
         self._publisher: Publisher | None = None
         self._in_kafka_from: dict[Partition, int] = {TREE_PARTITION: 0}
         """For each partition, an offset from which on a read needed nothing from the archive."""
+        self._report_at = 0.0
 
     def identify(self) -> str:
         """As `LogAccess.identify`."""
@@ -65,11 +74,16 @@ class KafkaAccess:
     def read(self, starts: Offsets, ends: Offsets) -> Iterator[Record]:
         """As `LogAccess.read`."""
         starts = dict(starts)
-        count = 0
+        count, report_at = 0, max(self._report_at, time.monotonic() + PROGRESS_AFTER_SEC)
         try:
             yield from self._read_archived(starts, ends)
             for record in read_from(self._settings, starts, ends, user=USER):
                 count += 1
+                starts[record.topic, record.partition] = record.offset
+                if time.monotonic() >= report_at:
+                    report_at = self._report_at = time.monotonic() + PROGRESS_EVERY_SEC
+                    subject = "the hashes of the tree" if record.topic == TREE else "the log for the tree"
+                    log.info("reading %s: %d offsets to go", subject, sum(ends[at] - starts[at] for at in starts))
                 yield record
         finally:
             get_meters().records_read.labels("appender" if TREE_PARTITION in starts else "tree").inc(count)

@@ -6,7 +6,7 @@ request such as `GET /proof?job=refund-17` first updates the tree, and its proof
 
 With several projectors, only the appender does this, and the others forward such requests to it. Each projector hashes
 and indexes its own partitions when the appender asks (`peers.py`). Between two updates, it loads what it lacks after a
-takeover.
+takeover. With `standby_state`, it also loads what the others have added, so that it lacks almost nothing at a takeover.
 
 The tree runs in the projector because the projector may read every topic. No job waits for the tree, and a failure here
 stops neither jobs nor the copy to ClickHouse.
@@ -42,7 +42,7 @@ from sluicegate.processors.tree.peers import (
 )
 from sluicegate.processors.tree.proof import Proof, build_proof
 from sluicegate.processors.tree.state import Offsets
-from sluicegate.processors.tree.store import TreeStore
+from sluicegate.processors.tree.store import TREE_PARTITION, TreeStore
 from sluicegate.processors.tree.writer import TreeWriter
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import DamagedState, NoSuchJob, SluicegateError, Unavailable
@@ -208,17 +208,24 @@ class TreeService:
         self._failures = 0
         if self._share is not None:
             deadline = max(next_update_at, time.monotonic() + LOAD_SEC_MIN)
-            self._index_own_partitions(self._share, deadline)
-            self._forget_lost_partitions(self._share, deadline)
+            self._load_missing(self._share, deadline)
+            if not self._settings.standby_state:
+                self._forget_lost_partitions(self._share, deadline)
 
-    def _index_own_partitions(self, share: Share, deadline: float) -> None:
-        """Index the partitions whose index has fallen behind. Hashing keeps the others current without more reading."""
+    def _load_missing(self, share: Share, deadline: float) -> None:
+        """Index the own partitions whose index has fallen behind, and then update the standby copy.
+
+        Hashing keeps the index of the other own partitions current without more reading.
+        """
         with self._locked(), self._connected() as writer:
             ends = writer.access.fetch_ends()
         self._recent_ends.append(ends)
-        overdue = {partition: end for partition, end in self._recent_ends[0].items() if share.owns(partition[1])}
-        behind = writer.hasher.find_unindexed(overdue)
-        writer.hasher.index_to({partition: ends[partition] for partition in behind}, deadline)
+        behind = writer.hasher.find_unindexed(self._recent_ends[0])
+        writer.hasher.index_to({at: ends[at] for at in behind if share.owns(at[1])}, deadline)
+        if self._settings.standby_state:
+            with self._locked(), self._connected() as writer:
+                writer.follow(ends[TREE_PARTITION], deadline)
+            writer.hasher.index_to({at: ends[at] for at in behind if not share.owns(at[1])}, deadline)
 
     def _forget_lost_partitions(self, share: Share, deadline: float) -> None:
         now = time.monotonic()

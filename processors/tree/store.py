@@ -6,7 +6,8 @@ A proof needs three lookups for each record. For example:
     store.find_leaf(("job.decisions", 0, 8))           the number of the leaf for one of those positions
     store.get_node(3, 1)                               the hash over leaves 8 to 15, for an audit path
 
-Every projector stores the index of the partitions that it owns. Only the appender stores the hashes.
+With `standby_state`, every projector stores all of this. Otherwise each one stores the index of the partitions that it
+owns, and only the appender stores the hashes.
 
 The log has everything that is in this file, so a lost or damaged file is rebuilt. Hashes are stored with a checksum.
 Otherwise a damaged file would produce proofs that look forged.

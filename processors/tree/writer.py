@@ -12,8 +12,9 @@ records that it wrote itself. If another projector extends the tree first, this 
 writer tries again with the leaves that are still missing. `state.py` has the rules.
 
 Only the *appender* updates its writer. It gets the hashes from the `Owners` of the partitions, and reads no record but
-those of `log.tree`. A projector that becomes the appender may lack years of the tree's hashes. It then continues from a
-`Head` that an earlier appender has handed out, so that checkpoints go on at once, and `fill_store` loads the rest.
+those of `log.tree`. The others `follow` that topic, so that they can take over at once. A new projector, or one without
+`standby_state`, may still lack years of hashes when it becomes the appender. It then continues from a `Head` that an
+earlier appender has handed out, so that checkpoints go on at once, and `fill_store` loads the rest.
 
 The tree is that of RFC 6962, section 2.1. Checkpoints have the format of c2sp.org/tlog-checkpoint.
 """
@@ -215,6 +216,12 @@ class TreeWriter:
             if self._stored.state.root != self.state.root:
                 raise self.store.report_damage("its hashes do not lead to the root of the tree")
             self._head = self._stored
+
+    def follow(self, tree_end: int, deadline: float) -> None:
+        """Store what others have written to `log.tree` before the offset ``tree_end``. Otherwise as `fill_store`."""
+        self.fill_store(deadline)
+        if self.has_all_hashes:
+            self._read_tree(self._head, tree_end, deadline)
 
     def _add_records(self, ends: Offsets) -> None:
         """Add the records before these offsets that are not leaves yet to the tree, in batches."""
