@@ -34,7 +34,11 @@ from sluicegate.streams.kafka.connection import LOGGER, choose_session_timeout_m
 log = logging.getLogger(__name__)
 
 HEARTBEAT_MS: Final = SESSION_TIMEOUT_MS // 3
-DESCRIBE_SEC_MAX: Final = 3.0
+DESCRIBE_SEC_MAX: Final = 6.0
+_REQUEST_TIMEOUT_SEC: Final = 3_600.0
+"""The longest that librdkafka allows. It aborts the process if it reaches a group's coordinator only after a request
+has timed out (its issue 4605). So we stop waiting ourselves, and cancel the request by dropping the client.
+"""
 LEAVE_SEC_MAX: Final = 1.0
 _FENCED: Final = (KafkaError.FENCED_INSTANCE_ID, KafkaError._FATAL)
 
@@ -180,7 +184,7 @@ class Directory:
     """
 
     def __init__(self, connection: Mapping[str, str], name: str, *, user: str) -> None:
-        self._name, self._user = name, user
+        self._connection, self._name, self._user = connection, name, user
         self._client = AdminClient(dict(connection), logger=LOGGER)
 
     def fetch_addresses(self) -> dict[int, str]:
@@ -193,14 +197,18 @@ class Directory:
 
     def fetch_members(self) -> list[Member]:
         """Ask Kafka for all members, also those without a partition. Raises as `fetch_addresses`."""
-        return _describe_members(self._client, self._name, self._user)
+        try:
+            return _describe_members(self._client, self._name, self._user)
+        except Unavailable:
+            self._client = AdminClient(dict(self._connection), logger=LOGGER)  # see `_REQUEST_TIMEOUT_SEC`
+            raise
 
 
 def _describe_members(client: AdminClient, name: str, user: str) -> list[Member]:
     client.poll(0)  # its log lines pile up otherwise
     try:
-        answer = client.describe_consumer_groups([name], request_timeout=DESCRIBE_SEC_MAX)[name]
-        members = answer.result(2 * DESCRIBE_SEC_MAX).members
+        answer = client.describe_consumer_groups([name], request_timeout=_REQUEST_TIMEOUT_SEC)[name]
+        members = answer.result(DESCRIBE_SEC_MAX).members
     except KafkaException as error:
         raise translate_error(error.args[0], user, f"describe the group `{name}`") from None
     except TimeoutError:

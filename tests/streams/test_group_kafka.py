@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 
 import pytest
 
@@ -31,6 +31,11 @@ def test_members_share_the_partitions_and_find_each_other(tenant: TenantFactory)
     with ExitStack() as stack:
         replaced = stack.enter_context(closing(join("a", "http://a:1")))
         until(lambda: replaced.poll() == everything)
+
+        # If librdkafka itself gave up on this request, it would abort the process when the next request has connected.
+        with pytest.MonkeyPatch.context() as slow_broker, suppress(Unavailable):
+            slow_broker.setattr("sluicegate.streams.kafka.group.DESCRIBE_SEC_MAX", 0.001)
+            directory.fetch_members()
 
         # As after `kill -9`: the old member has not left, and Kafka would go on listing its address.
         first = stack.enter_context(closing(join("a", "http://a:2")))
