@@ -181,6 +181,11 @@ class Settings(BaseSettings):
     """
     web_port: int = Field(default=0, ge=0, le=65_535)
     """The port of the web UI. 0 picks a free port and reuses it at later starts."""
+    web_indexes_jobs: bool = True
+    """Whether the web UI reads every job, to show lists and statistics of jobs.
+
+    Turn this off only if the web UI cannot keep up with the tenant. It then shows requests, and one job at a time.
+    """
     web_retention_days: int = Field(default=90, ge=31, le=10_000)
     """Days for which the web UI lists a job after the job has ended.
 

@@ -74,7 +74,7 @@ ROLES_BY_SETTING: Final[Mapping[str, tuple[str, ...]]] = {
     **dict.fromkeys(("archive_every_sec", "witness_url"), ("projector",)),
     "api_url": ("api",),
     "web_url": ("web", "notify"),
-    "web_retention_days": ("web",),
+    **dict.fromkeys(("web_indexes_jobs", "web_retention_days"), ("web",)),
 }
 """Settings, and the roles that get them. Each host chooses its own folders and the addresses that it listens on."""
 HEADER: Final = "# Made by `sluicegate enrol`. It holds secrets: keep its mode at 0600, or 0440 in Kubernetes.\n"

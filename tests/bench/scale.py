@@ -58,13 +58,14 @@ from tests.support.waiting import until
 HOSTS: Final = (1, 2, 4)
 BY_AGENT: Final = ("gate", "outputs", "timers", "api", "projector")
 """The services whose instances each own some of the agents."""
-SINGLE: Final = ("desk", "oversight", "web")
+SINGLE: Final = ("desk", "workflows", "oversight", "web")
 """The services that run only on the first host."""
 WORKER: Final = "worker"
 GROWTH_AIM: Final = 1.1
 SHARED_COST_AIM: Final = 1 / 25
 """The most that one process should spend on every job of the tenant, relative to the gate's cost of an own job."""
 CALLERS: Final = 24
+ATTEMPTS_MAX: Final = 5
 START_SEC_MAX: Final = 600.0
 SETTLE_SEC: Final = 7.0
 """How long a round continues after its last job. The projector extends the tree every five seconds."""
@@ -194,25 +195,32 @@ def _submit(url: str, token: str, count: int) -> None:
     """Run jobs through one agent API, and wait for their results. Raises InvariantBroken if one does not succeed."""
 
     def call(number: int) -> None:
-        body = {"topic": "job.report.read", "payload": {"report": f"r-{number:07d}"}, "wait_sec": 55}
-        answer = http.post("/v1/jobs", json=body).json()
-        if answer.get("state") != "succeeded":
-            raise InvariantBroken(f"a job did not succeed, so nothing is measured: {answer}")
+        body = {"topic": "job.report.read", "payload": {"report": f"r-{number:07d}"}, "job_id": secrets.token_hex(16)}
+        for _ in range(ATTEMPTS_MAX):  # the documentation of the agent API tells a client to repeat its request
+            answer = http.post("/v1/jobs", json={**body, "wait_sec": 55}).json()
+            if answer.get("state") == "succeeded":
+                return
+            print(f"scale: repeating a request after this answer: {answer}", file=sys.stderr)
+        raise InvariantBroken(f"a job did not succeed, so nothing is measured: {answer}")
 
     headers = {"Authorization": f"Bearer {token}"}
     with httpx2.Client(base_url=url, headers=headers, timeout=90) as http, ThreadPoolExecutor(CALLERS) as callers:
         list(callers.map(call, range(count)))
 
 
-def run_hosts(cluster: BenchCluster, count: int, jobs_per_host: int, *, standby: bool) -> Run:
-    """Start a new tenant on ``count`` hosts, and measure one round for each partition."""
+def run_hosts(cluster: BenchCluster, count: int, jobs_per_host: int, *, keeps_copies: bool) -> Run:
+    """Start a new tenant on ``count`` hosts, and measure one round for each partition.
+
+    With ``keeps_copies``, which is the default of a tenant, there are standby copies and the web UI indexes jobs.
+    """
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="sluicegate-bench-")))
         postgres = stack.enter_context(Postgres(folder / "postgres"))
         created = cluster.create_tenant(
-            f"hosts{count}{'standby' if standby else ''}",
+            f"hosts{count}{'copies' if keeps_copies else ''}",
             sealing="AES-256-GCM",
-            standby_state=standby,
+            standby_state=keeps_copies,
+            web_indexes_jobs=keeps_copies,
             archive_dir=folder / "archive",
             clickhouse_dsn=f"http://sluicegate:{PASSWORD}@host",
         )
@@ -273,8 +281,8 @@ def describe_costs(run: Run, hosts: int) -> list[str]:
 
 
 def measure(cluster: BenchCluster, bench_results: BenchResults, *, jobs_per_host: int) -> None:
-    """Measure each number of `HOSTS` without standby copies, and then two hosts with them."""
-    runs = {count: run_hosts(cluster, count, jobs_per_host, standby=False) for count in HOSTS}
+    """Measure each number of `HOSTS` without standby copies and the web UI's index, and then two hosts with them."""
+    runs = {count: run_hosts(cluster, count, jobs_per_host, keeps_copies=False) for count in HOSTS}
     for title in COUNTS:
         alone = runs[1].counts[title]
         for count in HOSTS[1:]:
@@ -282,10 +290,12 @@ def measure(cluster: BenchCluster, bench_results: BenchResults, *, jobs_per_host
             name = f"{title}, in each of {count} instances"
             bench_results.figures.append(build_figure(name, unit, values, "one instance", alone * count, GROWTH_AIM))
     most = HOSTS[-1]
-    with_standby = run_hosts(cluster, 2, jobs_per_host, standby=True)
+    with_copies = run_hosts(cluster, 2, jobs_per_host, keeps_copies=True)
     bench_results.texts += [
         TextBlock(
             f"CPU time per job on {most} hosts, as own jobs * a + all jobs * b", describe_costs(runs[most], most)
         ),
-        TextBlock("the same on 2 hosts with standby copies", describe_costs(with_standby, 2)),
+        TextBlock(
+            "the same on 2 hosts, with standby copies and the web UI's index of jobs", describe_costs(with_copies, 2)
+        ),
     ]

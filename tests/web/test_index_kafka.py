@@ -9,6 +9,7 @@ import pytest
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitleReader
+from sluicegate.streams.contract.topics import AUDITS, DECISIONS
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.web.index.store import Index
 from sluicegate.web.services.index_feed import open_live_index
@@ -50,3 +51,16 @@ def test_each_job_is_there_once_after_a_restart_and_after_the_file_is_lost(tenan
         assert until(lambda: jobs(index)) == ["a person", "b timeout"]
         index.path.unlink()
         assert until(lambda: jobs(index)) == ["a person", "b timeout"]
+
+
+def test_without_jobs_the_index_reads_only_requests_and_is_rebuilt_when_jobs_return(tenant: TenantFactory) -> None:
+    """With `web_indexes_jobs` off, no topic with a record for every job is read."""
+    settings, reader = tenant(services=("web",)), KeyringTitleReader(NoKeyring())
+    write_events(settings, CODEC, History().job("a", scenario="approved"))
+    with open_live_index(settings.model_copy(update={"web_indexes_jobs": False}), reader) as (index, _):
+        until(lambda: not index.progress.catching_up)
+        assert [row[0] for row in index.rows("SELECT job_id FROM requests")] == ["a"]
+        assert jobs(index) == []
+        assert {row[0] for row in index.rows("SELECT topic FROM offsets")}.isdisjoint((DECISIONS, AUDITS))
+    with open_live_index(settings, reader) as (index, _):
+        assert until(lambda: jobs(index)) == ["a person"]

@@ -296,3 +296,20 @@ def test_the_board_works_without_the_index(web_ui: WebUi, monkeypatch: pytest.Mo
     mei = web_ui.browser("mei")
     monkeypatch.setattr(web_ui.index, "rows", raise_unavailable)
     assert re.search("(?s)1 open request.*It does not answer", mei.get("/board").text)
+
+
+def test_without_an_index_of_jobs_no_page_says_that_there_are_none(web_ui: WebUi) -> None:
+    """With `web_indexes_jobs` off, pages leave out what they cannot know, say so, and still pause an agent."""
+    web_ui.index.has_jobs = False
+    record_command(web_ui, "pause", "agent:apprentice", "Its prompt is being fixed")
+    mei = web_ui.browser("mei")
+    claims = ("in 7 days", "not submitted any", "Nothing was denied", "No estimate", "No jobs yet", "Policy decisions")
+    for path in ("/agents", "/agents/apprentice", "/board", "/policy", "/jobs"):
+        page = mei.get(path)
+        assert page.status_code == (503 if path == "/jobs" else 200)
+        assert "This web UI does not index jobs" in page.text
+        assert [claim for claim in claims if claim in page.text] == []
+    agent_page = web_ui.browser("rosa").get("/agents/apprentice").text
+    assert "Its prompt is being fixed" in agent_page
+    assert 'value="revoke"' in agent_page
+    assert "`web_indexes_jobs` is off" in mei.get("/api/jobs").text

@@ -80,6 +80,7 @@ def compute_window_start_ms(now_ms: int) -> int:
 
 def query_last_fired(index: Index, rules: Iterable[str]) -> dict[str, int]:
     """Return when each rule (`LAYER/ID`) last decided, in milliseconds; 0 for never. Raises Unavailable."""
+    index.require_jobs()
     return {rule: at_ms or 0 for rule, at_ms in index.rows(_LAST_FIRED_SQL, (json.dumps(list(rules)),))}
 
 
@@ -90,6 +91,7 @@ def query_rule_stats(
 
     People's answers about the ``hidden`` jobs, each (agent, job id), are not counted.
     """
+    index.require_jobs()
     day = compute_window_start_ms(now_ms) // DAY_MS
     rows = index.rows(_SUMS_SQL, (json.dumps(list(rules)), day, json.dumps(list(hidden)), day))
     stats = {rule: RuleStats(*counts) for rule, *counts in rows}

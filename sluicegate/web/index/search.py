@@ -132,6 +132,7 @@ def search_jobs(
     The ``hidden`` jobs, each (agent, job id), are left out. ``match_titles`` returns the jobs whose title contains a
     search term.
     """
+    index.require_jobs()
     params = msgspec.structs.asdict(query)
     where = [condition for name, condition in _CONDITIONS.items() if params[name] not in ("", None)]
     where += [_APPROVED[query.approved], "quarantined" if query.quarantined else "1"]

@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Event
 from sluicegate.streams.kafka.client import Offsets
 from sluicegate.streams.views.store import SqliteStore
@@ -45,24 +46,31 @@ class Progress(msgspec.Struct, frozen=True):
     """The index has every event up to ``as_of_ms``; that is 0 until it has reached the end of the log once.
 
     It is ``failing`` while it cannot read or store events. With ``gaps``, Kafka had deleted some before they were read.
+    Without ``has_jobs``, the setting `web_indexes_jobs` is off, so the index has requests, but no jobs.
     """
 
     as_of_ms: int
     catching_up: bool
     failing: bool
     gaps: bool = False
+    has_jobs: bool = True
 
 
 class Index(SqliteStore):
-    """The index of these projections, stored in ``folder``. Raises the same errors as `SqliteStore`."""
+    """The index of these projections, stored in ``folder``. Raises the same errors as `SqliteStore`.
 
-    def __init__(self, folder: Path, projections: Sequence[Projection], clock: Callable[[], int]) -> None:
+    ``has_jobs`` says whether the index is fed the events of jobs. If not, its empty tables must not pass for an answer.
+    """
+
+    def __init__(
+        self, folder: Path, projections: Sequence[Projection], clock: Callable[[], int], *, has_jobs: bool = True
+    ) -> None:
         super().__init__(
             folder,
             ";".join(projection.tables for projection in projections),
             [projection.version for projection in projections],
         )
-        self._clock = clock
+        self._clock, self.has_jobs = clock, has_jobs
         self._folds: dict[type[Event], list[Callable[[sqlite3.Connection, Any], object]]] = {}
         for projection in projections:
             for event_type, fold in projection.folds.items():
@@ -81,6 +89,14 @@ class Index(SqliteStore):
                 for fold in self._folds.get(type(event), ()):
                     fold(db, event)
 
+    def require_jobs(self) -> None:
+        """Raise Unavailable unless the index has the jobs."""
+        if not self.has_jobs:
+            raise Unavailable(
+                "this web UI does not index jobs, because `web_indexes_jobs` is off; "
+                "open a job at `/jobs/ID`, or search with `sluicegate audit query`"
+            )
+
     def mark_alive(self, complete_to_ms: int = 0) -> None:
         """Record that the log is being read and, if known, up to which time all of it is folded."""
         self._last_alive_ms = self._clock()
@@ -92,4 +108,4 @@ class Index(SqliteStore):
         now_ms = self._clock()
         behind = now_ms - self._as_of_ms > BEHIND_MS_MAX
         silent = now_ms - self._last_alive_ms > SILENT_MS_MAX
-        return Progress(self._as_of_ms, catching_up=behind, failing=silent, gaps=self.has_gaps)
+        return Progress(self._as_of_ms, catching_up=behind, failing=silent, gaps=self.has_gaps, has_jobs=self.has_jobs)

@@ -20,7 +20,7 @@ from sluicegate.policies.trust.level_distance import LevelDistance, compute_dist
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.web.index.agent_scores import AgentScore, estimate_agent_error_rate, load_agent_score, load_levels
-from sluicegate.web.index.search import JobQuery
+from sluicegate.web.index.search import JobQuery, JobRow
 from sluicegate.web.index.store import HOUR_MS
 from sluicegate.web.pages import control_pages
 from sluicegate.web.pages.agent_history import (
@@ -162,7 +162,11 @@ def show_agent(ctx: RequestContext, **context: Any) -> Response:
     index = ctx.app_state.index
     hidden_pairs = find_hidden_jobs(ctx)
     agent = _collect_agents(ctx).get(agent_id)
-    latest = list_jobs(ctx, JobQuery(agent=agent_id), SHORT_LIST_MAX, hidden_pairs).jobs
+
+    def list_some_jobs(query: JobQuery) -> list[JobRow]:
+        return list_jobs(ctx, query, SHORT_LIST_MAX, hidden_pairs).jobs if index.has_jobs else []
+
+    latest = list_some_jobs(JobQuery(agent=agent_id))
     if agent is None and not (agent_id and latest):
         message = _("there is no agent `{agent}`; look for it on the Agents page", agent=agent_id[:LONG_LIST_MAX])
         raise HttpError(HTTPStatus.NOT_FOUND, message)
@@ -184,7 +188,7 @@ def show_agent(ctx: RequestContext, **context: Any) -> Response:
         entries=entries,
         older=has_older,
         expanded=bool(ctx.query_param("more")),
-        trust=[] if agent is None else _compute_trust(ctx, agent, commands),
+        trust=_compute_trust(ctx, agent, commands) if agent is not None and index.has_jobs else [],
         finished_min=FINISHED_MIN,
         level_names=_get_level_names(ctx),
         error_rate=estimate_agent_error_rate(index, agent_id, ctx.now_ms - ERROR_RATE_WINDOW_MS),
@@ -193,9 +197,7 @@ def show_agent(ctx: RequestContext, **context: Any) -> Response:
             row[0]: row[1] for row in index.rows(_WEEK_OUTCOMES_SQL, (json.dumps(list(hidden_ids)), agent_id, from_ms))
         },
         latest=latest,
-        denied=list_jobs(
-            ctx, JobQuery(agent=agent_id, outcome="denied", from_ms=from_ms), SHORT_LIST_MAX, hidden_pairs
-        ).jobs,
+        denied=list_some_jobs(JobQuery(agent=agent_id, outcome="denied", from_ms=from_ms)),
         refused=index.rows(_REFUSALS_SQL, (agent_id, from_ms // HOUR_MS)),
         operators=_list_operator_names(ctx),
         reason=ctx.form_field("reason"),

@@ -109,7 +109,7 @@ def _build_charts(ctx: RequestContext, buckets: Sequence[TimeBucket], waits: Seq
         Line(_(name), queries.count_decisions(decision), f"/jobs?decision={decision}", tone)
         for decision, (name, tone) in DECISIONS.items()
     ]
-    return {
+    charts = {
         "waiting": Chart(
             _("Waiting requests"),
             _("New requests, and requests still waiting at the end of each interval."),
@@ -137,6 +137,9 @@ def _build_charts(ctx: RequestContext, buckets: Sequence[TimeBucket], waits: Seq
         ),
         "quarantines": Chart(_("Quarantines"), _("Results that were held for a person."), buckets, quarantine_lines),
     }
+    if not ctx.app_state.index.has_jobs:
+        del charts["decisions"]
+    return charts
 
 
 def _format_wait_label(wait: WaitMetric) -> str:

@@ -18,7 +18,7 @@ from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.kafka.client import Offsets
 from sluicegate.streams.keys.logins import WEB
 from sluicegate.streams.views.follower import Follower, Source
-from sluicegate.web.index.projections import PROJECTIONS, TOPICS
+from sluicegate.web.index.projections import PROJECTIONS, TOPICS, TOPICS_WITHOUT_JOBS
 from sluicegate.web.index.retention import delete_expired
 from sluicegate.web.index.store import Index
 from sluicegate.web.index.titles import TitleIndex
@@ -41,7 +41,8 @@ class LiveIndex(NamedTuple):
 @contextmanager
 def open_live_index(settings: Settings, reader: TitleReader) -> Iterator[LiveIndex]:
     """Open the index in the run folder, and feed it from Kafka until the block ends, retrying during outages."""
-    index, stop = Index(settings.run_dir / "index", PROJECTIONS, now_ms), threading.Event()
+    index = Index(settings.run_dir / "index", PROJECTIONS, now_ms, has_jobs=settings.web_indexes_jobs)
+    stop = threading.Event()
     sink = IndexSink(index, settings.web_retention_days * DAY_MS)
     follower = Follower(settings, WEB, sink, batched=True).start(connect_first=False)
     titles = TitleIndex(index, reader, now_ms)
@@ -62,12 +63,13 @@ def _decrypt_titles(titles: TitleIndex, stop: threading.Event) -> None:
 class IndexSink:
     """The `Sink` that passes a `Follower`'s events to the index, and deletes finished jobs after ``retention_ms``."""
 
-    topics: Final = TOPICS
     key: Final = None
 
     def __init__(self, index: Index, retention_ms: int) -> None:
         self._index, self._retention_ms = index, retention_ms
         self._caught_up_at_ms = self._expire_at_ms = 0
+        self.topics = TOPICS if index.has_jobs else TOPICS_WITHOUT_JOBS
+        """The topics are a part of the source's name, so the index is rebuilt when they change."""
 
     def resume(self, source: Source) -> Offsets:
         """Return the next offset to read in each partition."""

@@ -17,6 +17,7 @@ import json
 import resource
 import shutil
 import time
+from collections import Counter
 from pathlib import Path
 from typing import Final
 
@@ -34,6 +35,8 @@ from tests.bench.age.running import Installation, await_result, get_settings
 
 COSTS_FILE: Final = "costs.json"
 """The seconds of CPU time that a phase took. The file is written last, so it also shows that the phase is complete."""
+UNFINISHED_FILE: Final = f"unfinished-{COSTS_FILE}"
+"""The same for a phase that was interrupted. The next run continues that phase."""
 
 
 def provide_tenant(cache: Path, days: int, jobs_per_day: int) -> tuple[Installation, dict[str, float]]:
@@ -45,7 +48,8 @@ def provide_tenant(cache: Path, days: int, jobs_per_day: int) -> tuple[Installat
         shutil.rmtree(started, ignore_errors=True)
         _generate(generated, days, jobs_per_day)
     if not (started / COSTS_FILE).exists():
-        _copy(generated, started)
+        if not (started / UNFINISHED_FILE).exists():
+            _copy(generated, started)
         _start_first_time(Installation(started))
     _copy(started, work)
     costs = [json.loads((folder / COSTS_FILE).read_text()) for folder in (generated, started)]
@@ -55,7 +59,9 @@ def provide_tenant(cache: Path, days: int, jobs_per_day: int) -> tuple[Installat
 def _copy(source: Path, target: Path) -> None:
     report(f"copying {source} to {target.name}")
     shutil.rmtree(target, ignore_errors=True)
-    shutil.copytree(source, target, symlinks=True, ignore=shutil.ignore_patterns(COSTS_FILE, "answers"))
+    # Without the recorded address, the copy's Kafka gets a port of its own.
+    left_out = shutil.ignore_patterns(f"*{COSTS_FILE}", "answers", "ports.json", "endpoint")
+    shutil.copytree(source, target, symlinks=True, ignore=left_out)
 
 
 def _generate(folder: Path, days: int, jobs_per_day: int) -> None:
@@ -63,7 +69,7 @@ def _generate(folder: Path, days: int, jobs_per_day: int) -> None:
     if not (folder / SAVED_FILE).exists():
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
-    unfinished = folder / f"unfinished-{COSTS_FILE}"
+    unfinished = folder / UNFINISHED_FILE
     costs = json.loads(unfinished.read_text()) if unfinished.exists() else {}
     before = _read_own_costs()
     is_complete = generate(get_settings(folder), folder, days, jobs_per_day)
@@ -81,15 +87,21 @@ def _read_own_costs() -> dict[str, float]:
 def _start_first_time(tenant: Installation) -> None:
     """Let the services read the log. Then delete the records that Kafka would have deleted during the year."""
     settings, began = tenant.settings, time.monotonic()
+    unfinished = tenant.folder / UNFINISHED_FILE
+    costs = Counter(json.loads(unfinished.read_text()) if unfinished.exists() else {})
+    unfinished.write_text(json.dumps(costs))
     with tenant.up():
         # The embedded Kafka deletes nothing in its first ten minutes, and catching up may take longer.
         override_topic_settings(settings, KEEP_EVERYTHING)
         expiring = _list_expiring_partitions(settings)
         if any(fetch_offset_ranges(settings, expiring)[0].values()):
             raise InvariantBroken("Kafka deleted old records before the services had read them; try again")
-        await_result("the archive", lambda: any(settings.archive_path.glob(f"{STAMP_FILE}*")))
-        tenant.await_caught_up()
-        costs = {f"the first start, {name}": cpu_sec for name, (cpu_sec, _) in tenant.measure_services().items()}
+        try:
+            await_result("the archive", lambda: any(settings.archive_path.glob(f"{STAMP_FILE}*")))
+            tenant.await_caught_up()
+        finally:
+            costs.update({f"the first start, {name}": sec for name, (sec, _) in tenant.measure_services().items()})
+            unfinished.write_text(json.dumps(costs))
         _delete_expired_records(settings, expiring)
         override_topic_settings(settings, {})
     report(f"the first start took {time.monotonic() - began:.0f} s")

@@ -26,6 +26,7 @@ from sluicegate.clients.operator import Operator
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.topics import DAY_MS
 from sluicegate.streams.kafka.client import Publisher
+from sluicegate.streams.keys.identity import Ed25519Verifier
 from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.streams.settings import Settings
 from tests.bench.age.known import Known
@@ -62,6 +63,8 @@ def generate(
     with ExitStack() as stack:
         stop = stop or stack.enter_context(_stop_on_signals())
         stack.enter_context(_in_the_past(services))
+        # This saves a tenth of the time. The generator makes every signature itself, and `--verify` checks them all.
+        stack.enter_context(patch.object(Ed25519Verifier, "verify", lambda *_: True))
         known = stack.enter_context(closing(Known(folder)))
         if saved.exists():
             broker = start_broker(settings, ())
