@@ -56,6 +56,7 @@ from sluicegate.streams.keys.logins import (
     ADMIN,
     SUPER_USERS,
     build_kafka_config,
+    ensure_passwords,
     generate_password,
     load_logins,
     lock_logins,
@@ -118,14 +119,9 @@ def ensure_users(settings: Settings, users: Iterable[str], client: AdminClient |
     """
     client, mechanism = _ensure_client(client, settings), _get_mechanism(settings)
     desired = [resolve_login(settings, user) for user in users]
-    passwords, new_logins = load_logins(settings.logins_path), set[str]()
-    if not passwords.keys() >= set(desired):
-        with lock_logins(settings):
-            passwords = load_logins(settings.logins_path)
-            new_logins = set(desired) - passwords.keys()
-            passwords |= {login: generate_password() for login in new_logins}
-            # Save them first: a crash then leaves an unused password in the file, never a login without one.
-            save_logins(settings.logins_path, passwords)
+    # Save them first: a crash then leaves an unused password in the file, never a login without one.
+    new_logins = ensure_passwords(settings, desired)
+    passwords = load_logins(settings.logins_path)
     future: Any = client.describe_user_scram_credentials(request_timeout=REQUEST_TIMEOUT_SEC)
     existing = _await_result(future, "list logins")
     missing = [login for login in desired if login in new_logins or login not in existing]

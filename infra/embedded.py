@@ -31,14 +31,7 @@ from sluicegate.infra.broker import EmbeddedBroker
 from sluicegate.infra.quotas import ensure_quotas
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.kafka.connection import LOGGER
-from sluicegate.streams.keys.logins import (
-    ADMIN,
-    BROKER,
-    build_kafka_config,
-    generate_password,
-    load_logins,
-    save_logins,
-)
+from sluicegate.streams.keys.logins import ADMIN, BROKER, build_kafka_config, ensure_passwords, load_logins
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -54,11 +47,8 @@ def ensure_embedded(settings: Settings, agents: Iterable[str] = ()) -> EmbeddedB
         raise BadInput(
             f"`bootstrap` names `{settings.bootstrap}`, so no embedded Kafka is started; remove that setting to use it"
         )
-    stored_passwords = load_logins(settings.logins_path)
-    new_passwords = {user: generate_password() for user in (ADMIN, BROKER) if user not in stored_passwords}
-    if new_passwords:
-        save_logins(settings.logins_path, {**stored_passwords, **new_passwords})
-    broker = EmbeddedBroker(settings.run_dir, {**stored_passwords, **new_passwords}, partitions=settings.partitions)
+    ensure_passwords(settings, (ADMIN, BROKER))
+    broker = EmbeddedBroker(settings.run_dir, load_logins(settings.logins_path), partitions=settings.partitions)
     broker.start()
     try:
         producers = _start_coordinators(build_kafka_config(settings, ADMIN))

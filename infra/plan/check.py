@@ -26,10 +26,9 @@ from sluicegate.streams.keys.logins import (
     AUDITOR_LOGIN,
     SERVICES,
     build_kafka_config,
-    generate_password,
+    ensure_passwords,
     load_logins,
     resolve_login,
-    save_logins,
 )
 
 if TYPE_CHECKING:
@@ -45,19 +44,19 @@ def is_self_managed(settings: Settings) -> bool:
 
 
 def make_passwords(settings: Settings, plan: Plan) -> int:
-    """Add missing passwords for the plan's SCRAM logins to the logins file, and return how many. Raises BadInput."""
-    stored_passwords = load_logins(settings.logins_path)
-    kept = {*stored_passwords, *plan.without_password}
-    new_passwords = {login: generate_password() for login in plan.logins if plan.scram and login not in kept}
+    """Add missing passwords for the plan's SCRAM logins to the logins file, and return how many.
+
+    Raises BadInput if the file cannot be changed, and Unavailable if other processes keep it locked.
+    """
+    logins = [login for login in plan.logins if plan.scram and login not in plan.without_password]
     try:
-        if new_passwords:
-            save_logins(settings.logins_path, stored_passwords | new_passwords)
+        return len(ensure_passwords(settings, logins))
     except OSError as error:
+        missing = sorted(set(logins) - load_logins(settings.logins_path).keys())
         raise BadInput(
             f"logins file `{settings.logins_path}` cannot be written ({error.strerror}); "
-            f"add passwords for {', '.join(new_passwords)} yourself"
+            f"add passwords for {', '.join(missing)} yourself"
         ) from None
-    return len(new_passwords)
 
 
 def find_gaps(settings: Settings, plan: Plan | None = None) -> list[Gap]:

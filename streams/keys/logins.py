@@ -143,6 +143,7 @@ def lock_logins(settings: Settings) -> Iterator[None]:
     # The logins file itself cannot be locked, because each change replaces it.
     path = settings.logins_path.with_name(f".{settings.logins_path.name}.lock")
     try:
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         descriptor = os.open(path, os.O_CREAT | os.O_RDWR, 0o600)
     except OSError as error:
         advice = "create the login on the host that ran `sluicegate init`"
@@ -159,6 +160,17 @@ def add_passwords(settings: Settings, passwords: Mapping[str, str]) -> None:
     """Put passwords into the logins file, by the Kafka names of their logins. Raises as `lock_logins`."""
     with lock_logins(settings):
         save_logins(settings.logins_path, load_logins(settings.logins_path) | dict(passwords))
+
+
+def ensure_passwords(settings: Settings, logins: Collection[str]) -> set[str]:
+    """Make a password for each login (a Kafka name) that has none, and return those logins. Raises as `lock_logins`."""
+    if load_logins(settings.logins_path).keys() >= set(logins):
+        return set()  # without the lock, because the file may be read-only
+    with lock_logins(settings):
+        passwords = load_logins(settings.logins_path)
+        new_logins = set(logins) - passwords.keys()
+        save_logins(settings.logins_path, passwords | {login: generate_password() for login in new_logins})
+    return new_logins
 
 
 def delete_passwords(settings: Settings, logins: Collection[str]) -> None:
