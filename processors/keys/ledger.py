@@ -38,6 +38,7 @@ from sluicegate.schemas.key_ids import KeyId, to_month
 from sluicegate.schemas.payload import join_framed
 from sluicegate.streams.contract.topics import DAY_MS
 from sluicegate.streams.contract.wall_clock import now_ms
+from sluicegate.streams.keys.database import BeingEncrypted
 from sluicegate.streams.keys.identity import AHEAD_MAX_MS
 from sluicegate.streams.keys.request import ErasedUnit, Erasure, Seed, StoreStatus
 from sluicegate.streams.keys.store import (
@@ -150,7 +151,12 @@ class KeyManager:
         if not progress.has_unlogged and self._is_checked(progress):
             return progress
         with self._locked():
-            self._sync()
+            try:
+                self._sync()
+            except BeingEncrypted:
+                # What is not logged yet can wait. An error would make every replica report that it is not ready.
+                if not self._is_checked(progress):
+                    raise
             return self._read_progress()
 
     def status(self) -> StoreStatus:

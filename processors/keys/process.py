@@ -258,7 +258,8 @@ def serve(
             return
         former = list(zip(renewals_ms, load_former_masters(settings, MASTER), strict=False))
         manager = KeyManager(store, events, settings.tenant, load_master(settings), former_masters=former)
-        manager.sync_if_changed()
+        if not _retry(manager.sync_if_changed, stop):
+            return
         with closing(RequestIndex(settings)) as requests:
             responder = KeyResponder(
                 manager, settings.tenant, public_keys, requests.has_viewed, requests.get_key_ids, now_ms, may_hold_seeds
@@ -330,7 +331,7 @@ def _wait_until_unlocked(store: KeyStore, kms: str, stop: threading.Event) -> bo
     return _retry(lambda: store.wrap(kms), stop)
 
 
-def _retry(work: Callable[[], None], stop: threading.Event) -> bool:
+def _retry(work: Callable[[], object], stop: threading.Event) -> bool:
     """Repeat a part of the start while it raises Unavailable. Return False if the service must stop first."""
     while True:
         try:

@@ -131,14 +131,16 @@ class KeyClient:
                 result = self._send(endpoint, response_type, bytes_max, fields)
             except Unavailable as error:
                 failures.append(error)
-                if time.monotonic() >= give_up_at:
-                    break
-                continue
-            if failures:
-                self._fallback = time.monotonic() + FALLBACK_SEC_MAX, endpoint
-            if isinstance(result, SluicegateError):
-                raise result
-            return result
+            else:
+                if not isinstance(result, Unavailable):
+                    if failures:
+                        self._fallback = time.monotonic() + FALLBACK_SEC_MAX, endpoint
+                    if isinstance(result, SluicegateError):
+                        raise result
+                    return result
+                failures.insert(0, result)  # a replica that answers knows the cause better than one that is silent
+            if time.monotonic() >= give_up_at:
+                break
         self._fallback = (0.0, "")
         raise failures[0]
 
@@ -160,7 +162,7 @@ class KeyClient:
     def _send(
         self, endpoint: str, response_type: type[T], bytes_max: int, fields: dict[str, Any]
     ) -> T | SluicegateError:
-        """Return one replica's response, or its final refusal. Raises Unavailable."""
+        """Return one replica's response, or the error that it reports. Raises Unavailable if it does not answer."""
         now_ms = wall_clock.now_ms()  # only now, because a service refuses requests issued before its start
         request = KeyRequest(tenant=self._tenant, issued_at_ms=now_ms, nonce=generate_nonce(), **fields)
         reused = self._take_idle_connection(endpoint)
@@ -187,8 +189,6 @@ class KeyClient:
             raise Unavailable(f"the key service does not answer at `{endpoint}` ({error}); {_START_HINT}") from None
         with self._lock:
             self._idle.append((os.getpid(), endpoint, connection))
-        if isinstance(result, Unavailable):
-            raise result
         return result
 
     def close(self) -> None:

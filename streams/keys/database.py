@@ -10,6 +10,8 @@ from collections.abc import Iterable, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Final, Protocol
 
+from sluicegate.schemas.errors import Unavailable
+
 COLUMNS: Final = {
     "units": ("id", "tenant", "agent", "month", "created_at_ms", "state"),
     "seeds": ("unit", "class", "prefix", "seed"),
@@ -23,6 +25,10 @@ INDEXES: Final = (
     "CREATE INDEX erased_unlogged ON erased(is_logged) WHERE is_logged = 0",
 )
 """With these, the key service finds what is not in the log yet without reading the whole store."""
+
+
+class BeingEncrypted(Unavailable):
+    """Another process is encrypting the whole store. Until it has finished, the store can be read but not written."""
 
 
 class Connection(Protocol):
@@ -49,8 +55,11 @@ class Database(Protocol):
         """Return the `Connection`. It is a new object after the database was lost and reached again."""
         ...
 
-    def transaction(self, connection: Any) -> AbstractContextManager[None]:
-        """Run one write transaction. Only one runs at a time, across all processes."""
+    def transaction(self, connection: Any, *, encrypts: bool = False) -> AbstractContextManager[None]:
+        """Run one write transaction. Only one runs at a time, across all processes.
+
+        A transaction that ``encrypts`` the whole store takes long. Others may raise BeingEncrypted instead of waiting.
+        """
         ...
 
     def translate_errors(self) -> AbstractContextManager[None]:

@@ -111,7 +111,7 @@ class KeyFile:
         return connection
 
     @contextlib.contextmanager
-    def transaction(self, connection: sqlite3.Connection) -> Iterator[None]:
+    def transaction(self, connection: sqlite3.Connection, *, encrypts: bool = False) -> Iterator[None]:
         """Run one write transaction. At its end everything is on disk and the journal is wiped."""
         connection.execute("BEGIN IMMEDIATE")
         try:

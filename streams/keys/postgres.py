@@ -11,6 +11,8 @@ Each tenant has its own schema, `sluicegate_<tenant>`. The replicas agree with e
   next request at every replica.
 - One advisory lock lets one write transaction run at a time. The server ends the transaction of a frozen replica after
   `IDLE_IN_TRANSACTION_SEC_MAX`, so that the other replicas can write again.
+- Encrypting the whole store takes long, so that transaction also holds a second lock. A writer that finds the second
+  lock taken fails at once, because the replica's reads share its connection and would wait with it.
 
 PostgreSQL does not overwrite deleted rows, so erased seeds stay in its files and backups for a while.
 docs/operations/keys.md explains what operators can do about that.
@@ -33,7 +35,7 @@ from typing import Any, Final
 
 from sluicegate.extras import format_missing_extra
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.streams.keys.database import COLUMNS, INDEXES
+from sluicegate.streams.keys.database import COLUMNS, INDEXES, BeingEncrypted
 from sluicegate.streams.keys.file import KeyFile, build_file
 
 VERSION: Final = 1
@@ -140,6 +142,7 @@ class PostgresDatabase:
         self._tls = _create_tls_context(self._dsn)
         self._schema = f"sluicegate_{tenant}"
         self._lock_id = int.from_bytes(hashlib.sha256(self._schema.encode()).digest()[:7])
+        self._encryption_lock_id = self._lock_id + 1
         self._connection: PostgresConnection | None = None
         self._last_failure = (0.0, "")
         """When the server may be asked again after a failure, and that failure's message."""
@@ -165,10 +168,20 @@ class PostgresDatabase:
             self._disconnect(connection)
 
     @contextlib.contextmanager
-    def transaction(self, connection: PostgresConnection) -> Iterator[None]:
+    def transaction(self, connection: PostgresConnection, *, encrypts: bool = False) -> Iterator[None]:
         """As `Database.transaction`."""
-        connection.native.run(f"BEGIN ISOLATION LEVEL READ COMMITTED; SELECT pg_advisory_xact_lock({self._lock_id})")
+        ((may_write,),) = connection.native.run(
+            f"BEGIN ISOLATION LEVEL READ COMMITTED; SELECT pg_try_advisory_xact_lock_shared({self._encryption_lock_id})"
+        )
         try:
+            if not may_write:
+                raise BeingEncrypted(
+                    f"another key service is encrypting the key store `{self.name}` under a new KMS key; no key can "
+                    "be made or erased until it has finished; try again"
+                )
+            if encrypts:
+                connection.native.run(f"SELECT pg_advisory_xact_lock({self._encryption_lock_id})")
+            connection.native.run(f"SELECT pg_advisory_xact_lock({self._lock_id})")
             yield
         except (self._driver.Error, OSError):
             raise  # `translate_errors` closes the connection, which rolls the transaction back

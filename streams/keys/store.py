@@ -59,6 +59,8 @@ ROWS_PER_PAGE: Final = 500
 MISSING_LISTED_MAX: Final = 100
 """How many missing units a status names."""
 REASON_CHARS_MAX: Final = 1_000
+BUSY_SEC_MAX: Final = 10.0
+"""How long a thread waits while other threads use the connection."""
 
 KeyEvent = KeysMade | KeysErased
 UnitState = Literal["new", "logged", "missing", "erased"]
@@ -234,7 +236,7 @@ class KeyStore:
         # The data key is replaced too. Otherwise the new KMS key would still open the seeds in older backups.
         new_wrapping = SeedWrapper()
         new_key = new_wrapping.generate_data_key(kms)
-        with self._write() as (connection, erased_seeds):
+        with self._write(encrypts=True) as (connection, erased_seeds):
             if _read_data_key(connection) != old_key:
                 raise Unavailable("another key service has just encrypted the key store; try again")
             for unit_ids in _page_unit_ids(connection):
@@ -411,21 +413,26 @@ class KeyStore:
     @contextlib.contextmanager
     def _open(self) -> Iterator[Connection]:
         """Lock and yield the connection."""
-        with self._lock, self._database.translate_errors():
-            connection = self._database.get_connection()
-            if connection is not self._last_connection:
-                self._last_connection, self._connection_number = connection, self._connection_number + 1
-            yield connection
+        if not self._lock.acquire(timeout=BUSY_SEC_MAX):
+            raise Unavailable(f"key store `{self._database.name}` has been busy for {BUSY_SEC_MAX:g} s; try again")
+        try:
+            with self._database.translate_errors():
+                connection = self._database.get_connection()
+                if connection is not self._last_connection:
+                    self._last_connection, self._connection_number = connection, self._connection_number + 1
+                yield connection
+        finally:
+            self._lock.release()
 
     @contextlib.contextmanager
-    def _write(self) -> Iterator[tuple[Connection, list[bytes]]]:
+    def _write(self, *, encrypts: bool = False) -> Iterator[tuple[Connection, list[bytes]]]:
         """Open a transaction, and yield the connection and an empty list.
 
         The caller adds the stored bytes of each seed that it deletes to the list. They are purged after the commit.
         """
         erased_seeds: list[bytes] = []
         with self._open() as connection:
-            with self._database.transaction(connection):
+            with self._database.transaction(connection, encrypts=encrypts):
                 yield connection, erased_seeds
             self._database.purge(connection, erased_seeds)
 

@@ -345,7 +345,7 @@ def test_processes_that_begin_at_once_agree_on_a_key(
     begun: list[sqlite3.Connection] = []
     keys_of_other: list[str] = []
 
-    def let_other_go_first(connection: sqlite3.Connection) -> AbstractContextManager[None]:
+    def let_other_go_first(connection: sqlite3.Connection, **_: bool) -> AbstractContextManager[None]:
         if len(begun) == transactions_before:
             keys_of_other.append(run("print(store.leaf(sys.argv[2], create=True).hex())", path, key_of("j")).strip())
         begun.append(connection)
@@ -400,6 +400,13 @@ def test_a_reading_thread_does_not_cache_a_key_that_is_being_erased(
     assert (read.exception(), erasure.exception()) == (None, None)
     with pytest.raises(KeyErased):
         store.leaf(key_of("j"))
+
+
+def test_a_thread_waits_only_for_a_limited_time(store: KeyStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise threads would pile up behind a database or a KMS that hangs."""
+    monkeypatch.setattr(key_store, "BUSY_SEC_MAX", 0)
+    with store._lock, pytest.raises(Unavailable, match="has been busy"):
+        store.check()
 
 
 def test_a_forked_process_opens_the_file_anew(store: KeyStore) -> None:

@@ -17,13 +17,15 @@ import pytest
 from moto.server import ThreadedMotoServer
 
 from sluicegate.processors.keys.process import _wait_until_unlocked, prepare_database
-from sluicegate.schemas.errors import KeyErased, Unavailable
+from sluicegate.schemas.errors import KeyErased, NoSuchKey, Unavailable
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.postgres import PostgresDatabase
-from sluicegate.streams.keys.store import KeyStore
+from sluicegate.streams.keys.request import Erasure
+from sluicegate.streams.keys.store import KeyEvent, KeyStore
 from tests.support.servers.postgres import Postgres
 from tests.support.waiting import until
+from tests.support.worlds.key_log import make_key_manager
 
 JOB, OTHER = (job_key("default", "support", 0, job) for job in "jk")
 NOWHERE = "http://127.0.0.1:1"
@@ -139,6 +141,37 @@ def test_replicas_follow_a_new_data_key(names: dict[str, str], store: KeyStore, 
         assert started.copy() == encrypted_once
         assert running.leaf(JOB.text) == restored(tmp_path, encrypted_once).leaf(JOB.text) == key
         assert (running.seed(JOB).seed or b"") not in encrypted_once
+
+
+def test_a_replica_issues_keys_while_another_encrypts_the_store(
+    names: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A write fails at once, says why, and keeps the connection. The replica stays ready with an unlogged unit."""
+    with Postgres(tmp_path / "postgres") as server:
+        databases = [PostgresDatabase(server.dsn, "default") for _ in range(2)]
+        databases[0].create_store()
+        running, started = map(KeyStore, databases)
+        replica = make_key_manager(running, list[KeyEvent]())
+        seed, newcomer = replica.get_seed(JOB, create=True), job_key("default", "newcomer", 0, "j")
+        running.make_units("default", [("unlogged", JOB.month)])
+        erasure = Erasure("support", "k", [], "asked to")
+
+        def use_replica_before_the_commit(_: object) -> None:
+            connection = databases[0].get_connection()
+            with pytest.raises(NoSuchKey):
+                replica.get_seed(newcomer)
+            for write in (lambda: replica.get_seed(newcomer, create=True), lambda: replica.erase(erasure, "omar")):
+                with pytest.raises(Unavailable, match="another key service is encrypting the key store"):
+                    write()
+                assert replica.get_seed(JOB) == seed
+            assert replica.sync_if_changed().has_unlogged
+            assert databases[0].get_connection() is connection
+
+        monkeypatch.setattr(databases[1], "mark_encrypted", use_replica_before_the_commit)
+        started.wrap(names["vault"])
+        assert (replica.get_seed(JOB), replica.sync_if_changed().has_unlogged) == (seed, False)
+        assert replica.get_seed(newcomer, create=True).seed
+        assert replica.erase(erasure, "omar")
 
 
 def test_a_store_moves_to_another_kms(

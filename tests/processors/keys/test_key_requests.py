@@ -148,6 +148,20 @@ def test_a_client_leaves_a_dead_and_a_frozen_replica(world: KeyServiceWorld) -> 
         client.request(KeyResponse, key_id=key_of("j"))
 
 
+def test_the_error_of_a_replica_is_preferred_to_the_silence_of_another(
+    world: KeyServiceWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The replica that encrypts the store does not listen yet, and only the others can say what is going on."""
+
+    def fail(*_: object) -> None:
+        raise Unavailable("the real cause")
+
+    monkeypatch.setattr(world.manager, "get_seed", fail)
+    client = KeyClient(lambda: "http://127.0.0.1:1", SUPPORT, TENANT, others=lambda: [world.service.endpoint])
+    with pytest.raises(Unavailable, match="the real cause"):
+        client.request(KeyResponse, key_id=key_of("j"))
+
+
 def test_a_client_finds_another_instance_in_its_run_folder(world: KeyServiceWorld, tmp_path: Path) -> None:
     """The instance that started last takes the file `keys-endpoint` with it when it stops."""
     client = create_key_client(Settings(run_dir=tmp_path / "run"), SUPPORT)
