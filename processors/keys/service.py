@@ -12,7 +12,7 @@ and what it may get depends on who it is:
     an operator                no keys, but an operator can erase them
 
 Reviewers, the auditor, the web UI and notify also get the keys of titles, which decrypt nothing else. To prevent
-replays, a request is valid for 60 s, and each replica answers it only once.
+replays, a request is valid for 60 s, each replica answers it only once, and its nonce can tie it to one connection.
 """
 
 from __future__ import annotations
@@ -46,6 +46,7 @@ from sluicegate.streams.keys.identity import (
 )
 from sluicegate.streams.keys.request import (
     BODY_BYTES_MAX,
+    CHANNEL_MARK,
     ENDPOINT_FILE,
     INSTANCE_ENDPOINT_FILE,
     PATH,
@@ -62,6 +63,7 @@ from sluicegate.streams.keys.request import (
     TitleKeys,
     build_request_message,
     derive_key,
+    name_channel,
     parse_request,
 )
 from sluicegate.streams.keys.seeds import SeedSource, cache_seeds
@@ -121,14 +123,16 @@ class KeyResponder:
         self._began_ms = clock()
         self._nonces = NonceCache()
 
-    def answer(self, body: bytes, on_authenticated: Callable[[str], None]) -> msgspec.Struct:
+    def answer(self, body: bytes, channel: str, on_authenticated: Callable[[str], None]) -> msgspec.Struct:
         """Answer a signed request. ``on_authenticated`` is called with the caller's id once it is authenticated.
+
+        ``channel`` is the `name_channel` of the connection on which the request has arrived.
 
         Raises KeyRefused, saying why; KeyErased; NoSuchKey; BadInput; Unavailable if the store cannot answer.
         """
         signed, request = parse_request(body)
         kind, name = self._authenticate(signed.by, signed.question, signed.signature)
-        self._check_fresh(signed.by, request)
+        self._check_fresh(signed.by, request, channel)
         on_authenticated(signed.by)
         if request.verb == "status":
             if kind == "operator":  # the full status names agents
@@ -226,7 +230,7 @@ class KeyResponder:
                     title_keys.keys[text] = title_key(derive_key(key_id, get_seed))
         return title_keys
 
-    def _check_fresh(self, by: str, request: KeyRequest) -> None:
+    def _check_fresh(self, by: str, request: KeyRequest, channel: str) -> None:
         """Refuse a request that is meant for another tenant or could be a replay."""
         now = self._clock()
         if request.tenant != self._tenant:
@@ -241,6 +245,12 @@ class KeyResponder:
         if request.issued_at_ms < self._began_ms:
             # This process does not know earlier requests, so this one could be a replay.
             raise KeyRefused("stale", "the request is older than this service process; try again")
+        if request.nonce.startswith(CHANNEL_MARK) and not request.nonce.startswith(channel):
+            raise KeyRefused(
+                "misdirected",
+                "the request was signed for another connection; a proxy must pass TLS through, and on loopback it "
+                "must keep the port",
+            )
         self._nonces.use(by, request.nonce, now)
 
     def _check_agent(self, name: str, key_id: KeyId, request: KeyRequest) -> None:
@@ -337,12 +347,16 @@ def _make_handler(responder: KeyResponder) -> type[ServiceHandler]:
 
         def do_POST(self) -> None:  # noqa: N802  # the base class names it so
             with duration.time():
-                status, payload = _reply(self.path, lambda: responder.answer(self._body(), self.mark_authenticated))
+                status, payload = _reply(self.path, self._respond)
             request_count.labels(int(status)).inc()
             headers = {"Content-Type": "application/json", "Cache-Control": "no-store"}
             if status not in _KEEP_ALIVE_STATUSES or self.path != PATH:  # the body may not have been read
                 headers["Connection"] = "close"
             self.answer(status, msgspec.json.encode(payload), headers)
+
+        def _respond(self) -> msgspec.Struct:
+            channel = name_channel(self.connection, self.server.port)
+            return responder.answer(self._body(), channel, self.mark_authenticated)
 
         def _body(self) -> bytes:
             text = self.headers.get("Content-Length", "")

@@ -36,6 +36,7 @@ from sluicegate.streams.keys.request import (
     KeyRequest,
     StoreStatus,
     generate_nonce,
+    name_channel,
     sign_request,
 )
 from sluicegate.streams.keys.tls import create_client_context, create_connection
@@ -163,11 +164,14 @@ class KeyClient:
         self, endpoint: str, response_type: type[T], bytes_max: int, fields: dict[str, Any]
     ) -> T | SluicegateError:
         """Return one replica's response, or the error that it reports. Raises Unavailable if it does not answer."""
-        now_ms = wall_clock.now_ms()  # only now, because a service refuses requests issued before its start
-        request = KeyRequest(tenant=self._tenant, issued_at_ms=now_ms, nonce=generate_nonce(), **fields)
         reused = self._take_idle_connection(endpoint)
         connection = reused or create_connection(endpoint, self._tls, self._timeout_sec)
         try:
+            if connection.sock is None:
+                connection.connect()
+            nonce = generate_nonce(name_channel(connection.sock, connection.port))
+            now_ms = wall_clock.now_ms()  # only now, because a service refuses requests issued before its start
+            request = KeyRequest(tenant=self._tenant, issued_at_ms=now_ms, nonce=nonce, **fields)
             body = sign_request(self._signer, request, self._via)
             connection.request("POST", PATH, body, {"Content-Type": "application/json"})
             response = connection.getresponse()

@@ -8,6 +8,9 @@ The `KeyRequest` has a time and a nonce, so that a recorded request cannot be re
 request's exact bytes and a fixed prefix, so the signature of a Kafka record is never valid here. Agents and people sign
 with their usual key, and a pool of workers with ``keys/pool.<pool>.key``.
 
+A replica remembers only the nonces that it has seen itself. So a nonce can also name the connection for which the
+request is meant (`name_channel`), and all other replicas then refuse the request without having to ask each other.
+
 `store.py` explains the terms *seed*, *leaf* and *unit*.
 """
 
@@ -15,6 +18,8 @@ from __future__ import annotations
 
 import hmac
 import secrets
+import socket
+import ssl
 from collections.abc import Callable, Iterable, Iterator
 from typing import Annotated, Final, Literal
 
@@ -37,6 +42,8 @@ BATCH_BYTES_MAX: Final = BODY_BYTES_MAX // 2
 """Maximum size of the key ids in one request; the rest is room for base64 and the signature."""
 NONCE_CHARS_MIN: Final = 16
 NONCE_CHARS_MAX: Final = 64
+CHANNEL_MARK: Final = "sg-to:"
+"""The start of a nonce that names a channel. To a service of 0.3.0, which refuses new fields, it is just a nonce."""
 WINDOW_MS: Final = 60_000
 """Maximum difference between the time of a request and that of the service."""
 
@@ -209,9 +216,19 @@ def build_request_message(by: str, question: bytes) -> bytes:
     return join_framed(b"sluicegate.key_question.v1", by.encode("utf-8", "surrogatepass"), question)
 
 
-def generate_nonce() -> str:
-    """A new nonce."""
-    return secrets.token_hex(16)
+def generate_nonce(channel: str = "") -> str:
+    """A new nonce. With a ``channel`` from `name_channel`, its request is valid only there."""
+    return channel + secrets.token_hex(16)
+
+
+def name_channel(connection: socket.socket, service_port: int) -> str:
+    """Return the start of the nonces that are meant for an open connection. Both of its ends get the same text.
+
+    With TLS, it comes from the handshake, so it needs no knowledge of which replica a load balancer has chosen. On
+    loopback it is the service's port, because any local user can listen on the port of a replica that has died.
+    """
+    handshake = connection.get_channel_binding("tls-unique") if isinstance(connection, ssl.SSLSocket) else None
+    return f"{CHANNEL_MARK}{handshake[:12].hex() if handshake else service_port}:"
 
 
 def split_key_ids(key_ids: Iterable[str]) -> Iterator[list[str]]:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -15,7 +17,7 @@ from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.keys import tls
 from sluicegate.streams.keys.client import KeyClient, create_key_client
 from sluicegate.streams.keys.folder import get_keys_dir, write_private
-from sluicegate.streams.keys.request import KeyResponse
+from sluicegate.streams.keys.request import PATH, KeyResponse, sign_request
 from sluicegate.streams.process import network
 from sluicegate.streams.settings import Settings
 from tests.support.servers.key_service import SUPPORT, KeyServiceWorld, key_of, world
@@ -115,6 +117,28 @@ def test_idle_anonymous_connections_block_nobody(
             assert stranger.recv(1) == b""
         assert asked(elsewhere(tmp_path, port, accepted(home))) == asked(known) == key
         assert known._idle == connections
+
+
+@pytest.mark.parametrize("is_local", [True, False], ids=["from loopback", "from TLS"])
+def test_a_captured_request_is_refused_by_another_replica(
+    world: KeyServiceWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_local: bool
+) -> None:
+    """The other replica has never seen the nonce, and would give the key to whoever sends the request."""
+    captured: list[bytes] = []
+
+    def capture(*args: Any) -> bytes:
+        captured.append(sign_request(*args))
+        return captured[-1]
+
+    monkeypatch.setattr("sluicegate.streams.keys.client.sign_request", capture)
+    home, other = prepared(tmp_path / "home"), KeyServiceWorld(tmp_path / "other")
+    with other.service, serving(world, home) as port, serving(other, home) as other_port:
+        local = KeyClient(lambda: world.service.endpoint, SUPPORT, "default")
+        assert asked(local if is_local else elsewhere(tmp_path, port, accepted(home)))
+        thief = tls.create_connection(f"https://{HOST}:{other_port}", tls.create_client_context(home, "keys"), 15)
+        thief.request("POST", PATH, captured[0])
+        answers = [json.load(thief.getresponse()), other.post(captured[0])[1]]
+    assert [answer.get("code") for answer in answers] == ["misdirected", "misdirected"]
 
 
 def test_long_headers_are_refused(world: KeyServiceWorld) -> None:
