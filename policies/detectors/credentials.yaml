@@ -204,8 +204,9 @@ detectors:
   # A binary key, as `cat`, `cat -v` or Python's `repr` prints it. One of its next bytes is almost surely not printable.
   - {id: sluicegate_raw_key, class: credential, confidence: high, validator: raw_key, keywords: [sgkey_],
      pattern: '(sgkey_[ -~\s]{0,32}?(?:[^ -~\s\x00\x01]|\\x[0-9a-f]{2}|M-))'}
-  - {id: sluicegate_key_store, class: credential, confidence: high, keywords: [tableseedsseeds, 'create table seeds(unit'],
-     pattern: '((?:tableseedsseeds[^\x00\x01]{1,4}|[\x00\x01]|\A)CREATE TABLE seeds\(unit [^\x00\x01]*)'}
+  - {id: sluicegate_key_store, class: credential, confidence: high,
+     keywords: [tableseedsseeds, viewseedsseeds, 'create table seeds(unit', 'create view seeds(unit'],
+     pattern: '((?:(?:table|view)seedsseeds[^\x00\x01]{0,4}|[\x00\x01]|\A)CREATE (?:TABLE|VIEW) seeds\(unit[ ,][^\x00\x01]*)'}
   # The keys of 0.3.0 and the derived keys of agents have no mark. They are found after the name of their file, or alone
   # on a line, also behind a line number. `cat` joins several of them, because the files end without a line break.
   - id: sluicegate_key_by_file

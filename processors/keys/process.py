@@ -151,7 +151,7 @@ class ErasedRequestWatch:
     def __init__(self, manager: KeyManager, requests: RequestIndex, writer: EventWriter) -> None:
         self._manager, self._requests, self._writer = manager, requests, writer
         self._finder = ErasedRequestFinder(self._get_key, self._tell_desk)
-        self._is_upgraded = False
+        self.is_upgraded = False
         self._retry_at = 0.0
 
     def poll(self, get_state: Callable[[], ControlState]) -> None:
@@ -159,9 +159,9 @@ class ErasedRequestWatch:
         if time.monotonic() < self._retry_at:
             return
         try:
-            if not self._is_upgraded:
+            if not self.is_upgraded:
                 # The first check comes one call later, so that the desk has read the `upgrade` command, too.
-                self._is_upgraded = get_state().logic_version >= FIRST_LOGIC_VERSION
+                self.is_upgraded = get_state().logic_version >= FIRST_LOGIC_VERSION
             elif open_requests := self._requests.list_open():
                 self._finder.check(open_requests, self._manager.generation(), now_ms())
         except SluicegateError as error:
@@ -270,12 +270,16 @@ def serve(
                 announce(lambda: {"ready": requests.caught_up and has_store, "missing_units": manager.missing_units})
                 erase_at = 0.0 if settings.content_retention_days else math.inf
                 erased_requests = ErasedRequestWatch(manager, requests, EventWriter(settings, codec))
+                must_convert = True
                 while not stop.wait(POLL_INTERVAL_SEC):
                     requests.check()
                     has_store = _check_store(manager, was_available=has_store)
                     if not has_store:
                         continue
                     erased_requests.poll(get_state)
+                    if must_convert and erased_requests.is_upgraded:  # 0.3.0 refuses the log from now on
+                        must_convert = False
+                        _convert_to_slots(store)
                     if time.monotonic() >= erase_at:
                         erase_at = time.monotonic() + ERASE_EVERY_SEC
                         _erase_expired(manager, settings.content_retention_days)
@@ -290,6 +294,13 @@ def _check_store(manager: KeyManager, *, was_available: bool) -> bool:
             log.warning("not ready: %s", error)
         return False
     return True
+
+
+def _convert_to_slots(store: KeyStore) -> None:
+    try:
+        store.convert_to_slots()
+    except Unavailable as error:
+        log.warning("each erasure searches the whole key store until the next start: %s", error)
 
 
 def _erase_expired(manager: KeyManager, retention_days: int) -> None:

@@ -3,8 +3,8 @@
 An ordinary `DELETE` leaves the old bytes on disk, where somebody could recover an erased key. Three measures prevent
 that:
 
-- ``secure_delete`` overwrites deleted data with zeros. After an erasure, the file is also searched for the erased
-  bytes, and rebuilt if they are still there.
+- Each seed has one place in the file, which an erasure overwrites (`slots.py`). A store that 0.3.0 may still use has
+  only ``secure_delete``. That file is searched after each erasure, and rebuilt if the erased bytes are still there.
 - The rollback journal contains old pages, so SQLite must not simply delete it (``journal_mode=PERSIST``). After each
   transaction, this module fills the journal with zeros and then deletes it. A write-ahead log is not used, because it
   would keep every old page.
@@ -26,6 +26,7 @@ from typing import Any, Final
 
 from sluicegate.schemas.errors import BadInput, InvariantBroken, Unavailable
 from sluicegate.streams.keys.database import COLUMNS, INDEXES
+from sluicegate.streams.keys.slots import CONVERSION, has_slots
 
 BUSY_SEC_MAX: Final = 10
 SEARCHED_SEEDS_MAX: Final = 200
@@ -54,6 +55,7 @@ _ADDITIONS: Final = (
     *INDEXES,
 )
 """What version 0.4.0 adds. A key service of 0.3.0 can still use the file: the defaults mark its rows as not logged."""
+_TABLES: Final = "SELECT type, name FROM sqlite_master WHERE type IN ('table', 'view') AND name NOT LIKE 'sqlite%'"
 
 
 class FileConnection(sqlite3.Connection):
@@ -124,16 +126,32 @@ class KeyFile:
         finally:
             self.wipe_journal(connection)
 
-    def purge(self, connection: sqlite3.Connection, erased_seeds: Sequence[bytes]) -> None:
-        """Search the file for erased bytes, and rebuild it if they are found. Raises InvariantBroken if they remain."""
-        if not erased_seeds or not _contains_any(connection, erased_seeds):
+    def purge(self, connection: FileConnection, erased_seeds: Sequence[bytes]) -> None:
+        """As `Database.purge`. Raises InvariantBroken if a search of the file still finds erased bytes."""
+        if has_slots(connection):
+            # A rollback does not restore free pages, so they could keep seeds from a transaction that was interrupted.
+            if connection.query("PRAGMA freelist_count") != [(0,)]:
+                self._vacuum(connection, "PRAGMA incremental_vacuum")
+        elif erased_seeds and _contains_any(connection, erased_seeds):
+            self._vacuum(connection, "VACUUM")
+            if _contains_any(connection, erased_seeds):
+                raise InvariantBroken(f"`{self.path}` still contains bytes of an erased key; keep the file private")
+
+    def convert_to_slots(self, connection: FileConnection) -> None:
+        """Give each seed a fixed place, unless that is done. Version 0.3.0 cannot use the store afterwards."""
+        if has_slots(connection):
             return
+        self._vacuum(connection, "PRAGMA auto_vacuum = INCREMENTAL; VACUUM")  # this lets `purge` drop free pages
+        with self.transaction(connection):
+            if not has_slots(connection):  # else another process was faster
+                for statement in CONVERSION:
+                    connection.execute(statement)
+
+    def _vacuum(self, connection: FileConnection, script: str) -> None:
         try:
-            connection.execute("VACUUM")
+            connection.executescript(script)
         finally:
             self.wipe_journal(connection)
-        if _contains_any(connection, erased_seeds):
-            raise InvariantBroken(f"`{self.path}` still contains bytes of an erased key; keep the file private")
 
     def mark_encrypted(self, connection: sqlite3.Connection) -> None:
         """As `Database.mark_encrypted`."""
@@ -154,8 +172,8 @@ class KeyFile:
             connection = self.get_connection()
             with self.transaction(connection):
                 yield connection
-                for table in COLUMNS:
-                    connection.execute(f"DROP TABLE {table}")
+                for kind, name in connection.query(_TABLES):
+                    connection.execute(f"DROP {kind} {name}")
                 connection.execute("PRAGMA user_version = 0")
             self.close()
             self.path.unlink(missing_ok=True)

@@ -173,15 +173,16 @@ class PostgresDatabase:
         ((may_write,),) = connection.native.run(
             f"BEGIN ISOLATION LEVEL READ COMMITTED; SELECT pg_try_advisory_xact_lock_shared({self._encryption_lock_id})"
         )
+        if not may_write:
+            connection.native.run("ROLLBACK")
+            raise BeingEncrypted(
+                f"another key service is encrypting the key store `{self.name}` under a new KMS key; no key can be "
+                "made or erased until it has finished; try again"
+            )
+        if encrypts:
+            connection.native.run(f"SELECT pg_advisory_xact_lock({self._encryption_lock_id})")
+        connection.native.run(f"SELECT pg_advisory_xact_lock({self._lock_id})")
         try:
-            if not may_write:
-                raise BeingEncrypted(
-                    f"another key service is encrypting the key store `{self.name}` under a new KMS key; no key can "
-                    "be made or erased until it has finished; try again"
-                )
-            if encrypts:
-                connection.native.run(f"SELECT pg_advisory_xact_lock({self._encryption_lock_id})")
-            connection.native.run(f"SELECT pg_advisory_xact_lock({self._lock_id})")
             yield
         except (self._driver.Error, OSError):
             raise  # `translate_errors` closes the connection, which rolls the transaction back

@@ -167,6 +167,12 @@ class KeyStore:
         """The whole store as an SQLite file, as it is between two transactions."""
         return self._database.copy()
 
+    def convert_to_slots(self) -> None:
+        """As `KeyFile.convert_to_slots`. It does nothing if the store is not a file."""
+        if isinstance(self._database, KeyFile):
+            with self._open():
+                self._database.convert_to_slots(self._database.get_connection())
+
     # --- keys
 
     def leaf(self, key_id: str, create: bool = False) -> bytes:

@@ -22,6 +22,7 @@ from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys import randomness
 from sluicegate.streams.keys.file import _SCHEMA
 from sluicegate.streams.keys.logins import SERVICES, generate_password, save_logins
+from sluicegate.streams.keys.store import KeyStore
 from sluicegate.streams.keys.tls import make_service_secrets
 from sluicegate.streams.settings import Settings
 from sluicegate.web.access.logins import create_link_code
@@ -105,6 +106,13 @@ def test_no_secret_is_left_when_a_file_is_encoded(run_dir: Path) -> None:
         dumps |= {"xxd": dump_like_xxd(content), "xxd -p": content.hex("\n", -30) + "\n"}
         for encoder, dump in dumps.items():
             assert re.fullmatch(r"(\[REDACTED\][\s*]*([0-9a-f]{6,7}\n)?){2}", release(dump)), (encoder, name)
+
+
+def test_a_converted_key_store_is_found(tmp_path: Path) -> None:
+    """Its seeds are behind a view, so the file has another schema than that of 0.3.0."""
+    with closing(KeyStore(tmp_path / "keystore.db", make=True)) as store:
+        store.convert_to_slots()
+    assert re.fullmatch(r"(\[REDACTED\]\s*){2}", release(run_shell("base64 keystore.db", tmp_path)))
 
 
 def test_keys_that_cat_joins_are_found(run_dir: Path) -> None:

@@ -10,6 +10,7 @@ import stat
 import subprocess
 import sys
 import time
+from collections import Counter
 from contextlib import AbstractContextManager
 from pathlib import Path
 
@@ -18,6 +19,7 @@ import pytest
 from sluicegate.schemas.errors import BadInput, InvariantBroken, KeyErased, SealingError, Unavailable
 from sluicegate.schemas.events import KeysErased
 from sluicegate.schemas.key_ids import CLASSES, job_digits, job_key, quarantine_key
+from sluicegate.schemas.key_tree import SEED_BYTES
 from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.streams.keys import store as key_store
 from sluicegate.streams.keys.file import KeyFile
@@ -40,8 +42,14 @@ def path(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def store(path: Path) -> KeyStore:
-    return KeyStore(path, make=True)
+def store(path: Path, request: pytest.FixtureRequest) -> KeyStore:
+    store = KeyStore(path, make=True)
+    if getattr(request, "param", "") == "slots":
+        store.convert_to_slots()
+    return store
+
+
+in_both_layouts = pytest.mark.parametrize("store", ["table", "slots"], indirect=True)
 
 
 def key_of(job_id: str, agent: str = "support", at_ms: int = NOVEMBER_MS) -> str:
@@ -118,6 +126,7 @@ def test_every_name_has_a_key_of_its_own(store: KeyStore) -> None:
     assert len({store.leaf(name, create=True) for name in names}) == len(names)
 
 
+@in_both_layouts
 @pytest.mark.parametrize("seed", range(4))
 def test_an_erased_job_is_gone_and_every_other_key_is_unchanged(store: KeyStore, seed: int) -> None:
     """In any order, an erasure removes the job's key and its quarantine key, and no others."""
@@ -225,6 +234,7 @@ def test_what_cannot_be_erased_is_named(store: KeyStore, monkeypatch: pytest.Mon
     store.erase_agent("t", "support", *WHY)
 
 
+@in_both_layouts
 @pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.campaign) for seed in (1, 2)]])
 def test_erased_bytes_are_not_on_the_disk(store: KeyStore, path: Path, seed: int) -> None:
     """No file of the folder holds a seed that is in no table any more, whatever was made and erased before."""
@@ -252,6 +262,30 @@ def test_bytes_that_sqlite_leaves_behind_are_found_and_overwritten(store: KeySto
     assert not any(seed in on_disk(path) for seed in before)
 
 
+def test_a_seed_in_a_slot_is_never_copied(store: KeyStore, path: Path) -> None:
+    """An erasure overwrites only the slot. Without `secure_delete`, every row that SQLite moves would leave a copy."""
+    rng = random.Random(0)
+    agents = [f"agent-{number}" for number in range(10)]
+    kept = [store.leaf(key_of("kept", agent), create=True) for agent in agents]
+    store.erase_job("t", None, "before", *WHY)
+    store.convert_to_slots()
+    connection = store._database.get_connection()
+    connection.execute("PRAGMA secure_delete = OFF")
+    ever, slot_counts = seeds_in(path), []
+    for agent in agents[:5]:
+        store.erase_job("t", rng.choice(agents[5:]), f"job-{rng.random()}", *WHY)
+        ever |= seeds_in(path)
+        store.erase_agent("t", agent, *WHY)
+        slot_counts += connection.query("SELECT count(*) FROM slots")
+    disk = on_disk(path)
+    found = Counter(piece for at in range(len(disk)) if (piece := disk[at : at + SEED_BYTES]) in ever)
+    assert found == Counter(seeds_in(path))
+    assert [store.leaf(key_of("kept", agent)) for agent in agents[5:]] == kept[5:]
+    assert len(set(slot_counts)) == 1, "free slots are reused"
+    assert connection.query("PRAGMA freelist_count") == [(0,)], "a free page can keep what a rollback has undone"
+
+
+@in_both_layouts
 def test_a_killed_process_leaves_nothing_of_an_erased_key(store: KeyStore, path: Path) -> None:
     """Killed after its commit and before the journal was wiped: the next to open the file wipes it."""
     store.leaf(key_of("j"), create=True)
@@ -287,7 +321,8 @@ def path_seeds(root: bytes, digits: str) -> set[bytes]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, 1, *[pytest.param(seed, marks=pytest.mark.campaign) for seed in range(2, 150)]])
+@in_both_layouts
+@pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.campaign) for seed in range(1, 150)]])
 def test_a_kill_at_any_moment_loses_no_key_and_undoes_no_erasure(store: KeyStore, path: Path, seed: int) -> None:
     """Erased keys stay erased and are not on the disk. Other keys are unchanged, and the file is intact."""
     rng = random.Random(seed)

@@ -6,7 +6,7 @@ import secrets
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import pytest
 
@@ -224,7 +224,9 @@ def test_a_wrong_dsn_is_explained_without_its_password(dsn: str) -> None:
 def test_a_file_moves_into_the_database_and_back_through_a_backup(replicas: Replicas, tmp_path: Path) -> None:
     """Keys and erasures are kept. The file is deleted, and a service that still has it open issues nothing more."""
     file = tmp_path / "keystore.db"
-    on_file = make_key_manager(KeyStore(file, make=True), replicas.events)
+    store = KeyStore(file, make=True)
+    store.convert_to_slots()
+    on_file = make_key_manager(store, replicas.events)
     kept = key(on_file, "k")
     erase(on_file)
     moved = replicas.start(file)
@@ -248,9 +250,8 @@ def test_an_interrupted_move_is_finished_at_the_next_start(
     """The process ends after PostgreSQL has committed, and before the file is wiped."""
     file = tmp_path / "keystore.db"
     kept = key(make_key_manager(KeyStore(file, make=True), replicas.events))
-    unwiped: Any = ["no_such_table"]
     with monkeypatch.context() as patched, suppress(Unavailable), closing(KeyFile(file, make=False)) as source:
-        patched.setattr("sluicegate.streams.keys.file.COLUMNS", unwiped)
+        patched.setattr("sluicegate.streams.keys.file._TABLES", "SELECT 'table', 'no_such_table'")
         replicas.connect().move_in(source)
     assert (file.exists(), replicas.connect().has_store()) == (True, True)
     assert (key(replicas.start(file)), file.exists()) == (kept, False)

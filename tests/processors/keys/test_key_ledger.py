@@ -21,7 +21,7 @@ from sluicegate.schemas.key_ids import KeyId, job_key, quarantine_key, to_month
 from sluicegate.schemas.sealing import AES_256_GCM, seal_with
 from sluicegate.streams.contract.topics import DAY_MS
 from sluicegate.streams.contract.wall_clock import now_ms
-from sluicegate.streams.keys.file import _SCHEMA
+from sluicegate.streams.keys.file import _SCHEMA, FileConnection
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.request import Erasure, Seed, derive_key
 from sluicegate.streams.keys.seeds import SeedKeyring
@@ -159,6 +159,7 @@ def test_a_backup_has_the_keys_of_the_next_month(service: Service) -> None:
 def count_work(folder: Path, agents: int) -> tuple[int, int]:
     """Return SQLite's steps and the log's records for a start, a new month, an erasure and a probe, after a year."""
     store, events = KeyStore(folder / "keystore.db", make=True), list[KeyEvent]()
+    store.convert_to_slots()
     months = [to_month(NOW_MS - days * DAY_MS) for days in range(31, 365, 31)]
     store.make_units("default", [(f"agent-{number}", month) for number in range(agents) for month in months])
     for number in range(0, agents, 10):
@@ -176,8 +177,9 @@ def count_work(folder: Path, agents: int) -> tuple[int, int]:
     return len(steps), log.records_read
 
 
-def test_the_work_does_not_grow_with_agents_and_history(tmp_path: Path) -> None:
-    """Each start read the whole log, and the first job of each agent's month read the whole store."""
+def test_the_work_does_not_grow_with_agents_and_history(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each start read the whole log. Each erasure, and the first job of each agent's month, read the whole store."""
+    monkeypatch.setattr(FileConnection, "serialize", lambda _: pytest.fail("this reads the whole file, in no steps"))
     (few_steps, few_records), (steps, records) = (count_work(tmp_path / str(agents), agents) for agents in (2, 200))
     assert (records, few_records) == (3, 3)
     assert steps < 1.1 * few_steps
