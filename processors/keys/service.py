@@ -291,21 +291,26 @@ class NonceCache:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._seen: dict[str, tuple[set[str], deque[tuple[int, str]]]] = {}
+        self._seen: dict[str, set[str]] = {}
+        self._order: deque[tuple[int, str, str]] = deque()
+        """The time, the caller and the nonce of each request, oldest first."""
 
     def use(self, caller: str, nonce: str, now: int) -> None:
         """Record a caller's nonce. Raises KeyRefused: `repeated`, or `too_many` if there is no room for it."""
         with self._lock:
-            nonces, order = self._seen.setdefault(caller, (set(), deque()))
-            while order and order[0][0] < now - 2 * WINDOW_MS:
-                nonces.discard(order.popleft()[1])
+            while self._order and self._order[0][0] < now - 2 * WINDOW_MS:
+                _, old_caller, old_nonce = self._order.popleft()
+                self._seen[old_caller].remove(old_nonce)
+                if not self._seen[old_caller]:
+                    del self._seen[old_caller]
+            nonces = self._seen.setdefault(caller, set())
             if nonce in nonces:
                 raise KeyRefused("repeated", "this request was already sent; use a new nonce")
-            if len(order) >= REQUESTS_PER_CALLER_MAX:
+            if len(nonces) >= REQUESTS_PER_CALLER_MAX:
                 problem = f"more than {REQUESTS_PER_CALLER_MAX} requests of `{caller}` in {2 * WINDOW_MS // 1000} s"
                 raise KeyRefused("too_many", f"{problem}; wait, and cache the keys")
             nonces.add(nonce)
-            order.append((now, nonce))
+            self._order.append((now, caller, nonce))
 
 
 class KeyService(Service):

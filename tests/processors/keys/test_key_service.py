@@ -191,13 +191,13 @@ def test_a_request_is_valid_for_a_minute(world: KeyServiceWorld) -> None:
 
 
 def test_a_nonce_is_remembered_as_long_as_its_request_could_be_valid() -> None:
-    """A request dated a minute ahead is valid for two minutes. After that its nonce is evicted."""
+    """A request dated a minute ahead is valid for two minutes. Then its nonce goes, even if its caller is silent."""
     nonces = NonceCache()
     nonces.use("a", "n", 0)
     with pytest.raises(KeyRefused, match="already sent"):
         nonces.use("a", "n", 2 * WINDOW_MS)
-    nonces.use("a", "m", 2 * WINDOW_MS + 1)
-    assert nonces._seen["a"][0] == {"m"}
+    nonces.use("b", "m", 2 * WINDOW_MS + 1)
+    assert list(nonces._seen) == ["b"]
 
 
 def test_requests_beyond_the_nonce_limit_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
