@@ -154,7 +154,7 @@ class KeyClient:
             except Unavailable as error:
                 first = ""
                 failures.append(error)
-        if first:
+        if not failures:
             yield first
         others = [endpoint for endpoint in dict.fromkeys(self._others()) if endpoint != first]
         # In a fixed order, two replicas that hang would use up the time of every request before a third was tried.

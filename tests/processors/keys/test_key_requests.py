@@ -162,6 +162,12 @@ def test_the_error_of_a_replica_is_preferred_to_the_silence_of_another(
         client.request(KeyResponse, key_id=key_of("j"))
 
 
+def test_an_empty_address_is_an_error() -> None:
+    """A power cut can leave the file `keys-endpoint` empty."""
+    with pytest.raises(Unavailable, match="start the service again"):
+        KeyClient(lambda: "", SUPPORT, TENANT).status()
+
+
 def test_a_client_finds_another_instance_in_its_run_folder(world: KeyServiceWorld, tmp_path: Path) -> None:
     """The instance that started last takes the file `keys-endpoint` with it when it stops."""
     client = create_key_client(Settings(run_dir=tmp_path / "run"), SUPPORT)
