@@ -85,11 +85,13 @@ def restored(folder: Path, copy: bytes) -> KeyStore:
     return KeyStore(folder / "copy" / "keystore.db")
 
 
-@pytest.mark.parametrize("kind", ["aws", "vault"])
+@pytest.mark.parametrize(("kind", "has_slots"), [("aws", False), ("vault", True)])
 def test_a_store_under_a_kms_is_useless_without_it(
-    names: dict[str, str], kind: str, store: KeyStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    names: dict[str, str], kind: str, has_slots: bool, store: KeyStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An existing store keeps its keys and still erases. No seed is on the disk, and only a start needs the KMS."""
+    if has_slots:
+        store.convert_to_slots()
     key, seeds = store.leaf(OTHER.text), [store.seed(JOB).seed or b""]
     assert seeds[0] in store.copy()
     store.wrap(names[kind])
