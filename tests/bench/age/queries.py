@@ -110,7 +110,7 @@ EXPECTED: Final[dict[str, Callable[[Subject], Rows]]] = {
         f"SELECT agent_id, topic, decision, {_APPROVERS}, outcome FROM jobs"
     ),
     "SELECT job_id, agent_id, topic, outcome FROM jobs": _from_jobs(
-        "SELECT job_id, agent_id, topic, outcome FROM jobs"
+        "SELECT job_id, agent_id, topic, outcome FROM jobs WHERE at_ms > 1000 * strftime('%s', date('now', '-30 days'))"
     ),
     "SELECT outcome, count() FROM jobs": _from_jobs(f"SELECT outcome, count(*) {_OWN_JOBS} GROUP BY 1"),
     "SELECT job_id, outcome FROM jobs WHERE agent_id": _from_jobs(f"SELECT job_id, outcome {_OWN_JOBS} ORDER BY 1"),

@@ -64,7 +64,8 @@ def check_runs(subject: Subject) -> None:
     runs = subject.known.list_others("run")
     for age, (run_id, agent_id) in (("the oldest", runs[0]), ("a recent", runs[-1])):
         events = subject.ask("job status", run_id, "--as", agent_id, label=f"{LOOKUP} {age} workflow run")["events"]
-        expect("the first and the last event", [events[0]["seq"], events[-1]["outcome"]], [1, "completed"])
+        outcomes = [event["outcome"] for event in events if "took_ms" in event]
+        expect("the first event and the run's end", [events[0]["seq"], outcomes], [1, ["completed"]])
 
 
 @READING.add("reading", "audit job")
