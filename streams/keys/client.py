@@ -36,6 +36,7 @@ from sluicegate.streams.keys.request import (
     KeyRequest,
     StoreStatus,
     generate_nonce,
+    name_channel,
     sign_request,
 )
 from sluicegate.streams.keys.tls import create_client_context, create_connection
@@ -131,14 +132,16 @@ class KeyClient:
                 result = self._send(endpoint, response_type, bytes_max, fields)
             except Unavailable as error:
                 failures.append(error)
-                if time.monotonic() >= give_up_at:
-                    break
-                continue
-            if failures:
-                self._fallback = time.monotonic() + FALLBACK_SEC_MAX, endpoint
-            if isinstance(result, SluicegateError):
-                raise result
-            return result
+            else:
+                if not isinstance(result, Unavailable):
+                    if failures:
+                        self._fallback = time.monotonic() + FALLBACK_SEC_MAX, endpoint
+                    if isinstance(result, SluicegateError):
+                        raise result
+                    return result
+                failures.insert(0, result)  # a replica that answers knows the cause better than one that is silent
+            if time.monotonic() >= give_up_at:
+                break
         self._fallback = (0.0, "")
         raise failures[0]
 
@@ -151,7 +154,7 @@ class KeyClient:
             except Unavailable as error:
                 first = ""
                 failures.append(error)
-        if first:
+        if not failures:
             yield first
         others = [endpoint for endpoint in dict.fromkeys(self._others()) if endpoint != first]
         # In a fixed order, two replicas that hang would use up the time of every request before a third was tried.
@@ -160,12 +163,15 @@ class KeyClient:
     def _send(
         self, endpoint: str, response_type: type[T], bytes_max: int, fields: dict[str, Any]
     ) -> T | SluicegateError:
-        """Return one replica's response, or its final refusal. Raises Unavailable."""
-        now_ms = wall_clock.now_ms()  # only now, because a service refuses requests issued before its start
-        request = KeyRequest(tenant=self._tenant, issued_at_ms=now_ms, nonce=generate_nonce(), **fields)
+        """Return one replica's response, or the error that it reports. Raises Unavailable if it does not answer."""
         reused = self._take_idle_connection(endpoint)
         connection = reused or create_connection(endpoint, self._tls, self._timeout_sec)
         try:
+            if connection.sock is None:
+                connection.connect()
+            nonce = generate_nonce(name_channel(connection.sock, connection.port))
+            now_ms = wall_clock.now_ms()  # only now, because a service refuses requests issued before its start
+            request = KeyRequest(tenant=self._tenant, issued_at_ms=now_ms, nonce=nonce, **fields)
             body = sign_request(self._signer, request, self._via)
             connection.request("POST", PATH, body, {"Content-Type": "application/json"})
             response = connection.getresponse()
@@ -187,8 +193,6 @@ class KeyClient:
             raise Unavailable(f"the key service does not answer at `{endpoint}` ({error}); {_START_HINT}") from None
         with self._lock:
             self._idle.append((os.getpid(), endpoint, connection))
-        if isinstance(result, Unavailable):
-            raise result
         return result
 
     def close(self) -> None:
