@@ -202,8 +202,8 @@ class TreeChecker:
             hashes: dict[int, bytes] = {}
             for record in self._records.iter_range(topic, partition, start, end):
                 hashes[record.offset] = _hash_stored_record(record)
-                if record.original_sha256:
-                    self._note_expiry(OUTPUTS, signed_ms)
+                if record.original_sha256:  # its leaf covers its append time, and may have been signed much later
+                    self._note_expiry(OUTPUTS, min(record.timestamp_ms, signed_ms))
             expired_before = self._counts.expired
             for offset in offsets:
                 leaf = next(leaves)
@@ -220,10 +220,10 @@ class TreeChecker:
         if len(self._roots) > ROOTS_MAX:
             self._roots.popitem(last=False)
 
-    def _note_expiry(self, topic: str, signed_ms: int) -> None:
-        """Remember from when on a missing record of this topic can have been deleted by age; see `check_expiry`."""
+    def _note_expiry(self, topic: str, written_by_ms: int) -> None:
+        """Remember from when on a record that existed at this time can have been deleted by age; see `check_expiry`."""
         retention_ms = OUTPUTS_MS_MIN if topic == OUTPUTS else get_topic_spec(topic).retention_ms
-        self._counts.may_expire_at_ms = max(self._counts.may_expire_at_ms, signed_ms + retention_ms)
+        self._counts.may_expire_at_ms = max(self._counts.may_expire_at_ms, written_by_ms + retention_ms)
 
     def _compare(self, leaf: Leaf, earlier_hash: bytes | None, current_hash: bytes | None) -> None:
         """Compare a leaf with its record's hash in an earlier run and in this run. A hash is None if not seen."""

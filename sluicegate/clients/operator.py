@@ -400,6 +400,7 @@ def _describe_group(settings: Settings, user: str, application: str) -> list[str
 
     from sluicegate.streams.kafka.client import translate_error
     from sluicegate.streams.kafka.connection import LOGGER
+    from sluicegate.streams.kafka.group import describe_group
     from sluicegate.streams.keys.logins import build_kafka_config
 
     group = to_kafka_name(settings.tenant, application)
@@ -411,12 +412,11 @@ def _describe_group(settings: Settings, user: str, application: str) -> list[str
     }
     deadline = time.monotonic() + MEMBERS_SEC_MAX
     while True:
-        future = client.describe_consumer_groups([group], request_timeout=MEMBERS_SEC_MAX)[group]
         try:
-            description = future.result()
+            members = describe_group(client, group, MEMBERS_SEC_MAX)
             break
         except KafkaException as error:
             if error.args[0].code() not in retriable_codes or time.monotonic() > deadline:
                 raise translate_error(error.args[0], user, f"describe the group `{group}`") from None
         time.sleep(POLL_SEC)
-    return [(member.group_instance_id or member.client_id).removeprefix(f"{group}.") for member in description.members]
+    return [(member.group_instance_id or member.client_id).removeprefix(f"{group}.") for member in members]

@@ -24,7 +24,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
-from confluent_kafka.admin import AdminClient
+from confluent_kafka.admin import AdminClient, MemberDescription
 
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.engine import SESSION_TIMEOUT_MS
@@ -204,15 +204,26 @@ class Directory:
             raise
 
 
-def _describe_members(client: AdminClient, name: str, user: str) -> list[Member]:
+def describe_group(client: AdminClient, name: str, timeout_sec: float) -> list[MemberDescription]:
+    """Return the members of the group with this Kafka name.
+
+    Raises:
+        KafkaException: Kafka has answered with an error.
+        Unavailable: Kafka has not answered in time. Drop the client, because the request is still open.
+    """
     client.poll(0)  # its log lines pile up otherwise
     try:
         answer = client.describe_consumer_groups([name], request_timeout=_REQUEST_TIMEOUT_SEC)[name]
-        members = answer.result(DESCRIBE_SEC_MAX).members
-    except KafkaException as error:
-        raise translate_error(error.args[0], user, f"describe the group `{name}`") from None
+        return list(answer.result(timeout_sec).members)
     except TimeoutError:
         raise Unavailable(f"Kafka does not describe the group `{name}`; check that it is running") from None
+
+
+def _describe_members(client: AdminClient, name: str, user: str) -> list[Member]:
+    try:
+        members = describe_group(client, name, DESCRIBE_SEC_MAX)
+    except KafkaException as error:
+        raise translate_error(error.args[0], user, f"describe the group `{name}`") from None
     return [
         Member(
             member.group_instance_id or member.member_id,

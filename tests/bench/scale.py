@@ -138,8 +138,8 @@ class Hosts:
                 return False
             if instance[0] in ("gate", "outputs"):
                 return len({place.rpartition("/")[2] for place in health["lag_records"]}) == share
-            metric = {"projector": "owned_partitions", "api": "indexed_partitions/owned"}.get(instance[0])
-            return metric is None or self.read_metrics(instance)[metric] == share
+            metrics = {"projector": ("owned_partitions", "copied_partitions"), "api": ("indexed_partitions/owned",)}
+            return all(self.read_metrics(instance)[metric] == share for metric in metrics.get(instance[0], ()))
 
         until(lambda: not list_unsettled(), lambda: f"not settled: {list_unsettled()}", START_SEC_MAX)
         return directory.fetch_addresses()

@@ -14,6 +14,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.engine import Record, get_position
 from sluicegate.streams.contract.topics import TREE
 from sluicegate.streams.keys.identity import Ed25519Signer
+from sluicegate.streams.log.archiving import remove_output
 from tests.support.cli_runner import Cli, CliResult
 from tests.support.worlds.tree_world import KEY, SignedLog, verify_as_stranger
 from tests.support.worlds.world import CODEC, World
@@ -199,4 +200,19 @@ def test_records_cannot_be_said_to_have_expired_before_their_time(log: SignedLog
     starts = {get_position(record)[:2]: record.offset + 1 for record in grants}
     report = verify_as_stranger([record for record in log.records if record not in grants], starts=starts)
     check_expiry(report, log.world.log.clock_ms + days * 86_400_000)
+    assert [fault.kind for fault in report.faults] == kinds
+
+
+@pytest.mark.parametrize(("hours", "kinds"), [(23, ["removed"]), (25, [])])
+def test_an_output_expires_by_its_own_age_however_late_it_was_signed(hours: int, kinds: list[str]) -> None:
+    """A laptop is closed just after a job, so the job gets its leaves only when the laptop is used again."""
+    world = build_world()
+    (grant,) = world.grants("own")
+    world.start(grant)
+    world.finish(grant)
+    world.log.advance(hours * 3_600_000)
+    world.submit("later", "job.crm.read")
+    with closing(SignedLog(world)) as late:
+        report = verify_as_stranger([remove_output(record, CODEC) for record in late.records])
+    check_expiry(report, world.log.clock_ms)
     assert [fault.kind for fault in report.faults] == kinds
