@@ -246,7 +246,7 @@ def test_a_freeze_a_restart_and_an_outage_of_clickhouse_lose_nothing(group: Tena
     rebalances_before = count_rebalances()
     group.clickhouse.close()
     group.submit("without-clickhouse")
-    until(lambda: not appender.read_metrics()["ready"] and not other.read_metrics()["ready"], str, WAIT_SEC)
+    until(lambda: not any(one.read_metrics()["copied_partitions"] for one in group.instances), str, WAIT_SEC)
     hashed_before = other.read_metrics()["records_read_total/tree"]
     group.submit("still-without")
     group.assert_signed(other)
