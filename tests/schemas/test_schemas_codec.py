@@ -94,6 +94,7 @@ def test_what_is_encoded_is_decoded(name: str) -> None:
 
 @pytest.mark.parametrize("name", NAMES)
 def test_peeking_finds_the_job_id_that_decoding_finds(name: str) -> None:
+    """The job index decodes only the id, and it must file each record under the job that a full decoding names."""
     for event in events_of(name, 5):
         assert CODEC.peek_job_id(CODEC.encode(event)) == getattr(event, "job_id", None)
 
