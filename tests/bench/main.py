@@ -107,7 +107,7 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     "gate": lambda cluster, results, size: gate.measure(
         cluster, results, rounds=size.rounds, count_max=size.intents, settings=size.gates
     ),
-    "scale": lambda cluster, results, size: scale.measure(cluster, results, jobs_per_host=max(size.jobs // 2, 100)),
+    "scale": lambda cluster, results, size: scale.measure(cluster, results, jobs_per_round=max(size.jobs // 2, 100)),
     "gates": lambda cluster, results, size: gate.measure_scale(
         cluster, results, rounds=min(size.rounds, 2), count=size.intents // 2
     ),
