@@ -13,7 +13,6 @@ the supervisor's process exits or is killed. Services that share a process have 
 from __future__ import annotations
 
 import json
-import math
 import os
 import socket
 import threading
@@ -60,6 +59,8 @@ _READY_TICK_SEC: Final = 0.5
 """How often the processes are checked while one of them is starting, and while all are ready."""
 LATER_SEC: Final = 1.5
 """The delay before the ``later`` services start. Waiting workers and agents connect in this time, and need the CPU."""
+LATER_SEC_MAX: Final = 30.0
+"""The ``later`` services start after this long in any case, because another process may be rebuilding an index."""
 CHECK_SEC: Final = 2.0
 """How often the readiness and the size of the log of each process are checked."""
 
@@ -158,7 +159,8 @@ class Supervisor:
         instances: The number of processes for each service. The default is one.
         shared: For a service, the other services that run inside its first process. A service with several instances
             gets its own processes instead.
-        later: The services whose processes start `LATER_SEC` after all other processes are ready.
+        later: The services whose processes start `LATER_SEC` after all other processes are ready, or after
+            `LATER_SEC_MAX`.
         listeners: By ``<name>.<instance>``, the listening sockets that a service inherits each time it starts. The
             caller closes them.
         environment: Additional environment variables.
@@ -313,14 +315,14 @@ class Supervisor:
         children = self._children.values()
         tick_sec = 0.0
         check_at = 0.0
-        later_at = math.inf  # when the ``later`` services may start; unknown until all others have been ready
+        later_at = time.monotonic() + LATER_SEC_MAX  # when the ``later`` services may start
         while not self._stopping.wait(tick_sec):
             is_check_due = time.monotonic() >= check_at
             if is_check_due:
                 check_at = time.monotonic() + CHECK_SEC
             with self._lock:
-                if later_at == math.inf and all(child.ready_at for child in children if child.name not in self._later):
-                    later_at = time.monotonic() + LATER_SEC
+                if all(child.ready_at for child in children if child.name not in self._later):
+                    later_at = min(later_at, time.monotonic() + LATER_SEC)
                 for child in children:
                     self._reap(child)
                     idle = child.process is None and child.should_run and not child.failed and not self._is_held

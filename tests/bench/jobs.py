@@ -13,7 +13,7 @@ import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -51,6 +51,7 @@ ROWS: Final = {
 }
 """Name and unit of each figure."""
 START_AIM: Final = 0.6
+CALLS_PER_TURN: Final = 10
 
 
 class LoadUsage(NamedTuple):
@@ -77,6 +78,9 @@ def measure(bench_results: BenchResults, against: str, *, rounds: int, count: in
     current, other = zip(
         *[[run_round(checkout, count, idle_sec) for checkout in both] for _ in range(rounds)], strict=True
     )
+    for side, latencies in zip((current, other), _time_calls(both, rounds, count), strict=True):
+        for result, times_ms in zip(side, latencies, strict=True):
+            result.values.update(zip(("submit", "decision", "result"), times_ms, strict=True))
     for row, (name, unit) in ROWS.items():
         values, baseline = ([result.values[row] for result in side] for side in (current, other))
         bench_results.figures.append(build_figure(name, unit, values, f"`{against}`", baseline))
@@ -89,6 +93,28 @@ def measure(bench_results: BenchResults, against: str, *, rounds: int, count: in
         TextBlock("idle, share of a core", _format_medians([result.idle for result in current], ".1%")),
         TextBlock("idle, GB", _format_medians([result.memory for result in current], ".2f")),
     ]
+
+
+def _time_calls(checkouts: Sequence[Checkout], rounds: int, count: int) -> list[list[list[float]]]:
+    """Return the medians of `user.time_calls` for each checkout and round.
+
+    The tenants run side by side and take turns after a few calls. The speed of a shared machine drifts so much within a
+    minute that measuring one after the other gave ratios of 1.1 to 1.7 for equally fast code.
+    """
+    with ExitStack() as stack:
+        agents = []
+        for checkout in checkouts:
+            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="sluicegate-bench-")))
+            stack.enter_context(checkout.running(folder, "sluicegate", "up", "--json"))
+            stack.enter_context(checkout.running(folder, *USER_COMMAND, "worker"))
+            agents.append(stack.enter_context(checkout.running(folder, *USER_COMMAND, "agent")))
+            agents[-1].ask(f"flood {count}")  # warms Java and Python
+        medians: list[list[list[float]]] = [[] for _ in agents]
+        for _ in range(rounds):
+            turns = [[agent.ask(f"calls {CALLS_PER_TURN}") for agent in agents] for _ in range(max(count // 80, 1))]
+            for own_medians, own_turns in zip(medians, zip(*turns, strict=True), strict=True):
+                own_medians.append([statistics.median(column) for column in zip(*own_turns, strict=True)])
+        return medians
 
 
 def measure_start(bench_results: BenchResults, against: str, *, rounds: int) -> None:
@@ -151,7 +177,6 @@ def run_round(checkout: Checkout, count: int, idle_sec: float) -> Round:
                 names |= {worker.pid: WORKER, agent.pid: "agent"}
                 agent.ask(f"flood {count // 4}")  # warms Java and Python
                 usage, records = _flood(agent, names, build_reader_settings(folder, up), count)
-                values["submit"], values["decision"], values["result"] = agent.ask(f"calls {max(count // 20, 3)}")
     values |= {"rate": count / usage.sec, "cost": sum(usage.used.values()) / count * 1_000}
     values |= {"idle": sum(idle.values()), "memory": sum(memory.values()), "records": sum(records.values())}
     return Round(values, usage, idle, memory, records)

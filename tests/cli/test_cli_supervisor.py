@@ -143,6 +143,13 @@ def test_what_no_job_needs_starts_when_the_rest_is_ready(make: Make) -> None:
     until(lambda: "mute.0" in supervisor.pids())
 
 
+def test_an_unready_process_does_not_hold_the_others_back(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An agent API that rebuilt its index of a year kept the desk from starting, so that nobody could approve a job."""
+    monkeypatch.setattr(module, "LATER_SEC_MAX", 0.1)
+    supervisor = make("mute", "good", later=("good",))
+    until(lambda: "good.0" in supervisor.pids(), wait_sec=10)
+
+
 def test_an_endless_loop_is_no_progress(make: Make) -> None:
     """The wait for a process that is always busy has a limit too."""
     supervisor = make("spinning")
