@@ -90,9 +90,8 @@ def _start_first_time(tenant: Installation) -> None:
     unfinished = tenant.folder / UNFINISHED_FILE
     costs = Counter(json.loads(unfinished.read_text()) if unfinished.exists() else {})
     unfinished.write_text(json.dumps(costs))
-    with tenant.up():
-        # The embedded Kafka deletes nothing in its first ten minutes, and catching up may take longer.
-        override_topic_settings(settings, KEEP_EVERYTHING)
+    # The embedded Kafka deletes nothing in its first ten minutes, and even becoming ready may take longer.
+    with tenant.up(on_prepared=lambda: override_topic_settings(settings, KEEP_EVERYTHING)):
         expiring = _list_expiring_partitions(settings)
         if any(fetch_offset_ranges(settings, expiring)[0].values()):
             raise InvariantBroken("Kafka deleted old records before the services had read them; try again")

@@ -19,6 +19,7 @@ import psutil
 
 from sluicegate.clients.auditor import Auditor
 from sluicegate.schemas.errors import Unavailable
+from sluicegate.streams.contract.services import get_ready_path
 from sluicegate.streams.settings import Settings
 from sluicegate.web.login_link import create_login_link
 from tests.bench.age.generate import POLICIES, PROGRESS_SEC, report
@@ -111,11 +112,20 @@ class Installation:
                     process.kill()
 
     @contextmanager
-    def up(self) -> Iterator[float]:
-        """Run `sluicegate up` during the block, and yield how many seconds it took to be ready."""
+    def up(self, on_prepared: Callable[[], object] | None = None) -> Iterator[float]:
+        """Run `sluicegate up` during the block, and yield how many seconds it took to be ready.
+
+        ``on_prepared`` is called as soon as Kafka and its topics are prepared, and the services begin to start.
+        """
         began = time.monotonic()
+        first_report = get_ready_path(self.settings.run_dir, "keys", "0")
+        first_report.unlink(missing_ok=True)
         with self.background("up", "--policies", POLICIES, "--json") as (process, file):
             self._up = process
+            if on_prepared is not None:
+                await_result("the key service", lambda: first_report.exists() or process.poll() is not None)
+                if process.poll() is None:
+                    on_prepared()
             await_result("`up` to be ready", lambda: file.read_bytes().endswith(b"\n") or process.poll() is not None)
             if process.poll() is not None:
                 raise Unavailable(f"`up` has ended: {file.with_suffix('.err').read_text()[-2_000:]}")
