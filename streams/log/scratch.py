@@ -9,12 +9,14 @@ file cannot be written or read.
 
 from __future__ import annotations
 
+import fcntl
 import os
 import shutil
 import sqlite3
 import tempfile
 import weakref
 from collections.abc import Iterable, Iterator, MutableMapping, Sequence
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final, Generic, TypeVar
 
@@ -27,6 +29,9 @@ from sluicegate.streams.contract.engine import Position, Record
 K = TypeVar("K")
 V = TypeVar("V")
 _pack: Final = msgspec.msgpack.Encoder().encode
+_FOLDER_PREFIX: Final = "sluicegate-scratch-"
+_LOCKED_MARK: Final = ".locked"
+"""This file is created once its folder is locked. A folder without it is just being made, or is from 0.3.0."""
 
 
 class ScratchFailed(Unavailable):
@@ -38,19 +43,39 @@ def _make_error(error: Exception) -> ScratchFailed:
 
 
 class TempFolder:
-    """A temporary folder. It is removed with this object, or when the process that made it ends."""
+    """A temporary folder. It is removed with this object, or when the process that made it ends.
+
+    A process that is killed cannot remove its folder, which may be as large as the log. So each folder is locked while
+    it is in use, and creating a new one removes this user's folders that nobody has locked.
+    """
 
     def __init__(self) -> None:
         try:
-            self.path = Path(tempfile.mkdtemp(prefix="sluicegate-scratch-"))
+            _remove_abandoned()
+            self.path = Path(tempfile.mkdtemp(prefix=_FOLDER_PREFIX))
+            lock = os.open(self.path, os.O_RDONLY)
+            weakref.finalize(self, _remove, self.path, lock, os.getpid())
         except OSError as error:
             raise _make_error(error) from None
-        weakref.finalize(self, _remove, self.path, os.getpid())
+        with suppress(OSError):  # some file systems have no locks, and the folder is then never taken for abandoned
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            (self.path / _LOCKED_MARK).touch()
 
 
-def _remove(path: Path, owner: int) -> None:
+def _remove(path: Path, lock: int, owner: int) -> None:
     if os.getpid() == owner:
         shutil.rmtree(path, ignore_errors=True)
+        os.close(lock)
+
+
+def _remove_abandoned() -> None:
+    for path in Path(tempfile.gettempdir()).glob(f"{_FOLDER_PREFIX}*"):
+        with suppress(OSError), ExitStack() as stack:  # the folder is in use, is another user's, or has just gone
+            folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+            stack.callback(os.close, folder)
+            if os.fstat(folder).st_uid == os.getuid() and (path / _LOCKED_MARK).exists():
+                fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                shutil.rmtree(path)
 
 
 class _Database:
