@@ -59,8 +59,8 @@ def provide_tenant(cache: Path, days: int, jobs_per_day: int) -> tuple[Installat
 def _copy(source: Path, target: Path) -> None:
     report(f"copying {source} to {target.name}")
     shutil.rmtree(target, ignore_errors=True)
-    # Without the recorded address, the copy's Kafka gets a port of its own.
-    left_out = shutil.ignore_patterns(f"*{COSTS_FILE}", "answers", "ports.json", "endpoint")
+    # Without the recorded addresses, the copy gets ports of its own, and can run beside another copy.
+    left_out = shutil.ignore_patterns(f"*{COSTS_FILE}", "answers", "ports.json", "*endpoint", "audit-port")
     shutil.copytree(source, target, symlinks=True, ignore=left_out)
 
 
