@@ -63,7 +63,7 @@ def list_checks() -> dict[Phase, dict[str, Check]]:
     checks: dict[Phase, dict[str, Check]] = {"reading": {}, "changing": {}, "stopped": {}}
     checks["reading"] |= list_query_checks() | list_page_checks()
     for name, check in name_command_checks([*READING, *CHANGING]).items():
-        checks[check.phase][name] = check.__call__
+        checks[check.phase][name] = check
     return checks
 
 

@@ -276,7 +276,9 @@ class Actors:
             return
         job, answer_ms = self._known.job(request.job_id), self._now_ms + self._script.chance.randint(1, 30) * MINUTE_MS
         if request.kind == "audit":
-            finding = "wrong" if self._next_number("audit") % 10 == 1 else "correct"
+            # Such a finding would rightly end the permit that a later job of the script relies on.
+            is_wrong = self._next_number("audit") % 10 == 1 and job.scene != "remembered"
+            finding = "wrong" if is_wrong else "correct"
             self._known.update_job(job.job_id, "finding", finding)
             self._plan(answer_ms, "decide", request, policy.SAMPLE_REVIEWER, finding)
             return
