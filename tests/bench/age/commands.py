@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import Final, Literal, NamedTuple
+from dataclasses import dataclass
+from typing import Final, Literal
 
 from sluicegate.schemas.errors import InvariantBroken
 from tests.bench.age.checking import Check, Subject, expect
@@ -34,7 +35,8 @@ Phase = Literal["reading", "changing", "stopped"]
 """When a check runs: before anything is changed, afterwards, or when `up` has stopped."""
 
 
-class CommandCheck(NamedTuple):
+@dataclass(frozen=True)
+class CommandCheck:
     """A check, and the commands that it covers."""
 
     phase: Phase
