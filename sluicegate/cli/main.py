@@ -34,7 +34,7 @@ from sluicegate.cli.operate.run import run as run_processor
 from sluicegate.cli.operate.up import up
 from sluicegate.cli.operate.worker import worker
 from sluicegate.cli.policy import activation, enforce, impact, new, offline, suggest
-from sluicegate.schemas.errors import SluicegateError, Unavailable
+from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.streams.process.disk import describe_full_disk, is_disk_full, is_out_of_space
 
 RUN, HOSTS, WORK, RULES, CHECK = PANELS = (
@@ -159,6 +159,14 @@ def run(arguments: Sequence[str] | None = None) -> int:
         if isinstance(error, Unavailable):
             _warn_of_full_disk(error)
         return output.to_exit_code(error)
+    except UnicodeEncodeError:
+        # Such an argument is not refused beforehand, because it is valid as a file name.
+        invalid = [number for number, text in enumerate(args, 1) if any("\ud800" <= one <= "\udfff" for one in text)]
+        if not invalid:
+            raise
+        bad = BadInput(f"argument {invalid[0]} is not valid UTF-8; check the encoding of your terminal or script")
+        output.print_error(bad)
+        return output.to_exit_code(bad)
     except OSError as error:
         if not is_out_of_space(error):
             raise

@@ -16,10 +16,12 @@ import psutil
 import pytest
 
 from sluicegate.cli.jobs.runs import format_run_id
+from sluicegate.clients.agent import Agent
 from sluicegate.infra.supervisor import PROCESSORS, WEB
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import Handling, Intent, NotWithdrawn
+from sluicegate.schemas.key_ids import parse_key_id
 from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.kafka.client import Publisher
@@ -352,6 +354,28 @@ def test_an_erased_job_ends_and_the_log_is_still_verified(cli: Cli) -> None:
     cli_result = cli("verify", "--json")
     assert cli_result.code == 0, cli_result
     assert cli_result.json()["erased"]["Decision"] == 1
+
+
+@pytest.mark.parametrize(
+    ("job", "options"), [("run-tests", ()), ("run:tests", ()), ("run:lint", ("--agent", "deployer", "--month"))]
+)
+def test_a_job_whose_id_looks_like_a_run_is_erased(cli: Cli, up: Tenant, job: str, options: tuple[str, ...]) -> None:
+    """Only runs were searched for such an id, so the job stayed readable, in one case after a report of success."""
+    with Agent(up.settings(), "deployer") as agent:
+        assert agent.submit("job.deploy.staging", {}, job_id=job).decision(60).done
+    events = (CODEC.decode_or_none(one.value) for one in read_log(up.settings(), only=["job.intents"]).records)
+    (intent,) = [event for event in events if isinstance(event, Intent) and event.job_id == job]
+    month = [parse_key_id(intent.payload.key_id).month] if options else []
+    erased = cli("erase", "--job", job, *options, *month, "--reason", "asked to", "--yes")
+    assert (erased.code, f"{job} of deployer" in erased.out) == (0, True), erased
+    with pytest.raises(KeyErased):
+        create_auditor_keyring(up.settings()).open(intent.payload)
+
+
+def test_an_id_that_is_not_unicode_gets_an_error(cli: Cli) -> None:
+    """Python passes such a byte of the command line on as a lone surrogate, which ended in a traceback."""
+    result = cli("job", "status", "\udcff", "--as", "deployer")
+    assert (result.code, "argument 3 is not valid UTF-8" in result.err) == (2, True)
 
 
 def test_erasing_a_run_erases_the_copies_in_its_steps(cli: Cli, up: Tenant) -> None:

@@ -8,7 +8,7 @@ These commands also take a job or a scope, so a run is recognised by its prefix:
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import typer
 
@@ -22,10 +22,12 @@ if TYPE_CHECKING:
     from sluicegate.clients.runs import RunEvent
     from sluicegate.streams.settings import Settings
 
+RUN_PREFIX: Final = "run:"
+
 
 def parse_run_id(text: str) -> str | None:
     """The run that `run:ID` or a generated id such as `run-4f1c` names, or None."""
-    return text.removeprefix("run:") if text.startswith(("run:", "run-")) else None
+    return text.removeprefix(RUN_PREFIX) if text.startswith((RUN_PREFIX, "run-")) else None
 
 
 def format_run_id(run_id: str) -> str:

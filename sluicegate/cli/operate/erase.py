@@ -9,12 +9,12 @@ still verifies. `REMAINING_TEXTS` lists what an erasure does not reach.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final, NamedTuple
 
 from typer import Option
 
 from sluicegate.cli.configuration import load_settings
-from sluicegate.cli.jobs.runs import parse_run_id
+from sluicegate.cli.jobs.runs import RUN_PREFIX, parse_run_id
 from sluicegate.cli.options import AsOperator, JsonOption, ReasonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput, NoSuchJob, SluicegateError
@@ -79,26 +79,61 @@ def erase(
         raise BadInput("--reason is empty; say why the data is erased")
     out = Output(as_json)
     settings = load_settings()
-    is_run = parse_run_id(job) is not None
-    job = job.removeprefix("run:")
-    months = sorted(set(month or ()))
     from sluicegate.streams.keys.request import Erasure
 
-    erasure, notes = Erasure(agent, job, months, reason), list[str]()
-    if job:
-        erasure.units, notes = _find_units(out, settings, operator, erasure, is_run=is_run)
-    target = _describe_target(erasure, is_run=is_run)
+    plans, notes = _plan_erasures(out, settings, operator, Erasure(agent, job, sorted(set(month or ())), reason))
+    target = ", and for ".join(plan.target for plan in plans)
     if not yes:
         if out.can_ask:
             for note in notes:
                 out.note(f"note: {note}")
         off_terminal = "this cannot be undone; confirm it on a terminal, or give --yes"
         out.confirm("erase", f"erase the data of {target}", "nothing was erased", off_terminal)
-    units, command_id, has_steps = _erase_with_steps(out, settings, operator, erasure, target)
-    if has_steps and not is_run:
+    results = [_erase_with_steps(out, settings, operator, plan.erasure, plan.target) for plan in plans]
+    (_, command_id, has_steps), first = results[0], plans[0]
+    if has_steps and not first.is_run:
         target += ", and the steps of workflow runs from before `control upgrade`"
-    fields = {"scope": erasure.scope, "by": f"operator/{operator}", "reason": reason, "command_id": command_id}
-    _print_result(out, target, fields, units, notes)
+    fields = {"scope": first.erasure.scope, "by": f"operator/{operator}", "reason": reason, "command_id": command_id}
+    _print_result(out, target, fields, tuple(unit for units, _, _ in results for unit in units), notes)
+
+
+class _Plan(NamedTuple):
+    erasure: Erasure
+    is_run: bool
+
+    @property
+    def target(self) -> str:
+        return _describe_target(self.erasure, is_run=self.is_run)
+
+
+def _plan_erasures(out: Output, settings: Settings, operator: str, given: Erasure) -> tuple[list[_Plan], list[str]]:
+    """Return what the options name, and notes for the operator. Raises as `_find_units` does.
+
+    Agents choose their job ids, so `run:ID` can be the id of a job too. The command then erases both the run and that
+    job. If it preferred one of them, an agent could keep the other from being erased.
+    """
+    import msgspec
+
+    if not given.job_id:
+        return [_Plan(given, is_run=False)], []
+    meanings = [_Plan(given, is_run=False)]
+    if given.job_id.startswith(RUN_PREFIX):
+        meanings.insert(0, _Plan(msgspec.structs.replace(given, job_id=given.job_id.removeprefix(RUN_PREFIX)), True))
+    plans, notes, errors = [], [], []
+    for plan in meanings:
+        try:
+            plan.erasure.units, own_notes = _find_units(
+                out, settings, operator, plan.erasure, is_run=plan.is_run, always_search=plan is not meanings[0]
+            )
+        except BadInput as error:
+            errors.append(error)
+        else:
+            plans.append(plan)
+            notes += [note for note in own_notes if note not in notes]
+    if not plans:
+        raise errors[0]
+    obstacles = [error for error in errors if not isinstance(error, NoSuchJob)]
+    return plans, notes + [str(error).removeprefix("nothing was erased: ") for error in obstacles]
 
 
 def _erase_with_steps(
@@ -148,13 +183,13 @@ def _check_subject(agent: str | None, job: str | None) -> tuple[str, str]:
     # An unset shell variable, as in `--job "$ID"`, must not widen the erasure to all jobs or all agents.
     if agent == "":
         raise BadInput("--agent is empty, so nothing was erased; give the agent's id")
-    if job in ("", "run:"):
+    if job in ("", RUN_PREFIX):
         raise BadInput("--job is empty, so nothing was erased; give the id of a job or a run")
     return agent or "", job or ""
 
 
 def _find_units(
-    out: Output, settings: Settings, operator: str, erasure: Erasure, *, is_run: bool
+    out: Output, settings: Settings, operator: str, erasure: Erasure, *, is_run: bool, always_search: bool = False
 ) -> tuple[list[tuple[str, str]], list[str]]:
     """Return the agents and months in which a job has keys, and notes for the operator.
 
@@ -167,7 +202,7 @@ def _find_units(
 
     agent, months, noun = erasure.agent_id, erasure.months, "run" if is_run else "job"
     check_erasure(erasure.reason, months)
-    if agent and months:
+    if agent and months and not always_search:
         return [], [f"the log was not searched for the {noun}, because --agent and --month were given"]
     load_operator_signer(settings, operator)  # fail before a search that may take long
     found = find_job_keys(settings, erasure.job_id, is_run=is_run, tell=out.note)
@@ -214,7 +249,8 @@ def _describe_target(erasure: Erasure, *, is_run: bool) -> str:
     elif is_run:
         subject = f"workflow run {escape_line(job)} of {owner} and all its steps"
     else:
-        subject = f"job {escape_line(job)} of {owner}"
+        noun = "job" if job.startswith(RUN_PREFIX) or parse_run_id(job) is None else "job or workflow run"
+        subject = f"{noun} {escape_line(job)} of {owner}"
     return _add_months(subject, months)
 
 
