@@ -95,7 +95,11 @@ def find_paused_scope(ctx: GateContext, intent: Intent, job: JobEntry) -> str | 
 
 
 def close_if_revoked(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
-    """Close the job if an operator has revoked it since it arrived. Return whether it was closed."""
+    """Close the job if an operator has revoked it, or removed its agent, since it arrived. Return whether it was."""
+    if ctx.logic_version >= 2 and ctx.control.policy.get_agent(intent.agent_id) is None:
+        # Judging it again would treat the agent as one of the class `default`, which may be allowed more than it was.
+        close_job(ctx, intent, job, "withdrawn", "its agent was removed from the policy", "gate")
+        return True
     tags = {*job.tags, *judged_tags(ctx, intent)}
     revocation = ctx.control.state.find_revocation(
         job.control_offset, intent.agent_id, intent.topic, tags, intent.job_id

@@ -264,7 +264,7 @@ def load_agent_signer(settings: Settings, agent_id: str, *, first_salts: bool = 
     path = get_keys_dir(settings) / f"agent.{_validate_id(agent_id)}.key"
     if (member_signer := _load_member_signer(settings, "agent", agent_id)) is not None:
         return member_signer
-    remedy = f"run `sluicegate agents add {agent_id}` and put the key file there"
+    remedy = f"`sluicegate agents add {agent_id}` creates it where you ran `init`; on another machine, copy it there"
     text = read_secret(settings, path.name, remedy).decode("ascii", "replace").strip()
     if text.startswith(ED25519_PREFIX):
         return _parse_ed25519(path, f"agent/{agent_id}", text)

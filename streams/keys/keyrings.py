@@ -175,7 +175,7 @@ class ServiceKeyring(LeafKeyring):
         retry_at, message = self._last_failure
         if not self._retry_sec_max and time.monotonic() < retry_at:
             raise Unavailable(message)
-        deadline = time.monotonic() + self._retry_sec_max
+        deadline, logged = time.monotonic() + self._retry_sec_max, ""
         while True:
             try:
                 return self._client.request(
@@ -188,7 +188,9 @@ class ServiceKeyring(LeafKeyring):
             except Unavailable as error:
                 now = time.monotonic()
                 self._last_failure = now + RETRY_DELAY_SEC, str(error)
-                _LOGGER.warning("cannot get key %s: %s", key_id, error)
+                if str(error) != logged:
+                    logged = str(error)
+                    _LOGGER.warning("cannot get key %s: %s", key_id, error)
                 if now >= deadline:
                     raise
             time.sleep(min(RETRY_DELAY_SEC, max(0.0, deadline - time.monotonic())))

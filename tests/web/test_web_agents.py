@@ -303,13 +303,22 @@ def test_without_an_index_of_jobs_no_page_says_that_there_are_none(web_ui: WebUi
     web_ui.index.has_jobs = False
     record_command(web_ui, "pause", "agent:apprentice", "Its prompt is being fixed")
     mei = web_ui.browser("mei")
-    claims = ("in 7 days", "not submitted any", "Nothing was denied", "No estimate", "No jobs yet", "Policy decisions")
+    claims: tuple[str, ...] = (
+        "in 7 days",
+        "not submitted any",
+        "Nothing was denied",
+        "No estimate",
+        "No jobs yet",
+        "Policy decisions",
+    )
+    claims += ("Try again later", "Decided nothing")
     for path in ("/agents", "/agents/apprentice", "/board", "/policy", "/jobs"):
         page = mei.get(path)
-        assert page.status_code == (503 if path == "/jobs" else 200)
+        assert page.status_code == 200
         assert "This web UI does not index jobs" in page.text
         assert [claim for claim in claims if claim in page.text] == []
     agent_page = web_ui.browser("rosa").get("/agents/apprentice").text
     assert "Its prompt is being fixed" in agent_page
     assert 'value="revoke"' in agent_page
+    assert 'name="job"' in mei.get("/jobs").text
     assert "`web_indexes_jobs` is off" in mei.get("/api/jobs").text

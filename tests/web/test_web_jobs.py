@@ -162,6 +162,19 @@ def test_a_timeline_shows_each_step_of_this_job_only(auditor: TestClient) -> Non
     assert re.search("Before this job.*/jobs/raised.*After this job.*/jobs/permit", text, re.DOTALL)
 
 
+def test_jobs_that_only_clickhouse_has_are_not_mixed(web_ui: WebUi, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The records of two agents' jobs with one id were shown as those of one job, without naming any agent."""
+    monkeypatch.setattr(web_ui.auditor, "timeline", timeline)
+    ada = web_ui.browser("ada")
+    both = ada.get("/jobs/person").text
+    assert "Several agents" in both
+    assert 'href="/jobs?job=person&amp;agent=deployer"' in both
+    assert "about the other agent" not in both
+    assert re.search(
+        r"(?s)<dt>Agent</dt>.*deployer.*<dt>Topic</dt>.*job\.", ada.get("/jobs/person?agent=deployer").text
+    )
+
+
 def test_every_job_offers_its_proof(auditor: TestClient) -> None:
     """The file is the audit service's, for this agent's job. `tests/web/browser` checks a real one."""
     addresses = re.findall(r'class="name" href="(.*?)"', auditor.get("/jobs").text.replace("&amp;", "&"))

@@ -208,7 +208,7 @@ def _print_warnings(out: Output, settings: Settings, bundle: Bundle, source_fold
     if folder_snapshot != bundle.snapshot_name:
         out.note(f"the folder itself is {folder_snapshot}; the public keys of people were added from the run folder")
     for fault in bundle.warnings:
-        out.note(f"warning: {escape_line(str(fault))}")
+        out.note(escape_line(str(fault)))
 
 
 def find_rollback_target(state: ControlState, name_or_digest: str) -> SnapshotEntry:

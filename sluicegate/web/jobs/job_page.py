@@ -70,14 +70,18 @@ def show_job(ctx: RequestContext) -> Response:
     if details and not is_hidden:
         return _render_job(ctx, details, records, jobs[1:], hidden)
     records = None if is_hidden else records
-    pools = [decision.get("pool") for decision in records.get_bodies("Decision")] if records else []
+    decisions = records.get_bodies("Decision") if records else []
+    topics_by_agent = {decision["agent_id"]: decision["topic"] for decision in decisions}
+    if len(topics_by_agent) > 1:  # the page lets the user choose an agent
+        records, decisions = None, []
     return ctx.render(
         "job_unknown.html",
         job_id=job_id,
         jobs=jobs,
         blind_review_notice=_(BLIND_REVIEW_NOTICE) if is_hidden else "",
         records=records,
-        warning=_(NOT_ENFORCED) if AGENT_POOL in pools else "",
+        topics_by_agent=topics_by_agent,
+        warning=_(NOT_ENFORCED) if any(decision.get("pool") == AGENT_POOL for decision in decisions) else "",
         progress=index.progress,
     )
 

@@ -60,6 +60,8 @@ def show_jobs(ctx: RequestContext) -> Response:
         return job_page.show_job(ctx)
     params = _read_params(ctx)
     progress = ctx.app_state.index.progress
+    if not progress.has_jobs:
+        return ctx.render("jobs_by_id.html", progress=progress)
     hidden = find_hidden_jobs(ctx)
     query = JobQuery()
     result = None

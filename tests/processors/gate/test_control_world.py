@@ -116,6 +116,26 @@ def test_a_job_that_waits_for_people_is_over_once_it_is_revoked() -> None:
     assert world.verify().clean
 
 
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_the_open_job_of_a_removed_agent_does_not_run(is_paused: bool) -> None:
+    """It was judged again as if its agent had the class `default`, and ran after an approval or a resume."""
+    world = World(files())
+    if is_paused:
+        world.command("pause", "agent:deployer")
+    world.submit("j1", "job.crm.list" if is_paused else "job.deploy.prod")
+    others = [agent for agent in yaml.safe_load(files()["agents.yaml"])["agents"] if agent["id"] != "deployer"]
+    world.activate({**files(), "agents.yaml": yaml.safe_dump({"agents": others})})
+    if is_paused:
+        world.command("resume", "agent:deployer")
+        world.advance(60)
+    else:
+        world.decide("j1", "approve")
+    assert grants(world) == []
+    closed = world.last("job.decisions", Closed)
+    assert (closed.outcome, closed.reason) == ("withdrawn", "its agent was removed from the policy")
+    assert world.verify().clean
+
+
 SPARE = {"Q": "R", "g": "h", "w": "x", "A": "B", "E": "F", "I": "J", "M": "N", "U": "V", "Y": "Z", "c": "d"}
 SPARE |= {"k": "l", "o": "p", "s": "t", "0": "1", "4": "5", "8": "9"}
 """Maps the last character of a key's base64 to another one that decodes to the same bytes."""

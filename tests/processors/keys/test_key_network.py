@@ -17,6 +17,7 @@ from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.keys import tls
 from sluicegate.streams.keys.client import KeyClient, create_key_client
 from sluicegate.streams.keys.folder import get_keys_dir, write_private
+from sluicegate.streams.keys.keyrings import RETRY_DELAY_SEC, ServiceKeyring
 from sluicegate.streams.keys.request import PATH, KeyResponse, sign_request
 from sluicegate.streams.process import network
 from sluicegate.streams.settings import Settings
@@ -97,6 +98,19 @@ def test_a_certificate_is_renewed_without_a_gap(
             assert asked(elsewhere(tmp_path, old, both)) == asked(elsewhere(tmp_path, new, both))
         with pytest.raises(Unavailable, match="does not have the certificate"):
             asked(elsewhere(tmp_path, old, accepted(home)))
+
+
+def test_a_failure_that_repeats_is_logged_once(
+    world: KeyServiceWorld, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """A command printed the same line about 50 times while it waited for the key service."""
+    home = prepared(tmp_path / "home")
+    with serving(world, home) as port:
+        client = elsewhere(tmp_path, port, accepted(home))
+    keyring = ServiceKeyring(client, retry_sec=RETRY_DELAY_SEC * 2)
+    with pytest.raises(Unavailable):
+        keyring.leaf(key_of("j"))
+    assert len([record for record in caplog.records if "cannot get key" in record.message]) == 1
 
 
 def test_idle_anonymous_connections_block_nobody(
