@@ -65,7 +65,10 @@ def check_size(state: ControlState, bundle: Bundle) -> None:
         return
     lines = [str(fault) for fault in faults]
     if not bundle.parts and find_many_agents(bundle.documents) is not None:
-        lines.append("after `sluicegate control upgrade`, agents are published in records of their own")
+        lines.append(
+            "after `sluicegate control upgrade`, agents are published in records of their own; if the tenant is not "
+            "running, start it with `sluicegate up --prefer active`, run that command, and then publish the policy"
+        )
     raise BadInput("\n".join(lines))
 
 

@@ -55,11 +55,13 @@ class JobKeys:
         units: The agent and month of each key that the id has used.
         unerasable: The agents that have sent content under this id without encryption, or with another job's key.
         is_complete: False if some records are in neither Kafka, ClickHouse nor the archive, and were not searched.
+        shared_units: In a search for a run, those of ``units`` in which a job has the same id, and so the same key.
     """
 
     units: set[tuple[str, str]] = field(default_factory=set)
     unerasable: set[str] = field(default_factory=set)
     is_complete: bool = True
+    shared_units: set[tuple[str, str]] = field(default_factory=set)
 
     def add(self, tenant: str, job_id: str, body: Mapping[str, Any]) -> None:
         """Add the envelopes of an event with this id. ``body`` is the event as ClickHouse stores it."""
@@ -88,10 +90,13 @@ def find_job_keys(settings: Settings, job_id: str, *, is_run: bool, tell: Callab
         SluicegateError: Kafka cannot be read.
     """
     counts = list_log_topics(settings)
-    topics = (TRIGGERS,) if is_run else (INTENTS, TRIGGERS)
-    partitions = [(topic, number) for topic in topics for number in range(counts[topic])]
+    partitions = [(topic, number) for topic in _ID_FIELDS for number in range(counts[topic])]
     starts, ends = fetch_offset_ranges(settings, partitions)
-    found = JobKeys()
+    found, other_jobs = JobKeys(), JobKeys()
+
+    def add(body: Mapping[str, Any]) -> None:
+        (other_jobs if is_run and _ID_FIELDS[INTENTS] in body else found).add(settings.tenant, job_id, body)
+
     searched: Ranges = {}
     if sum(ends.values()) > SHORT_LOG_RECORDS_MAX or any(starts.values()):
         try:
@@ -100,7 +105,7 @@ def find_job_keys(settings: Settings, job_id: str, *, is_run: bool, tell: Callab
             tell(f"note: reading the log from Kafka, which takes longer, because {error}")
         else:
             for body in bodies:
-                found.add(settings.tenant, job_id, body)
+                add(body)
     unsearched = list_unsearched(searched, ends)
     total, done = sum(len(offsets) for ranges in unsearched for offsets in ranges.values()), 0
     codec, id_bytes = Codec(get_registry(settings.registry_url)), _encode(job_id)
@@ -117,7 +122,8 @@ def find_job_keys(settings: Settings, job_id: str, *, is_run: bool, tell: Callab
             # Avro stores a text as its bytes, so nearly all records are ruled out without decoding them.
             event = codec.decode_known_fields(record.value, record.headers) if id_bytes in record.value else None
             if event is not None and getattr(event, _ID_FIELDS[record.topic], None) == job_id:
-                found.add(settings.tenant, job_id, to_stored_body(event))
+                add(to_stored_body(event))
+    found.shared_units = found.units & other_jobs.units
     return found
 
 
@@ -158,7 +164,7 @@ def _search_clickhouse(
     in_topics = f"topic IN ({', '.join(map(repr, topics))})"
     # The ends are read before the search and the starts after it, because rows are added and deleted meanwhile.
     ends = query_offsets("max(projected_to)", f"log_ends WHERE {in_topics}")
-    bodies = [json.loads(body) for sql in _build_searches(job_id, topics) for (body,) in query(sql)]
+    bodies = [json.loads(body) for sql in _build_searches(job_id) for (body,) in query(sql)]
     starts = query_offsets("min(offset)", f"events WHERE {in_topics} AND offset < {FIRST_OFFSETS}")
     if any(end > FIRST_OFFSETS and partition not in starts for partition, end in ends.items()):
         starts = query_offsets("min(offset)", f"events WHERE {in_topics}")
@@ -169,12 +175,11 @@ def _search_clickhouse(
     return bodies, {partition: range(start, ends.get(partition, 0)) for partition, start in starts.items()}
 
 
-def _build_searches(job_id: str, topics: Sequence[str]) -> Iterator[str]:
+def _build_searches(job_id: str) -> Iterator[str]:
     """Yield the queries for the events with an id. The id is written in hex, so it cannot change the query."""
     literal = f"unhex('{_encode(job_id).hex()}')"
     select = "SELECT DISTINCT body FROM events WHERE topic ="
-    if INTENTS in topics:
-        yield f"{select} '{INTENTS}' AND job_id = {literal}"
+    yield f"{select} '{INTENTS}' AND job_id = {literal}"
     for table in ("triggers", "run_commands"):
         positions = f"SELECT log_partition, log_offset FROM {table} WHERE run_id = {literal}"  # noqa: S608  # see above
         yield f"{select} '{TRIGGERS}' AND (partition, offset) IN ({positions})"

@@ -22,7 +22,7 @@ from prometheus_client import Gauge
 
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.streams.log.archiving import archive_log
-from sluicegate.streams.log.segments import SegmentArchive
+from sluicegate.streams.log.segments import ArchiveInUse, SegmentArchive
 from sluicegate.streams.process.metrics import get_metrics
 
 if TYPE_CHECKING:
@@ -90,6 +90,9 @@ class ArchiveSchedule:
                 run = archive_log(self._settings, segments, user=self._user, only_expiring=True, is_wanted=is_wanted)
             for stamp in stamps.values():
                 stamp.touch()
+        except ArchiveInUse:  # several projectors take turns
+            log.info("waiting for another process that is archiving to `%s`", folder)
+            return
         except (SluicegateError, OSError) as error:
             log.error("cannot archive to `%s`: %s", folder, error)  # noqa: TRY400  # its text says what to do
             return

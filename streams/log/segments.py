@@ -34,6 +34,10 @@ LOCK: Final = ".lock"
 PartitionId = tuple[str, int]
 
 
+class ArchiveInUse(Unavailable):
+    """Another process is adding to the archive."""
+
+
 class Segment(msgspec.Struct, frozen=True):
     """One line of a manifest: a file with the records from offset ``start`` to before ``end``."""
 
@@ -68,7 +72,7 @@ class SegmentArchive:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         with (folder / LOCK).open("wb") as lock:
             if not try_lock(lock):
-                raise Unavailable(f"another process is archiving to `{folder}`; wait for it")
+                raise ArchiveInUse(f"another process is archiving to `{folder}`; wait for it")
             yield cls(folder)
 
     def get_end_offset(self, tp: PartitionId) -> int:

@@ -461,6 +461,7 @@ def test_an_added_agent_counts_at_once(cli: Cli, up: Tenant) -> None:
     assert judged["decision"]["policy_snapshot"] == published.json()["snapshot"] != up.ready["policy_snapshot"]
     rows = {row["agent"]: row for row in cli("agents", "list", "--json").json()}
     assert rows["crawler"]["login"] is True
+    assert "its owner stays ken" in cli("agents", "add", "crawler", "--owner", "rosa").err
 
 
 def test_publishing_creates_the_topic_of_a_new_pool(cli: Cli, up: Tenant, tmp_path: Path) -> None:

@@ -87,8 +87,7 @@ def write_proof(out: Output, job: str, file: Path, agent: str, log: Path | None,
     else:
         content = "and the PAYLOAD in clear"
     out.say(
-        f"{escape_line(str(file))} has {len(proof.records)} records of job {escape_line(job)}, the policy, "
-        f"{content}"
+        f"{escape_line(str(file))} has {len(proof.records)} records of job {escape_line(job)}, the policy, {content}"
     )
     out.suggest(
         "send the file, and send the output of `sluicegate keys public` through another channel; the recipient runs: "

@@ -119,6 +119,9 @@ def add(
         }
     )
     out.say(f"{escape_line(agent)} {'added to' if added else 'is already in'} {folder / file}")
+    existing = next(one for one in bundle.agents.agents if one.id == agent)
+    if owner and existing.owner != owner:
+        out.note(f"warning: its owner stays {escape_line(existing.owner)}; to change that, edit its entry and publish")
     if key_file is not None:
         out.say(f"key file {key_file}; only an agent that uses Kafka directly needs it")
     out.say(_describe_login(settings, folder, agent, is_needed=needs_login, exists=login is not None))
@@ -178,8 +181,9 @@ def _publish_entry(
     bundle, result, _ = publish_edit(out, sync, edit, f"add agent {agent}", operator)
     if not print_refusals(out, result):
         raise typer.Exit(NEGATIVE)
-    out.say(f"published {bundle.snapshot_name}: the active policy with this agent")
     # Ask the policy whether a sign-off is needed: `result` says so only if a gate is running.
+    verb = "proposed" if bundle.settings.sign_off else "published"
+    out.say(f"{verb} {bundle.snapshot_name}: the active policy with this agent")
     return f"people must run `sluicegate policy sign-off {bundle.snapshot_name}`" if bundle.settings.sign_off else None
 
 
@@ -288,7 +292,7 @@ def incident(
 
 @app.command("list")
 def list_(policies: FolderOption = "", as_json: JsonOption = False) -> None:
-    """List the agents in the policy, and show whether each has a key file and a Kafka login on this host."""
+    """List the agents in the policy folder, and show whether each has a key file and a Kafka login on this host."""
     from sluicegate.admin.folder_cache import parse_folder
     from sluicegate.policies.snapshot.load import read_folder
     from sluicegate.streams.keys.folder import get_keys_dir

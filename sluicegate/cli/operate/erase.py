@@ -222,7 +222,11 @@ def _find_units(
         for agent_id in sorted(filter(is_chosen, found.unerasable))
     ]
     if units:
-        return units, notes
+        return units, notes + [
+            f"`{escape_line(agent_id)}` has also used `{escape_line(erasure.job_id)}` for a job in {month}; that job "
+            "has the run's key, so it is erased too"
+            for agent_id, month in sorted(found.shared_units.intersection(units))
+        ]
     if notes:
         raise BadInput(f"nothing was erased: {notes[0]}")
     if found.units:

@@ -41,7 +41,7 @@ JOB_UNITS = {("ann", "2026-01"), ("ann", "2026-02"), ("ann", "2026-06"), ("bob",
 RUN_UNITS = {("cy", "2026-04"), ("cy", "2026-05")}
 
 
-def write_log(settings: Settings) -> None:
+def write_log(settings: Settings, *, job_of_cy: bool = False) -> None:
     """Write records that no gate has read. They all have one Kafka key, so most are on the wrong partition, too."""
 
     def sealed(agent: str, month: str, job: str = JOB) -> Any:
@@ -62,6 +62,8 @@ def write_log(settings: Settings) -> None:
         (TRIGGERS, sample("Trigger", run_id=JOB, agent_id="cy", payload=sealed("cy", "04"))),
         (TRIGGERS, sample("RunCommand", run_id=JOB, context=sealed("cy", "05"))),
     ]
+    if job_of_cy:
+        events.append((INTENTS, intent("cy", sealed("cy", "04"))))
     with closing(Publisher(settings, ADMIN)) as publisher:
         publisher.publish_all([OutputRecord(topic, b"k", CODEC.encode(event), ()) for topic, event in events])
 
@@ -85,6 +87,16 @@ def test_every_agent_and_month_of_an_id_is_found_and_no_other(settings: Settings
     assert find_job_keys(settings, JOB, is_run=False, tell=print) == JobKeys(JOB_UNITS | RUN_UNITS, {"eve"})
     assert find_job_keys(settings, JOB, is_run=True, tell=print) == JobKeys(RUN_UNITS)
     assert choose(settings, JOB, "bob") == choose(settings, JOB, "", "2026-03") == [("bob", "2026-03")]
+
+
+def test_a_job_that_shares_the_key_of_a_run_is_named(tenant: TenantFactory) -> None:
+    """Erasing the run erases that job too, and the operator was not told."""
+    settings = tenant()
+    create_operator_key(settings, "operator")
+    write_log(settings, job_of_cy=True)
+    units, (note,) = _find_units(Output(as_json=True), settings, "operator", Erasure("", JOB, [], "why"), is_run=True)
+    assert set(units) == RUN_UNITS
+    assert note == f"`cy` has also used `{JOB}` for a job in 2026-04; that job has the run's key, so it is erased too"
 
 
 def test_a_job_that_cannot_be_erased_is_an_error(settings: Settings) -> None:
