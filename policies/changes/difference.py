@@ -58,6 +58,7 @@ _AGENT: Final = build_widenings(
     none=["version", "initial_level.reason", "initial_level.signer"],
     gained=["subjects"],
     allowed=["pools"],
+    enabled=["key_seeds"],
 )
 _PERSON: Final = build_widenings(none=["name", "hours*"], gained=["roles", "skills", "away", "login_sha256"])
 _QUEUE: Final = build_widenings(gained=["members"], lost=["skills"], any=["escalates_to"])

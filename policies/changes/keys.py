@@ -25,11 +25,12 @@ from sluicegate.policies.changes.formatting import (
 )
 from sluicegate.policies.parsing.patterns import Glob
 
-Widening = Literal["higher", "lower", "shorter", "gained", "allowed", "lost", "any", "none"]
+Widening = Literal["higher", "lower", "shorter", "gained", "allowed", "lost", "enabled", "any", "none"]
 """Which change allows more: a higher or lower number, an added or removed entry, any change or none.
 
 `shorter` is like `lower`, but for keys with a default: an added value may be lower than the default.
 `allowed` is like `gained`, but for a list whose absence allows everything.
+`enabled` is for a switch that is off by default.
 """
 Widenings = Sequence[tuple[Glob, Widening]]
 """The `Widening` for each pattern of key paths. The first match applies; the default is `any`."""
@@ -130,6 +131,8 @@ def is_widening(kind: Widening, old: Any, new: Any) -> bool:
     """Return whether a change of a value allows more. Removing a limit does, adding one does not."""
     if kind in ("any", "none"):
         return kind == "any"
+    if kind == "enabled":
+        return new is True
     if kind == "allowed":
         return isinstance(old, list) and (not isinstance(new, list) or is_widening("gained", old, new))
     if kind in ("gained", "lost"):

@@ -55,7 +55,8 @@ class JobKeys:
         units: The agent and month of each key that the id has used.
         unerasable: The agents that have sent content under this id without encryption, or with another job's key.
         is_complete: False if some records are in neither Kafka, ClickHouse nor the archive, and were not searched.
-        shared_units: In a search for a run, those of ``units`` in which a job has the same id, and so the same key.
+        shared_units: Those of ``units`` that the caller may not expect to erase. In a search for a run, a job has
+            the same id there, and so the same key. In a search for a job, a run has.
     """
 
     units: set[tuple[str, str]] = field(default_factory=set)
@@ -92,10 +93,14 @@ def find_job_keys(settings: Settings, job_id: str, *, is_run: bool, tell: Callab
     counts = list_log_topics(settings)
     partitions = [(topic, number) for topic in _ID_FIELDS for number in range(counts[topic])]
     starts, ends = fetch_offset_ranges(settings, partitions)
-    found, other_jobs = JobKeys(), JobKeys()
+    found, other_kind = JobKeys(), JobKeys()
 
     def add(body: Mapping[str, Any]) -> None:
-        (other_jobs if is_run and _ID_FIELDS[INTENTS] in body else found).add(settings.tenant, job_id, body)
+        is_of_job = _ID_FIELDS[INTENTS] in body
+        if not (is_run and is_of_job):
+            found.add(settings.tenant, job_id, body)
+        if is_run == is_of_job:
+            other_kind.add(settings.tenant, job_id, body)
 
     searched: Ranges = {}
     if sum(ends.values()) > SHORT_LOG_RECORDS_MAX or any(starts.values()):
@@ -123,7 +128,7 @@ def find_job_keys(settings: Settings, job_id: str, *, is_run: bool, tell: Callab
             event = codec.decode_known_fields(record.value, record.headers) if id_bytes in record.value else None
             if event is not None and getattr(event, _ID_FIELDS[record.topic], None) == job_id:
                 add(to_stored_body(event))
-    found.shared_units = found.units & other_jobs.units
+    found.shared_units = found.units & other_kind.units
     return found
 
 

@@ -69,3 +69,5 @@ def test_a_digit_that_is_no_number_is_bad_input(
     monkeypatch.chdir(tmp_path)
     assert run(["up", "--instances", "gate=²"]) == 2
     assert "is not a NAME=COUNT" in capsys.readouterr().err
+    assert run(["up", "--instances", "api=2"]) == 2
+    assert "sluicegate run api --instance 1" in capsys.readouterr().err

@@ -394,6 +394,7 @@ def test_erasing_a_run_erases_the_copies_in_its_steps(cli: Cli, up: Tenant) -> N
     assert "erased for workflow run private of supporter and all its steps: " in erased.out
     with pytest.raises(KeyErased):
         create_auditor_keyring(up.settings()).open(intent.context or intent.payload)
+    assert "`--job run:ID`" in cli("erase", "--job", intent.job_id, "--reason", "asked to", "--yes").out
     assert cli("verify").code == 0
 
 

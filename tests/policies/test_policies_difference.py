@@ -464,6 +464,7 @@ def test_seeds_for_an_agent_are_marked_as_wider() -> None:
         parse_documents({"agents.yaml": {"agents": [entry]}}) for entry in (agent, {**agent, "key_seeds": True})
     )
     assert [line.startswith(WIDER_PREFIX) for line in diff_bundles(old, new)] == [True]
+    assert [line.startswith(WIDER_PREFIX) for line in diff_bundles(new, old)] == [False]
 
 
 def test_another_issuer_of_agents_tokens_is_marked_as_wider() -> None:

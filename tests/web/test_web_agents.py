@@ -311,7 +311,7 @@ def test_without_an_index_of_jobs_no_page_says_that_there_are_none(web_ui: WebUi
         "No jobs yet",
         "Policy decisions",
     )
-    claims += ("Try again later", "Decided nothing")
+    claims += ("Try again later", "Decided nothing", "How the statistics", "of jobs in the last 24 hours")
     for path in ("/agents", "/agents/apprentice", "/board", "/policy", "/jobs"):
         page = mei.get(path)
         assert page.status_code == 200

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, NamedTuple
 from typer import Option
 
 from sluicegate.cli.configuration import load_settings
-from sluicegate.cli.jobs.runs import RUN_PREFIX, parse_run_id
+from sluicegate.cli.jobs.runs import RUN_PREFIX
 from sluicegate.cli.options import AsOperator, JsonOption, ReasonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput, NoSuchJob, SluicegateError
@@ -23,6 +23,7 @@ from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
+    from sluicegate.admin.job_keys import JobKeys
     from sluicegate.streams.keys.request import ErasedUnit, Erasure
     from sluicegate.streams.settings import Settings
 
@@ -37,6 +38,7 @@ REMAINING_TEXTS: Final = (
     "titles in notifications that were sent, and in evidence that was written",
     "keys in the memory of running clients, for up to 60 s, and seeds that an agent with `key_seeds` has kept",
 )
+_NOTHING_ERASED: Final = "nothing was erased: "
 UNITS_PER_REQUEST_MAX: Final = 30
 """So many agents and months fit into one request to the key service, even with the longest ids."""
 
@@ -69,7 +71,7 @@ def erase(
     fails between these steps, run it again.
 
     With --job, the command searches the log for the id, and fails if there is no such job. If you give both --agent and
-    --month, it erases the id there without searching.
+    --month, it erases the id there even if the log has no such job.
 
     Example:
         sluicegate erase --job job-1234 --reason "customer request 88"
@@ -123,7 +125,7 @@ def _plan_erasures(out: Output, settings: Settings, operator: str, given: Erasur
     for plan in meanings:
         try:
             plan.erasure.units, own_notes = _find_units(
-                out, settings, operator, plan.erasure, is_run=plan.is_run, always_search=plan is not meanings[0]
+                out, settings, operator, plan.erasure, is_run=plan.is_run, must_exist=plan is not meanings[0]
             )
         except BadInput as error:
             errors.append(error)
@@ -133,7 +135,7 @@ def _plan_erasures(out: Output, settings: Settings, operator: str, given: Erasur
     if not plans:
         raise errors[0]
     obstacles = [error for error in errors if not isinstance(error, NoSuchJob)]
-    return plans, notes + [str(error).removeprefix("nothing was erased: ") for error in obstacles]
+    return plans, notes + [str(error).removeprefix(_NOTHING_ERASED) for error in obstacles]
 
 
 def _erase_with_steps(
@@ -189,28 +191,40 @@ def _check_subject(agent: str | None, job: str | None) -> tuple[str, str]:
 
 
 def _find_units(
-    out: Output, settings: Settings, operator: str, erasure: Erasure, *, is_run: bool, always_search: bool = False
+    out: Output, settings: Settings, operator: str, erasure: Erasure, *, is_run: bool, must_exist: bool = False
 ) -> tuple[list[tuple[str, str]], list[str]]:
     """Return the agents and months in which a job has keys, and notes for the operator.
 
     Without any agent and month, the key service erases the id wherever the options allow. Raises NoSuchJob, and
-    BadInput if the job cannot be erased or the search cannot be sure.
+    BadInput if the job cannot be erased or the search cannot be sure. If the erasure names both the agent and months,
+    these errors become notes, unless ``must_exist``.
     """
     from sluicegate.admin.job_keys import find_job_keys
     from sluicegate.streams.keys.folder import load_operator_signer
     from sluicegate.streams.keys.store import check_erasure
 
-    agent, months, noun = erasure.agent_id, erasure.months, "run" if is_run else "job"
-    check_erasure(erasure.reason, months)
-    if agent and months and not always_search:
-        return [], [f"the log was not searched for the {noun}, because --agent and --month were given"]
+    check_erasure(erasure.reason, erasure.months)
     load_operator_signer(settings, operator)  # fail before a search that may take long
     found = find_job_keys(settings, erasure.job_id, is_run=is_run, tell=out.note)
+    if must_exist or not (erasure.agent_id and erasure.months):
+        return _choose_units(settings, erasure, found, is_run=is_run)
+    try:
+        return [], _choose_units(settings, erasure, found, is_run=is_run)[1]
+    except BadInput as error:
+        problem = str(error).removeprefix(_NOTHING_ERASED)
+        return [], [f"the id is erased where --agent and --month say, but this may erase no content: {problem}"]
+
+
+def _choose_units(
+    settings: Settings, erasure: Erasure, found: JobKeys, *, is_run: bool
+) -> tuple[list[tuple[str, str]], list[str]]:
+    """Narrow what a search has found to the erasure's agent and months. Returns and raises as `_find_units`."""
+    agent, months, noun = erasure.agent_id, erasure.months, "run" if is_run else "job"
     if not found.is_complete:
         gap = f"old records are in neither Kafka, ClickHouse nor `{settings.archive_path}`"
         if not agent:
-            raise BadInput(f"nothing was erased: {gap}, so the {noun} could be missed; give --agent, or the archive")
-        return [], [f"the id is erased in all months of this agent, because {gap}"]
+            raise BadInput(f"{_NOTHING_ERASED}{gap}, so the {noun} could be missed; give --agent, or the archive")
+        return [], [] if months else [f"the id is erased in all months of this agent, because {gap}"]
 
     def is_chosen(agent_id: str) -> bool:
         return agent in ("", agent_id) or (agent == WORKFLOW and agent_id.startswith(WORKFLOW))
@@ -222,17 +236,32 @@ def _find_units(
         for agent_id in sorted(filter(is_chosen, found.unerasable))
     ]
     if units:
-        return units, notes + [
-            f"`{escape_line(agent_id)}` has also used `{escape_line(erasure.job_id)}` for a job in {month}; that job "
-            "has the run's key, so it is erased too"
-            for agent_id, month in sorted(found.shared_units.intersection(units))
-        ]
+        return units, notes + _list_surprises(erasure.job_id, units, found, is_run=is_run)
     if notes:
-        raise BadInput(f"nothing was erased: {notes[0]}")
+        raise BadInput(f"{_NOTHING_ERASED}{notes[0]}")
     if found.units:
         places = ", ".join(f"`{escape_line(agent_id)}` in {month}" for agent_id, month in sorted(found.units)[:10])
-        raise NoSuchJob(f"nothing was erased: {name} was used only by {places}; check --agent and --month")
-    raise NoSuchJob(f"nothing was erased: the log has no {name}; check the id")
+        raise NoSuchJob(f"{_NOTHING_ERASED}{name} was used only by {places}; check --agent and --month")
+    raise NoSuchJob(f"{_NOTHING_ERASED}the log has no {name}; check the id")
+
+
+def _list_surprises(job_id: str, units: list[tuple[str, str]], found: JobKeys, *, is_run: bool) -> list[str]:
+    """Return notes about what erasing these units covers, or leaves, against the operator's likely expectation."""
+    text = (
+        "`{agent}` has also used `{id}` for a job in {month}; that job has the run's key, so it is erased too"
+        if is_run
+        else "`{agent}` has used `{id}` for a workflow run in {month}; the run and all its steps are erased"
+    )
+    notes = [
+        text.format(agent=escape_line(agent_id), id=escape_line(job_id), month=month)
+        for agent_id, month in sorted(found.shared_units.intersection(units))
+    ]
+    if not is_run and any(agent_id.startswith(WORKFLOW) for agent_id, _ in units):
+        notes.append(
+            "this job is a step of a workflow run, and the run's trigger, its result and its other steps keep their "
+            "own copies of the data; to erase those too, give the run's id as `--job run:ID`"
+        )
+    return notes
 
 
 def _split(erasure: Erasure) -> list[Erasure]:
@@ -253,8 +282,7 @@ def _describe_target(erasure: Erasure, *, is_run: bool) -> str:
     elif is_run:
         subject = f"workflow run {escape_line(job)} of {owner} and all its steps"
     else:
-        noun = "job" if job.startswith(RUN_PREFIX) or parse_run_id(job) is None else "job or workflow run"
-        subject = f"{noun} {escape_line(job)} of {owner}"
+        subject = f"job {escape_line(job)} of {owner}"
     return _add_months(subject, months)
 
 

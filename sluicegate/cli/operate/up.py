@@ -170,6 +170,8 @@ def _parse_instances(text: str) -> tuple[str, int]:
     names = [each for each in PROCESSORS if each != "projector"]
     if name == "projector" and number != "1":
         raise BadInput("only one `projector` can run, because only one process can open the embedded store")
+    if name == "api":
+        raise BadInput("`up` runs one agent API; start another one beside it with `sluicegate run api --instance 1`")
     if name not in PROCESSORS or not number.isdecimal() or not 1 <= int(number) <= 16:
         raise BadInput(f"`{text}` is not a NAME=COUNT such as `gate=2`; there can be 1 to 16 of {', '.join(names)}")
     return name, int(number)

@@ -132,7 +132,9 @@ def test_damaged_data_is_rebuilt_and_no_answer_lacks_rows(tenant: TenantFactory)
 
     def read_topics() -> object:
         with suppress(Unavailable):
-            return [auditor.query("SELECT topic, key FROM events", raw=True).rows]
+            table = auditor.query("SELECT topic, key FROM events", raw=True)
+            if table.projected_to:  # on a slow machine, the first answer may say that the copy is not complete yet
+                return [table.rows]
         return None
 
     with closing(OnDemandStore(settings)) as store, AuditService(store, settings) as service:

@@ -39,6 +39,7 @@ pytestmark = pytest.mark.kafka
 JOB = "it's-7"
 JOB_UNITS = {("ann", "2026-01"), ("ann", "2026-02"), ("ann", "2026-06"), ("bob", "2026-03")}
 RUN_UNITS = {("cy", "2026-04"), ("cy", "2026-05")}
+FOUND = JobKeys(JOB_UNITS | RUN_UNITS, {"eve"}, shared_units=RUN_UNITS)
 
 
 def write_log(settings: Settings, *, job_of_cy: bool = False) -> None:
@@ -84,7 +85,7 @@ def choose(settings: Settings, job: str, agent: str = "", *months: str) -> list[
 
 def test_every_agent_and_month_of_an_id_is_found_and_no_other(settings: Settings) -> None:
     """An id that is used again, a later answer, and a run count. Another job's key in an intent does not."""
-    assert find_job_keys(settings, JOB, is_run=False, tell=print) == JobKeys(JOB_UNITS | RUN_UNITS, {"eve"})
+    assert find_job_keys(settings, JOB, is_run=False, tell=print) == FOUND
     assert find_job_keys(settings, JOB, is_run=True, tell=print) == JobKeys(RUN_UNITS)
     assert choose(settings, JOB, "bob") == choose(settings, JOB, "", "2026-03") == [("bob", "2026-03")]
 
@@ -97,6 +98,21 @@ def test_a_job_that_shares_the_key_of_a_run_is_named(tenant: TenantFactory) -> N
     units, (note,) = _find_units(Output(as_json=True), settings, "operator", Erasure("", JOB, [], "why"), is_run=True)
     assert set(units) == RUN_UNITS
     assert note == f"`cy` has also used `{JOB}` for a job in 2026-04; that job has the run's key, so it is erased too"
+
+
+@pytest.mark.parametrize(
+    ("agent", "months", "expected"),
+    [
+        ("", ["2026-04"], f"`cy` has used `{JOB}` for a workflow run in 2026-04; the run and all its steps are erased"),
+        ("dee", ["2026-03"], "was used only by `ann` in 2026-01, "),
+    ],
+)
+def test_the_operator_is_told_if_an_id_is_not_what_it_seems(
+    settings: Settings, agent: str, months: list[str], expected: str
+) -> None:
+    """A run was erased as if it were a job, and a wrong agent with a month gave a plain report of success."""
+    erasure = Erasure(agent, JOB, months, "why")
+    assert expected in " ".join(_find_units(Output(as_json=True), settings, "operator", erasure, is_run=False)[1])
 
 
 def test_a_job_that_cannot_be_erased_is_an_error(settings: Settings) -> None:
@@ -134,7 +150,7 @@ def test_kafka_is_searched_for_what_clickhouse_lacks(
     told.clear()
     found = find_job_keys(settings, JOB, is_run=False, tell=told.append)
     assert told == ["searched 1 of about 2 records", "searched 2 of about 2 records"]
-    assert found == without_clickhouse == JobKeys(JOB_UNITS | RUN_UNITS, {"eve"})
+    assert found == without_clickhouse == FOUND
 
 
 def test_a_search_with_a_gap_claims_nothing(tenant: TenantFactory) -> None:
