@@ -119,15 +119,19 @@ def add(
         }
     )
     out.say(f"{escape_line(agent)} {'added to' if added else 'is already in'} {folder / file}")
-    existing = next(one for one in bundle.agents.agents if one.id == agent)
-    if owner and existing.owner != owner:
-        out.note(f"warning: its owner stays {escape_line(existing.owner)}; to change that, edit its entry and publish")
+    _warn_of_other_owner(out, bundle, agent, owner)
     if key_file is not None:
         out.say(f"key file {key_file}; only an agent that uses Kafka directly needs it")
     out.say(_describe_login(settings, folder, agent, is_needed=needs_login, exists=login is not None))
     print_access(out, access)
     if remaining_step is not None:
         out.note(f"the gate does not accept {escape_line(agent)} yet: {remaining_step}")
+
+
+def _warn_of_other_owner(out: Output, bundle: Bundle, agent: str, owner: str) -> None:
+    existing = next(one for one in bundle.agents.agents if one.id == agent)
+    if owner and existing.owner != owner:
+        out.note(f"warning: its owner stays {escape_line(existing.owner)}; to change that, edit its entry and publish")
 
 
 def _describe_login(settings: Settings, folder: Path, agent: str, *, is_needed: bool, exists: bool) -> str:
