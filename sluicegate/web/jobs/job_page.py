@@ -71,7 +71,7 @@ def show_job(ctx: RequestContext) -> Response:
         return _render_job(ctx, details, records, jobs[1:], hidden)
     records = None if is_hidden else records
     decisions = records.get_bodies("Decision") if records else []
-    topics_by_agent = {decision["agent_id"]: decision["topic"] for decision in decisions}
+    topics_by_agent = {one["agent_id"]: one.get("topic", "") for one in decisions if "agent_id" in one}
     if len(topics_by_agent) > 1:  # the page lets the user choose an agent
         records, decisions = None, []
     return ctx.render(
