@@ -93,14 +93,10 @@ def find_job_keys(settings: Settings, job_id: str, *, is_run: bool, tell: Callab
     counts = list_log_topics(settings)
     partitions = [(topic, number) for topic in _ID_FIELDS for number in range(counts[topic])]
     starts, ends = fetch_offset_ranges(settings, partitions)
-    found, other_kind = JobKeys(), JobKeys()
+    jobs, runs, is_complete = JobKeys(), JobKeys(), True
 
     def add(body: Mapping[str, Any]) -> None:
-        is_of_job = _ID_FIELDS[INTENTS] in body
-        if not (is_run and is_of_job):
-            found.add(settings.tenant, job_id, body)
-        if is_run == is_of_job:
-            other_kind.add(settings.tenant, job_id, body)
+        (jobs if _ID_FIELDS[INTENTS] in body else runs).add(settings.tenant, job_id, body)
 
     searched: Ranges = {}
     if sum(ends.values()) > SHORT_LOG_RECORDS_MAX or any(starts.values()):
@@ -119,7 +115,7 @@ def find_job_keys(settings: Settings, job_id: str, *, is_run: bool, tell: Callab
         until = {partition: offsets.stop for partition, offsets in ranges.items()}
         kafka_starts = {partition: starts[partition] for partition in ranges}
         first_offsets, records = read_with_archive(settings, since, kafka_starts, until)
-        found.is_complete &= all(first_offsets[partition] <= since[partition] for partition in ranges)
+        is_complete &= all(first_offsets[partition] <= since[partition] for partition in ranges)
         for record in records:
             done += 1
             if done % PROGRESS_EVERY == 0:
@@ -128,8 +124,9 @@ def find_job_keys(settings: Settings, job_id: str, *, is_run: bool, tell: Callab
             event = codec.decode_known_fields(record.value, record.headers) if id_bytes in record.value else None
             if event is not None and getattr(event, _ID_FIELDS[record.topic], None) == job_id:
                 add(to_stored_body(event))
-    found.shared_units = found.units & other_kind.units
-    return found
+    if is_run:
+        return JobKeys(runs.units, runs.unerasable, is_complete, shared_units=runs.units & jobs.units)
+    return JobKeys(jobs.units | runs.units, jobs.unerasable | runs.unerasable, is_complete, shared_units=runs.units)
 
 
 def list_unsearched(searched: Ranges, ends: Mapping[PartitionId, int]) -> list[Ranges]:

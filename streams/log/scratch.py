@@ -9,7 +9,6 @@ file cannot be written or read.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 import sqlite3
@@ -22,6 +21,7 @@ from typing import Any, Final, Generic, TypeVar
 
 import msgspec
 
+from sluicegate.files.locks import try_lock
 from sluicegate.schemas.codec import get_decoder
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.engine import Position, Record
@@ -58,8 +58,8 @@ class TempFolder:
         except OSError as error:
             raise _make_error(error) from None
         with suppress(OSError):  # some file systems have no locks, and the folder is then never taken for abandoned
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            (self.path / _LOCKED_MARK).touch()
+            if try_lock(lock):
+                (self.path / _LOCKED_MARK).touch()
 
 
 def _remove(path: Path, lock: int, owner: int) -> None:
@@ -70,11 +70,10 @@ def _remove(path: Path, lock: int, owner: int) -> None:
 
 def _remove_abandoned() -> None:
     for path in Path(tempfile.gettempdir()).glob(f"{_FOLDER_PREFIX}*"):
-        with suppress(OSError), ExitStack() as stack:  # the folder is in use, is another user's, or has just gone
+        with suppress(OSError), ExitStack() as stack:  # the folder is another user's, or has just gone
             folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
             stack.callback(os.close, folder)
-            if os.fstat(folder).st_uid == os.getuid() and (path / _LOCKED_MARK).exists():
-                fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if os.fstat(folder).st_uid == os.getuid() and (path / _LOCKED_MARK).exists() and try_lock(folder):
                 shutil.rmtree(path)
 
 

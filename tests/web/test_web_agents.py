@@ -303,15 +303,18 @@ def test_without_an_index_of_jobs_no_page_says_that_there_are_none(web_ui: WebUi
     web_ui.index.has_jobs = False
     record_command(web_ui, "pause", "agent:apprentice", "Its prompt is being fixed")
     mei = web_ui.browser("mei")
-    claims: tuple[str, ...] = (
+    claims = (
         "in 7 days",
         "not submitted any",
         "Nothing was denied",
         "No estimate",
         "No jobs yet",
         "Policy decisions",
+        "Try again later",
+        "Decided nothing",
+        "How the statistics",
+        "of jobs in the last 24 hours",
     )
-    claims += ("Try again later", "Decided nothing", "How the statistics", "of jobs in the last 24 hours")
     for path in ("/agents", "/agents/apprentice", "/board", "/policy", "/jobs"):
         page = mei.get(path)
         assert page.status_code == 200

@@ -20,7 +20,7 @@ from typer import Argument, Option
 
 from sluicegate.cli import output
 from sluicegate.cli.configuration import load_settings, resolve_actor
-from sluicegate.cli.jobs.runs import control_run, parse_run_id, read_run_events, show_run
+from sluicegate.cli.jobs.runs import RUN_PREFIX, control_run, parse_run_id, read_run_events, show_run
 from sluicegate.cli.options import AsAgent, JsonOption, ReasonOption, WaitOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput
@@ -228,7 +228,7 @@ def _report_unknown_job(out: Output, handle: Handle) -> NoReturn:
     )
     job, agent = escape_line(handle.job_id), escape_line(handle.agent_id)
     out.say(f"no such job, or not judged yet: {job} of agent {agent}")
-    out.say(f"for a workflow run: sluicegate job status run:{job.removeprefix('run:')}")
+    out.say(f"for a workflow run: sluicegate job status run:{job.removeprefix(RUN_PREFIX)}")
     out.suggest("check the job's id, the agent, and that `sluicegate up` is running")
     out.suggest(f"for a job that the gate refused or Kafka has deleted: sluicegate audit job {job}")
     raise typer.Exit(output.UNDECIDED)
@@ -284,7 +284,7 @@ def cancel(
     if isinstance(answer, NotCancelled):
         out.say(f"not cancelled [{escape_line(answer.code)}]: {escape_line(answer.reason)}")
         if answer.reason == UNKNOWN_JOB:
-            out.say(f"for a workflow run: sluicegate job cancel run:{escape_line(job.removeprefix('run:'))}")
+            out.say(f"for a workflow run: sluicegate job cancel run:{escape_line(job.removeprefix(RUN_PREFIX))}")
         raise typer.Exit(output.NEGATIVE)
     if isinstance(answer, Handle):
         out.say(f"the gate has not answered within {wait:g} s; the request to cancel is recorded and will be read")

@@ -32,7 +32,7 @@ def parse_run_id(text: str) -> str | None:
 
 def format_run_id(run_id: str) -> str:
     """Return the text that names this run on the command line. A custom id gets `run:`, or it would name a job."""
-    return run_id if parse_run_id(run_id) == run_id else f"run:{run_id}"
+    return run_id if parse_run_id(run_id) == run_id else RUN_PREFIX + run_id
 
 
 def read_run_events(settings: Settings, text: str, agent: str) -> list[RunEvent]:
