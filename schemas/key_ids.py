@@ -9,7 +9,8 @@ There are three forms:
   digits of the SHA-256 of the job id, so the key id does not show the job id.
 - ``<tenant>/<agent>/<yyyy-mm>/quarantine/<job>/<request>`` is the key of a quarantined output. ``<request>`` is 32 hex
   digits of the SHA-256 of the request id. Somebody who may read the job cannot read this output, but the output is
-  erased with the job.
+  erased with the job. What a worker returns is encrypted in the same way until it has been reviewed; ``<request>``
+  is then all zeros.
 - The key id of a workflow's step also ends in ``/run/<agent>/<yyyy-mm>/<job>``, which names the key of the run's
   trigger. Steps hold copies of the trigger's data, so a step's key is derived from both keys. Erasing the trigger then
   makes every step unreadable at once, and nobody has to find the steps first.
@@ -38,6 +39,8 @@ CLASSES: Final = (JOB, QUARANTINE)
 """An erasure unit has a separate key tree for each class, so the keys of one class reveal nothing about the other."""
 MONTHS: Final = re.compile(r"[0-9]{4}-(?:0[1-9]|1[0-2])")
 _REQUEST_DIGITS: Final = 32
+UNREVIEWED: Final = "0" * _REQUEST_DIGITS
+"""The request part of the key with which a worker encrypts its output. No approval request has these digits."""
 _KEY_ID_PATTERN: Final = re.compile(
     rf"(?P<tenant>[^/]+)/(?P<agent>[^/]+)/(?P<month>{MONTHS.pattern})/"
     rf"(?:(?P<job>[0-9a-f]{{{LEVELS}}})|"
@@ -116,6 +119,20 @@ def quarantine_key(job: KeyId, request_id: str) -> KeyId:
     return msgspec.structs.replace(job, request=request_digits(request_id))
 
 
+def to_unreviewed_key_id(job_key_id: str) -> str:
+    """Return the id of the key for a worker's output, given that of its job. Raises SealingError.
+
+    The job's agent cannot get this key, so it can read only what output review has released. An envelope that is not
+    encrypted has an empty key id, which is returned unchanged.
+    """
+    return job_key_id and msgspec.structs.replace(parse_key_id(job_key_id), request=UNREVIEWED).text
+
+
+def to_job_key_id(key_id: str) -> str:
+    """Return the id of the job's own key, given that of any of its outputs, or "" for "". Raises SealingError."""
+    return key_id and msgspec.structs.replace(parse_key_id(key_id), request="").text
+
+
 @lru_cache(maxsize=4_096)
 def parse_key_id(text: str) -> KeyId:
     """Parse a key id. Raises SealingError for any other text; each key has exactly one spelling."""
@@ -133,13 +150,17 @@ def parse_key_id(text: str) -> KeyId:
     raise SealingError(f"`{text[:80]}` is not a key id; write `tenant/agent/yyyy-mm/{'0' * LEVELS}`")
 
 
-def check_key_id(text: str, tenant: str, agent_id: str, job_id: str) -> str | None:
-    """Return why an envelope's key id is wrong for this job, or None. The submitter chooses it, so it is checked."""
+def check_key_id(text: str, tenant: str, agent_id: str, job_id: str, *, is_output: bool = False) -> str | None:
+    """Return why an envelope's key id is wrong for this job, or None. The submitter chooses it, so it is checked.
+
+    Any envelope may have the job's key. That of an output may also have the key for unreviewed outputs.
+    """
     try:
         key_id = parse_key_id(text)
     except SealingError as error:
         return str(error)
-    if (key_id.tenant, key_id.agent_id, key_id.job) != (tenant, agent_id, job_digits(job_id)) or key_id.request:
+    is_of_job = (key_id.tenant, key_id.agent_id, key_id.job) == (tenant, agent_id, job_digits(job_id))
+    if not is_of_job or key_id.request not in ("", UNREVIEWED if is_output else ""):
         return f"sealed under key `{text}`, which does not belong to job `{job_id}` of `{agent_id}`; encrypt it again"
     return None
 

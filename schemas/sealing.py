@@ -102,6 +102,11 @@ class NoKeyring:
         return unwrap_unencrypted(sealed)
 
 
+def to_output_event_id(grant_id: str) -> str:
+    """Return the ``event_id`` with which a worker encrypts an output. `verify` uses it to make the same envelope."""
+    return f"output/{grant_id}"
+
+
 def seal_with(leaf: bytes, content: bytes, salt: bytes, key_id: str, event_id: str = "") -> Sealed:
     """Encrypt content with a leaf key. Raises SealingError for a salt or key of the wrong length."""
     if len(salt) != SALT_BYTES:

@@ -581,8 +581,8 @@ class AgentEntry(StrictModel):
     key_seeds: bool = False
     """Whether the agent gets seeds, from which it derives the encryption keys of its jobs without asking for each.
 
-    An agent that keeps a seed can read its own jobs even after they are erased. A seed does not open the copy of
-    an output that is held for review.
+    An agent that keeps a seed can read its own jobs even after they are erased. A seed does not open an output
+    that review has not released.
     """
 
 

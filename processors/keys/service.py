@@ -5,7 +5,7 @@ and what it may get depends on who it is:
 
     an agent                   the keys of its own jobs; it can create those of the current month
     the agent API              the same in an agent's name, and their seeds, as does an agent with `key_seeds`
-    a worker pool              the keys of jobs, also in batches
+    a worker pool              the keys of jobs and of their unreviewed outputs, also in batches
     a reviewer                 the keys of an approval request; that of a held output only after a recorded view
     gate, workflows            seeds, from which the keys of jobs derive
     outputs, the auditor       seeds, including those of held outputs; the auditor also gets backups
@@ -33,7 +33,7 @@ from sluicegate.processors.keys.ledger import KeyManager
 from sluicegate.schemas.errors import BadInput, KeyErased, NoSuchKey, SealingError, SluicegateError
 from sluicegate.schemas.events import KeyIssued
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
-from sluicegate.schemas.key_ids import KeyId, parse_key_id, request_digits, to_month
+from sluicegate.schemas.key_ids import UNREVIEWED, KeyId, parse_key_id, request_digits, to_month
 from sluicegate.schemas.titles import title_key
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.folder import write_private
@@ -280,7 +280,7 @@ class KeyResponder:
 def _check_pool(name: str, key_id: KeyId, request: KeyRequest) -> None:
     if name == AGENT_POOL:  # an agent API reads the results of all agents, also of those without a token
         raise KeyRefused("not_yours", f"pool `{name}` gets no keys; an agent API asks in the name of the agent")
-    if key_id.request or request.create:
+    if key_id.request not in ("", UNREVIEWED) or request.create:
         raise KeyRefused(
             "not_yours", f"`{request.key_id}` is not the key of a job, and pool `{name}` gets no other keys"
         )

@@ -1,12 +1,13 @@
 """Decrypt an output, review it by the output policy, and encrypt what comes of it. Pure.
 
     decision     envelopes
-    ALLOW        the worker's own envelope is released
+    ALLOW        the output is released, under the job's key
     REDACT       the redacted output is released, under the job's key
     QUARANTINE   the raw output is encrypted under a separate key, and a preview under the job's key
 
-The separate key keeps everybody who may read the job, including its agent, from reading a held output. The detectors
-themselves are in `policies/output`.
+The separate key keeps everybody who may read the job, including its agent, from reading a held output. For the same
+reason, a worker encrypts what it returns with a key that the agent cannot get. An output arrives under the job's key
+only if the agent has made it, or if its worker follows logic version 1. The detectors are in `policies/output`.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from sluicegate.processors.outputs.state import BREACH, Attempt, OutputsContext
 from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import Output, RedactionDetail, Sealed
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
-from sluicegate.schemas.key_ids import parse_key_id, quarantine_key
+from sluicegate.schemas.key_ids import parse_key_id, quarantine_key, to_job_key_id
 from sluicegate.schemas.payload import NONE, SALT_BYTES, hash_payload, matches_output_hash
 
 RELEASE_REDACTED: Final = "release_redacted"
@@ -79,7 +80,8 @@ def review_content(
     if review.decision != "QUARANTINE":
         document = review.document or b""
         if document == content:
-            return ReviewedOutput(review, event.output, event.output_hash)
+            released = _seal_output(ctx, event, content, salt) if is_unreviewed(event.output) else event.output
+            return ReviewedOutput(review, released, event.output_hash)
         released = _seal_output(ctx, event, document, redacted_salt)
         return ReviewedOutput(review, released, hash_redacted(ctx, document, redacted_salt))
     redacted = None if review.redacted is None else _seal_output(ctx, event, review.redacted, redacted_salt)
@@ -161,8 +163,18 @@ def hash_redacted(ctx: OutputsContext, content: bytes, salt: bytes) -> str:
 
 def _seal_output(ctx: OutputsContext, event: Output, content: bytes, salt: bytes, key_id: str | None = None) -> Sealed:
     """Seal content, by default under the job's key. Running the step again gives the same bytes."""
-    key_id = event.output.key_id if key_id is None else key_id
+    key_id = get_release_key_id(event.output) if key_id is None else key_id
     return ctx.control.keys.seal(content, salt, key_id, _get_event_id(ctx, event))
+
+
+def get_release_key_id(output: Sealed) -> str:
+    """Return the id of the job's own key, under which an output is released."""
+    return output.key_id if output.algorithm == NONE else to_job_key_id(output.key_id)
+
+
+def is_unreviewed(output: Sealed) -> bool:
+    """Return whether an output is encrypted with a key that the job's agent cannot get."""
+    return get_release_key_id(output) != output.key_id
 
 
 def get_quarantine_key_id(event: Output, request: str) -> str:

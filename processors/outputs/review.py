@@ -25,6 +25,7 @@ from sluicegate.processors.base.requests import build_request, send_request
 from sluicegate.processors.outputs.content_review import (
     RELEASE_REDACTED,
     ReviewedOutput,
+    get_release_key_id,
     hash_redacted,
     request_id,
     review_output,
@@ -52,7 +53,7 @@ from sluicegate.schemas.events import (
     Sealed,
 )
 from sluicegate.schemas.ids import AGENT_POOL
-from sluicegate.schemas.key_ids import check_key_id, parse_key_id
+from sluicegate.schemas.key_ids import check_key_id
 from sluicegate.schemas.payload import NONE
 
 RELEASE: Final = "release"
@@ -99,7 +100,7 @@ def on_output(ctx: OutputsContext, event: Output, attempt: Attempt) -> None:
         return
     fault = None
     if event.output.algorithm != NONE:
-        fault = check_key_id(event.output.key_id, ctx.control.tenant, event.agent_id, event.job_id)
+        fault = check_key_id(event.output.key_id, ctx.control.tenant, event.agent_id, event.job_id, is_output=True)
     elif ctx.control.settings.sealing != NONE:
         fault = "outputs must be encrypted here; use the same `sealing` setting as the gate"
     if fault is not None:
@@ -308,11 +309,6 @@ def release_output(
     if choice == RELEASE_REDACTED and redacted is not None:
         return "REDACT", redacted, hash_redacted(ctx, *keys.open(redacted))
     return "QUARANTINE", None, ""
-
-
-def get_release_key_id(raw: Sealed) -> str:
-    """Return the id of the job's own key, under which a released output is sealed again."""
-    return "" if raw.algorithm == NONE else msgspec.structs.replace(parse_key_id(raw.key_id), request="").text
 
 
 def _build_reason(event: Resolution, held: HeldOutput, verdict_reason: str | None) -> str:

@@ -55,7 +55,7 @@ from sluicegate.schemas.ids import BY_RETENTION, WORKFLOW
 from sluicegate.schemas.key_ids import job_digits, parse_key_id, to_month
 from sluicegate.schemas.payload import NONE, SALT_BYTES
 from sluicegate.schemas.records import Sealed
-from sluicegate.schemas.sealing import Keyring, LeafKeyring, NoKeyring
+from sluicegate.schemas.sealing import Keyring, LeafKeyring, NoKeyring, to_output_event_id
 from sluicegate.schemas.versions import DETECTOR_VERSION
 from sluicegate.streams.contract.engine import OutputRecord, Position, Record, Store, get_position
 from sluicegate.streams.contract.topics import (
@@ -273,7 +273,7 @@ class Replayer:
         candidates: list[bytes] = []
         for _, event in group:
             if isinstance(event, Result) and event.output is not None:
-                restored = msgspec.structs.replace(output, output=event.output)
+                restored = msgspec.structs.replace(output, output=self._seal_as_worker(output, event.output))
                 candidates.append(self._codec.encode_like(source.value, restored))
         if not candidates:
             dead_letter = self._dead_outputs.get(get_position(source))
@@ -285,6 +285,14 @@ class Replayer:
                 return msgspec.structs.replace(source, value=value, original_sha256=b"")
         self._removed[source.key, output.job_id] = None
         return source
+
+    def _seal_as_worker(self, output: Output, released: Sealed) -> Sealed:
+        """Return the envelope that the worker has made of a released output, or ``released`` if a key is missing."""
+        if released.key_id != output.output.key_id:
+            with contextlib.suppress(SealingError):
+                content, salt = self._keys.open(released)
+                return self._keys.seal(content, salt, output.output.key_id, to_output_event_id(output.grant_id))
+        return released
 
     def _is_output_removed(self, step: ProcessorStep, source: Record, group: EventGroup) -> bool:
         """Check whether a step of output review is about a job whose output is removed."""
@@ -333,6 +341,7 @@ class Replayer:
         Raises what the step raises.
         """
         if source.original_sha256:
+            self._keys.begin_step(control)
             source = self._restore_output(source, group)
         self._keys.begin_step(control)
         events = [event for _, event in group]

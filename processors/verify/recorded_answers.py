@@ -39,7 +39,13 @@ from sluicegate.processors.gate import cross_agent, edits, facts, judge, limits,
 from sluicegate.processors.gate.requests import seal_effects
 from sluicegate.processors.gate.state import LOST_ATTEMPT_SUFFIX, FactFields, GateContext, JobEntry
 from sluicegate.processors.outputs import content_review, review
-from sluicegate.processors.outputs.content_review import UNREADABLE, ReviewedOutput, get_quarantine_key_id, request_id
+from sluicegate.processors.outputs.content_review import (
+    UNREADABLE,
+    ReviewedOutput,
+    get_quarantine_key_id,
+    get_release_key_id,
+    request_id,
+)
 from sluicegate.processors.outputs.state import BREACH, Attempt, OutputsContext
 from sluicegate.processors.workflows import effects
 from sluicegate.processors.workflows import step as runs
@@ -292,11 +298,13 @@ class RecordedAnswers:
             return UNREADABLE
         request = self._requests.get(request_id(event))
         result = _rebuild_review(recorded, request, breaches)
+        key_id = get_release_key_id(event.output)
         if result.decision == "ALLOW":
-            released = _with_key_id(getattr(recorded, "output", None), event.output.key_id)
-            return ReviewedOutput(result, released if is_removed else event.output, event.output_hash)
+            is_same_envelope = not is_removed and not content_review.is_unreviewed(event.output)
+            released = event.output if is_same_envelope else _with_key_id(getattr(recorded, "output", None), key_id)
+            return ReviewedOutput(result, released, event.output_hash)
         if result.decision == "REDACT" and isinstance(recorded, ev.Result):
-            return ReviewedOutput(result, _with_key_id(recorded.output, event.output.key_id), recorded.result_hash)
+            return ReviewedOutput(result, _with_key_id(recorded.output, key_id), recorded.result_hash)
         if request is None:
             return UNREADABLE
         redacted = request.payload if content_review.RELEASE_REDACTED in request.choices else None
@@ -317,7 +325,7 @@ class RecordedAnswers:
                 return review.release_output(ctx, event, choice, raw, redacted)
         self.used_recorded = True
         if choice == review.RELEASE or redacted is None:
-            return "ALLOW", _with_key_id(recorded.output, review.get_release_key_id(raw)), ""
+            return "ALLOW", _with_key_id(recorded.output, get_release_key_id(raw)), ""
         overhead_bytes = SALT_BYTES if redacted.algorithm == NONE else OVERHEAD_BYTES
         is_placeholder = len(redacted.content) == overhead_bytes + len(content_review.EMPTY_PREVIEW)
         if is_placeholder:

@@ -56,6 +56,7 @@ from sluicegate.processors.workflows import step as workflows
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Granted, RequestErased, Started, TimerFired, TimerRequest
+from sluicegate.schemas.key_ids import to_job_key_id
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.engine import Position, Record, get_position
 from sluicegate.streams.contract.topics import (
@@ -337,9 +338,9 @@ class Verifier:
                 continue
             unexplained = result.open_unexplained_erasures()
             for key_id in unexplained:
-                if key_id in reported:
+                if (job_key_id := to_job_key_id(key_id)) in reported:  # the keys of a job's outputs go with its own
                     continue
-                reported[key_id] = None
+                reported[job_key_id] = None
                 message = f"key `{key_id}` was erased, but the log has no accepted `erase` command for its agent or job"
                 report.add_fault("erased", next(unexplained.iter_values(key_id)), message)
         return _CheckResult(report)

@@ -41,8 +41,9 @@ from sluicegate.schemas.events import (
     StopAnswered,
 )
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
+from sluicegate.schemas.key_ids import to_unreviewed_key_id
 from sluicegate.schemas.payload import SALT_BYTES, hash_payload
-from sluicegate.schemas.sealing import Keyring, NoKeyring
+from sluicegate.schemas.sealing import Keyring, NoKeyring, to_output_event_id
 from sluicegate.schemas.versions import FIRST_VERSION
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record
 from sluicegate.streams.contract.topics import DEFAULT_TENANT, OUTPUTS, STARTS, to_kafka_name
@@ -55,8 +56,8 @@ class WorkerEvents:
     """Builds the records that a worker writes, keyed by agent id. They are signed after `set_signer`.
 
     The caller must keep ``logic_version`` equal to the log's logic version. From version 2 on, the hash of an output
-    includes its salt, so that nobody can guess a short output from the log. Output review of an older release would
-    refuse such a hash.
+    includes its salt, so that nobody can guess a short output from the log, and a worker encrypts the output with a key
+    that the agent cannot get. Output review of an older release would refuse such an output.
     """
 
     def __init__(self, codec: Codec, worker_id: str, keys: Keyring | None = None, tenant: str = DEFAULT_TENANT) -> None:
@@ -164,6 +165,19 @@ class WorkerEvents:
         fields = {"constraint": breach.constraint, "detail": detail, "prevented": breach.prevented}
         return self._build_attempt_record(STARTS, grant, Breached, record_id, headers, **fields)
 
+    def _get_output_key_id(self, grant: Grant) -> str:
+        """Return the id of the key with which the output of an attempt is encrypted. Raises SealingError."""
+        if self.logic_version < 2 or grant.pool == AGENT_POOL:  # an agent has seen the output of a job that it ran
+            return grant.payload.key_id
+        return to_unreviewed_key_id(grant.payload.key_id)
+
+    def list_key_ids(self, grant: Grant) -> list[str]:
+        """Return the ids of the keys that an attempt needs. A grant with a malformed key id needs none."""
+        try:
+            return [grant.payload.key_id, self._get_output_key_id(grant)]
+        except SealingError:
+            return []
+
     def build_output(
         self, result: Finished, headers: Headers, broken: Iterable[str] = (), salt: bytes | None = None
     ) -> list[OutputRecord]:
@@ -179,7 +193,9 @@ class WorkerEvents:
             return [self.build_ended(result.grant, result.outcome, result.detail, headers)]
         grant, salt = result.grant, salt or os.urandom(SALT_BYTES)
         try:
-            sealed = self._keys.seal(result.content, salt, grant.payload.key_id, f"output/{grant.grant_id}")
+            sealed = self._keys.seal(
+                result.content, salt, self._get_output_key_id(grant), to_output_event_id(grant.grant_id)
+            )
         except KeyRefused as error:  # the refusal concerns this worker, not the output
             raise Unavailable(str(error)) from None
         except SealingError as error:

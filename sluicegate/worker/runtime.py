@@ -391,8 +391,8 @@ class Worker:
             return
         free_slots = self.jobs_max - len(self._running)
         # Only the keys of jobs that can start now: with a key fetched earlier, an erased job could still start.
-        next_grants = [waiting.grant for waiting in islice(grants.waiting, max(free_slots, 0))]
-        prefetch_keys(self._keys, [grant.payload.key_id for grant in next_grants if grant is not None])
+        next_grants = [waiting.grant for waiting in islice(grants.waiting, max(free_slots, 0)) if waiting.grant]
+        prefetch_keys(self._keys, [key_id for grant in next_grants for key_id in self._events.list_key_ids(grant)])
         # Only a worker that may start a job needs a fresh control state.
         control = source.current() if free_slots > 0 else get_latest_control(source)
         now_ms = self._clock_ms()

@@ -165,7 +165,7 @@ def test_a_worker_fetches_the_keys_for_its_free_slots_together(monkeypatch: pyte
     of._gates, of.jobs_max = {GATE.key_id: Ed25519Verifier(GATE.public())}, 2
     monkeypatch.setattr("sluicegate.worker.runtime.prefetch_keys", lambda _, key_ids: batches.append(len(key_ids)))
     run_iteration(of, Grants(signed(0), signed(1), signed(2)), control)
-    assert batches == [2]
+    assert batches == [2 * 2]  # the key of each job, and that of its output
 
 
 def test_stops_are_handled_and_answered_while_no_grant_can_be_taken(running: Running) -> None:

@@ -18,7 +18,7 @@ from sluicegate.processors.keys import service as key_service
 from sluicegate.processors.keys.service import KeyService, NonceCache
 from sluicegate.schemas.errors import BadInput, KeyErased, SealingError, Unavailable
 from sluicegate.schemas.events import KeysMade
-from sluicegate.schemas.key_ids import job_key, quarantine_key
+from sluicegate.schemas.key_ids import job_key, quarantine_key, to_unreviewed_key_id
 from sluicegate.streams.keys import keyrings as key_client
 from sluicegate.streams.keys.client import KeyClient, read_endpoint
 from sluicegate.streams.keys.identity import HmacKey, Signer
@@ -93,6 +93,14 @@ def test_a_pool_gets_keys_of_jobs_and_makes_none(world: KeyServiceWorld) -> None
     world.store.leaf(key_of("j"), create=True)
     assert world.code(POOL, key_of("j")) == "given"
     assert world.code(POOL, quarantine_key_of("j", "r")) == "not_yours"
+
+
+def test_only_a_pool_gets_the_key_of_an_unreviewed_output(world: KeyServiceWorld) -> None:
+    world.store.leaf(key_of("j"), create=True)
+    key_id = to_unreviewed_key_id(key_of("j"))
+    world.carried["r"] = {key_of("j")}
+    codes = [world.code(POOL, key_id), world.code(SUPPORT, key_id), world.code(ROSA, key_id, request_id="r")]
+    assert codes == ["given", "not_yours", "not_yours"]
 
 
 def test_a_person_gets_what_a_named_request_carries(world: KeyServiceWorld) -> None:

@@ -11,8 +11,11 @@ import pytest
 
 from sluicegate.grants.outcomes import Finished
 from sluicegate.grants.records import WorkerEvents
+from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import Output, Result
+from sluicegate.schemas.key_ids import QUARANTINE, parse_key_id
 from sluicegate.schemas.payload import hash_payload
+from sluicegate.schemas.sealing import open_with
 from sluicegate.schemas.versions import FIRST_VERSION, LOGIC_VERSION
 from sluicegate.testing.tenant import CODEC
 from tests.support.worlds.erasure_world import ErasureWorld, make_erasure_world, make_granted_job
@@ -83,3 +86,20 @@ def test_a_worker_adds_no_salt_before_the_upgrade_and_its_output_still_counts_af
     assert world.last("job.outputs", Output).output_hash == hashlib.sha256(PLAIN).hexdigest()
     assert world.last("job.results", Result).output_safety_decision == "ALLOW"
     assert world.verify().faults == []
+
+
+@pytest.mark.parametrize("content", [PLAIN, REDACTED, HELD])
+def test_the_key_of_a_job_does_not_open_what_its_worker_returned(world: ErasureWorld, content: bytes) -> None:
+    """An agent has its job's key, and may obtain a copy of the log, such as an archive."""
+    run_job(world, content)
+    raw, job_key_id = world.last("job.outputs", Output).output, world.grants("j1")[-1].payload.key_id
+    assert parse_key_id(raw.key_id).key_class == QUARANTINE
+    with pytest.raises(SealingError):
+        open_with(world.keys.leaf(job_key_id), raw)
+    if content != HELD:
+        released = world.last("job.results", Result).output
+        assert released is not None
+        assert released.key_id == job_key_id
+    world.erase("j1")
+    with pytest.raises(KeyErased):
+        world.keys.open(raw)

@@ -40,7 +40,7 @@ def archived(world: ErasureWorld) -> list[Record]:
 
 
 def test_an_output_that_was_delivered_unchanged_is_still_recomputed(world: ErasureWorld) -> None:
-    """Its result has the same envelope."""
+    """Its result has the same content, from which the envelope of the worker can be made again."""
     make_granted_job(world)
     finish(world, {"ok": True})
     report = world.verify(archived(world))

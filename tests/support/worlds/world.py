@@ -30,8 +30,10 @@ from sluicegate.schemas.events import (
     Verdict,
     Withdrawal,
 )
-from sluicegate.schemas.key_ids import job_key
+from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.key_ids import job_key, to_unreviewed_key_id
 from sluicegate.schemas.payload import job_hash
+from sluicegate.schemas.sealing import to_output_event_id
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import APPLICATIONS, COMMANDS, SNAPSHOTS, TIMER_OWNERS
@@ -184,11 +186,12 @@ class World(Tenant):
         self.run()
 
     def finish(self, grant: Grant, content: bytes = b'{"ok":true}', worker: str = "w1", **changes: Any) -> None:
+        key_id = grant.payload.key_id if grant.pool == AGENT_POOL else to_unreviewed_key_id(grant.payload.key_id)
         output = Output(
             **ids(grant),
             worker_id=worker,
             succeeded=True,
-            output=self.keys.seal(content, bytes(16), grant.payload.key_id, grant.grant_id),
+            output=self.keys.seal(content, bytes(16), key_id, to_output_event_id(grant.grant_id)),
             output_hash=hashlib.sha256(content).hexdigest(),
             output_size_bytes=len(content),
         )
