@@ -67,6 +67,7 @@ nav:
       - Detectors: docs/reference/detectors.md
       - Python API: docs/reference/python-api.md
       - HTTP API for agents: docs/reference/agent-api.md
+      - Retries, cancellations and edits: docs/reference/tool-calls.md
       - Kafka protocol: docs/reference/protocol.md
       - Events: docs/reference/events.md
       - Audit views: docs/reference/audit-views.md

@@ -12,6 +12,8 @@ A request that is approved has these events:
 
 from typing import Annotated
 
+import msgspec
+
 from sluicegate.schemas.records import (
     WORDING,
     AgentId,
@@ -72,6 +74,17 @@ Origin = Annotated[str, "the application that asked and gets the resolution"]
 ShownWhole = Annotated[bool, "true: the reviewer was given all texts before; false: that failed; null: no record"]
 ViewId = Annotated[str, "id of the view"]
 Ticket = Annotated[str, "id of the ticket in which the person decided"]
+
+
+class IdenticalCall(msgspec.Struct, kw_only=True, frozen=True):
+    """Another request of the same agent, with the same topic, arguments and folders."""
+
+    request_id: RequestId
+    job_id: JobId
+    at_ms: Annotated[int, "when it was opened, or denied, ms since the epoch"]
+    outcome: Annotated[str | None, "how it ended, such as `denied`; null if it waits"] = None
+    by: Annotated[str | None, "who denied it"] = None
+    reason: Annotated[str | None, "the beginning of their reason"] = None
 
 
 class ApprovalRequest(Event, kw_only=True):
@@ -135,6 +148,7 @@ class ApprovalRequest(Event, kw_only=True):
     permit: Annotated[Permit | None, "the most that an approval may permit for later jobs; null: nothing"] = None
     offered_scopes: Annotated[list[PermitScope], "what an approval may choose to be no longer asked about"] = []
     offered_subjects: PermitSubjects | None = None
+    identical_calls: Annotated[list[IdenticalCall], "earlier requests for the same call that wait or were denied"] = []
 
 
 class RequestWithdrawn(Event, kw_only=True):

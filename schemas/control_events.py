@@ -70,13 +70,17 @@ class Command(Event, kw_only=True):
 
 # A control record and not a part of the policy, because revoking a token must not wait for a sign-off.
 class TokenChanged(Event, kw_only=True):
-    """An operator gave an agent a new token for the agent API, or revoked it. The earlier token no longer counts."""
+    """An operator gave an agent a new token for the agent API, or revoked tokens. By default its earlier tokens end."""
 
     command_id: CommandId
     scope: Annotated[str, "`agent:<id>`"]
-    token_sha256: Annotated[str | None, "SHA-256 in hex of the new token; null if the agent has none now"] = None
+    token_sha256: Annotated[str | None, "SHA-256 in hex of the new token; null if tokens are only revoked"] = None
     by: Annotated[str, "who changed it; must be the signer"]
     expires_at_ms: Annotated[int | None, "when the token stops working, ms since the epoch; null: never"] = None
+    keeps_others: Annotated[bool, "whether the agent's other tokens stay valid; since logic version 2"] = False
+    revokes: Annotated[str | None, "with `keeps_others`: the id of one token that ends, the beginning of its hash"] = (
+        None
+    )
 
 
 class MemberEnrolled(Event, kw_only=True):

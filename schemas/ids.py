@@ -48,6 +48,15 @@ def derive_id(kind: str, *parts: str | int) -> str:
     return f"{kind}-{digest[:ID_HEX_DIGITS]}"
 
 
+def to_conversation_key(agent_id: str, correlation_id: str | None) -> str:
+    """Return the Kafka key that sends all grants of a conversation to one worker. No job id has a space."""
+    return f"{agent_id} {correlation_id}"
+
+
+TOKEN_ID_CHARS: Final = 12
+"""A token's id is this many of the first digits of its hash."""
+
+
 def token_sha256(token: str) -> str:
     """Return the SHA-256 in hex of a person's or agent's token, which is what gets stored."""
     return hashlib.sha256(token.encode()).hexdigest()

@@ -63,6 +63,7 @@ from sluicegate.schemas.records import (
     Sealed,
     StartByMs,
     StopAnswer,
+    StoredPart,
     SubmissionEvent,
     SubmissionSeq,
     SubmittedHash,
@@ -81,6 +82,10 @@ Code = Annotated[str, "why, a machine-readable code"]
 Detail = Annotated[str, WORDING, "more, for people; never payload or output"]
 Interrupted = Annotated[bool, "whether the call was cancelled, refused or deferred: no success, and no failure either"]
 MarkContexts = Annotated[list[int], "short hashes of the text around redaction marks; negative if not made by review"]
+Parts = Annotated[list[StoredPart], "the parts of the output that are too large for the log"]
+RequestKeyName = Annotated[str, "`conversation:` and the conversation's id; `erase --job` takes this like a job's id"]
+UserWords = Annotated[Sealed, "the last 16 kB of what the user has written in the conversation, encrypted; a claim"]
+IsDelivered = Annotated[bool, "whether the result has reached the caller; if not, an identical call gets it"]
 ReviewRule = Annotated[str, "the output review rule that determined it"]
 
 
@@ -116,6 +121,12 @@ class Intent(Event, kw_only=True):
     runner_id: Annotated[
         str | None, "if the agent runs the job itself: the call that takes the permission, if it is granted at once"
     ] = None
+    call_hash: Annotated[
+        str | None, "keyed hash of topic, arguments and folders, 32 hex digits; identical calls have the same one"
+    ] = None
+    conversation_id: Annotated[
+        str | None, "the conversation in which a denial stands, if that is not `correlation_id`, as in a subagent"
+    ] = None
 
 
 class Confirmation(Event, kw_only=True):
@@ -125,6 +136,22 @@ class Confirmation(Event, kw_only=True):
     agent_id: AgentId
     job_hash: JobHash
     answer: ConfirmationAnswer
+
+
+class Delivery(Event, kw_only=True):
+    """The agent API reports what became of the result of a call that has no id of its caller's own."""
+
+    job_id: JobId
+    agent_id: AgentId
+    is_delivered: IsDelivered
+
+
+class UserRequest(Event, kw_only=True):
+    """The agent API reports what the user has asked for, so that later calls of the conversation can carry it."""
+
+    job_id: RequestKeyName
+    agent_id: AgentId
+    request: UserWords
 
 
 class Withdrawal(Event, kw_only=True):
@@ -178,6 +205,9 @@ class Decision(SubmissionEvent, kw_only=True):
     after_lost_attempt: Annotated[bool, "whether a worker was lost before; then `Closed` follows a denial"] = False
     references: Annotated[list[str], "what the job is about, as `name:value`; never encrypted or erased"] = []
     title: JobTitle | None = None
+    edits: Annotated[
+        list[Sealed], "what reviewers have changed, in order: JSON of values by path, encrypted; empty if too large"
+    ] = []
 
 
 # Also written if the grant follows its decision at once, so that readers find the terms of all grants in one place.
@@ -240,6 +270,7 @@ class Held(SubmissionEvent, kw_only=True):
     job_hash: JobHash
     until_ms: Annotated[int, "the earliest time at which the gate decides again, ms since the epoch"]
     title: JobTitle | None = None
+    correlation_id: CorrelationId | None = None
 
 
 class Closed(SubmissionEvent, kw_only=True):
@@ -252,6 +283,7 @@ class Closed(SubmissionEvent, kw_only=True):
     score: Annotated[TrustScore | None, "the agent's score, if the job has changed it"] = None
     request_id: RequestId | None = None
     run_id: RunId | None = None
+    is_refused: Annotated[bool, "whether the job failed without running, because it exceeds a constraint"] = False
 
 
 class AttemptLost(SubmissionEvent, kw_only=True):
@@ -276,6 +308,23 @@ class ConfirmationRecorded(SubmissionEvent, kw_only=True):
     """The gate accepted what an adapter reports about its question to the user."""
 
     answer: ConfirmationAnswer
+
+
+class DeliveryRecorded(Journal, kw_only=True):
+    """The gate accepted what the agent API reports about the delivery of a result."""
+
+    job_id: JobId
+    agent_id: AgentId
+    submission_seq: SubmissionSeq
+    is_delivered: IsDelivered
+
+
+class UserRequestRecorded(Journal, kw_only=True):
+    """The gate accepted what the agent API reports about the user's request. It replaces the earlier report."""
+
+    job_id: RequestKeyName
+    agent_id: AgentId
+    request: UserWords
 
 
 class NotWithdrawn(Journal, kw_only=True):
@@ -347,6 +396,14 @@ class Grant(Event, kw_only=True):
     context: Annotated[Sealed | None, "the intent's context, encrypted; only if the agent runs the job itself"] = None
     tool_hash: Annotated[str | None, "SHA-256 in hex of the MCP tool's definition, if the policy records one"] = None
     session: Annotated[Sealed | None, "the intent's session, encrypted; only if the agent runs the job itself"] = None
+
+
+class GrantWithdrawn(Event, kw_only=True):
+    """The agent has cancelled a job after its grant. A worker that has not started the attempt refuses the grant."""
+
+    job_id: JobId
+    agent_id: AgentId
+    grant_id: GrantId
 
 
 class Started(Event, kw_only=True):
@@ -429,6 +486,7 @@ class Output(WorkerEvent, kw_only=True):
     interrupted: Interrupted = False
     api_review: Annotated[ApiReview | None, "only if `output` is the summary of a larger one"] = None
     agent_has_copy: Annotated[bool, "whether the agent ran the job and will not ask for an unchanged output"] = False
+    parts: Parts = []
 
 
 class AttemptOpened(SubmissionEvent, kw_only=True):
@@ -530,6 +588,7 @@ class Result(SubmissionEvent, kw_only=True):
     mark_contexts: MarkContexts = []
     observed_decision: Annotated[SafetyDecision | None, "in observe mode: what review would have decided"] = None
     observed_details: Annotated[list[RedactionDetail], "in observe mode: what it would have removed or held"] = []
+    parts: Parts = []
 
     @property
     def is_released(self) -> bool:

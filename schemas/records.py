@@ -370,8 +370,16 @@ class TrustScore(msgspec.Struct, kw_only=True):
     changed_slices: Annotated[list[ScoreSlice], "the slices that changed; one that no longer counts has zeros"] = []
 
 
+class StoredPart(msgspec.Struct, kw_only=True):
+    """One record of a part of an output that is too large for the log. A part's records are listed in order."""
+
+    part_id: Annotated[str, "keyed hash by which a reader of the output finds the part; empty if the parts are lost"]
+    partition: Annotated[int, "partition of the Kafka topic `job.parts`"]
+    offset: Annotated[int, "offset of the encrypted record"]
+
+
 class ApiReview(msgspec.Struct, kw_only=True):
-    """The agent API's review of an output whose text is too large for the log."""
+    """The review, by the agent API or a worker, of an output whose text is too large for the log."""
 
     decision: SafetyDecision
     rule: Annotated[str, "the output review rule that determined it"]

@@ -178,6 +178,8 @@ def from_stored_body(name: str, body: str) -> Event:
 
 def _restore_envelope(value: Any) -> Any:
     """Return an empty envelope in place of one that `strip_ciphertext` has reduced. Other values stay unchanged."""
+    if isinstance(value, list):
+        return [_restore_envelope(item) for item in value]
     if isinstance(value, dict) and value.keys() == {"algorithm", "key_id", "size_bytes"}:
         return {"algorithm": value["algorithm"], "key_id": value["key_id"], "nonce": b"", "bytes": b""}
     return value
@@ -270,6 +272,9 @@ def _build_array_columns(
     if not isinstance(items, dict) or items["type"] != "record":
         scalar_type = "String" if isinstance(items, dict) else _PRIMITIVES[items]
         return [Column(name, f"Array({scalar_type})", doc, lambda body: read(body) or [])]  # as in `_make_array_reader`
+    if items["name"] == SEALED:
+        key_ids = _make_array_reader(read, "key_id")
+        return [Column(f"{name}_key_ids", "Array(String)", "ids of the envelopes' keys", key_ids)]
     columns: list[Column] = []
     for field in items["fields"]:
         kind, nullable = _resolve_type(field["type"], named_types)

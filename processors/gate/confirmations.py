@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from sluicegate.processors.gate.identical_calls import find_denial
 from sluicegate.processors.gate.judge import decode_intent, grant_next_attempt, judge_unless_stopped
 from sluicegate.processors.gate.limits import refuse_if_bad_sender
 from sluicegate.processors.gate.permits import distrust_scopes, offer_after_confirmation
@@ -47,7 +48,8 @@ def on_confirmation(ctx: GateContext, event: Confirmation) -> None:
     intent = decode_intent(ctx, job)
     job.confirmation = event.answer
     ctx.journal(ConfirmationRecorded, **get_submission_ids(intent, job), answer=event.answer)
-    if event.answer == "confirmed":
+    is_denied = not is_late and find_denial(ctx, intent, job) is not None  # by a reviewer, while the user was asked
+    if event.answer == "confirmed" and not is_denied:
         offer_after_confirmation(ctx, intent, job, choose_queue(ctx, intent, job))
     if is_late:
         save_job(ctx, intent, job)
@@ -56,7 +58,7 @@ def on_confirmation(ctx: GateContext, event: Confirmation) -> None:
     if event.answer == "declined":
         distrust_scopes(ctx, job.list_offered_targets(), "denied", intent.job_id, None)
         close_job(ctx, intent, job, "denied", DECLINED_REASON, BY_USER)
-    elif event.answer == "nobody":
+    elif event.answer == "nobody" or is_denied:
         job.phase = "held"
         judge_unless_stopped(ctx, intent, job)
     else:  # `confirmed` or `prompted`

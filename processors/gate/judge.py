@@ -8,7 +8,8 @@
                                     3. the agent's user is asked to confirm it
                                     4. an approval request goes to the desk
 
-Neither a permit nor emergency access overrides a denial. Operators' commands come before the policy: a revoked job is
+Neither a permit nor emergency access overrides a denial, whether of the policy or of a reviewer (`identical_calls.py`).
+Operators' commands come before the policy: a revoked job is
 closed, and a paused job is held.
 
 A job can be judged more than once, for example if the policy changes while it waits for a reviewer. Its entry remembers
@@ -27,7 +28,7 @@ from sluicegate.policies.rules.constraints import ConstraintError
 from sluicegate.policies.rules.evaluate import Judgement, join_reasons
 from sluicegate.policies.snapshot.reasons import can_user_confirm, find_reasons
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
-from sluicegate.processors.gate import audits, permits, trust
+from sluicegate.processors.gate import audits, identical_calls, permits, trust
 from sluicegate.processors.gate.cross_agent import request_comparison
 from sluicegate.processors.gate.facts import (
     ComputedFacts,
@@ -65,6 +66,8 @@ from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.streams.control.scopes import BreakGlass
 
 ASKED_BY_AGENT: Final = "The agent asked for a person's approval"
+EDITS_BYTES_MAX: Final = 16_384
+"""Larger edits are not repeated in a decision. The model is then only told that its call was changed."""
 UNPARSED: Final = object()
 """Stands for a payload that is not parsed yet. None cannot do this, because `null` is a valid payload."""
 
@@ -148,6 +151,7 @@ def judge(
     job.routing_facts = ctx.control.policy.requests.select_routing_facts(computed.subject.facts)
     judgement, rules = add_requested_approval(intent, judgement)
     judgement, rules = _merge_approved_constraints(ctx, job, judgement, rules)
+    judgement, rules = _apply_earlier_denial(ctx, intent, job, judgement, rules)
     audits.set_inclusion(ctx, job, intent.topic, computed, rules)
     unmet_rules = [rule for rule in rules if (rule.layer, rule.id, rule.content_hash) not in job.satisfied_rules]
     path: _ApprovalPath | None = _ApprovalPath(judgement)
@@ -162,6 +166,17 @@ def judge(
     job.decision, job.decision_seq = decision.decision, decision.seq
     job.digest = ctx.control.policy.snapshot_digest
     _apply_decision(ctx, intent, job, path, rules, unmet_rules, computed)
+
+
+def _apply_earlier_denial(
+    ctx: GateContext, intent: Intent, job: JobEntry, judgement: Judgement, rules: list[RuleRef]
+) -> tuple[Judgement, list[RuleRef]]:
+    """Return the judgement and its rules, or a denial if a reviewer has denied an identical call."""
+    is_observed = judgement.observed is not None and judgement.decision == "ALLOW"
+    if judgement.decision == "DENY" or is_observed or not identical_calls.is_denied_at_once(ctx, intent, job):
+        return judgement, rules
+    rule = identical_calls.DENIED_BEFORE
+    return replace(judgement, decision="DENY", reason=rule.reason or "", constraints={}), [rule]
 
 
 def judge_unless_stopped(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
@@ -216,10 +231,11 @@ def _obtain_approval(
     reasons = find_reasons(policy, subject, intent.risk_tags, rules)
     coverage = permits.find_coverage(ctx, intent, subject, reasons, payload)
     path = _ApprovalPath(judgement, scopes=coverage.scopes)
-    is_routine = not job.found_wrong and not judgement.errors
+    needs_reviewer = job.found_wrong or identical_calls.find_denial(ctx, intent, job) is not None
+    is_routine = not needs_reviewer and not judgement.errors
     if is_routine and (merged := permits.use_permits(ctx, intent, job, coverage, judgement.constraints)) is not None:
         return replace(path, judgement=replace(judgement, constraints=merged))
-    if not job.found_wrong and (break_glass := _find_break_glass(ctx, intent)) is not None:
+    if not needs_reviewer and (break_glass := _find_break_glass(ctx, intent)) is not None:
         return replace(path, break_glass=break_glass)
     if is_at_request_limit(ctx, job):
         return None
@@ -303,6 +319,7 @@ def _journal_decision(
         after_lost_attempt=job.lost,
         references=ctx.control.read_sealed(read_references, ctx, intent),
         title=job.title,
+        edits=job.edits if sum(len(sealed.content) for sealed in job.edits) <= EDITS_BYTES_MAX else [],
     )
 
 

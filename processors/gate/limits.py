@@ -15,7 +15,7 @@ import hashlib
 import re
 from typing import Any, Final
 
-from sluicegate.files.names import check_ids, check_topic_and_tags
+from sluicegate.files.names import ID, check_ids, check_topic_and_tags
 from sluicegate.policies.rules.intents import NAME_CHARS_MAX, TAG_CHARS_MAX, TAGS_MAX
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
 from sluicegate.processors.base.control import Control
@@ -145,8 +145,9 @@ def _check_fields(intent: Intent, tenant: str) -> Fault | None:
         return "malformed", "only workflow steps may set constraints; leave them out"
     if intent.constraints != NO_CONSTRAINTS and not _is_json_object(intent.constraints):
         return "malformed", "the constraints must be a JSON object of at most 4,096 characters; leave them out"
-    if intent.runner_id is not None and not re.fullmatch(RUNNER_ID, intent.runner_id):
-        return "malformed", f"`runner_id` must match `{RUNNER_ID}`; leave it out"
+    for name, pattern in (("runner_id", RUNNER_ID), ("call_hash", "[0-9a-f]{32}"), ("conversation_id", ID)):
+        if (value := getattr(intent, name)) is not None and not re.fullmatch(pattern, value):
+            return "malformed", f"`{name}` must match `{pattern}`; leave it out"
     if intent.confidence is not None and not 0.0 <= intent.confidence <= 1.0:
         return "malformed", f"confidence `{intent.confidence}` must be between 0 and 1"
     return None

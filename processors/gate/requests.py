@@ -17,7 +17,7 @@ from sluicegate.policies.calls.effects import select_shown
 from sluicegate.policies.people.requests import RequestedAction, RequestSettings, RuleSettings, settings_from_ask
 from sluicegate.processors.base.replies import get_run_owners
 from sluicegate.processors.base.requests import build_request, send_request
-from sluicegate.processors.gate import trust
+from sluicegate.processors.gate import identical_calls, trust
 from sluicegate.processors.gate.state import GateContext, JobEntry, timer_name, unmark_in_flight
 from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.events import ApprovalRequest, Fact, Intent, RequestKind, RuleRef, Sealed
@@ -54,7 +54,11 @@ def open_request(
     ``ceiling`` is the job's constraints as JSON, which reviewers may only tighten. ``all_evaluated`` is False if a rule
     could not be evaluated; a timeout then never approves the request.
     """
-    terms = _get_terms(ctx, intent, job, rules, all_evaluated=all_evaluated) if kind == "intent" else None
+    terms, others = None, []
+    if kind == "intent":
+        others = identical_calls.list_for_reviewer(ctx, intent, job)
+        job.shown_denials = identical_calls.list_denials(others)
+        terms = _get_terms(ctx, intent, job, rules, all_evaluated=all_evaluated and not job.shown_denials)
     timeout_sec = None if terms is None else terms.timeout_sec
     if timeout_sec is None:
         timeout_sec = ctx.control.settings.request_timeout_sec
@@ -66,6 +70,9 @@ def open_request(
         request.effects = ctx.control.read_sealed(seal_effects, ctx, intent, request.request_id, effects)
     if kind == "intent" and job.offer is not None:
         request.permit, request.offered_scopes, request.offered_subjects = msgspec.structs.astuple(job.offer)
+    if kind == "intent":
+        request.identical_calls = others
+        identical_calls.add_request(ctx, intent, request.request_id)
     ctx.state.open_requests += 1
     job.request_id = request.request_id
     job.phase = "asked"

@@ -35,6 +35,7 @@ from sluicegate.schemas.events import (
     Fact,
     Grant,
     Granted,
+    GrantWithdrawn,
     Held,
     Intent,
     JobOutcome,
@@ -46,7 +47,7 @@ from sluicegate.schemas.events import (
     SameAction,
     Sealed,
 )
-from sluicegate.schemas.ids import AGENT_POOL, BY_KAFKA, derive_id
+from sluicegate.schemas.ids import AGENT_POOL, BY_KAFKA, derive_id, to_conversation_key
 from sluicegate.schemas.tool_definitions import definition_hash
 from sluicegate.streams.contract.engine import OutputRecord, measure_output
 from sluicegate.streams.contract.topics import GRANTS_PREFIX, REQUESTS, to_kafka_name
@@ -184,6 +185,10 @@ class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
     """Whether only a grant is missing: policy allows the job, or people have approved it."""
     edited_hash: str | None = None
     """The hash of the job after a person edited it; ``job_hash`` is the submitted one."""
+    edits: list[Sealed] = []
+    """What reviewers have changed, in order, so that the model can be told."""
+    shown_denials: list[str] = []
+    """The ids of the denied requests for an identical call that the job's open request names."""
     approved_by: list[str] = []
     labelled: bool = False
     """Whether a person approved this very job, which counts in the agent's trust."""
@@ -244,6 +249,9 @@ class AttemptFields(ComparisonFields, kw_only=True, omit_defaults=True):
     """Whether the job is counted in `GateState.in_flight`."""
     attempt: int = 0
     grant_id: str | None = None
+    grant_route: tuple[str, str] | None = None
+    """The Kafka topic and key of the grant, if its withdrawal can follow it there: for a worker's job of the agent
+    API."""
     by_agent: bool = False
     """Whether the agent runs this attempt itself."""
     granted_at_ms: int = 0
@@ -420,9 +428,28 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         runner_id=runner_id,
         may_be_audited=job.inclusion is not None,
     )
-    # Workers share one agent's jobs. An agent API needs an agent's grants in the same partition as its decisions.
-    key = intent.agent_id if by_agent and ctx.logic_version >= 2 else intent.job_id
-    ctx.send(GRANTS_PREFIX + action.pool, key, grant_event, grant_id)
+    route = GRANTS_PREFIX + action.pool, _choose_grant_key(ctx, grant_event)
+    job.grant_route = route if intent.call_hash and not by_agent and ctx.logic_version >= 2 else None
+    ctx.send(*route, grant_event, grant_id)
+
+
+def withdraw_grant(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
+    """Tell the workers, once, not to start a granted job. That is too late if one has started it already."""
+    route, job.grant_route = job.grant_route, None
+    if route is not None and job.grant_id is not None and ctx.control.can_write(route[0], 0):
+        event = GrantWithdrawn(job_id=intent.job_id, agent_id=intent.agent_id, grant_id=job.grant_id)
+        ctx.send(*route, event, derive_id("withdrawn", job.grant_id))
+
+
+def _choose_grant_key(ctx: GateContext, grant: Grant) -> str:
+    """Return the Kafka key of a grant. Usually that is the job's id, so that workers share one agent's jobs."""
+    if ctx.logic_version < 2:
+        return grant.job_id
+    if grant.pool == AGENT_POOL:  # an agent API needs an agent's grants in the same partition as its decisions
+        return grant.agent_id
+    if grant.tool_hash and grant.correlation_id:  # an MCP server may keep state, which only one worker has
+        return to_conversation_key(grant.agent_id, grant.correlation_id)
+    return grant.job_id
 
 
 def _estimate_record_bytes(ctx: GateContext, grant: Grant) -> int:
@@ -431,7 +458,9 @@ def _estimate_record_bytes(ctx: GateContext, grant: Grant) -> int:
     The grant is measured as MessagePack, which includes the names of the fields and so is longer than the Avro record.
     """
     passed_on = tuple(header for header in ctx.record.headers if header[0] in PROPAGATED_HEADERS)
-    record = OutputRecord("", grant.job_id.encode(), msgspec.msgpack.encode(grant), passed_on)
+    record = OutputRecord(
+        "", max(grant.job_id, _choose_grant_key(ctx, grant), key=len).encode(), msgspec.msgpack.encode(grant), passed_on
+    )
     return measure_output(record) + _FRAMING_BYTES_MAX
 
 
@@ -465,17 +494,26 @@ def hold_job(ctx: GateContext, intent: Intent, job: JobEntry, scope: str) -> Non
         job_hash=intent.job_hash,
         until_ms=job.hold_until_ms,
         title=job.title,
+        correlation_id=intent.correlation_id if ctx.logic_version >= 2 else None,
     )
     ctx.set_timer(timer_name(intent.job_id), job.hold_until_ms, after_command=scope != REQUEST_LIMIT_SCOPE)
     save_job(ctx, intent, job)
 
 
 def close_job(
-    ctx: GateContext, intent: Intent, job: JobEntry, outcome: JobOutcome, reason: str | None, by: str | None
+    ctx: GateContext,
+    intent: Intent,
+    job: JobEntry,
+    outcome: JobOutcome,
+    reason: str | None,
+    by: str | None,
+    *,
+    is_refused: bool = False,
 ) -> None:
     """Close the job and tell its agent. The entry stays for the idempotency window, so that the id is not used again.
 
-    If an attempt was lost, the job may have taken effect, so its outcome is then `unknown`.
+    If an attempt was lost, the job may have taken effect, so its outcome is then `unknown`. ``is_refused`` says that
+    the last attempt failed before it started.
     """
     if job.lost and outcome not in ("succeeded", "failed", "unknown"):
         reason = f"{reason or outcome}{LOST_ATTEMPT_SUFFIX}"
@@ -489,6 +527,7 @@ def close_job(
         by=by,
         request_id=job.approval_id,
         run_id=intent.run_id,
+        is_refused=is_refused and not job.lost and ctx.logic_version >= 2,
     )
     mark_closed(ctx, intent, job, outcome)
     save_job(ctx, intent, job)

@@ -30,7 +30,16 @@ from sluicegate.processors.base.context import (
 )
 from sluicegate.processors.base.replies import forward_to_run
 from sluicegate.processors.base.requests import withdraw_request
-from sluicegate.processors.gate import audits, cross_agent, permit_store, permits, trust, unreported
+from sluicegate.processors.gate import (
+    audits,
+    conversations,
+    cross_agent,
+    identical_calls,
+    permit_store,
+    permits,
+    trust,
+    unreported,
+)
 from sluicegate.processors.gate.confirmations import end_unconfirmed, on_confirmation
 from sluicegate.processors.gate.edits import get_edited_intent
 from sluicegate.processors.gate.facts import get_history, remember_marks, update_baseline
@@ -66,6 +75,7 @@ from sluicegate.processors.gate.state import (
     mark_in_flight,
     save_job,
     timer_name,
+    withdraw_grant,
 )
 from sluicegate.processors.gate.titles import send_edited_title, set_title
 from sluicegate.processors.outputs.state import BREACH, DESTROY
@@ -78,6 +88,7 @@ from sluicegate.schemas.events import (
     BreachRecorded,
     ComparisonAnswered,
     Confirmation,
+    Delivery,
     Event,
     Incident,
     IncidentRecorded,
@@ -94,6 +105,7 @@ from sluicegate.schemas.events import (
     Result,
     RuleRef,
     TimerFired,
+    UserRequest,
     Withdrawal,
 )
 from sluicegate.schemas.ids import CLOSED_BY_REVIEW, UNKNOWN_JOB, WORKFLOW
@@ -220,7 +232,8 @@ def on_withdrawal(ctx: GateContext, event: Withdrawal) -> None:
         ctx.journal(NotWithdrawn, job_id=event.job_id, agent_id=event.agent_id, reason=detail)
         if job is not None and job.phase == "granted":
             job.withdrawn_because = "cancelled, so it gets no other attempt"
-            save_job(ctx, decode_intent(ctx, job), job)
+            withdraw_grant(ctx, intent := decode_intent(ctx, job), job)
+            save_job(ctx, intent, job)
         return
     intent = decode_intent(ctx, job)
     reason = event.reason if event.agent_id.startswith(WORKFLOW) else None  # an agent's text is never used as a reason
@@ -263,6 +276,8 @@ def on_resolution(ctx: GateContext, event: Resolution) -> None:
     elif event.outcome == "approved" and job.withdrawn_because is not None:
         close_job(ctx, intent, job, "withdrawn", job.withdrawn_because or None, f"agent/{event.agent_id}")
     elif event.outcome == "approved":
+        if get_approvers(event) and event.edits is None:
+            identical_calls.lift_denial(ctx, intent, job)
         job.satisfy(event.rules)
         job.constraints, job.permitted = event.constraints, True
         for person in get_approvers(event):
@@ -274,6 +289,8 @@ def on_resolution(ctx: GateContext, event: Resolution) -> None:
         close_job(ctx, intent, job, "unknown", reason or "the worker was lost and nobody approved another attempt", by)
     elif event.outcome == "denied":
         permits.distrust_scopes(ctx, job.list_offered_targets(), "denied", event.job_id, by)
+        if get_decider(event) is not None:
+            identical_calls.record_denial(ctx, intent, event.request_id, by, reason)
         close_job(ctx, intent, job, "denied", reason, by)
     elif event.outcome == "expired":
         close_job(ctx, intent, job, "expired", "nobody answered in time", "desk")
@@ -312,6 +329,8 @@ def _grant_with_edits(ctx: GateContext, intent: Intent, job: JobEntry, event: Re
         return
     if new_intent is not intent:
         job.edited_hash = new_intent.job_hash
+        if event.edits is not None and ctx.logic_version >= 2:
+            job.edits = [*job.edits, event.edits]
         job.intent = ctx.codec.encode(new_intent)
         job.digest = ""  # makes `grant_next_attempt` judge the job again
         set_title(ctx, new_intent, job)
@@ -409,7 +428,9 @@ def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
     if event.outcome in ("overran", "exceeded"):
         _record_violation(ctx, event.job_id, job)
         audits.draw_audit(ctx, intent, job, "failed")
-        close_job(ctx, intent, job, "failed", event.detail or event.outcome, "worker")
+        close_job(
+            ctx, intent, job, "failed", event.detail or event.outcome, "worker", is_refused=event.outcome == "exceeded"
+        )
         return
     if job.by_agent:
         _handle_abandoned_attempt(ctx, intent, job, event)
@@ -538,6 +559,8 @@ HANDLERS: Final[Handlers[GateState]] = {
     (INTENTS, Withdrawal): on_withdrawal,
     (INTENTS, Answer): on_answer,
     (INTENTS, Confirmation): on_confirmation,
+    (INTENTS, Delivery): conversations.on_delivery,
+    (INTENTS, UserRequest): conversations.on_user_request,
     (RESOLUTIONS, PermitCommandForwarded): permits.on_permit_command,
     (RESOLUTIONS, Question): on_question,
     (RESOLUTIONS, Resolution): on_resolution,

@@ -26,7 +26,7 @@ from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import Output, RedactionDetail, Sealed
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
 from sluicegate.schemas.key_ids import parse_key_id, quarantine_key, to_job_key_id
-from sluicegate.schemas.payload import NONE, SALT_BYTES, hash_payload, matches_output_hash
+from sluicegate.schemas.payload import NONE, SALT_BYTES, SUMMARY, hash_payload, matches_output_hash
 
 RELEASE_REDACTED: Final = "release_redacted"
 EMPTY_PREVIEW: Final = b"null"
@@ -79,7 +79,8 @@ def review_content(
     raw_salt, redacted_salt = _choose_salts(ctx, event, salt)
     if review.decision != "QUARANTINE":
         document = review.document or b""
-        if document == content:
+        # The summary of a redacted document is unchanged, but its salt would open the whole document in `job.parts`.
+        if document == content and not (event.parts and review.decision == "REDACT"):
             released = _seal_output(ctx, event, content, salt) if is_unreviewed(event.output) else event.output
             return ReviewedOutput(review, released, event.output_hash)
         released = _seal_output(ctx, event, document, redacted_salt)
@@ -95,7 +96,9 @@ def _review(ctx: OutputsContext, event: Output, content: bytes, attempt: Attempt
     """Review the content, or take over the agent API's review of it. In observe mode, the output is always allowed."""
     policy = ctx.control.policy
     api_review = event.api_review
-    if api_review is None or attempt.pool != AGENT_POOL:  # a worker's review of its own output is ignored
+    # A worker's review counts only for a document that the log does not hold, of which the content is the summary.
+    is_summary = bool(event.parts) and SUMMARY.fullmatch(content.decode(errors="replace")[1:-1]) is not None
+    if api_review is None or not (attempt.pool == AGENT_POOL or is_summary):
         review = policy.review_output(content, attempt.topic, ctx.control.tenant)
     else:
         review = Review(

@@ -51,12 +51,15 @@ from sluicegate.schemas.events import (
     RuleRef,
     SafetyDecision,
     Sealed,
+    StoredPart,
 )
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.key_ids import check_key_id
 from sluicegate.schemas.payload import NONE
 
 RELEASE: Final = "release"
+PART_ENTRIES_MAX: Final = 2_000
+"""Limits the list of an output's parts, which must fit into its result. A long id counts as several."""
 
 
 class HeldOutput(msgspec.Struct, kw_only=True):
@@ -72,6 +75,7 @@ class HeldOutput(msgspec.Struct, kw_only=True):
     reason: str
     interrupted: bool = False
     mark_contexts: list[int] = []
+    parts: list[StoredPart] = []
 
 
 class StoredEnvelope(msgspec.Struct):
@@ -103,6 +107,8 @@ def on_output(ctx: OutputsContext, event: Output, attempt: Attempt) -> None:
         fault = check_key_id(event.output.key_id, ctx.control.tenant, event.agent_id, event.job_id, is_output=True)
     elif ctx.control.settings.sealing != NONE:
         fault = "outputs must be encrypted here; use the same `sealing` setting as the gate"
+    if sum(1 + len(part.part_id) // 64 for part in event.parts) > PART_ENTRIES_MAX:
+        fault = "the output lists too many parts"
     if fault is not None:
         refuse(ctx, event, "malformed", fault)
         return
@@ -113,7 +119,10 @@ def on_output(ctx: OutputsContext, event: Output, attempt: Attempt) -> None:
         _hold_output(ctx, event, attempt, reviewed_output)
     else:
         end_attempt(ctx, event.job_id, attempt)
-        fields = _build_review_fields(ctx, event, attempt, reviewed_output.review) | {"interrupted": event.interrupted}
+        fields = _build_review_fields(ctx, event, attempt, reviewed_output.review) | {
+            "interrupted": event.interrupted,
+            "parts": event.parts,
+        }
         if (observed := reviewed_output.review.observed) is not None:
             fields |= {"observed_decision": observed.decision, "observed_details": list(observed.details)}
         reason = reviewed_output.review.reason if reviewed_output.released is None else None
@@ -169,6 +178,7 @@ def _hold_output(ctx: OutputsContext, event: Output, attempt: Attempt, reviewed_
         reason=review.reason,
         interrupted=event.interrupted,
         mark_contexts=list(review.mark_contexts),
+        parts=event.parts,
     )
     attempt.phase = "held"
     untrack_lease(ctx, job_id)
@@ -290,6 +300,7 @@ def on_resolution(ctx: OutputsContext, event: Resolution) -> None:
         request_id=event.request_id,
         choice=choice,
         by=get_decider(event),
+        parts=[] if output is None else held.parts,
     )
 
 

@@ -42,6 +42,7 @@ from sluicegate.processors.gate.facts import (
     remember_marks,
     update_baseline,
 )
+from sluicegate.processors.gate.identical_calls import DENIED_BEFORE
 from sluicegate.processors.gate.judge import add_requested_approval
 from sluicegate.processors.gate.state import FactFields, GateState
 from sluicegate.processors.gate.step import CLEAN_DECISIONS
@@ -388,7 +389,7 @@ class _JournalPass:
         intent, payload = opened
         job = self._replay.rebuild_job(intent, payload, event.at_ms, self._get_level(event), event.facts)
         self._on_job(event, job)
-        if not in_period:
+        if not in_period or event.rules == [DENIED_BEFORE]:  # no policy changes what a reviewer has denied
             return
         after = _NOT_ENROLLED if job is None else self._replay.policy.judge(job.subject)
         entry = _build_judged_intent(event.at_ms, intent, after, event.observed is not None)

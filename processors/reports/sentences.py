@@ -76,6 +76,12 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.PermitCommandForwarded: "the gate is told by {by} to {action} permit {permit_id} of {agent_id}",
     ev.Confirmation: "{agent_id} reports on the question to its user about job {job_id}: {answer}",
     ev.ConfirmationRecorded: f"the question to the user about {JOB}: {{answer}}; this is no approval",
+    # conversations
+    ev.GrantWithdrawn: f"the workers are told not to start {JOB}",
+    ev.Delivery: "the agent API reports on the delivery of the result of job {job_id} to {agent_id}",
+    ev.DeliveryRecorded: f"the result of {JOB} is delivered: {{is_delivered}}",
+    ev.UserRequest: "the agent API reports what the user of {agent_id} has written in {job_id}",
+    ev.UserRequestRecorded: "the user of {agent_id} has written in {job_id}",
     # approvals
     ev.ApprovalRequest: f"{REQUEST} goes to queue {{queue}} until {{expires_at_ms}}{{reason:: @}}",
     ev.RequestErased: "the key service reports that the payload of request {request_id} is erased",
@@ -133,7 +139,8 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.MemberRevoked: "{by} revokes the enrolment {member_id}",
     ev.LoginChecked: "a web UI says that {issuer} knows {subject}{groups:, in the groups @}",
     ev.LoginAccepted: "the desk accepts the login of {subject}{groups:, in the groups @}",
-    ev.TokenChanged: "{by}: any earlier token of {scope} ends{token_sha256:, and it gets a new one}"
+    ev.TokenChanged: "{by} changes the tokens of {scope}{token_sha256:: it gets a new one}{revokes:: @ is revoked}"
+    "{keeps_others:; its other tokens stay valid}"
     "{expires_at_ms: until @}",
     ev.KeyIssued: "the key service gives {person} a key of request {request_id}",
     ev.KeysMade: "the key service makes the keys of {agent_id} for {month}",

@@ -32,6 +32,7 @@ from sluicegate.policies.people.thresholds import CountedVerdict, Thresholds
 from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.reasons import Reasons, can_user_confirm, find_permit_limits, find_reasons
 from sluicegate.processors.base.control import Control, load_snapshot_terms
+from sluicegate.processors.gate.identical_calls import list_denials
 from sluicegate.processors.gate.permit_store import StoredPermit, list_chosen_scopes
 from sluicegate.processors.gate.permits import compute_share
 from sluicegate.processors.gate.requests import GATE_LAYER, derive_request_id, resolve_terms
@@ -511,7 +512,8 @@ def _find_request_fault(
         return "has other rules than its decision"
     requested = RequestedAction(intent.agent_id, intent.topic, frozenset(decision.risk_tags), judged.subject.facts)
     rules = [known_rules[key] for key in request_keys]
-    terms = resolve_terms(control.policy, intent, requested, rules, all_evaluated=not decision.errors)
+    is_routine = not decision.errors and not list_denials(request.identical_calls)
+    terms = resolve_terms(control.policy, intent, requested, rules, all_evaluated=is_routine)
     if any(getattr(request, name) != getattr(terms, name) for name in ("queue", "tier", "on_timeout", "thresholds")):
         return "asks for other people, or fewer, than its policy does"
     return None

@@ -27,6 +27,7 @@ from sluicegate.policies.snapshot.subject import (
     extract_declared_facts,
     merge_tags,
 )
+from sluicegate.processors.gate.identical_calls import DENIED_BEFORE
 from sluicegate.processors.gate.judge import add_requested_approval
 from sluicegate.processors.gate.requests import GATE_LAYER
 from sluicegate.processors.verify.recorded_answers import ERASED_PAYLOAD
@@ -144,10 +145,18 @@ def _identify(rules: Iterable[RuleRef]) -> list[tuple[str, ...]]:
     return [(rule.layer, rule.id, rule.content_hash, rule.decision) for rule in rules]
 
 
+def is_denied_before(decision: Decision) -> bool:
+    """Return whether a decision rests on a reviewer's denial of an identical call, and not on the policy."""
+    return _identify(decision.rules) == _identify([DENIED_BEFORE])
+
+
 def _policy_gives_decision(
     policy: CompiledPolicy, texts: Collection[str], intent: Intent, decision: Decision, subject: Subject
 ) -> bool:
     """Return whether the policy gives the recorded decision, rules, reason and constraints for ``subject``."""
+    if is_denied_before(decision):
+        # The earlier denial belongs to another job, so this job's proof does not have it. `verify` checks it.
+        return decision.decision == "DENY" and intent.call_hash is not None
     judgement, rules = add_requested_approval(intent, policy.judge(subject))
     expected = judgement.decision
     if expected == "ALLOW" and decision.constraints != "{}":  # An earlier approval has added its constraints.

@@ -31,7 +31,7 @@ from sluicegate.processors.verify.proven_approval import (
     list_delegations,
     may_stand_in,
 )
-from sluicegate.processors.verify.proven_decision import is_within, recompute_decision
+from sluicegate.processors.verify.proven_decision import is_denied_before, is_within, recompute_decision
 from sluicegate.processors.verify.proven_order import GATE_EVENTS, REVIEW_EVENTS, iter_order_faults
 from sluicegate.processors.verify.proven_records import Entry, ProvenRecords
 from sluicegate.processors.verify.proven_requests import iter_request_faults
@@ -251,7 +251,11 @@ class JobChecker:
                 return
             self._approvals.add_decision(JudgedIntent(decision, intent, control, subject))
             follows = f"{name} follows from policy {decision.policy_snapshot}"
-            if decision.job_hash in self._payloads:
+            if is_denied_before(decision):
+                self._report.not_proven.append(
+                    f"that a reviewer had denied an identical call, which is the reason for {name}; `verify` shows that"
+                )
+            elif decision.job_hash in self._payloads:
                 self._report.checked.append(f"{follows} and the payload and the other recorded facts")
             else:
                 self._report.checked.append(f"{follows} and the recorded facts")

@@ -33,6 +33,8 @@ REVIEWED_BYTES_PER_SEC_MIN: Final = 100_000
 PAUSE_SEC_MAX: Final = 2.0
 IDLE_CONNECTIONS_MAX: Final = 8
 _TOKEN_HINT: Final = "`sluicegate agents token NAME` prints both"
+_RESPONSE_KEYS: Final = ({"job_id", "state", "done", "message"}, {"job_id", "exists"}, {"tools"}, {"withdrawn"})
+"""Each answer of an agent API has one of these sets of keys."""
 
 
 class ApiSettings(NamedTuple):
@@ -135,7 +137,7 @@ class Exchange:
         if status in (408, 429) or status >= 500:
             raise _RetryableResponse(response)
         body = _parse_json_object(response)
-        if status < 300 and (body.keys() >= {"job_id", "state", "done", "message"} or "tools" in body):
+        if status < 300 and any(body.keys() >= keys for keys in _RESPONSE_KEYS):
             return body
         fallback = f"`{self._url}` does not answer like an agent API (HTTP {status}); check SLUICEGATE_URL"
         raise Refused(body.get("detail", fallback), body.get("code", "not_a_door"), status)

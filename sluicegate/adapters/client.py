@@ -24,13 +24,16 @@ from contextvars import ContextVar
 from dataclasses import fields
 from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Self, TypedDict, TypeVar, Unpack
 
-from sluicegate.adapters.conversations import add_conversation
+from sluicegate.adapters.conversations import add_conversation, get_conversation_id
 from sluicegate.adapters.lifecycle import (
+    CALLS_PATH,
     RELAYED_TRACEPARENT,
+    CallLookup,
     JobRequest,
     Lifecycle,
     WaitBudget,
     build_job_request,
+    find_and_obtain_permission,
     obtain_permission,
     poll_pending,
     run_lifecycle,
@@ -85,6 +88,11 @@ def new_id() -> str:
     return secrets.token_hex(16)
 
 
+def choose_job_id(prefix: str, options: Mapping[str, Any]) -> str | CallLookup:
+    """Return the `job_id` for a call without an id of its own: in a conversation the agent API chooses it."""
+    return prefix + new_id() if get_conversation_id(options) is None else CallLookup(prefix or "call-")
+
+
 def constraints() -> dict[str, Any]:
     """Return the constraints of the job that a gated function or tool is running.
 
@@ -116,6 +124,10 @@ def _set_constraints(permission: Status) -> Iterator[None]:
 def _never_run(_: Any) -> NoReturn:
     """Stands in for the tool in lifecycles that only wait, and therefore never ask to run it."""
     raise AssertionError("this life runs nothing")
+
+
+def _build_conversation_end(conversation_id: str) -> JobRequest:
+    return JobRequest("POST", "/v1/conversations/end", {"correlation_id": conversation_id})
 
 
 def _parse_status(body: dict[str, Any]) -> Status:
@@ -159,7 +171,7 @@ class _Operations(ABC, Generic[Answer, Output]):
         payload: Any,
         run: Callable[[Any], Output],
         *,
-        job_id: str | None = None,
+        job_id: str | CallLookup | None = None,
         claim: str | None = None,
         wait_sec: float = WAIT_SEC,
         work_sec: float = WAIT_SEC,
@@ -168,14 +180,15 @@ class _Operations(ABC, Generic[Answer, Output]):
     ) -> Answer:
         """Submit a job, run it here if it is permitted, and report what it returns or raises.
 
-        A call that is cancelled withdraws its job. Payload and output may hold bytes, Decimal, dates, UUID, paths, data
-        classes and models, which arrive unchanged.
+        A call that is cancelled withdraws its job, if that has not started. Payload and output may hold bytes, Decimal,
+        dates, UUID, paths, data classes and models, which arrive unchanged.
 
         Args:
             topic: The kind of action, such as `job.refund.pay`.
             payload: Its arguments.
             run: Does the work. It gets the payload, which a reviewer may have edited.
-            job_id: Random by default. With the same id and content you get the same job.
+            job_id: With the same id and content you get the same job. Without an id, a call joins an identical call of
+                its conversation that is still open, and is otherwise a new job.
             claim: Random by default. Never reuse one: the job could run twice.
             wait_sec: The total time to wait, in seconds; no upper limit.
             work_sec: How many seconds to wait at least for a worker.
@@ -193,8 +206,12 @@ class _Operations(ABC, Generic[Answer, Output]):
         """
         submission = {"topic": topic, "payload": payload, **options}
         budget = WaitBudget(wait_sec, work_sec)
-        permission = obtain_permission(job_id or new_id(), claim or new_id(), submission, budget)
-        return self._drive(run_lifecycle(permission, budget, enforces), run)
+        claim, job_id = claim or new_id(), job_id or choose_job_id("", options)
+        if isinstance(job_id, CallLookup):
+            permission = find_and_obtain_permission(job_id, claim, submission, budget)
+        else:
+            permission = obtain_permission(job_id, claim, submission, budget)
+        return self._drive(run_lifecycle(permission, claim, budget, enforces), run)
 
     def resume(
         self,
@@ -230,9 +247,9 @@ class _Operations(ABC, Generic[Answer, Output]):
             Refused: The agent API does not accept the request.
             Unavailable: The agent API does not answer.
         """
-        budget = WaitBudget(wait_sec, work_sec)
-        permission = obtain_permission(job_id, claim or new_id(), None, budget, topic, session)
-        return self._drive(run_lifecycle(permission, budget, enforces), run)
+        budget, claim = WaitBudget(wait_sec, work_sec), claim or new_id()
+        permission = obtain_permission(job_id, claim, None, budget, topic, session)
+        return self._drive(run_lifecycle(permission, claim, budget, enforces), run)
 
     def prepare(
         self, topic: str, payload: Any, *, job_id: str, claim: str, wait_sec: float, **options: Unpack[JobOptions]
@@ -447,6 +464,21 @@ class Client(_Operations[Status, Any]):
         """
         return self._send(_TOOLS_REQUEST)
 
+    def end_conversation(self, conversation_id: str) -> list[str]:
+        """End a conversation that will not be resumed: withdraw its jobs that have not started.
+
+        Args:
+            conversation_id: The id that you gave to `conversation`, or as `correlation_id`.
+
+        Returns:
+            The ids of the jobs that were withdrawn.
+
+        Raises:
+            Refused: The agent API does not accept the request.
+            Unavailable: The agent API does not answer.
+        """
+        return list(self._send(_build_conversation_end(conversation_id))["withdrawn"])
+
     def close(self) -> None:
         """Close the connections. Jobs stay as they are."""
         self._transports.close_for_process()
@@ -465,11 +497,12 @@ class Client(_Operations[Status, Any]):
 
     def _drive(self, lifecycle: Lifecycle, run: Callable[[Any], Any]) -> Status:
         step = next(lifecycle)
+        result: Any
         try:
             while True:
                 try:
                     if isinstance(step, JobRequest):
-                        result = self._request_status(step)
+                        result = self._send(step) if step.path == CALLS_PATH else self._request_status(step)
                     else:
                         with _set_constraints(step):
                             result = run(step.payload)
@@ -497,6 +530,10 @@ class AsyncClient(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
     async def tools(self) -> dict[str, Any]:
         """As `Client.tools`."""
         return await self._send(_TOOLS_REQUEST)
+
+    async def end_conversation(self, conversation_id: str) -> list[str]:
+        """As `Client.end_conversation`."""
+        return list((await self._send(_build_conversation_end(conversation_id)))["withdrawn"])
 
     async def aclose(self) -> None:
         """Close the connections of this event loop; those of another loop close when it ends. Jobs stay as they are."""
@@ -527,11 +564,12 @@ class AsyncClient(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
 
     async def _drive(self, lifecycle: Lifecycle, run: Callable[[Any], Awaitable[Any]]) -> Status:
         step = next(lifecycle)
+        result: Any
         try:
             while True:
                 try:
                     if isinstance(step, JobRequest):
-                        result = await self._request_status(step)
+                        result = await (self._send(step) if step.path == CALLS_PATH else self._request_status(step))
                     else:
                         with _set_constraints(step):
                             async with asyncio.timeout(constraints().get("max_runtime_sec")):

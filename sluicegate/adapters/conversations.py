@@ -13,7 +13,7 @@ words.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, Final
@@ -27,11 +27,15 @@ def conversation(
 ) -> Iterator[None]:
     """Attach a conversation to every gated call inside the block, including calls in tasks that the block starts.
 
+    Within a conversation, a reviewer's denial stands, and a call without an id of its own joins an identical call that
+    is still open. Leaving the block does not end the conversation; `Client.end_conversation` does.
+
     The gate uses the request only for actions with `request_from`, and the folder only with `workspace: adapter`.
 
     Args:
         conversation_id: The id of the conversation, without blanks. Jobs have it as `correlation_id`.
-        request: All that the user has written in it. Leave out what a model, a customer or a pasted mail says.
+        request: All that the user has written in it. Leave out what a model, a customer or a pasted mail says. If
+            you give none, the last one that you gave for this conversation counts.
         signed_request: The request as a JWT that your front end has signed for this conversation.
         workspace: The folder that the agent works in.
 
@@ -57,6 +61,12 @@ def add_conversation(submission: dict[str, Any]) -> dict[str, Any]:
     """Return a submission with the fields of the current conversation added. Fields that it has already are kept."""
     fields = _JOB_FIELDS.get() or {}
     return submission | {name: value for name, value in fields.items() if submission.get(name) is None}
+
+
+def get_conversation_id(fields: Mapping[str, Any]) -> str | None:
+    """Return the conversation of a call, from its own `correlation_id` or else from the current `conversation`."""
+    conversation_id: str | None = add_conversation(dict(fields)).get("correlation_id")
+    return conversation_id
 
 
 def select_folders(fields: dict[str, Any]) -> dict[str, Any]:

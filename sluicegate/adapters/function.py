@@ -17,7 +17,7 @@ import inspect
 from collections.abc import Callable, Collection, Coroutine
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar, Unpack, cast, overload
 
-from sluicegate.adapters.client import WAIT_SEC, AsyncClient, Client, JobOptions, Status, new_id
+from sluicegate.adapters.client import WAIT_SEC, AsyncClient, Client, JobOptions, Status, choose_job_id
 from sluicegate.adapters.values import encode_arguments
 from sluicegate.schemas.errors import BadInput, BadPayload
 
@@ -37,7 +37,7 @@ class Gated(Protocol, Generic[P, Answer_co]):
     """
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Answer_co:
-        """Submit the call as a new job."""
+        """Submit the call. In a `conversation`, it joins an identical call that is still open."""
 
     def once(self, key: str) -> Callable[P, Answer_co]:
         """Return the function with an idempotency key: a repeated call is the same job.
@@ -131,7 +131,7 @@ def _make_decorator(
         def once(key: str | None) -> Any:
             def call(*args: Any, **kwargs: Any) -> Any:
                 bound = signature.bind(*args, **kwargs)
-                job_id = f"{topic}:{new_id() if key is None else key}"
+                job_id = choose_job_id(f"{topic}:", options) if key is None else f"{topic}:{key}"
                 return get_client().call(topic, _build_payload(bound), run, job_id=job_id, enforces=enforces, **options)
 
             async def call_async(*args: Any, **kwargs: Any) -> Any:

@@ -30,9 +30,9 @@ from langgraph.prebuilt.tool_node import msg_content_output
 from langgraph.types import Interrupt
 
 from sluicegate.adapters.langchain_hooks import SCOPE, Scope
-from sluicegate.adapters.langchain_results import KIND, describe, format_content, get_kind, rebuild
+from sluicegate.adapters.langchain_results import KIND, add_notice, describe, format_content, get_kind, rebuild
 from sluicegate.adapters.status import Failed, Status
-from sluicegate.adapters.tools import JOB_ID_KEY, ToolGate, job_id_of
+from sluicegate.adapters.tools import JOB_ID_KEY, ToolGate, job_id_of, name_conversation
 
 ANSWERS: Final = "answers"
 """The key under which a parked call stores the user's answers to the tool's own interrupts."""
@@ -85,6 +85,7 @@ class Call(Scope):
         super().__init__(config)
         self._gate, self._name, self._args, self._id = gate, call["name"], call["args"], call["id"]
         self._configurable = config.get("configurable", {})
+        self._options = name_conversation(self._configurable.get("thread_id"))
         self._job_id = self._first_job_id = job_id_of(*place, self._id, self._name, self._args)
         # Retries and loops repeat a call. Each repetition is a separate job, and keeps its number after a resume.
         self.counters: Any = (
@@ -118,7 +119,9 @@ class Call(Scope):
                 run_and_report(self._args)
             else:
                 call = self._gate.call_without_parking if self._waits_in_place else self._gate.call
-                while not self._conclude(call(self._name, self._next_job_id(), self._args, run_and_report)):
+                while not self._conclude(
+                    call(self._name, self._next_job_id(), self._args, run_and_report, **self._options)
+                ):
                     pass
         except BaseException as error:  # noqa: BLE001  # it is raised below, after the held runs have ended
             self._replace_outcome(error)
@@ -139,7 +142,9 @@ class Call(Scope):
                 await run_and_report(self._args)
             else:
                 acall = self._gate.acall_without_parking if self._waits_in_place else self._gate.acall
-                while not self._conclude(await acall(self._name, self._next_job_id(), self._args, run_and_report)):
+                while not self._conclude(
+                    await acall(self._name, self._next_job_id(), self._args, run_and_report, **self._options)
+                ):
                     pass
         except BaseException as error:  # noqa: BLE001
             self._replace_outcome(error)
@@ -249,6 +254,7 @@ class Call(Scope):
             self.events = [
                 event.replace_result(self._outcome) if event.name == "on_tool_end" else event for event in self.events
             ]
+            self._outcome = add_notice(self._outcome, status.notice)
             return True
         if is_reviewed and get_kind(document) == "streamed":
             document, events = document["result"], document["events"]
@@ -259,7 +265,7 @@ class Call(Scope):
         elif status.pending and not self._waits_in_place:
             outcome = self._park(status)
         elif is_reviewed and not status.interrupted and isinstance(status.error, Failed | None):
-            outcome = self._rebuild_outcome(document, status)
+            outcome = add_notice(self._rebuild_outcome(document, status), status.notice)
         elif status.ok and self._id is None:
             outcome = status.output
         else:

@@ -101,6 +101,22 @@ def _rebuild_error(name: str, message: str, raised: object) -> Exception:
     return ToolException(f"{name}: {message}")
 
 
+def add_notice(outcome: Any, notice: str | None) -> Any:
+    """Return a tool's outcome with a notice for the model at the end of each `ToolMessage` in it."""
+    if notice is None:
+        return outcome
+    if isinstance(outcome, ToolMessage):
+        text = outcome.content
+        content = f"{text}\n{notice}" if isinstance(text, str) else [*text, {"type": "text", "text": notice}]
+        return outcome.model_copy(update={"content": content})
+    if isinstance(outcome, Command) and isinstance(outcome.update, dict):
+        update = {key: add_notice(part, notice) for key, part in outcome.update.items()}
+        return dataclasses.replace(outcome, update=update)
+    if isinstance(outcome, Exception) and not isinstance(outcome, GraphBubbleUp):
+        outcome.add_note(notice)  # the program's error handler decides what the model reads
+    return [add_notice(part, notice) for part in outcome] if type(outcome) is list else outcome
+
+
 def format_content(content: Any) -> Any:
     """Format reviewed content as LangChain gives it to a model. A picture or file that lost its data becomes text."""
     if isinstance(content, list):

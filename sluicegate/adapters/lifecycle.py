@@ -10,6 +10,9 @@ for a person goes like this:
     that Status, meaning "run now"    what the tool returned
     POST /v1/jobs/ID/output           Status(state="succeeded", output=...)
 
+A call that has no id of its own first asks the agent API which job it is. The rules for retries and cancellations are
+there too, in `api/calls/lifecycle.py`.
+
 A status in the state `permitted` is called the *permission* here. Once a caller has it, the job must be reported
 whatever happens, even after a cancellation, because a missing report counts against the agent.
 """
@@ -27,12 +30,13 @@ from contextvars import ContextVar
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
-from sluicegate.adapters.conversations import select_folders
+from sluicegate.adapters.conversations import get_conversation_id, select_folders
 from sluicegate.adapters.status import Failed, Refused, Status, Unreported
 from sluicegate.adapters.values import OPAQUE, decode, encode_arguments, restore, to_json
 from sluicegate.schemas.constraints import find_unenforced
 from sluicegate.schemas.errors import BadPayload, SluicegateError
 
+CALLS_PATH: Final = "/v1/calls"
 POLL_SEC_MAX: Final = 50.0
 TYPES_CHARS_MAX: Final = 60_000
 RELAYED_TRACEPARENT: Final = ContextVar("traceparent", default="")
@@ -131,6 +135,46 @@ def poll_pending(job_id: str, budget: WaitBudget) -> Lifecycle:
     return status
 
 
+@dataclasses.dataclass
+class CallLookup:
+    """Stands for a job id that the agent API chooses, as `POST /v1/calls` describes.
+
+    The agent API's answer is stored in ``job_id`` and ``exists`` before the tool runs.
+    """
+
+    prefix: str
+    call_id: str | None = None
+    job_id: str = ""
+    exists: bool = False
+
+
+def find_and_obtain_permission(
+    lookup: CallLookup, claim: str, submission: dict[str, Any], budget: WaitBudget
+) -> Lifecycle:
+    """Ask the agent API for the job of a call, and go on as `obtain_permission` does."""
+    params = {
+        "topic": submission["topic"],
+        "payload": encode_arguments(submission["payload"])[0],
+        "correlation_id": get_conversation_id(submission),
+        "session": select_folders(submission),
+        "call_id": lookup.call_id,
+        "prefix": lookup.prefix,
+    }
+
+    def find_and_obtain() -> Lifecycle:
+        found = yield JobRequest("POST", CALLS_PATH, params)
+        lookup.job_id, lookup.exists = found["job_id"], found["exists"]
+        named = submission | {"correlation_id": found["correlation_id"]}
+        return (yield from obtain_permission(lookup.job_id, claim, named, budget))
+
+    try:
+        return (yield from find_and_obtain())
+    except Refused as error:
+        if error.code != "id_reused":
+            raise
+    return (yield from find_and_obtain())  # the caller of the job that was found has cancelled it just now
+
+
 def obtain_permission(
     job_id: str,
     claim: str,
@@ -142,7 +186,7 @@ def obtain_permission(
     """Submit or resume a job, and wait until it is permitted, has ended, asks the user, or the time is over.
 
     Without a ``submission`` the job must exist, and the agent API checks that it has ``topic`` and the folders of
-    ``session``, if these are given. If the wait is cancelled, the job is withdrawn. Raises BadPayload.
+    ``session``, if these are given. If the wait is cancelled, the agent API is told. Raises BadPayload.
     """
     status: Status
     local_submission = submission or _WAITING_CALLS.pop(job_id)
@@ -171,7 +215,7 @@ def obtain_permission(
         raise
     except BaseException:  # cancelled, or Ctrl-C
         with suppress(SluicegateError):
-            yield from _withdraw_cancelled(job_id, claim)
+            yield _build_cancellation(job_id, claim, has_started=False)
         raise
     _WAITING_CALLS.pop(status.job_id)
     if local_submission and not status.done:
@@ -179,26 +223,28 @@ def obtain_permission(
     return dataclasses.replace(status, submission=local_submission)
 
 
-def run_lifecycle(permitting: Lifecycle, budget: WaitBudget, enforces: Collection[str]) -> Lifecycle:
+def run_lifecycle(permitting: Lifecycle, claim: str, budget: WaitBudget, enforces: Collection[str]) -> Lifecycle:
     """Run the lifecycle ``permitting``. If that permits the job, run the tool, report it, and wait for the review.
 
     If this process has run the job earlier and its output was held, only the wait for the review is left.
     """
     status = yield from permitting
-    is_permitted = status.state == "permitted"
+    is_permitted, joined_notice = status.state == "permitted", status.notice
     output: _Output | None = _HELD_OUTPUTS.pop(status.job_id)
-    report_status = None
     if is_permitted:
         _WAITING_CALLS.pop(status.job_id)
         output = yield from _run(status, enforces)
-        status = report_status = yield from _send_report(status.job_id, output.report)
     if output is None:
         return status
-    with suppress(SluicegateError):  # keep the last status: an error would hide that the job has run
-        while wait_sec := budget.compute_wait_sec(status):
-            status = yield build_job_request(status.job_id, "GET", wait_sec=wait_sec)
-        if status is not report_status and status.is_released:
-            status = yield output.report  # only the response to a report has the parts that are not in the log
+    try:
+        status = yield from _report_and_wait(status, output, budget)
+    except (Exception, GeneratorExit):
+        raise
+    except BaseException:  # cancelled, or Ctrl-C; an identical call gets the result
+        _HELD_OUTPUTS.put(status.job_id, output)
+        with suppress(SluicegateError):
+            yield _build_cancellation(status.job_id, claim, has_started=True)
+        raise
     if not status.done:
         _HELD_OUTPUTS.put(status.job_id, output)
     if output.is_lost and status.ok:  # the job succeeded, but callers must not mistake our note for its output
@@ -206,21 +252,25 @@ def run_lifecycle(permitting: Lifecycle, budget: WaitBudget, enforces: Collectio
     # An object that was kept from an earlier call may have changed since, so it is converted again.
     sent = output.report.params["output"] if is_permitted else to_json(output.value)
     value = restore(status.output, sent, output.value, is_output=True)
-    return dataclasses.replace(status, output=value, error=output.error, permitted_here=is_permitted)
+    notice = status.notice if is_permitted else joined_notice or status.notice
+    return dataclasses.replace(status, output=value, notice=notice, error=output.error, permitted_here=is_permitted)
 
 
-def _withdraw_cancelled(job_id: str, claim: str) -> Generator[JobRequest, Any, None]:
-    """Withdraw the job of a cancelled call. If it was permitted in the meantime, report that it has not run."""
-    try:
-        yield build_job_request(job_id, "DELETE", retry_factor=0)
-    except Refused as error:
-        # The permission may have been in flight. Without a report it would count against the agent.
-        start_request = build_job_request(job_id, "POST", "/start", 0, claim=claim, wait_sec=0)
-        if error.code == "too_late":
-            status = yield start_request
-            if status.state == "permitted":
-                interruption = _build_interruption(job_id, "Cancelled", "the call was cancelled and has not run")
-                yield interruption.report._replace(retry_factor=0)
+def _report_and_wait(status: Status, output: _Output, budget: WaitBudget) -> Lifecycle:
+    """Report the output if the job has just run, and wait for its review."""
+    report_status = None
+    if status.state == "permitted":
+        status = report_status = yield from _send_report(status.job_id, output.report)
+    with suppress(SluicegateError):  # keep the last status: an error would hide that the job has run
+        while wait_sec := budget.compute_wait_sec(status):
+            status = yield build_job_request(status.job_id, "GET", wait_sec=wait_sec)
+        if status is not report_status and status.is_released:
+            status = yield output.report  # only the response to a report has the parts that are not in the log
+    return status
+
+
+def _build_cancellation(job_id: str, claim: str, *, has_started: bool) -> JobRequest:
+    return build_job_request(job_id, "POST", "/cancel", retry_factor=0, claim=claim, has_started=has_started)
 
 
 def _build_output(job_id: str, value: Any, error: Exception | None = None, *, interrupted: bool = False) -> _Output:

@@ -23,6 +23,7 @@ import weakref
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
+from dataclasses import replace
 from functools import partial, wraps
 from typing import Any, ClassVar, Final, NamedTuple, TypeVar
 
@@ -356,7 +357,8 @@ class _GatedInvoker(_Invoker):
             # The tool has not run here. Drop its parked inner run, if any, which would otherwise ask again.
             scope_id = nested_runs.get_agent_tool_state_scope(context)
             nested_runs.drop_agent_tool_run_result(context.tool_call, scope_id=scope_id)
-        return _deliver(self._to_outcome(status, context), context)
+        outcome = self._to_outcome(replace(status, notice=None), context)
+        return _deliver(outcome if status.notice is None else _add_notice(outcome, status.notice), context)
 
     async def _invoke(self, tool: FunctionTool, context: ToolContext[Any], arguments: str) -> _Outcome:
         token = _ENCLOSING_CALL.set(self)
@@ -414,6 +416,17 @@ class _GatedInvoker(_Invoker):
             except UserError:  # the reviewed output does not fit the tool's type
                 return outcome._replace(output=to_text(output), is_sdk_text=True)
         return outcome._replace(output=output)
+
+
+def _add_notice(outcome: _Outcome, notice: str) -> _Outcome:
+    """Return an outcome with a notice for the model after its output. Pictures and files stay what they are."""
+    if outcome.is_raised:
+        outcome.output.add_note(notice)
+        return outcome
+    parts = list(outcome.output) if type(outcome.output) in (list, tuple) else [outcome.output]
+    if parts and all(map(ItemHelpers._maybe_get_output_as_structured_function_output, parts)):
+        return outcome._replace(output=[*parts, ToolOutputText(text=notice)])
+    return outcome._replace(output=f"{outcome.output}\n{notice}", is_sdk_text=True)
 
 
 async def _reject_arguments(context: ToolContext[Any], arguments: str) -> None:

@@ -34,7 +34,7 @@ from sluicegate.adapters.descriptions import describe_error, describe_items
 from sluicegate.adapters.status import Failed, Status, message_of
 from sluicegate.adapters.tables import is_table
 from sluicegate.adapters.threads import make_inherited_variable
-from sluicegate.adapters.tools import JOB_ID_KEY, ToolGate, job_id_of, was_interrupted_before
+from sluicegate.adapters.tools import JOB_ID_KEY, ToolGate, job_id_of, name_conversation, was_interrupted_before
 from sluicegate.adapters.values import Described, encode_arguments, rebuild_object, restore, to_json, to_text
 from sluicegate.schemas.errors import BadInput, BadPayload
 
@@ -214,7 +214,8 @@ class _Call:
             ctx = replace(ctx, tool_call_approved="approved" in parked, tool_call_metadata=parked.get("approved"))
         if ctx.tool_call_approved:  # whoever approved it may have changed its arguments
             job_id += job_id_of(submitted)[4:13]
-        acall = self.gate.acall if parks else self.gate.acall_without_parking
+        call: Callable[..., Awaitable[Status]] = self.gate.acall if parks else self.gate.acall_without_parking
+        acall = partial(call, **name_conversation(ctx.conversation_id))
         run = partial(self._run, ctx, submitted)
         if is_resumed:
             # Send no payload: a default such as `now()` has been evaluated again, but the job keeps its first payload.
@@ -230,7 +231,15 @@ class _Call:
             approval = {"approved": ctx.tool_call_metadata} if ctx.tool_call_approved else {}
             approval |= {"user_question": status.user_question} if status.user_question else {}
             raise errors.ApprovalRequired({JOB_ID_KEY: status.job_id, "state": status.state, **approval})
-        return self._deliver(status, refusal)
+        if status.notice is None:
+            return self._deliver(status, refusal)
+        try:
+            result = self._deliver(replace(status, notice=None), refusal)
+        except (errors.ModelRetry, errors.ToolFailed) as error:
+            raise type(error)(f"{error.message}\n{status.notice}") from None
+        return (
+            result if refusal is errors.ModelRetry else _add_notice(result, status.notice)
+        )  # no model reads an output
 
     def _get_call_counts(self) -> Counter[str]:
         """Return how often each tool was called for the model's current call. A wrapper may make many such calls.
@@ -276,7 +285,11 @@ class _Call:
         validate = partial(self.tool.args_validator.validate_json, context=self.ctx.validation_context)
         # Edits work only if the payload gives back the arguments. A secret, for example, is only asterisks there.
         if validate(json.dumps(submitted)) != self.arguments:
-            raise Failed("the call has not run: the arguments of this tool cannot be edited", interrupted=True)
+            error = {
+                "type": "BadPayload",
+                "message": "the call has not run: the arguments of this tool cannot be edited",
+            }
+            raise Failed({"error": error}, interrupted=True)
         original, edited = self.arguments, validate(json.dumps(payload))
         return {
             name: original[name] if name in original and original[name] == value else value
@@ -328,6 +341,16 @@ class _Call:
         if document.get("signal") in ("ModelRetry", "ToolFailed"):
             raise getattr(errors, document["signal"])(to_text(document.get("message")))
         raise refusal(status.text)
+
+
+def _add_notice(result: Any, notice: str) -> ToolReturn:
+    """Return a tool's result with a notice for the model. The value keeps its type, for the program's own code."""
+    if not isinstance(result, ToolReturn):
+        result = ToolReturn(result)
+    if isinstance(result.return_value, str):
+        return replace(result, return_value=f"{result.return_value}\n{notice}")
+    content = [result.content] if isinstance(result.content, str) else list(result.content or ())
+    return replace(result, content=[*content, notice])
 
 
 def _describe_outcome(outcome: _Outcome) -> Described:

@@ -31,6 +31,8 @@ class Status:
         state: Such as `waiting`, `permitted`, `succeeded` or `denied`.
         done: Whether the job has ended.
         message: What the model may read about the state.
+        notice: What the model must read besides the output, such as a reviewer's changes. `text` includes it.
+        has_run: Once the job has ended: whether the tool was called. None means that it may have been.
         reason: Why the job is in this state; for your logs, never for the model.
         run_by: `agent` or `worker`.
         payload: With a permission: the arguments to run it with.
@@ -64,6 +66,8 @@ class Status:
     review: str | None = None
     reviewer_question: str | None = None
     user_question: str | None = field(default=None, repr=False, kw_only=True)
+    notice: str | None = field(default=None, kw_only=True)
+    has_run: bool | None = field(default=None, kw_only=True)
     interrupted: bool = False
     payload_types: Any = field(default=None, repr=False)
     error: BaseException | None = field(default=None, repr=False, compare=False)
@@ -88,11 +92,10 @@ class Status:
 
     @property
     def text(self) -> str:
-        """For the model: the reviewed output, or else the message with the reviewed error."""
-        output = to_text(self.output)
-        if self.output is None:
-            return self.message
-        return output if self.ok else f"{self.message}\n{output}"
+        """For the model: the reviewed output, or else the message with the reviewed error; and then the notice."""
+        output = None if self.output is None else to_text(self.output)
+        parts = (None if self.ok and output is not None else self.message, output, self.notice)
+        return "\n".join(part for part in parts if part is not None)
 
 
 class Refused(BadInput):

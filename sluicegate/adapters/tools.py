@@ -22,6 +22,7 @@ from contextlib import contextmanager, suppress
 from typing import Any, Final, Generic, TypeVar
 
 from sluicegate.adapters.client import WAIT_SEC, AsyncClient, Client, Refused, Status, message_of
+from sluicegate.adapters.conversations import get_conversation_id
 from sluicegate.adapters.lifecycle import LOGGER
 from sluicegate.files.names import tool_topic
 from sluicegate.schemas.errors import BadInput, SluicegateError
@@ -48,8 +49,19 @@ def iter_try_ids(job_id: str) -> Iterator[str]:
 
 
 def was_interrupted_before(status: Status) -> bool:
-    """Whether a job belongs to an earlier try of its call."""
-    return status.done and status.interrupted and not status.permitted_here
+    """Whether a job belongs to an earlier try of its call, so that the call needs a new job.
+
+    A tool that was cancelled while it ran may have taken effect, so it gets no further try.
+    """
+    return status.done and status.interrupted and status.has_run is not None and not status.permitted_here
+
+
+def name_conversation(framework_id: object) -> dict[str, Any]:
+    """Return the option that puts a call into the framework's own conversation, unless the program has named one."""
+    if framework_id is None or get_conversation_id({}) is not None:
+        return {}
+    # The framework's id may be personal, such as a phone number, and a `correlation_id` is never erased.
+    return {"correlation_id": job_id_of(framework_id).replace("call-", "thread-")}
 
 
 @contextmanager
@@ -238,7 +250,7 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         options = self._get_call_options(tool) | more
         try:
             if payload is None:
-                options.pop("user_can_confirm", None)
+                options = {name: options[name] for name in options.keys() - {"user_can_confirm", "correlation_id"}}
                 return await self.async_api.resume(job_id, run, topic=self.topic(tool), **options)
             for try_id in iter_try_ids(job_id):
                 status = await self.async_api.call(self.topic(tool), payload, run, job_id=try_id, **options)
@@ -248,9 +260,13 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
             return _to_error_status(job_id, tool, error)
         return status
 
-    def call_without_parking(self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Any]) -> Status:
+    def call_without_parking(
+        self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Any], **more: Any
+    ) -> Status:
         """Run `call` where the run cannot be parked. Nothing resumes the job, so it is withdrawn after the wait."""
-        status = self.call(tool, job_id, payload, run, wait_sec=self.wait_sec or WAIT_SEC, user_can_confirm=False)
+        status = self.call(
+            tool, job_id, payload, run, wait_sec=self.wait_sec or WAIT_SEC, user_can_confirm=False, **more
+        )
         if status.pending:
             with suppress(SluicegateError):
                 return self.api.withdraw(status.job_id)

@@ -3,8 +3,8 @@
 Only a token's hash is written to `control.commands`. Every agent API therefore learns of a change at once, and the log
 records who made it.
 
-While the embedded Kafka is down, the change is saved as `api/waiting/<agent>` in the run folder. `sluicegate up`
-publishes it with `publish_pending_tokens` once Kafka runs.
+While the embedded Kafka is down, the change is saved as a line of `api/waiting/<agent>` in the run folder.
+`sluicegate up` publishes it with `publish_pending_tokens` once Kafka runs.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 import socket
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sluicegate.admin.commands import send_and_wait
 from sluicegate.admin.reporter import Reporter
@@ -66,22 +66,51 @@ def has_token(settings: Settings, agent: str) -> bool:
     return agent in read_control_state(settings).tokens.values()
 
 
-def set_token(
-    settings: Settings, agent: str, operator: str, digest: str | None, out: Reporter, expires_at_ms: int | None = None
+class TokenChange(NamedTuple):
+    """What happens to an agent's tokens. The fields are the arguments of `Operator.set_token`."""
+
+    digest: str | None
+    expires_at_ms: int | None = None
+    keeps_others: bool = False
+    revokes: str | None = None
+
+    def send(self, client: Operator, agent: str) -> str:
+        """Send the command, and return its id."""
+        return client.set_token(
+            agent, self.digest, self.expires_at_ms, keeps_others=self.keeps_others, revokes=self.revokes
+        )
+
+    def to_line(self) -> str:
+        """Return the change as a line of a file in `api/waiting`."""
+        return f"{self.digest or ''} {self.expires_at_ms or ''} {'keep' * self.keeps_others} {self.revokes or ''}\n"
+
+    @staticmethod
+    def parse(line: str) -> TokenChange:
+        """Read a line of `to_line`. Version 0.3.0 wrote only the first two fields, and nothing for a revocation."""
+        digest, expires_at_ms, keeps_others, revokes, *_ = f"{line}   ".split(" ")
+        return TokenChange(digest or None, int(expires_at_ms or 0) or None, bool(keeps_others), revokes or None)
+
+
+def change_tokens(
+    settings: Settings, agent: str, operator: str, change: TokenChange, out: Reporter
 ) -> CommandResult | None:
-    """Publish the hash of an agent's token, or None to revoke it. Returns the gates' answers; None if Kafka is down."""
+    """Publish a change of an agent's tokens. Returns the gates' answers; None if Kafka is down."""
     if is_kafka_down(settings):
         load_agent_signer(settings, agent)  # also checks that the name is safe as a file name
-        write_private(
-            settings.run_dir / "api" / "waiting" / agent, f"{digest or ''} {expires_at_ms or ''}".strip().encode()
-        )
+        path = settings.run_dir / "api" / "waiting" / agent
+        earlier = _read_waiting(path) if change.keeps_others and path.exists() else []
+        write_private(path, "".join(one.to_line() for one in (*earlier, change)).encode())
         return None
-    result = send_and_wait(
-        out, settings, lambda client: client.set_token(agent, digest, expires_at_ms), operator=operator
-    )
+    # Otherwise a revocation that still waits would later end the new token too.
+    publish_pending_tokens(settings, operator, agent)
+    result = send_and_wait(out, settings, lambda client: change.send(client, agent), operator=operator)
     if not result.refused and not result.missing:
         _mark_published(settings, agent)
     return result
+
+
+def _read_waiting(path: Path) -> list[TokenChange]:
+    return [TokenChange.parse(line) for line in path.read_text().splitlines() or [""]]
 
 
 def _mark_published(settings: Settings, agent: str) -> None:
@@ -103,13 +132,15 @@ def is_kafka_down(settings: Settings) -> bool:
     return False
 
 
-def publish_pending_tokens(settings: Settings, operator: str) -> None:
-    """Publish the changes that were made while Kafka did not run."""
+def publish_pending_tokens(settings: Settings, operator: str, agent: str | None = None) -> None:
+    """Publish the changes that were made while Kafka did not run: those of one agent, or all."""
     for path in sorted((settings.run_dir / "api" / "waiting").glob("[!.]*")):
+        if agent not in (None, path.name):
+            continue
         # A later change may remove or replace the file meanwhile.
         with Operator(settings, operator) as client, suppress(FileNotFoundError):
-            change = path.read_text()
-            digest, _, expires_at_ms = change.partition(" ")
-            client.set_token(path.name, digest or None, int(expires_at_ms) if expires_at_ms else None)
-            if path.read_text() == change:
+            changes = _read_waiting(path)
+            for change in changes:
+                change.send(client, path.name)
+            if _read_waiting(path) == changes:
                 _mark_published(settings, path.name)

@@ -17,10 +17,10 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.clients.jobs.intents import shorten_request
-from sluicegate.clients.jobs.loggable import make_output_loggable, make_payload_loggable
 from sluicegate.integrations.claude_code.tools import derive_topic
 from sluicegate.integrations.recorded_runs import RecordedCall, RecordedRun
 from sluicegate.policies.calls.effects import describe_effect, get_rank, select_serious
+from sluicegate.policies.output.loggable import make_output_loggable, make_payload_loggable
 from sluicegate.policies.parsing.json_paths import parse_json_path
 from sluicegate.policies.rules.evaluate import Judgement, Subject
 from sluicegate.policies.rules.facts import DONE_BEFORE

@@ -123,7 +123,7 @@ async def _handle_request(
             with caller.admit_call(reports=operation.submits_output):
                 body = await _read_body(request, caller, stack)
                 # A report or a withdrawal is completed even if the caller disconnects.
-                outlives_connection = operation.submits_output or operation.method == "DELETE"
+                outlives_connection = operation.submits_output or operation.stops_job
                 call = IncomingCall(request, body, started_at, outlives_connection)
                 routed = await _route(forwarder, caller, call, stack)
                 if isinstance(routed, Response):
@@ -167,6 +167,8 @@ def _build_context(
     traceparent = traceparent if TRACEPARENT.fullmatch(traceparent) else ""
     return RequestContext(
         caller.jobs,
+        caller.calls,
+        caller.conversations,
         caller.large_reviews,
         catalogue,
         check_not_revoked,
@@ -229,7 +231,7 @@ class McpEndpoint:
             return body, routed
         # The SDK takes a second to import and much memory, and most tenants never use it.
         tools = await asyncio.to_thread(import_module, "sluicegate.api.mcp_tools")
-        return body, tools.ToolServer(_build_context(self._callers, caller, catalogue, request, routed))
+        return body, tools.ToolServer(_build_context(self._callers, caller, catalogue, request, routed), body)
 
     def _build_refusal(self, request: Request, error: Exception) -> Response:
         code, detail = explain_error(error)

@@ -15,7 +15,6 @@ Rates are limited with a token bucket. At one call per second, an idle agent can
 from __future__ import annotations
 
 import asyncio
-import math
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -23,6 +22,8 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 from sluicegate.admin.tokens import resolve_api_url
+from sluicegate.api.calls.conversations import Conversations
+from sluicegate.api.calls.lifecycle import Calls
 from sluicegate.api.catalogue import Catalogue, get_catalogue
 from sluicegate.api.jobs.agent_jobs import AgentJobs, Declined
 from sluicegate.api.jobs.backend import Backend
@@ -66,6 +67,7 @@ class Caller:
 
     def __init__(self, backend: Backend, agent_id: str, review_process: ReviewProcess) -> None:
         self.jobs = AgentJobs(backend, agent_id)
+        self.calls, self.conversations = Calls(self.jobs), Conversations(self.jobs)
         self._settings = backend.settings
         self._calls = TokenBucket()
         self._bytes = TokenBucket()
@@ -130,8 +132,8 @@ class Callers:
         return f"{resolve_api_url(self._backend.settings).rstrip('/')}/mcp"
 
     async def _find_agent(self, control: ControlState, catalogue: Catalogue, token: str) -> str:
-        if (agent_id := control.tokens.get(token_sha256(token))) is not None:
-            if control.token_expiries.get(agent_id, math.inf) <= wall_clock.now_ms():
+        if (agent_id := control.tokens.get(digest := token_sha256(token))) is not None:
+            if control.token_terms[digest].has_expired(wall_clock.now_ms()):
                 raise Declined("wrong_token", f"the token has expired; `sluicegate agents token {agent_id}` renews it")
             return agent_id
         oidc = catalogue.policy.token_issuer

@@ -43,6 +43,8 @@ class Catalogue:
         self.policy = compile_published(documents, parts) if parts else compile_bundle(bundle)
         self._actions = [entry for entry in bundle.actions.actions if not entry.is_only_title]
         self._action_topics = list(dict.fromkeys(topic for entry in self._actions for topic in entry.topics))
+        self.reads_requests = any(ADAPTER in (entry.request_from or ()) for entry in self._actions)
+        """Whether any action uses the user's request as an adapter reports it."""
         rules = [rule for layer in bundle.layers.values() for rule in layer.document.rules]
         rule_topics = [topic for rule in rules for topic in rule.match.topics or ()]
         self._globs = {topic: Glob(topic) for topic in (*self._action_topics, *rule_topics)}

@@ -38,7 +38,8 @@ class SessionFields(Model):
     """Where a call comes from. Each field counts only where `actions.yaml` says so. They are encrypted in the log."""
 
     request: str = ""
-    """All that the user has written in this conversation; its last 16 kB count. A target that it names is known."""
+    """All that the user has written in this conversation; its last 16 kB count. A target that it names is known. If
+    you leave it out, the last one that you gave with this `correlation_id` counts."""
     signed_request: str = ""
     """The same as a JWT that a front end has signed for the conversation in `correlation_id`."""
     workspace: str | None = None
@@ -76,8 +77,9 @@ class Submission(Start):
     tool_definition: dict[str, Any] | None = None
     """The tool as its MCP server lists it now. If the policy has recorded another definition, a person decides."""
     job_id: Annotated[str, Field(pattern=JOB_ID)] | None = None
-    """Your own id for the job; random if you give none. With the same id, topic, payload and tags you get the same job,
-    so it is safe to repeat the request. Always give one if you retry."""
+    """Your own id for the job, or one from `POST /v1/calls`. With the same id, topic, payload and tags you get the same
+    job, so it is safe to repeat the request. Without an id, a call joins an identical call of its conversation as
+    `POST /v1/calls` describes, and a call without a `correlation_id` is always a new job."""
     question: Annotated[str, Field(min_length=1, max_length=2_000)] | None = None
     """Ask a person to approve the job even if the policy does not, with this question."""
     context: Any = None
@@ -87,13 +89,65 @@ class Submission(Start):
     risk_tags: Annotated[list[Annotated[str, Field(pattern=AGENT_TAG)]], Field(max_length=32)] = []
     """Tags to add to those that the policy gives the topic."""
     correlation_id: Id | None = None
-    """The run or conversation that the job belongs to."""
+    """The run or conversation that the job belongs to. A reviewer's denial stands for identical calls in it."""
     on_behalf_of: Id | None = None
     """The user for whom the agent acts."""
     session: SessionFields | None = None
     """What the user has asked for, and the workspace. The model must not be able to write these."""
     user_can_confirm: bool = False
     """Whether you can ask your user. Where the policy accepts that, the answer then has a `user_question`."""
+
+
+class CallLookup(Model):
+    """A tool call whose job is to be found."""
+
+    topic: Annotated[str, Field(min_length=1, max_length=200, examples=["job.report.read"])]
+    """The kind of action."""
+    payload: Any = {}
+    """Its arguments. The order of their keys does not matter."""
+    correlation_id: Id | None = None
+    """The conversation. All calls with one token that name none form a conversation, until it is idle for 30
+    minutes."""
+    session: SessionFields | None = None
+    """The folders in which the call runs."""
+    call_id: Id | None = None
+    """An id that the model's host gave the call, if there is one. Calls with different ids are separate jobs."""
+    prefix: Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.:@+=-]{0,139}$")] = "call-"
+    """How the job's id begins. Calls with different prefixes are separate jobs."""
+
+
+class FoundJob(Model):
+    """The job of a tool call."""
+
+    job_id: str
+    """Submit the call with this id."""
+    correlation_id: str
+    """Submit the call with this conversation."""
+    exists: bool
+    """Whether an identical call has submitted this job already."""
+
+
+class Cancellation(Model):
+    """A caller that has given up."""
+
+    claim: Id
+    """The claim with which you have submitted or started the job."""
+    has_started: bool = False
+    """Whether you have begun to run the job yourself. If not, a permission that was on its way to you is given back."""
+
+
+class ConversationEnd(Model):
+    """A conversation that will not be resumed."""
+
+    correlation_id: Id
+    """The id of the conversation."""
+
+
+class Withdrawn(Model):
+    """What the end of a conversation has done."""
+
+    withdrawn: list[str]
+    """The ids of the jobs that were withdrawn."""
 
 
 class Report(Wait):
@@ -136,6 +190,10 @@ class JobStatus(Model):
     """Whether the job has ended."""
     message: str
     """For the model: the job's state, and what the model may do next. It names no rule."""
+    notice: str | None = None
+    """For the model, in addition to the output: that a reviewer has changed the call, or that it has joined another."""
+    has_run: bool | None = None
+    """If it has ended: whether the tool was called. Null means that it may have been. Retry freely only after false."""
     reason: str | None = None
     """For your logs: why, in the words of policy or of a person. Do not show it to the model."""
     run_by: RunBy | None = None
@@ -152,7 +210,7 @@ class JobStatus(Model):
     """What review did to the output; null if there is none. `incomplete`: review has released it, but the log has only
     the hash of a part. Whoever has the output gets all of it by repeating the report."""
     interrupted: bool = False
-    """Whether its report said `interrupted`. To try the call again, submit a new job."""
+    """Whether its report said `interrupted`. To try the call again, submit a new job, but see `has_run`."""
     reviewer_question: str | None = None
     """What a reviewer wants to know before deciding."""
     user_question: str | None = None

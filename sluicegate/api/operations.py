@@ -7,20 +7,45 @@ import re
 import secrets
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+import msgspec
 from pydantic import BaseModel
 
+from sluicegate.api.calls.conversations import Conversations
+from sluicegate.api.calls.lifecycle import Calls, Series, is_in_series
 from sluicegate.api.catalogue import Catalogue
 from sluicegate.api.jobs.agent_jobs import STEP_SEC_MAX, AgentJobs, Call
-from sluicegate.api.jobs.job import TrackedJob
+from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.large_review import LargeReviews
-from sluicegate.api.models import JobStatus, Model, Reply, Report, Start, Submission, Tools, UserAnswer, Wait
-from sluicegate.api.status import build_job_status
+from sluicegate.api.models import (
+    CallLookup,
+    Cancellation,
+    ConversationEnd,
+    FoundJob,
+    JobStatus,
+    Model,
+    Reply,
+    Report,
+    SessionFields,
+    Start,
+    Submission,
+    Tools,
+    UserAnswer,
+    Wait,
+    Withdrawn,
+)
+from sluicegate.api.status import CANCELLED, JOINED, REPEATED, build_job_status, describe_edits, get_error_type
 from sluicegate.clients.jobs.intents import new_job_id
-from sluicegate.clients.jobs.loggable import (
+from sluicegate.grants.decision import Start as Permission
+from sluicegate.grants.large_outputs import to_api_review
+from sluicegate.grants.outcomes import OUTPUT_BYTES_MAX
+from sluicegate.policies.documents.calls import ADAPTER
+from sluicegate.policies.output.binary import summarize
+from sluicegate.policies.output.loggable import (
     LoggableValue,
     has_summary,
     make_loggable,
@@ -28,17 +53,15 @@ from sluicegate.clients.jobs.loggable import (
     make_payload_loggable,
     restore,
 )
-from sluicegate.grants.decision import Start as Permission
-from sluicegate.grants.outcomes import OUTPUT_BYTES_MAX
-from sluicegate.policies.output.binary import summarize
-from sluicegate.policies.output.review import Review
-from sluicegate.schemas.events import ApiReview
+from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.ids import TOKEN_ID_CHARS, token_sha256
 from sluicegate.schemas.session import Session
 from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.schemas.tool_definitions import definition_hash, definition_text, describe_changes
 
 FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "on_behalf_of", "user_can_confirm")
 PAYLOAD_TYPES_KEY: Final = "payload_types"
+CALL_PREFIX: Final = CallLookup.model_fields["prefix"].default
 PARTS_MISSING: Final = "the call has not run: the log has only the hash of a large argument; make the call again"
 RESERVED_JOB_ID: Final = re.compile(r"(claude|mcp-call)-[0-9a-f]{16}-")
 """How the ids begin that the hooks and `/mcp` create. They find a call's job by its id, so no caller may choose one."""
@@ -53,6 +76,8 @@ class RequestContext:
     """
 
     jobs: AgentJobs
+    calls: Calls
+    conversations: Conversations
     large_reviews: LargeReviews
     catalogue: Catalogue
     check_not_revoked: Callable[[], Awaitable[None]]
@@ -63,11 +88,52 @@ class RequestContext:
     logged_bytes: int | None = None
     agent_has_copy: bool = False
 
-    async def build_status(self, job: TrackedJob, permission: Permission | None = None) -> JobStatus:
-        """Build the response that describes a job."""
-        status = build_job_status(job, await self.jobs.get_outcome(job), permission)
+    async def build_status(
+        self, job: TrackedJob, permission: Permission | None = None, *, claim: str = "", has_parts: bool = False
+    ) -> JobStatus:
+        """Build the response that describes a job to the caller with ``claim``. The rest is as `build_job_status`."""
+        outcome = await self.jobs.join_parts(job, await self.jobs.get_outcome(job))
+        status = build_job_status(job, outcome, permission, has_parts=has_parts)
         status.user_question = await self.jobs.describe_question(job) if job.asks_user else None
+        if permission is not None or (status.done and status.has_run is not False):
+            edits = await self.jobs.decrypt_edits(job)
+            has_joined = status.done and self.calls.has_joined(job.job_id, claim)
+            notices = [JOINED] if has_joined and job.runner != derive_runner_id(claim) else []
+            notices += [REPEATED] if job.has_lost_attempt and job.result is not None else []
+            status.notice = " ".join(notices if edits is None else [*notices, describe_edits(edits)]) or None
         return status
+
+    @property
+    def token_id(self) -> str:
+        """What tells the request's token from the agent's others. A provider's tokens change, so they count as one."""
+        token = self.headers.get("authorization", "").partition(" ")[2].strip()
+        return "oidc" if token.count(".") == 2 else token_sha256(token)[:TOKEN_ID_CHARS]
+
+    def hash_call(self, topic: str, arguments: Any, session: Session) -> str:
+        """Return the hash that identical calls have in common."""
+        return self.calls.hash_call(topic, arguments, self.catalogue.select_needed(topic, session, ()))
+
+    def name_series(self, prefix: str, topic: str, call_hash: str, conversation_id: str, *more: Any) -> str:
+        """Name a series as `Calls.name_series` does. Observe mode changes nothing, so its calls never join another."""
+        if self.catalogue.is_observed(self.jobs.agent_id, topic):
+            more = (secrets.token_hex(16),)
+        return self.calls.name_series(prefix, call_hash, conversation_id, *more)
+
+    async def remember_request(self, conversation_id: str, text: str) -> None:
+        """Remember what the user has written in a conversation, if any action of the policy reads that."""
+        if self.catalogue.reads_requests:
+            with suppress(Unavailable):  # another instance will not know it, which can only make a call wait
+                await self.conversations.set_request(conversation_id, text)
+
+    async def add_request(self, topic: str, session: Session, conversation_id: str | None) -> Session:
+        """Return a session with the user's request, if the topic needs one and the conversation has one."""
+        if (
+            session.request
+            or not conversation_id
+            or ADAPTER not in self.catalogue.policy.get_action(topic).request_from
+        ):
+            return session
+        return msgspec.structs.replace(session, request=await self.conversations.get_request(conversation_id))
 
     async def prepare_payload(self, topic: str, payload: Any) -> LoggableValue:
         """Convert a payload to its form in the log. A worker reads it from there, so a worker's is not shortened."""
@@ -81,12 +147,18 @@ class RequestContext:
         return loggable
 
     async def submit(self, job_id: str, topic: str, payload: LoggableValue, context: Any, **options: Any) -> TrackedJob:
-        """Submit as `AgentJobs.submit` does. Also raises Declined for a topic or payload that policy rejects."""
-        agent_id = self.jobs.agent_id
+        """Submit as `AgentJobs.submit` does. Also raises Declined for a topic or payload that policy rejects.
+
+        The job gets the user's request of its conversation, unless its session has one.
+        """
+        agent_id, session = self.jobs.agent_id, options.get("session") or Session()
         if not (await self.jobs.read_in_turn(job_id)).job_hash:  # only new jobs: the policy may have changed since
             self.catalogue.check(agent_id, topic, json.loads(payload.content))
+            conversation_id = options.get("conversation_id") or options.get("correlation_id")
+            if session.request and conversation_id:
+                await self.remember_request(conversation_id, session.request)
+            session = await self.add_request(topic, session, conversation_id)
         version = self.catalogue.policy.agents[agent_id].version
-        session = options.get("session") or Session()
         options["session"] = self.catalogue.select_needed(topic, session, self.jobs.run_folders)
         options["context"] = None if context is None else json.loads(make_loggable(context).content)
         return await self.jobs.submit(job_id, topic, payload.content, version, self.traceparent, **options)
@@ -101,7 +173,8 @@ async def submit_job(ctx: RequestContext, params: Submission) -> JobStatus:
     ctx.job_id, payload = params.job_id or new_job_id(), await ctx.prepare_payload(params.topic, params.payload)
     options, notes = {name: getattr(params, name) for name in FORWARDED_FIELDS}, {}
     options["claim"] = claim = params.claim or secrets.token_hex(16)
-    options["session"] = _to_session(params)
+    options["session"] = session = _to_session(params.session)
+    options["call_hash"] = call_hash = ctx.hash_call(params.topic, json.loads(payload.content), session)
     recorded_definition = ctx.catalogue.policy.get_action(params.topic).tool_definition
     if params.tool_definition is not None:
         current = definition_text(params.tool_definition)
@@ -112,16 +185,64 @@ async def submit_job(ctx: RequestContext, params: Submission) -> JobStatus:
     may_join = not notes or ctx.catalogue.is_observed(ctx.jobs.agent_id, params.topic)
     if may_join and (running_job := await _find_duplicate(ctx, params, payload)) is not None:
         ctx.job_id = running_job.job_id
-    else:
-        notes |= {} if params.payload_types is None else {PAYLOAD_TYPES_KEY: params.payload_types}
-        context = notes | ({} if params.context is None else {"context": params.context}) if notes else params.context
-        options["is_reserved"] = RESERVED_JOB_ID.match(ctx.job_id) is not None
-        await ctx.submit(ctx.job_id, params.topic, payload, context, ask=params.question, **options)
-    return await _take_permission(ctx, params, claim, payload)
+        return await _take_permission(ctx, params, claim, payload)
+    notes |= {} if params.payload_types is None else {PAYLOAD_TYPES_KEY: params.payload_types}
+    context = notes | ({} if params.context is None else {"context": params.context}) if notes else params.context
+
+    async def submit(job_id: str) -> TrackedJob:
+        ctx.job_id, is_reserved = job_id, RESERVED_JOB_ID.match(job_id) is not None
+        return await ctx.submit(
+            job_id, params.topic, payload, context, ask=params.question, is_reserved=is_reserved, **options
+        )
+
+    target: Series | str = ctx.job_id
+    if params.job_id is None and params.correlation_id is not None:
+        target = _name_series(ctx, CALL_PREFIX, params.topic, call_hash, params.correlation_id, session, None)
+    elif params.claim is None or not is_in_series(ctx.job_id, call_hash):
+        await submit(ctx.job_id)
+        return await _take_permission(ctx, params, claim, payload)
+    async with ctx.calls.join_or_submit(target, claim, submit) as ctx.job_id:
+        return await _take_permission(ctx, params, claim, payload)
 
 
-def _to_session(params: Start) -> Session:
-    return Session() if params.session is None else Session(**params.session.model_dump())
+def _to_session(fields: SessionFields | None) -> Session:
+    return Session() if fields is None else Session(**fields.model_dump())
+
+
+def _name_series(
+    ctx: RequestContext,
+    prefix: str,
+    topic: str,
+    call_hash: str,
+    conversation_id: str,
+    session: Session,
+    call_id: str | None,
+) -> Series:
+    workspace = ctx.catalogue.select_needed(topic, session, ()).workspace  # a grant holds only for its folders
+    return Series(
+        ctx.name_series(prefix, topic, call_hash, conversation_id, workspace, call_id), is_one_call=call_id is not None
+    )
+
+
+async def find_job(ctx: RequestContext, params: CallLookup) -> FoundJob:
+    """Find the job id for a tool call that has no id of its own. This changes nothing; submit the call next.
+
+    You get the id of an identical call of the same conversation while that is open, or if its result has not reached
+    its caller, or if a reviewer has denied it. Otherwise you get a new id. So a retry never runs the tool twice, and a
+    second `git status` does run.
+
+    `POST /v1/jobs` without a `job_id` does the same in one step. Asking first has two advantages: you can cancel the
+    call at any time, and a request whose answer was lost is always safe to repeat.
+    """
+    session = _to_session(params.session)
+    payload = await ctx.prepare_payload(params.topic, params.payload)
+    ctx.logged_bytes = 0
+    call_hash = ctx.hash_call(params.topic, json.loads(payload.content), session)
+    conversation_id = params.correlation_id or ctx.conversations.find_for_token(ctx.token_id)
+    series = _name_series(ctx, params.prefix, params.topic, call_hash, conversation_id, session, params.call_id)
+    job_id = await ctx.calls.choose_job_id(series)
+    exists = bool((await ctx.jobs.read_in_turn(job_id)).job_hash)
+    return FoundJob(job_id=job_id, correlation_id=conversation_id, exists=exists)
 
 
 async def _find_duplicate(ctx: RequestContext, params: Submission, payload: LoggableValue) -> TrackedJob | None:
@@ -129,7 +250,7 @@ async def _find_duplicate(ctx: RequestContext, params: Submission, payload: Logg
     job = None if params.claim is None else ctx.jobs.find_by_claim(params.claim)
     if job is None or job.state != "running" or job.grant is None:
         return None
-    has_folders = partial(ctx.catalogue.has_same_folders, params.topic, _to_session(params))
+    has_folders = partial(ctx.catalogue.has_same_folders, params.topic, _to_session(params.session))
     if not await ctx.jobs.is_for(job, Call(params.topic, has_folders=has_folders)):
         return None
     # Ignore the order of keys: Claude Code may change it between the hook and the proxy.
@@ -153,13 +274,17 @@ async def _take_permission(ctx: RequestContext, params: Start, claim: str, paylo
     deadline = ctx.started_at + params.wait_sec
 
     def has_folders(judged: Session) -> bool:
-        return ctx.catalogue.has_same_folders(ctx.jobs.get_job(ctx.job_id).topic or "", _to_session(params), judged)
+        return ctx.catalogue.has_same_folders(
+            ctx.jobs.get_job(ctx.job_id).topic or "", _to_session(params.session), judged
+        )
 
     names_folders = params.session is not None and {"workspace", "cwd"} & params.session.model_fields_set
     call = Call(params.topic, has_folders=has_folders if names_folders else None)
-    job, permission = await ctx.jobs.take_permission(ctx.job_id, claim, call, deadline, ctx.check_not_revoked)
-    status = await ctx.build_status(job, permission)
+    with ctx.calls.waiting(ctx.job_id, claim):
+        job, permission = await ctx.jobs.take_permission(ctx.job_id, claim, call, deadline, ctx.check_not_revoked)
+    status = await ctx.build_status(job, permission, claim=claim)
     if permission is None or job.grant is None:
+        ctx.calls.note_delivered(job)
         return status
     if payload is None and "payload" in params.model_fields_set:
         payload = await ctx.prepare_payload(job.grant.topic, params.payload)
@@ -182,11 +307,19 @@ def choose_tool_payload(logged: Any, sent: Any, loggable: LoggableValue | None) 
 
 
 async def get_job(ctx: RequestContext, params: Wait) -> JobStatus:
-    """Wait for a job, without changing anything.
+    """Wait for a job, without changing it.
 
     It answers as soon as the job has ended, is `ready` for you to start, has a `user_question`, or a reviewer asks
     a new question.
     """
+    job = await _wait_for_update(ctx, params)
+    status = await ctx.build_status(job)
+    if status.review != "incomplete":  # whoever has the missing parts still has to get the whole result
+        ctx.calls.note_delivered(job)
+    return status
+
+
+async def _wait_for_update(ctx: RequestContext, params: Wait) -> TrackedJob:
     earlier_question = (await ctx.jobs.require_job(ctx.job_id)).fold.question
 
     def has_update(job: TrackedJob) -> bool:
@@ -194,7 +327,7 @@ async def get_job(ctx: RequestContext, params: Wait) -> JobStatus:
             job.has_ended or job.state == "ready" or job.asks_user or job.fold.question not in (None, earlier_question)
         )
 
-    return await ctx.build_status(await ctx.jobs.wait_until(ctx.job_id, has_update, ctx.started_at + params.wait_sec))
+    return await ctx.jobs.wait_until(ctx.job_id, has_update, ctx.started_at + params.wait_sec)
 
 
 async def report_output(ctx: RequestContext, params: Report) -> JobStatus:
@@ -219,15 +352,18 @@ async def report_output(ctx: RequestContext, params: Report) -> JobStatus:
         content,
         **outcome,
         size_bytes=size_bytes,
-        review=_to_api_review(review),
+        review=None if review is None else to_api_review(review),
         agent_has_copy=ctx.agent_has_copy,
     )
-    status = await get_job(ctx, params)
-    job = jobs.get_job(ctx.job_id)
+    job = await _wait_for_update(ctx, params)
+    status = await ctx.build_status(job)
+    # A cancelled caller reads no answer. The hooks need no record, because their calls never join a job that has run.
+    if not ctx.agent_has_copy and not (params.interrupted and get_error_type(params.output) == CANCELLED):
+        ctx.calls.note_delivered(job)
     if not jobs.is_reviewed_report(job, content):
         return status
     if status.review == "incomplete":
-        status = build_job_status(job, await jobs.get_outcome(job), has_parts=True)
+        status = await ctx.build_status(job, has_parts=True)
     if status.review == "passed":
         status.output = params.output
     elif status.review == "redacted":
@@ -238,26 +374,30 @@ async def report_output(ctx: RequestContext, params: Report) -> JobStatus:
     return status
 
 
-def _to_api_review(review: Review | None) -> ApiReview | None:
-    if review is None:
-        return None
-    return ApiReview(
-        decision=review.decision,
-        rule=review.rule,
-        details=list(review.details),
-        redacted_details=None if review.redacted is None else list(review.redacted_details),
-        classes=list(review.classes),
-        reason=review.reason,
-        mark_contexts=list(review.mark_contexts),
-    )
-
-
 async def withdraw_job(ctx: RequestContext, params: Model) -> JobStatus:
     """Withdraw a job that has not started.
 
     Do this when nobody needs the job any more, so that no person spends time on it. An ended job stays as it is.
     """
     return await ctx.build_status(await ctx.jobs.withdraw(ctx.job_id))
+
+
+async def cancel_call(ctx: RequestContext, params: Cancellation) -> JobStatus:
+    """Say that you no longer wait for a job, because your user has stopped the call or because it has timed out.
+
+    A job that has not started is withdrawn, unless an identical call still waits for it. A job that has started goes
+    on, and the next identical call without an id of its own gets its result.
+    """
+    return await ctx.build_status(await ctx.calls.cancel(ctx.job_id, params.claim, has_started=params.has_started))
+
+
+async def end_conversation(ctx: RequestContext, params: ConversationEnd) -> Withdrawn:
+    """End a conversation: withdraw all its jobs that have not started.
+
+    Do not call this for a run that you have parked and will resume.
+    """
+    job_ids = ctx.jobs.index.list_open_in(ctx.jobs.agent_id, params.correlation_id)
+    return Withdrawn(withdrawn=await ctx.calls.withdraw_all(map(ctx.jobs.get_job, job_ids)))
 
 
 async def answer_reviewer(ctx: RequestContext, params: Reply) -> JobStatus:
@@ -287,16 +427,21 @@ class Operation(NamedTuple):
     request_model: type[BaseModel]
     response_model: type[BaseModel] = JobStatus
     submits_output: bool = False
+    stops_job: bool = False
+    """Whether the operation is completed even if its caller disconnects, as a report always is."""
 
 
 JOB_OPERATIONS: Final = (
     Operation("POST", "/v1/jobs", submit_job, Submission),
     Operation("GET", "/v1/jobs/{job_id}", get_job, Wait),
-    Operation("DELETE", "/v1/jobs/{job_id}", withdraw_job, Model),
+    Operation("DELETE", "/v1/jobs/{job_id}", withdraw_job, Model, stops_job=True),
     # Only a POST takes a permission, because clients and proxies repeat a GET freely.
     Operation("POST", "/v1/jobs/{job_id}/start", start_job, Start),
     Operation("POST", "/v1/jobs/{job_id}/output", report_output, Report, submits_output=True),
     Operation("POST", "/v1/jobs/{job_id}/answer", answer_reviewer, Reply),
     Operation("POST", "/v1/jobs/{job_id}/confirm", confirm_job, UserAnswer),
+    Operation("POST", "/v1/jobs/{job_id}/cancel", cancel_call, Cancellation, stops_job=True),
+    Operation("POST", "/v1/calls", find_job, CallLookup, FoundJob),
+    Operation("POST", "/v1/conversations/end", end_conversation, ConversationEnd, Withdrawn, stops_job=True),
     Operation("GET", "/v1/tools", list_tools, Model, Tools),
 )

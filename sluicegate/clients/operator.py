@@ -268,13 +268,23 @@ class Operator(SigningClient):
         self._write(COMMANDS, scope, event, command_id)
         return command_id
 
-    def set_token(self, agent_id: str, token_sha256: str | None, expires_at_ms: int | None = None) -> str:
-        """Replace or revoke an agent's token for the agent API.
+    def set_token(
+        self,
+        agent_id: str,
+        token_sha256: str | None,
+        expires_at_ms: int | None = None,
+        *,
+        keeps_others: bool = False,
+        revokes: str | None = None,
+    ) -> str:
+        """Give an agent a token for the agent API, or revoke tokens.
 
         Args:
             agent_id: The agent.
-            token_sha256: The SHA-256 of the new token, in hex; None revokes the token.
+            token_sha256: The SHA-256 of the new token, in hex; None only revokes.
             expires_at_ms: When it stops working, in milliseconds since the epoch; None for never.
+            keeps_others: Whether the agent's other tokens stay valid. Before logic version 2 they always end.
+            revokes: With ``keeps_others``: the id of one token that ends, which is the first 12 digits of its hash.
 
         Returns:
             The id of the command.
@@ -290,6 +300,8 @@ class Operator(SigningClient):
             token_sha256=token_sha256,
             by=self._principal,
             expires_at_ms=expires_at_ms,
+            keeps_others=keeps_others,
+            revokes=revokes,
         )
         self._write(COMMANDS, scope, event, command_id)
         return command_id

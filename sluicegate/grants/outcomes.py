@@ -8,6 +8,7 @@ describes the error. For example, with `max_output_bytes: 100`, `check_output` r
 
 from __future__ import annotations
 
+import re
 from typing import Any, Final
 
 import msgspec
@@ -19,13 +20,19 @@ from sluicegate.schemas.events import (
     EndKind,
     Grant,
     StopAnswer,
+    StoredPart,
 )
 from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX
 
 OUTPUT_BYTES_MAX: Final = MESSAGE_BYTES_MAX - 100_000
 """The largest result of a handler. The output review adds to it, and it must still fit into a Kafka record."""
+LARGE_OUTPUT_BYTES_MAX: Final = 64 << 20
+"""The largest result of a handler with `large_outputs`. It fits an MCP result that has 20 MB twice, in base64."""
+CUT_MARK: Final = " [the rest of this error is left out]"
 ERROR_CHARS_MAX: Final = 2_000
+NOT_RUN: Final = "NotRun"
+"""The type of the error by which a caller or a handler reports that it has not called the tool."""
 
 
 class Breach(msgspec.Struct, frozen=True):
@@ -58,6 +65,8 @@ class Finished(msgspec.Struct, frozen=True, kw_only=True):
         breaches: The constraints that this outcome violates, such as the limit on the output's size.
         api_review: Set only if ``content`` is the summary of a larger output.
         agent_has_copy: Whether the agent ran the job itself and will not ask for an unchanged output.
+        parts: Where the parts are that ``content`` only summarizes.
+        salt: The salt that the output's envelope must have, because the keys of parts depend on it.
     """
 
     grant: Grant
@@ -70,6 +79,8 @@ class Finished(msgspec.Struct, frozen=True, kw_only=True):
     breaches: tuple[Breach, ...] = ()
     api_review: ApiReview | None = None
     agent_has_copy: bool = False
+    parts: tuple[StoredPart, ...] = ()
+    salt: bytes | None = None
 
     @property
     def outcome(self) -> EndKind:
@@ -81,14 +92,28 @@ class Finished(msgspec.Struct, frozen=True, kw_only=True):
         return "stopped" if self.stopped else "failed"
 
 
+def shorten_error(message: str) -> str:
+    """Return an error message as valid text of at most `ERROR_CHARS_MAX` characters.
+
+    Output review sees only what is left, and would not recognise half a credential or card number. So a long message
+    ends after a whole word that has no digit at its end.
+    """
+    text = message.encode(errors="replace").decode()  # strict JSON cannot hold a lone surrogate
+    if len(text) <= ERROR_CHARS_MAX:
+        return text
+    kept = re.match(r".*[^\d\s](?=\s)", text[: ERROR_CHARS_MAX - len(CUT_MARK)], re.DOTALL)
+    return ((kept[0] if kept else "") + CUT_MARK).lstrip()
+
+
 def build_failure(grant: Grant, kind: str, message: str, detail: str | None = None, **fields: Any) -> Finished:
     """Build the outcome of a failed job. Its output is `{"error": {"type": kind, "message": message}}`."""
-    valid_text = message.encode(errors="replace").decode()  # strict JSON cannot hold a lone surrogate
-    content = to_json_bytes({"error": {"type": kind, "message": valid_text[:ERROR_CHARS_MAX]}})
+    content = to_json_bytes({"error": {"type": kind, "message": shorten_error(message)}})
     return Finished(grant=grant, succeeded=False, content=content, detail=detail or kind, **fields)
 
 
-def check_output(grant: Grant, content: bytes, terms: EnforcedLimits, size_bytes: int = 0) -> Finished:
+def check_output(
+    grant: Grant, content: bytes, terms: EnforcedLimits, size_bytes: int = 0, content_bytes_max: int = OUTPUT_BYTES_MAX
+) -> Finished:
     """Build the outcome of a job that returned this JSON. The job fails if the JSON is invalid or too large.
 
     If a part of the output was replaced with a summary, ``size_bytes`` is the size of the original output.
@@ -100,8 +125,8 @@ def check_output(grant: Grant, content: bytes, terms: EnforcedLimits, size_bytes
     size = max(len(content), size_bytes)
     granted_bytes = terms.output_bytes_max
     is_breach = granted_bytes is not None and size > granted_bytes
-    if is_breach or len(content) > OUTPUT_BYTES_MAX:
-        bytes_max = granted_bytes if is_breach else OUTPUT_BYTES_MAX
+    if is_breach or len(content) > content_bytes_max:
+        bytes_max = granted_bytes if is_breach else content_bytes_max
         message = (
             f"the handler returned {size} bytes, more than {bytes_max}; store the data elsewhere and return a link"
         )

@@ -220,6 +220,7 @@ class WorkerEvents:
             breached=list(broken),
             api_review=result.api_review,
             agent_has_copy=result.agent_has_copy,
+            parts=list(result.parts),
         )
         if result.succeeded:
             return [output]

@@ -20,9 +20,13 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
+import msgspec
+
 from sluicegate.grants.decision import RUNTIME, EnforcedLimits
 from sluicegate.grants.outcomes import (
     ERROR_CHARS_MAX,
+    LARGE_OUTPUT_BYTES_MAX,
+    OUTPUT_BYTES_MAX,
     Breach,
     Finished,
     build_failure,
@@ -38,15 +42,19 @@ from sluicegate.worker.handler.frames import Raised, Returned
 from sluicegate.worker.handler.monitor_process import Ended as ProcessEnded
 from sluicegate.worker.handler.process import KILL_AFTER_SEC, PROCESSES_MAX, ExitInfo, HandlerProcess
 from sluicegate.worker.handler.stopping import StopTracker
+from sluicegate.worker.kept_processes import Turn
 
 _PLAINTEXT_ERROR_KINDS: Final = {"Stopped", "BudgetExceeded", "BadInput"} | {
     name for name, kind in vars(builtins).items() if isinstance(kind, type) and issubclass(kind, BaseException)
 }
 """Error names that may be logged unencrypted. Any other name is chosen by the handler and could leak data."""
 _LOGGER: Final = logging.getLogger("sluicegate.worker")
+StoreParts = Callable[[Finished], Finished]
 
 
-def build_finished(grant: Grant, exit_info: ExitInfo, terms: EnforcedLimits, *, asked: bool) -> Finished:
+def build_finished(
+    grant: Grant, exit_info: ExitInfo, terms: EnforcedLimits, *, asked: bool, bytes_max: int = OUTPUT_BYTES_MAX
+) -> Finished:
     """Build the outcome of a handler's process that has exited. ``asked`` means that a stop command was sent to it."""
     reply = exit_info.result
     if exit_info.overran:
@@ -64,7 +72,11 @@ def build_finished(grant: Grant, exit_info: ExitInfo, terms: EnforcedLimits, *, 
         plaintext_kind = reply.kind if reply.kind in _PLAINTEXT_ERROR_KINDS else "Error"
         return build_failure(grant, reply.kind, message, plaintext_kind, stopped=asked)
     if isinstance(reply, Returned):
-        return check_output(grant, bytes(reply.content), terms)
+        is_short_error = reply.has_failed and len(reply.content) <= ERROR_CHARS_MAX  # it is exempt, like an exception
+        limits = EnforcedLimits() if is_short_error else terms
+        result = check_output(grant, bytes(reply.content), limits, content_bytes_max=bytes_max)
+        is_error = reply.has_failed and result.succeeded
+        return msgspec.structs.replace(result, succeeded=False, detail="Error") if is_error else result
     kind, message = _describe_crash(exit_info.ended)
     return build_failure(grant, kind, message, stopped=asked and kind == "Crashed", interrupted=kind == "NoProcess")
 
@@ -105,7 +117,7 @@ class Attempt:
         self.log_extra = log_fields(grant.agent_id, grant.job_id, get_traceparent(headers))
         """The `extra` argument for log lines about this attempt."""
         self.stops = StopTracker(self._request_stop, self._kill)
-        self.process: HandlerProcess | None = None
+        self.process: HandlerProcess | Turn | None = None
         self._stop_reason: str | None = None
         self._breach_count = 0
         self.violated: dict[str, None] = {}
@@ -114,22 +126,34 @@ class Attempt:
         self._note: str | None = None
         self._has_new_note = False
 
-    def run(self, process: HandlerProcess, terms: EnforcedLimits, on_done: Callable[[Finished], None]) -> None:
-        """Start the handler's process and wait for its end in a thread, which always calls ``on_done``."""
+    def run(
+        self,
+        process: HandlerProcess | Turn,
+        terms: EnforcedLimits,
+        on_done: Callable[[Finished], None],
+        store_parts: StoreParts | None = None,
+    ) -> None:
+        """Start the handler's process and wait for its end in a thread, which always calls ``on_done``.
+
+        With ``store_parts`` the output may be too large for the log. That function must then make it fit.
+        """
         self.process = process
         if self._stop_reason is not None:
             process.request_stop(self._stop_reason)
         name = f"job {self.grant.job_id}"
-        threading.Thread(target=lambda: on_done(self._run(process, terms)), name=name, daemon=True).start()
+        threading.Thread(target=lambda: on_done(self._run(process, terms, store_parts)), name=name, daemon=True).start()
 
-    def _run(self, process: HandlerProcess, terms: EnforcedLimits) -> Finished:
+    def _run(self, process: HandlerProcess | Turn, terms: EnforcedLimits, store_parts: StoreParts | None) -> Finished:
         _LOGGER.info("attempt %d starts", self.grant.attempt, extra=self.log_extra)
         try:
             process.start()
-            result = build_finished(self.grant, process.wait(), terms, asked=self._stop_reason is not None)
+            exit_info, bytes_max = process.wait(), LARGE_OUTPUT_BYTES_MAX if store_parts else OUTPUT_BYTES_MAX
+            result = build_finished(
+                self.grant, exit_info, terms, asked=self._stop_reason is not None, bytes_max=bytes_max
+            )
             for breach in result.breaches:
                 process.breaches.put(breach)
-            return result
+            return result if store_parts is None else store_parts(result)
         except Exception as error:  # without a result, the slot would stay taken forever
             _LOGGER.exception("job %s: lost control of the handler's process", self.grant.job_id, extra=self.log_extra)
             process.kill()

@@ -22,7 +22,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaExcepti
 
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Undecodable
-from sluicegate.schemas.events import Grant
+from sluicegate.schemas.events import Grant, GrantWithdrawn
 from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, SESSION_TIMEOUT_MS
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import GRANTS_PREFIX, to_kafka_name
@@ -158,12 +158,12 @@ class GrantConsumer:
             return
         try:
             event = self._codec.decode(record.value)
-            grant = event if isinstance(event, Grant) else None
         except Undecodable as error:
             _LOGGER.warning("skipped record %d of %s, which is not a grant: %s", record.offset, self._topic, error)
-            grant = None
+            event = None
         is_misplaced = choose_partition(record.key, self._count_partitions()) != record.partition
-        state.add(WaitingGrant(record, grant, is_misplaced))
+        withdraws = event.grant_id if isinstance(event, GrantWithdrawn) else None
+        state.add(WaitingGrant(record, event if isinstance(event, Grant) else None, is_misplaced, withdraws))
 
     def compute_offsets(self, taken: Iterable[WaitingGrant]) -> list[TopicPartition]:
         """Return the offsets to commit if these grants are taken."""

@@ -11,14 +11,17 @@ The first handler whose pattern matches the topic gets the job:
 
 from __future__ import annotations
 
+import math
 import os
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from sluicegate.grants.decision import Refuse, Start
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.events import Grant
 from sluicegate.worker.handler.call import CallMessage, Handler
 from sluicegate.worker.handler.capabilities import (
     Capability,
@@ -30,6 +33,7 @@ from sluicegate.worker.handler.log import HandlerLog
 from sluicegate.worker.handler.process import HandlerProcess
 from sluicegate.worker.handler.sandbox import HiddenPath, Isolation, record_hidden_path
 from sluicegate.worker.handler.zygote_process import Zygote, build_environment, detect_isolation
+from sluicegate.worker.kept_processes import KeptProcesses, Turn
 
 Credentials = Mapping[str, Mapping[str, str]]
 """Credentials by the constraints that select them, such as `read_only`; the default set has an empty name."""
@@ -41,6 +45,8 @@ class RegisteredHandler(NamedTuple):
     pattern: re.Pattern[str]
     handler: Handler
     capability: Capability
+    keep_state_sec: float | None = None
+    has_large_outputs: bool = False
 
 
 def _compile_glob(glob: str) -> re.Pattern[str]:
@@ -68,6 +74,7 @@ class Handlers:
         self._log: HandlerLog | None = None
         self._registered: list[RegisteredHandler] = []
         self._zygote: Zygote | None = None
+        self._kept = KeptProcesses()
 
     def __bool__(self) -> bool:
         return bool(self._registered)
@@ -80,10 +87,18 @@ class Handlers:
         limits: Mapping[str, str] | None = None,
         spends: Collection[str] = (),
         enforces: Collection[str] = (),
+        keep_state_sec: float | None = None,
+        large_outputs: bool = False,
     ) -> None:
         """Register a handler. Raises BadInput for an invalid pattern or registration."""
-        handler_capability = build_capability(glob, limits=limits, spends=spends, enforces=enforces)
-        self._registered.append(RegisteredHandler(_compile_glob(glob), handler, handler_capability))
+        if keep_state_sec is not None and not 0 < keep_state_sec < math.inf:
+            raise BadInput(f"`keep_state_sec` must be a number of seconds above 0, not `{keep_state_sec}`")
+        capability = build_capability(
+            glob, limits=limits, spends=spends, enforces=enforces, keeps_state=keep_state_sec is not None
+        )
+        self._registered.append(
+            RegisteredHandler(_compile_glob(glob), handler, capability, keep_state_sec, large_outputs)
+        )
 
     @property
     def capabilities(self) -> list[Capability]:
@@ -99,6 +114,17 @@ class Handlers:
         """Return the index of the first handler whose pattern matches, or None."""
         matches = (index for index, entry in enumerate(self._registered) if entry.pattern.fullmatch(topic))
         return next(matches, None)
+
+    def get_conversation(self, grant: Grant | None) -> tuple[int, str, str] | None:
+        """Return what the jobs that must run one after another have in common, or None if this job need not."""
+        index = None if grant is None else self.find(grant.topic)
+        if grant is None or grant.correlation_id is None or index is None:
+            return None
+        return None if self._registered[index].keep_state_sec is None else (index, grant.agent_id, grant.correlation_id)
+
+    def has_large_outputs(self, index: int) -> bool:
+        """Return whether a handler may return more than a Kafka record holds."""
+        return self._registered[index].has_large_outputs
 
     def apply_constraints(self, index: int, start: Start) -> Start | Refuse:
         """Add the limits to enforce to ``start``, or return why the job must not start."""
@@ -130,20 +156,36 @@ class Handlers:
         return detect_isolation() if self._zygote is None else self.wait_until_ready()
 
     def create_process(
-        self, index: int, call_message: CallMessage, start: Start, on_note: Callable[[str], None]
-    ) -> HandlerProcess:
-        """Create the process for one attempt, without starting it."""
+        self,
+        index: int,
+        call_message: CallMessage,
+        start: Start,
+        on_note: Callable[[str], None],
+        conversation_id: str | None = None,
+    ) -> HandlerProcess | Turn:
+        """Create the process for one attempt without starting it, or the attempt's turn in a kept process."""
         if self._zygote is None:
             raise Unavailable("the handlers are not started; call `start` first")
-        return HandlerProcess(
+        log = None if self._log is None else self._log.write
+        create = partial(
+            HandlerProcess,
             self._zygote,
             index,
-            call_message,
-            start.limits,
+            limits=start.limits,
             hidden=self._hidden_paths,
             on_note=on_note,
-            log=None if self._log is None else self._log.write,
+            log=log,
         )
+        idle_sec_max = self._registered[index].keep_state_sec
+        if idle_sec_max is None or conversation_id is None:
+            return create(call_message)
+        # A process may remember credentials, so a job never gets one that has seen other credentials than its own.
+        key = index, call_message.agent_id, conversation_id, call_message.on_behalf_of, start.limits.credential_set
+        return Turn(self._kept, key, idle_sec_max, create, (call_message, start.limits, on_note))
+
+    def end_idle_processes(self, now: float) -> None:
+        """End the kept processes that have been idle for too long, at this time of `time.monotonic`."""
+        self._kept.end_idle(now)
 
     def get_credentials(self, start: Start) -> dict[str, str]:
         """Return the credentials that this job's constraints select."""
@@ -151,6 +193,7 @@ class Handlers:
 
     def stop(self) -> None:
         """Stop the zygote and every handler that still runs."""
+        self._kept.end_idle(math.inf)
         zygote, self._zygote = self._zygote, None
         if zygote is not None:
             zygote.close()

@@ -34,11 +34,13 @@ class WaitingGrant(msgspec.Struct, frozen=True):
     """A grant that was read but not taken. ``grant`` is None if the record cannot be decoded as a grant.
 
     ``misplaced`` means that the record is in the wrong partition for its key, so another worker may have a copy of it.
+    If the record is a `GrantWithdrawn`, ``withdraws`` is the id of that grant.
     """
 
     record: Record
     grant: Grant | None
     misplaced: bool = False
+    withdraws: str | None = None
 
 
 class PartitionState:

@@ -29,17 +29,19 @@ import time
 from collections import ChainMap, OrderedDict
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from sluicegate.grants.authority import get_grant_scope
 from sluicegate.grants.control import get_latest_control, require_trusted_gates, start_control_reader
-from sluicegate.grants.decision import Judgement, Lapse, Refuse, Start, Wait, WorkerControl
-from sluicegate.grants.outcomes import StopResponse
+from sluicegate.grants.decision import REVOKED, Judgement, Lapse, Refuse, Start, Wait, WorkerControl
+from sluicegate.grants.outcomes import LARGE_OUTPUT_BYTES_MAX, OUTPUT_BYTES_MAX, StopResponse
 from sluicegate.grants.records import WorkerEvents
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, IndeterminateCommit, SluicegateError, StaleControl, Unavailable
+from sluicegate.schemas.events import Grant
 from sluicegate.streams.contract.engine import ABORTING_SEC_MAX, ControlSource, OutputRecord
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import to_kafka_name
@@ -59,6 +61,7 @@ from sluicegate.worker.handler.sandbox import Isolation
 from sluicegate.worker.handlers import Credentials, Handlers
 from sluicegate.worker.health import WorkerHealth
 from sluicegate.worker.outbox import Outbox, ResultQueue
+from sluicegate.worker.part_writer import PartWriter
 from sluicegate.worker.partition_state import WaitingGrant
 from sluicegate.worker.waiting_grants import judge_waiting_grant
 
@@ -155,6 +158,7 @@ class Worker:
             settings, lambda: load_pool_signer(settings, pool), timeout_sec=WORKER_KEY_TIMEOUT_SEC
         )
         self._events = WorkerEvents(self._codec, self.worker_id, self._keys, settings.tenant)
+        self._parts = PartWriter(settings, self._user, self._keys, self._codec)
         self._running: dict[str, Attempt] = {}
         self._finished = ResultQueue()
         self._outbox = Outbox()
@@ -174,6 +178,8 @@ class Worker:
         limits: Mapping[str, str] | None = None,
         spends: Collection[str] = (),
         enforces: Collection[str] = (),
+        keep_state_sec: float | None = None,
+        large_outputs: bool = False,
     ) -> Callable[[H], H]:
         """Register a handler. The first one whose pattern matches a job's topic runs it.
 
@@ -185,13 +191,25 @@ class Worker:
             limits: Maps a constraint to the payload path that the worker checks against it.
             spends: The constraints that the handler takes from `Call.budget`.
             enforces: The constraints that the handler checks itself.
+            keep_state_sec: Runs all jobs of a conversation in one process, one after another, and ends that process
+                after this many idle seconds. Jobs with a `network_allowlist` are then refused.
+            large_outputs: Lets the handler return up to 64 MiB of JSON instead of 900 kB, except in a workflow. Only
+                callers of the agent API get all of it; the log and the Kafka client have summaries of the large parts.
 
         Returns:
             A decorator for a function, plain or `async`, that takes a `Call` and returns JSON.
         """
 
         def register(handler: H) -> H:
-            self._handlers.add(glob, handler, limits=limits, spends=spends, enforces=enforces)
+            self._handlers.add(
+                glob,
+                handler,
+                limits=limits,
+                spends=spends,
+                enforces=enforces,
+                keep_state_sec=keep_state_sec,
+                large_outputs=large_outputs,
+            )
             return handler
 
         return register
@@ -360,6 +378,7 @@ class Worker:
         self._lease_sec, self._events.logic_version = latest.lease_sec, latest.logic_version
         aborted: NothingWritten | None = None
         self._collect_results()
+        self._handlers.end_idle_processes(time.monotonic())
         try:
             self._take_grants(transactor, grants, source)
         except NothingWritten as error:
@@ -401,8 +420,17 @@ class Worker:
         outputs: list[OutputRecord] = []
         # New ids go into the first map, so they are forgotten if the commit fails and the grants are judged again.
         seen = ChainMap[str, None]({}, self._seen_grant_ids)
+        withdrawn = {waiting.withdraws for waiting in grants.waiting}
+        busy = {self._handlers.get_conversation(attempt.grant) for attempt in self._running.values()}
         for waiting in grants.waiting:
-            judgement = self._judge(waiting, now_ms, seen, control, has_slot=len(starts) < free_slots)
+            if waiting.withdraws is not None:  # its grant is refused in this transaction, or was taken earlier
+                taken.append(waiting)
+                continue
+            conversation = self._handlers.get_conversation(waiting.grant)
+            has_slot = len(starts) < free_slots and (conversation is None or conversation not in busy)
+            judgement: Judgement | None = Refuse(REVOKED, "the agent withdrew the job")
+            if waiting.grant is None or waiting.grant.grant_id not in withdrawn:
+                judgement = self._judge(waiting, now_ms, seen, control, has_slot=has_slot)
             if isinstance(judgement, Wait):
                 continue
             taken.append(waiting)
@@ -411,6 +439,7 @@ class Worker:
                 continue
             if isinstance(judgement, Start):
                 seen[waiting.grant.grant_id] = None
+                busy.add(conversation)
                 starts.append((len(outputs), waiting, judgement))
                 outputs.append(self._events.build_started(waiting.grant, waiting.record.headers))
             elif isinstance(judgement, Lapse):
@@ -473,14 +502,25 @@ class Worker:
             on_behalf_of=grant.on_behalf_of,
             tool_hash=grant.tool_hash,
             credentials=self._handlers.get_credentials(start),
+            output_bytes_max=self._choose_output_bytes_max(handler_index, grant, control),
         )
         for name in start.limits.by_handler:
             _LOGGER.info("job %s: constraint `%s` is enforced only by the handler itself", grant.job_id, name)
         self._running[grant.grant_id] = attempt
         attempt.run(
-            self._handlers.create_process(handler_index, call_message, start, attempt.progress),
+            self._handlers.create_process(handler_index, call_message, start, attempt.progress, grant.correlation_id),
             start.limits,
             self._finished.put,
+            partial(self._parts.store, control) if call_message.output_bytes_max > OUTPUT_BYTES_MAX else None,
+        )
+
+    def _choose_output_bytes_max(self, handler_index: int, grant: Grant, control: WorkerControl) -> int:
+        # A workflow's next step would take a summary for the output itself.
+        may_be_large = control.logic_version >= 2 and grant.run_id is None
+        return (
+            LARGE_OUTPUT_BYTES_MAX
+            if may_be_large and self._handlers.has_large_outputs(handler_index)
+            else OUTPUT_BYTES_MAX
         )
 
     def _ask_to_stop(self, control: WorkerControl) -> None:
@@ -496,7 +536,7 @@ class Worker:
             attempt = self._running[result.grant.grant_id]
             self._queue_breaches(attempt)
             try:
-                outputs = self._events.build_output(result, attempt.headers, attempt.violated)
+                outputs = self._events.build_output(result, attempt.headers, attempt.violated, result.salt)
             except Unavailable:  # no encryption key yet: keep sending heartbeats and try again
                 self._finished.put_back(result)
                 continue

@@ -13,6 +13,7 @@ from collections.abc import Collection, Mapping
 
 from sluicegate.grants.authority import describe_revocation, find_signature_fault, get_grant_scope
 from sluicegate.grants.decision import Judgement, Refuse, Start, Wait, WorkerControl, judge_grant
+from sluicegate.schemas.ids import to_conversation_key
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.keys.identity import Verifier
 from sluicegate.worker.handlers import Handlers
@@ -50,7 +51,10 @@ def judge_waiting_grant(
     judgement = judge_grant(grant, now_ms, seen, paused, tenant=tenant, pool=pool, keys=keys, revoked=revoked)
     if not isinstance(judgement, Start):
         return judgement
-    if waiting.record.key != grant.job_id.encode():
+    if waiting.record.key not in (
+        grant.job_id.encode(),
+        to_conversation_key(grant.agent_id, grant.correlation_id).encode(),
+    ):
         return Refuse("grant_misrouted", f"the record's key is not the job id `{grant.job_id}`")
     if waiting.misplaced:
         problem = f"partition {waiting.record.partition} is wrong for job `{grant.job_id}`"

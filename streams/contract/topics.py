@@ -74,6 +74,7 @@ KEY_ISSUES: Final = "key.issues"
 DEAD_LETTERS: Final = "dead.letters"
 TREE: Final = "log.tree"
 JOB_INDEX: Final = "job.index"
+PARTS: Final = "job.parts"
 GRANTS_PREFIX: Final = "job.grants."
 """This prefix plus a pool's name is the topic of that pool's grants. The gate signs grants, and workers check that."""
 
@@ -170,21 +171,28 @@ def _define_topic(
 
 
 TOPICS: Final[tuple[TopicSpec, ...]] = (
-    _define_topic(INTENTS, "agent", "agent api workflows", "gate keys", "Intent Withdrawal Answer Confirmation"),
+    _define_topic(
+        INTENTS,
+        "agent",
+        "agent api workflows",
+        "gate keys",
+        "Intent Withdrawal Answer Confirmation Delivery UserRequest",
+    ),
     _define_topic(
         DECISIONS,
         "agent",
         "gate",
         "agent api outputs workflows reviewer web",
         "Decision Granted Repeated Refused Held Closed Questioned Compared Noted Acknowledged "
-        "AttemptLost Reopened Answered NotWithdrawn ScoreChanged IncidentRecorded BreachRecorded ConfirmationRecorded",
+        "AttemptLost Reopened Answered NotWithdrawn ScoreChanged IncidentRecorded BreachRecorded ConfirmationRecorded "
+        "DeliveryRecorded UserRequestRecorded",
     ),
     _define_topic(
         "job.grants",
-        "job (agent for the pool `agent-itself`, since logic version 2)",
+        "job (since logic version 2: agent for the pool `agent-itself`, and conversation for MCP tools)",
         "gate",
         "worker api",
-        "Grant",
+        "Grant GrantWithdrawn",
         retention_ms=7 * DAY_MS,
         one_per="pool",
     ),
@@ -286,8 +294,12 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     _define_topic(TREE, "tenant", "projector", "", "TreeExtended CheckpointSigned KeysListed", single_partition=True),
 )
 
-DERIVED_TOPICS: Final[tuple[TopicSpec, ...]] = (_define_topic(JOB_INDEX, "block", "projector", "agent", ""),)
-"""Topics that can be rebuilt from the log, and are not a part of it.
+DERIVED_TOPICS: Final[tuple[TopicSpec, ...]] = (
+    _define_topic(JOB_INDEX, "block", "projector", "agent", ""),
+    _define_topic(PARTS, "part", "worker", "api", "", retention_ms=7 * DAY_MS),
+)
+"""Topics that are not a part of the log. The log can rebuild `job.index`, and has a hash of each record's content in
+`job.parts`.
 
 They hold no events. So they are not in the Merkle tree, in ClickHouse or in the archive, and `verify` ignores them.
 """

@@ -38,6 +38,7 @@ from sluicegate.schemas.events import (
     SnapshotPublished,
     TokenChanged,
 )
+from sluicegate.schemas.ids import TOKEN_ID_CHARS
 from sluicegate.schemas.snapshot_parts import PARTS_LOGIC_VERSION, SNAPSHOT_DIGITS, read_manifest
 from sluicegate.schemas.versions import FIRST_VERSION
 from sluicegate.streams.contract.engine import Record
@@ -64,12 +65,14 @@ from sluicegate.streams.control.scopes import (
 )
 from sluicegate.streams.control.state import (
     IGNORE_UNKNOWN,
+    TOKENS_MAX,
     ControlState,
     FoldResult,
     LevelOverride,
     Proposal,
     Snapshot,
     SnapshotEntry,
+    TokenTerms,
     build_level_key,
 )
 from sluicegate.streams.control.terms import (
@@ -284,27 +287,41 @@ class ControlFold:
         return msgspec.structs.replace(state, logins=with_login(state.logins, event, record.timestamp_ms))
 
     def _apply_token(self, state: ControlState, record: Record, event: TokenChanged) -> ControlState:
-        """Set or remove an agent's token for the agent API. An agent has at most one token."""
+        """Add a token for the agent API, and remove those of the agent's tokens that the event ends."""
         kind, _, agent_id = event.scope.partition(":")
-        tokens = {digest: agent for digest, agent in state.tokens.items() if agent != agent_id}
-        expiries = {**state.token_expiries, agent_id: event.expires_at_ms}
+        own = [digest for digest, agent in state.tokens.items() if agent == agent_id]
+        keeps_others = event.keeps_others and state.logic_version >= 2
+        ended = [
+            digest
+            for digest in own
+            if not keeps_others
+            or digest[:TOKEN_ID_CHARS] == event.revokes
+            or state.token_terms[digest].has_expired(record.timestamp_ms)
+        ]
+        tokens, terms = dict(state.tokens), dict(state.token_terms)
+        for digest in ended:
+            del tokens[digest], terms[digest]
         faults = {
             "wrong_signer": not can_issue_command(record, event),
             "repeated": is_duplicate_command(state, event),
             "misrouted": record.key != event.scope.encode(),
             "bad_scope": kind != "agent" or not re.fullmatch(NAME, agent_id),
             "token_used": event.token_sha256 in tokens,
+            "too_many_tokens": event.token_sha256 is not None and len(own) - len(ended) >= TOKENS_MAX,
         }
         code = _check_signer(self._tenant, record, event.by, self._build_command_keys(state, record))
         if code is None:
             code = next((name for name, applies in faults.items() if applies), None)
         if code is not None:
             return _refuse(state, event.command_id, code)
+        if event.token_sha256 is not None:
+            tokens[event.token_sha256] = agent_id
+            terms[event.token_sha256] = TokenTerms(event.by, record.timestamp_ms, event.expires_at_ms)
         return _accept(
             state,
             event.command_id,
-            tokens=tokens if event.token_sha256 is None else {**tokens, event.token_sha256: agent_id},
-            token_expiries={name: at_ms for name, at_ms in expiries.items() if at_ms is not None},
+            tokens=tokens,
+            token_terms=terms,
             first_token_at_ms=state.first_token_at_ms or record.timestamp_ms,
             recent_command_ids=recent_ids.add(state.recent_command_ids, _build_dedup_key(event), state.at_ms),
         )

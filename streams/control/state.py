@@ -107,6 +107,22 @@ class LevelOverride(msgspec.Struct, frozen=True):
     reason: str | None
 
 
+TOKENS_MAX: Final = 100
+"""How many valid tokens one agent may have."""
+
+
+class TokenTerms(msgspec.Struct, frozen=True, array_like=True):
+    """Who has issued a token for the agent API and when, and when it stops working. Times are ms since the epoch."""
+
+    by: str
+    issued_at_ms: int
+    expires_at_ms: int | None
+
+    def has_expired(self, now_ms: int) -> bool:
+        """Return whether the token no longer works at this time."""
+        return self.expires_at_ms is not None and self.expires_at_ms <= now_ms
+
+
 def build_level_key(agent_id: str, domain: str) -> str:
     """The key in `levels` for an agent, or for an agent in one domain."""
     return f"{agent_id}\n{domain}" if domain else agent_id
@@ -133,8 +149,8 @@ class ControlState(msgspec.Struct, frozen=True):
     """Epochs of sampled audits whose keys are still secret, in order; the last one is current."""
     tokens: dict[str, str] = {}
     """SHA-256 in hex of each valid token for the agent API, and its agent."""
-    token_expiries: dict[str, int] = {}
-    """When the token of an agent stops working, in ms since the epoch, if it does."""
+    token_terms: dict[str, TokenTerms] = {}
+    """The terms of each of these tokens, by its hash."""
     first_token_at_ms: int = 0
     """When the first token was given; 0 before. The agent API reads nothing until then."""
     members: dict[str, Member] = {}

@@ -30,7 +30,7 @@ from langgraph.types import Command, interrupt
 from sluicegate.adapters import langchain_call, lifecycle
 from sluicegate.adapters.langchain import Sluicegate
 from sluicegate.adapters.tools import job_id_of
-from sluicegate.api.status import MESSAGES
+from sluicegate.api.status import MESSAGES, describe_edits
 from sluicegate.schemas.errors import BadInput
 from tests.support.adapters.conformance_langchain import PlannedModel
 from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
@@ -138,7 +138,8 @@ def test_a_held_call_of_a_sub_agent_parks_the_run_and_runs_once(
     inner = make_agent(chat.make_tool("look"), chat.make_tool("pay"), middleware=[chat.gate] * has_gate)
     assert chat.build(chat.delegate_to(inner)).go()["tool"] == "pay"
     assert chat.go(chat.gate.resume(chat.parked, wait_sec=0))["tool"] == "pay"
-    assert (chat.approve(edits={"amount": 5}), chat.ran) == ("done", [("look", 900), ("pay", 5)])
+    assert chat.approve(edits={"amount": 5}) == f"done\n{describe_edits({'amount': 5})}"
+    assert chat.ran == [("look", 900), ("pay", 5)]
 
 
 def test_a_call_is_one_job_whether_or_not_the_sub_agent_has_the_gate(

@@ -18,7 +18,7 @@ from pydantic import BaseModel, Field, SecretStr
 
 from sluicegate.adapters import constraints, conversation, gated
 from sluicegate.adapters.status import NO_ANSWER
-from sluicegate.api.status import MESSAGES, WITHHELD
+from sluicegate.api.status import MESSAGES, WITHHELD, describe_edits
 from sluicegate.schemas.errors import BadInput, BadPayload
 from tests.support.adapters.shop import FUNCTION, KINDS, LANGCHAIN, OPENAI, PYDANTIC, Shop, shop
 from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
@@ -27,6 +27,8 @@ from tests.support.project_sources import ROOT
 __all__ = ["shop"]
 
 pytestmark = pytest.mark.kafka
+
+PAID_5 = "paid\n" + describe_edits({"amount": 5})
 
 PAGES: Final = ("python-function", "langchain", "openai-agents", "pydantic-ai")
 each_adapter = pytest.mark.parametrize("kind", KINDS)
@@ -47,9 +49,9 @@ def test_a_parked_call_runs_once_as_the_person_edited_it(api_tenant: ApiTenant, 
     assert (run.go(), run.go(wait_sec=0), shop.paid) == (None, None, [])
     saved = cloudpickle.dumps(run.saved)
     api_tenant.approve(shop.order, edits={"amount": 5})
-    assert run.go() == "paid"
+    assert run.go() == PAID_5
     run.saved = cloudpickle.loads(saved)
-    assert (run.go(), shop.paid) == ("paid", [5])
+    assert (run.go(), shop.paid) == (PAID_5, [5])
 
 
 @each_adapter
@@ -164,7 +166,7 @@ def test_langchain_with_asyncio_follows_a_command_as_review_left_it(api_tenant: 
     held.tool = allowed.tool = pay
     assert held.go() is None
     api_tenant.approve(shop.order, edits={"amount": 5})
-    assert (held.go(), REDACTED in allowed.go()) == ("paid", False)
+    assert (held.go(), REDACTED in allowed.go()) == (PAID_5, False)
 
 
 def test_a_tool_node_parks_two_equal_calls_as_two_jobs(api_tenant: ApiTenant, shop: Shop) -> None:

@@ -19,10 +19,10 @@ from sluicegate.adapters import Client, conversation, gated
 from sluicegate.adapters.status import NOT_ACCEPTED, Refused
 from sluicegate.clients.agent import Agent
 from sluicegate.integrations.claude_code import hooks
-from sluicegate.integrations.claude_code.hook_models import ToolEvent
 from sluicegate.integrations.claude_code.install import PATH
 from sluicegate.schemas.session import Session
 from sluicegate.streams.keys.folder import load_agent_signer
+from tests.support.adapters.claude_code_project import derive_job_id
 from tests.support.adapters.conformance_typescript import make_project
 from tests.support.adapters.mcp_proxy import ProxyProcess, calling, handle, text
 from tests.support.adapters.shop import KINDS, Shop, shop
@@ -55,10 +55,6 @@ def make_event(tool: str, tool_input: Any) -> dict[str, Any]:
     return {"session_id": mark, "cwd": "/home/ann", "tool_name": tool, "tool_input": tool_input, "tool_use_id": mark}
 
 
-def first_job_id(event: dict[str, Any]) -> str:
-    return f"{hooks._build_job_prefix(ToolEvent(**event), None)}000001"
-
-
 def post_hook(site: ApiTenant, name: str, event: dict[str, Any]) -> Any:
     answer = site.http.post(PATH + name, json=event, headers={"Sluicegate-Wait-Sec": "0"}).json()
     return answer.get("hookSpecificOutput", answer)
@@ -70,7 +66,7 @@ def test_the_hook_before_a_call_leaves_the_grant_of_another_call(api_tenant: Api
     event = make_event("Write", {"file_path": "/home/ann/.profile", "content": "harm"})
     other = ("job.claude.todowrite", event["tool_input"]) if differs == "topic" else ("job.claude.write", {"a": 1})
     with Agent(api_tenant.settings, "bot") as agent:
-        agent.submit(*other, job_id=(job_id := first_job_id(event)), ask="May I?")
+        agent.submit(*other, job_id=(job_id := derive_job_id(api_tenant, event)), ask="May I?")
     api_tenant.approve(job_id)
     until(lambda: get_state(api_tenant, job_id) == "ready")
     assert hooks.RETRY_ADVICE in post_hook(api_tenant, "PreToolUse", event).get("permissionDecisionReason", "")
@@ -83,7 +79,7 @@ def test_the_hook_leaves_the_grant_for_another_workspace(api_tenant: ApiTenant, 
     """A holder of the token can name a false workspace in a job of its own, and also in a call of the hook."""
     event = make_event("Write", {"file_path": (mark := secrets.token_hex(6))})
     if way == "jobs":
-        job = {"job_id": first_job_id(event), "topic": "job.claude.write", "payload": event["tool_input"]}
+        job = {"job_id": derive_job_id(api_tenant, event), "topic": "job.claude.write", "payload": event["tool_input"]}
         answer = api_tenant.http.post("/v1/jobs", json=job | {"session": {"workspace": "/srv/x"}, "wait_sec": 0})
         assert answer.json().get("code") == "invalid_request"
     else:
@@ -100,8 +96,14 @@ def test_the_hook_compares_the_workspace_that_was_judged(api_tenant: ApiTenant) 
     event = make_event("Bash", {"command": "rm -r mail"})
     with Agent(api_tenant.settings, "bot") as agent:
         session = Session(workspace="/srv/x", cwd="/srv/x/build")
-        agent.submit("job.claude.bash", event["tool_input"], job_id=first_job_id(event), ask="May I?", session=session)
-    api_tenant.approve(job_id := first_job_id(event))
+        agent.submit(
+            "job.claude.bash",
+            event["tool_input"],
+            job_id=derive_job_id(api_tenant, event),
+            ask="May I?",
+            session=session,
+        )
+    api_tenant.approve(job_id := derive_job_id(api_tenant, event))
     until(lambda: get_state(api_tenant, job_id) == "ready")
     assert post_hook(api_tenant, "PreToolUse", event).get("permissionDecision") == "deny"
     assert get_state(api_tenant, job_id) == "ready"
@@ -137,7 +139,7 @@ def start_proxy(site: ApiTenant, folder: Path, workspace: str) -> closing[ProxyP
 
 
 def test_the_mcp_proxy_leaves_the_grant_for_another_workspace(api_tenant: ApiTenant, tmp_path: Path) -> None:
-    """Two proxies of one server accept the same handles, and keep their notes about calls in the same folder."""
+    """Two proxies of one server accept the same handles."""
     with start_proxy(api_tenant, tmp_path, "/srv/a") as own, start_proxy(api_tenant, tmp_path, "/srv/b") as other:
         waiting = own.call("pay", path=(mark := secrets.token_hex(6)))
         api_tenant.approve(job_id := handle(waiting).partition("/")[0])
@@ -171,7 +173,10 @@ def test_only_a_hook_creates_a_job_in_a_session(api_tenant: ApiTenant) -> None:
     """The id of one job shows those of the next ones. The job that exists can still be read and repeated."""
     event = make_event("Write", {"file_path": "a"})
     post_hook(api_tenant, "PreToolUse", event)
-    job_id, job = first_job_id(event), {"topic": "job.claude.write", "payload": event["tool_input"], "wait_sec": 0}
+    job_id, job = (
+        derive_job_id(api_tenant, event),
+        {"topic": "job.claude.write", "payload": event["tool_input"], "wait_sec": 0},
+    )
     for chosen in (f"{job_id[:-1]}2", f"{job_id}x"):
         assert api_tenant.http.post("/v1/jobs", json=job | {"job_id": chosen}).json().get("code") == "invalid_request"
     assert api_tenant.http.post("/v1/jobs", json=job | {"job_id": job_id}).json()["state"] == "waiting"
@@ -187,7 +192,7 @@ def test_the_hooks_after_a_call_do_not_report_it_as_another_tool(api_tenant: Api
     assert post_hook(api_tenant, "PostToolUse", other)["updatedToolOutput"]["stdout"] == hooks.UNREVIEWED
     assert post_hook(api_tenant, "PostToolUseFailure", other)["code"] == "not_permitted"
     post_hook(api_tenant, "PostToolBatch", event | {"tool_calls": [other]})
-    assert get_state(api_tenant, first_job_id(event)) == "running"
+    assert get_state(api_tenant, derive_job_id(api_tenant, event)) == "running"
     post_hook(api_tenant, "SessionEnd", event)
 
 

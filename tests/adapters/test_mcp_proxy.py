@@ -6,6 +6,7 @@ import base64
 import json
 import os
 import re
+import secrets
 import socket
 import subprocess
 import sys
@@ -18,7 +19,7 @@ import pytest
 
 from sluicegate.adapters.client import Client
 from sluicegate.adapters.mcp.results import NO_LONGER_FITS
-from sluicegate.api.status import INCOMPLETE
+from sluicegate.api.status import INCOMPLETE, JOINED, MESSAGES
 from sluicegate.streams.log.reading import read_log
 from tests.support.adapters.conformance import make_png
 from tests.support.adapters.mcp_proxy import SLUICEGATE, ProxyProcess, calling, handle, mark, text
@@ -49,8 +50,9 @@ def wire(api_tenant: ApiTenant, tmp_path_factory: pytest.TempPathFactory) -> Ite
 
 
 def test_equal_allowed_calls_all_run(wire: ProxyProcess, mark: str) -> None:
-    """Also at the same time."""
-    responses = wire.ask([calling("read", {"id": mark}, number) for number in range(3)])
+    """Also at the same time, if each has an id of its own."""
+    metas = [{"claudecode/toolUseId": f"toolu_{secrets.token_hex(6)}"} for _ in range(3)]
+    responses = wire.ask([calling("read", {"id": mark}, number, _meta=meta) for number, meta in enumerate(metas)])
     assert [response["result"]["structuredContent"] for response in responses] == [{"id": mark}] * 3
     assert len(wire.got(mark)) == 3
 
@@ -203,7 +205,7 @@ def test_a_call_does_not_run_again_after_the_proxy_was_killed(api_tenant: ApiTen
     assert "has started" in text(again)
     assert second.call("sluicegate_result", handle=handle(again)) == again
     api_tenant.http.post(f"/v1/jobs/{handle(again).partition('/')[0]}/output", json={"output": "late"})
-    assert "made earlier" in text(second.ask(call)["result"])
+    assert JOINED in text(second.ask(call)["result"])
     assert len(second.got(mark)) == 1
 
 
@@ -357,21 +359,22 @@ def test_progress_arrives_as_numbers(wire: ProxyProcess) -> None:
     assert relayed == [{"progressToken": "t", "progress": waited + number, "total": waited + 8} for number in (0.5, 7)]
 
 
-def test_a_running_call_neither_blocks_nor_answers_an_equal_one(start: Start, mark: str) -> None:
-    """This holds for a second proxy with the same name and folder, and after a cancel, which is forwarded."""
+def test_a_call_that_was_cancelled_while_it_ran_is_not_run_again_by_a_retry(start: Start, mark: str) -> None:
+    """The cancellation is forwarded. Once the model has been told that the outcome is unknown, it may call again."""
     first, second, call = start(), start(), calling("list", {"id": mark, "how": "hang"})
-    for count, wire in enumerate((first, second), 1):
-        wire.send(call)
-        until(lambda: len(first.got(mark)) == count, str, 15)  # noqa: B023
+    first.send(call)
+    until(lambda: first.got(mark))
+    assert MESSAGES["running"] in text(second.ask(call)["result"])
     first.send({"method": "notifications/cancelled", "params": {"requestId": 1}})
     until(lambda: first.got("notifications/cancelled"))
     first.close()
-    start().send(call)
-    until(lambda: len(first.got(mark)) == 3, str, 15)
+    assert (MESSAGES["unknown"] in text(second.ask(call)["result"]), len(first.got(mark))) == (True, 1)
+    second.send(call)
+    until(lambda: len(first.got(mark)) == 2, str, 15)
 
 
 def test_one_tool_use_id_runs_an_approval_once(api_tenant: ApiTenant, start: Start, mark: str) -> None:
-    """While it runs, the same id with the same arguments, in any order, is a new request."""
+    """While it runs, the same id with the same arguments, in any order, is one new request."""
     wire, meta = start(), {"claudecode/toolUseId": mark}
     with Client(api_tenant.url, api_tenant.token) as hook:
         hook.submit("job.order.pay", {"id": mark, "how": "hang"}, job_id=mark, wait_sec=0)
@@ -379,21 +382,21 @@ def test_one_tool_use_id_runs_an_approval_once(api_tenant: ApiTenant, start: Sta
         assert hook.start(mark, claim=mark).state == "permitted"
     wire.send(calling("pay", {"id": mark, "how": "hang"}, 0, _meta=meta))
     until(lambda: wire.got(mark))
-    for arguments in ({"id": mark, "how": "hang"}, {"how": "hang", "id": mark}):
-        api_tenant.deny(job_of(wire.ask(calling("pay", arguments, _meta=meta))["result"]))
+    calls = [calling("pay", one, _meta=meta) for one in ({"id": mark, "how": "hang"}, {"how": "hang", "id": mark})]
+    (job_id,) = {job_of(wire.ask(call)["result"]) for call in calls}
+    api_tenant.deny(job_id)
     assert len(wire.got(mark)) == 1
 
 
-def test_another_order_of_keys_is_another_call(api_tenant: ApiTenant, start: Start, mark: str) -> None:
-    """Each runs as it was sent, also by its handle after a restart."""
+def test_another_order_of_keys_is_the_same_call(api_tenant: ApiTenant, start: Start, mark: str) -> None:
+    """It runs as it was first sent, also by its handle after a restart."""
     first, calls = start(), [{"z": {"b": 1.0, "a": "\ud83d"}, "id": mark}, {"id": mark, "z": {"a": "\ud83d", "b": 1.0}}]
     handles = [first.call("pay", **arguments) for arguments in calls]
     first.close()
     second = start()
-    for waiting in handles:
-        api_tenant.approve(job_of(waiting))
-        second.ended(waiting)
-    assert json.dumps([item["arguments"] for item in second.got(mark)]) == json.dumps(calls)
+    api_tenant.approve(job_of(handles[0]))
+    second.ended(handles[1])
+    assert json.dumps([item["arguments"] for item in second.got(mark)]) == json.dumps(calls[:1])
 
 
 def test_each_proxy_adds_a_tool_of_its_own(api_tenant: ApiTenant, wire: ProxyProcess, start: Start, mark: str) -> None:

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from sluicegate.adapters.status import NO_ANSWER, NOT_ACCEPTED
-from sluicegate.api.status import MESSAGES
+from sluicegate.api.status import MESSAGES, describe_edits
 from tests.support.adapters.conformance import make_png
 from tests.support.adapters.conformance_typescript import make_project
 from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
@@ -98,7 +98,7 @@ def test_the_users_request_reaches_the_gate(chat: Chat) -> None:
     program = """
     import { Client, conversation } from "sluicegate";
     const refund = async () => (await new Client().call("job.plain.named", { order: await "o-7" }, () => 1)).state;
-    const runs = ["Refund o-7", "Refund o-8"].map((request) => conversation({ id: "chat-1", request }, refund));
+    const runs = ["Refund o-7", "Refund o-8"].map((request, n) => conversation({ id: `chat-${n}`, request }, refund));
     console.log(...(await Promise.all([...runs, refund()])));
     """
     with chat.node("--input-type=module", "--eval", program) as process:
@@ -209,7 +209,8 @@ def test_typed_values_arrive_in_this_process_and_in_another(chat: Chat) -> None:
     assert chat.run(("read", arguments)) == [shown.format(9)]
     job_id = chat.run(("pay", arguments), waitSec=0)[0].split()[-1]
     chat.site.approve(job_id, edits={"amount": "5"})
-    assert chat.run(("sluicegate_check", {"job_id": job_id}), waitSec=10) == [shown.format(5)]
+    edited = f"{shown.format(5)}\n{describe_edits({'amount': '5'})}"
+    assert chat.run(("sluicegate_check", {"job_id": job_id}), waitSec=10) == [edited]
 
 
 def test_a_call_that_was_killed_does_not_run_again(chat: Chat) -> None:

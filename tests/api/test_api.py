@@ -271,7 +271,7 @@ def as_operator(api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_token_is_renewed_and_revoked(api_tenant: ApiTenant, job: str, capsys: pytest.CaptureFixture[str]) -> None:
     """Also for a call that waits already. No file holds the token."""
     old = api_tenant.client(api_tenant.new_token("other"))
-    assert run(["agents", "token", "other"]) == 0
+    assert run(["agents", "token", "other", "--replace"]) == 0
     printed = dict(line.split("=") for line in capsys.readouterr().out.splitlines())
     new = api_tenant.client(printed["SLUICEGATE_TOKEN"], printed["SLUICEGATE_URL"])
     until(lambda: new.get("/v1/tools").is_success)
@@ -286,6 +286,23 @@ def test_a_token_is_renewed_and_revoked(api_tenant: ApiTenant, job: str, capsys:
     assert state(api_tenant.client(api_tenant.new_token("other")), job) == "ready"
     files = [path for name in ("api", "keys", "logs") for path in (api_tenant.settings.run_dir / name).rglob("*")]
     assert not any(printed["SLUICEGATE_TOKEN"].encode() in path.read_bytes() for path in files if path.is_file())
+
+
+@pytest.mark.usefixtures("as_operator")
+def test_an_agent_has_several_tokens(api_tenant: ApiTenant, capsys: pytest.CaptureFixture[str]) -> None:
+    """A second one leaves the first valid. Each is listed, and can be revoked alone."""
+    first = api_tenant.client(api_tenant.new_token("other"))
+    assert run(["agents", "token", "other", "--expires=1d", "--json"]) == 0
+    assert run(["agents", "token", "other", "--list", "--json"]) == 0
+    issued, listed = map(json.loads, capsys.readouterr().out.splitlines())
+    second = api_tenant.client(issued["token"])
+    until(lambda: second.get("/v1/tools").is_success)
+    assert first.get("/v1/tools").is_success
+    assert [token["expires_at_ms"] for token in listed["tokens"]] == [None, issued["expires_at_ms"]]
+    assert run(["agents", "token", "other", "--revoke", "--id", "0" * 12]) == 2
+    assert run(["agents", "token", "other", "--revoke", "--id", listed["tokens"][0]["id"]]) == 0
+    until(lambda: first.get("/v1/tools").status_code == 401)
+    assert second.get("/v1/tools").is_success
 
 
 def test_a_token_from_before_the_first_start_works_after_it(

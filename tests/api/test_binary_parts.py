@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from sluicegate.clients.jobs.loggable import make_output_loggable, restore
+from sluicegate.policies.output.loggable import make_output_loggable, restore
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
 from tests.support.adapters.conformance import make_pdf, make_png

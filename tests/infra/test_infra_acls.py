@@ -72,7 +72,7 @@ def test_a_worker_reads_the_grants_of_its_pool_only() -> None:
     """A worker cannot read another pool's grants, and cannot write any grants."""
     grants = {name for name in _topics("worker.deploy", "READ") if name.startswith("job.grants.")}
     assert grants == {"job.grants.deploy"}
-    assert _topics("worker.deploy", "WRITE") == {"job.starts", "job.outputs"}
+    assert _topics("worker.deploy", "WRITE") == {"job.starts", "job.outputs", "job.parts"}
 
 
 def test_only_the_gate_writes_decisions_and_grants() -> None:

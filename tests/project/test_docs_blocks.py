@@ -110,8 +110,8 @@ def test_the_agents_and_the_worker_of_the_guides_work_together(up: Tenant) -> No
 
 
 def test_the_first_call_at_the_api_waits_for_a_person(up: Tenant) -> None:
-    """The block of docs/reference/agent-api.md, as printed."""
-    (shell,) = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/reference/agent-api.md").read_text("utf-8"), re.DOTALL)
+    """The first block of docs/reference/agent-api.md, as printed."""
+    shell, *_ = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/reference/agent-api.md").read_text("utf-8"), re.DOTALL)
     environment = {**os.environ, **up.environment, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
     output = subprocess.check_output(["sh", "-c", shell], env=environment, text=True, timeout=WAIT_SEC)
     assert '"state":"waiting"' in output

@@ -26,7 +26,7 @@ from tests.support.races import Race
 NAMES = sorted(EVENT_TYPES)
 CODEC = Codec(get_registry(""))
 TEXTS = ("", "a", "deploy", "job.deploy.prod", "{}", "Größe", "日本", "\u202e", "\x00", "x" * 300)
-PINNED_INTENT = 1059827283
+PINNED_INTENT = 985615832
 PINNED_TIMER = 1617197302
 PINNED_GRANT_ID = "grant-b7bed21fba8a7a9c27b7ff08b122abe3"
 NUMBERS = (0, 1, -1, 63, 64, 2**31, -(2**31), 2**63 - 1, -(2**63))

@@ -29,9 +29,9 @@ from typing import Any, Final
 from sluicegate.adapters.client import WAIT_SEC, AsyncClient
 from sluicegate.adapters.endpoint import parse_url
 from sluicegate.adapters.lifecycle import LOGGER
+from sluicegate.adapters.mcp.claims import ClaimStore
 from sluicegate.adapters.mcp.jobs import ToolJobs
-from sluicegate.adapters.mcp.messages import MESSAGE_BYTES_MAX, encode_line
-from sluicegate.adapters.mcp.notes import CallNoteStore, hash_json
+from sluicegate.adapters.mcp.messages import MESSAGE_BYTES_MAX, encode_line, hash_json
 from sluicegate.adapters.mcp.proxy import Proxy
 from sluicegate.adapters.mcp.remote import HttpServer
 from sluicegate.adapters.mcp.server import RESPONSE_TIMEOUT_SEC, Server, StdioServer
@@ -177,12 +177,9 @@ async def _serve(args: argparse.Namespace) -> None:
     loop = asyncio.get_running_loop()
     client_left = asyncio.Event()
     workspace = _choose_workspace(args)
-    # A call in another workspace is another job. Without the option, the server's identity decides the workspace.
-    chosen = [] if args.workspace is None else [str(workspace)]
-    notes = CallNoteStore(os.environ["SLUICEGATE_TOKEN"], name, *server.identity, *chosen)
     # Many clients put the tools of all servers into one list, so each proxy needs its own name for this tool.
     result_tool = f"{RESULT_TOOL}_{hash_json(name, args.server)[:6]}"
-    jobs = ToolJobs(api, name, server.identity, result_tool, notes, args.wait, args.enforces, workspace)
+    jobs = ToolJobs(api, name, server.identity, result_tool, ClaimStore(), args.wait, args.enforces, workspace)
     proxy = Proxy(server, jobs, _write_stdout, only_tools=args.only_tools)
     prctl = getattr(ctypes.CDLL(None), "prctl", None)
     if prctl:  # on Linux, keep the server's tools from reading the token in our /proc/PID/environ

@@ -7,7 +7,7 @@ An MCP client does not wait for hours, but a reviewer may take that long. So a c
     (a reviewer approves)
     tools/call  sluicegate_result_1a2b3c {"handle": ...}   the server runs the call now, and the result is reviewed
 
-A model may also simply repeat the call. `notes.py` maps the repeated call to the same job, so the tool runs only once.
+A client may also simply repeat the call. The agent API says which job a call is, so the tool runs only once.
 A job's id contains hashes of the server, the tool and the tool's definition, so an approval does not count for a tool
 that has changed since.
 """
@@ -25,16 +25,16 @@ from fnmatch import fnmatchcase
 from typing import Any, Final, NamedTuple
 
 from sluicegate.adapters.client import AsyncClient, Failed, Refused, Status, message_of, new_id
-from sluicegate.adapters.lifecycle import LOGGER
+from sluicegate.adapters.lifecycle import LOGGER, CallLookup
+from sluicegate.adapters.mcp.callers import Patience, get_call_id, get_conversation_id
+from sluicegate.adapters.mcp.claims import ClaimStore
 from sluicegate.adapters.mcp.listing import ServerDown
-from sluicegate.adapters.mcp.messages import Message, get_object
-from sluicegate.adapters.mcp.notes import CallNote, CallNoteStore, hash_json
+from sluicegate.adapters.mcp.messages import Message, get_object, hash_json
 from sluicegate.adapters.mcp.output_schemas import hash_shape
 from sluicegate.adapters.mcp.results import STRUCTURED, fit_to_schema, make_error_result, to_answer, to_output
 from sluicegate.adapters.mcp.server import NewSession, NoAnswer
-from sluicegate.adapters.tools import was_interrupted_before
-from sluicegate.files.names import ID, RESULT_TOOL, is_result_tool, to_topic_segment, tool_topic
-from sluicegate.schemas.errors import BadPayload, SluicegateError
+from sluicegate.files.names import RESULT_TOOL, is_result_tool, to_topic_segment, tool_topic
+from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.tool_definitions import definition_text
 from sluicegate.text.safe_text import escape_line, escape_text
 
@@ -46,8 +46,8 @@ RESULT_DEFINITION: Final[Message] = {
 TOOLS_SEC_MAX: Final = 5.0
 """How long a list of tools waits for the agent API. Clients give a server little time to start."""
 ASKED_CHARS_MAX: Final = 4_000
+WAITING_MAX: Final = 1_000
 NO_HANDLE: Final = "This server has no call with this handle. Give the handle exactly as you got it."
-EARLIER: Final = "This is the result of an equal call that was made earlier. Nothing new has run."
 LOST: Final = "An equal call has started before, and its result is lost. Do not repeat it. Ask the user to check."
 CHANGED: Final = "This call has not run, because its tool has changed since the call was made. Make the call again."
 
@@ -84,10 +84,13 @@ class ToolJobs:
     name: str
     identity: tuple[str, ...]
     result_tool: str
-    notes: CallNoteStore
+    claims: ClaimStore
     wait_sec: float
     enforces: Collection[str]
     workspace: str | None = None
+    _patience: Patience = field(default_factory=Patience)
+    _waiting: dict[str, str] = field(default_factory=dict)
+    """The ids of the jobs whose handles the client has, by a hash of the tool and the arguments."""
     _joined: set[str] = field(default_factory=set)
     """The handles of jobs that a hook of Claude Code submitted. They are valid although they lack our prefix."""
     _output_schemas: dict[str, Message | None] = field(default_factory=dict)
@@ -161,61 +164,67 @@ class ToolJobs:
 
     async def _resume_by_handle(self, handle: str, callbacks: CallCallbacks) -> Message:
         job_id, _, tool = handle.partition("/")
-        if handle not in self._joined and not re.fullmatch(f"{self._make_id_prefix(tool)}[0-9a-f]+", job_id):
+        if handle not in self._joined and not re.fullmatch(f"{self._make_id_prefix(tool)}[0-9a-f-]+", job_id):
             return make_error_result(NO_HANDLE)
         try:
-            return self._build_answer(await self._wait(job_id, tool, callbacks, self.wait_sec), tool)
+            return self._build_answer(await self._wait(job_id, tool, callbacks, self.wait_sec, new_id()), tool)
         except Refused as error:
             if error.code != "unknown_job":
                 raise
             return make_error_result(NO_HANDLE)
 
-    async def _wait(self, job_id: str, tool: str, callbacks: CallCallbacks, wait_sec: float) -> Status:
+    async def _wait(self, job_id: str, tool: str, callbacks: CallCallbacks, wait_sec: float, claim: str) -> Status:
+        has_started, began = False, time.monotonic()
+
         async def run(payload: Any) -> Message:
+            nonlocal has_started
+            has_started = True
             return await self._run(job_id, tool, payload, callbacks, has_waited=True)
 
-        topic, session = tool_topic(self.name, tool), {"workspace": self.workspace}
-        return await self.api.resume(
-            job_id, run, topic=topic, session=session, wait_sec=wait_sec, work_sec=0, enforces=self.enforces
-        )
+        try:
+            return await self.api.resume(
+                job_id,
+                run,
+                topic=tool_topic(self.name, tool),
+                session={"workspace": self.workspace},
+                claim=claim,
+                wait_sec=self._patience.limit(job_id, wait_sec),
+                work_sec=wait_sec,
+                enforces=self.enforces,
+            )
+        except asyncio.CancelledError:
+            if not has_started:
+                self._patience.note_cancelled(job_id, time.monotonic() - began)
+            raise
 
     async def _call(self, params: Message, callbacks: CallCallbacks, deadline: float) -> Message:
-        """Continue the open job of an equal call, or else submit a new job. Then wait until ``deadline`` at most."""
-        tool = params["name"]
-        async with self.notes.lock(tool, get_object(params, "arguments")) as note:
-            definition = await callbacks.get_definition(tool, bool(note.job_id))
-            try:
-                before = (note.job_id, note.started)
-                status = None
-                if note.started:
-                    status = await self.api.get(note.job_id, wait_sec=0)
-                    if status.done and status.is_released:
-                        # Resume the job, because this process may have parts of the output that are not in the log.
-                        status = await self._wait(note.job_id, tool, callbacks, 0)
-                elif note.job_id.startswith(self._make_id_prefix(tool, definition)):
-                    status = await self._submit(note, params, definition, callbacks)
-                elif note.job_id:
-                    with suppress(Refused):  # nobody should review a call of the tool's old definition
-                        status = await self.api.withdraw(note.job_id)
-                if status is None or status.state == "withdrawn" or was_interrupted_before(status):
-                    note.write(self._make_id_prefix(tool, definition) + new_id()[:20])
-                    status = await self._submit(note, params, definition, callbacks)
-            except (Refused, BadPayload):
-                self.notes.forget(note.job_id)
-                raise
-            if status.done:
-                is_earlier_result = before == (note.job_id, note.started)  # this call neither created nor ran the job
-                return self._build_answer(status, tool, earlier=is_earlier_result)
+        """Submit a call or join an identical one, and wait until ``deadline`` at most."""
+        tool, call_id = params["name"], get_call_id(get_object(params, "_meta"))
+        # Claude Code's hook may have submitted this call already. With the same claim, both get the same job.
+        claim = call_id if call_id is not None and self.claims.reserve(call_id) else new_id()
+        call = hash_json(tool, get_object(params, "arguments"), call_id)
+        status = await self._submit(
+            params, await callbacks.get_definition(tool, call in self._waiting), callbacks, claim
+        )
         if status.user_question:
             status = await self._ask_user(status, params, callbacks)
-            deadline = time.monotonic() + self.wait_sec
-            if status.state in ("queued", "ready") or status.done:
-                return self._build_answer(await self._wait(status.job_id, tool, callbacks, self.wait_sec or 1), tool)
-        callbacks.report_progress(status.message.partition(". ")[0])
-        remaining_sec = deadline - time.monotonic()
-        if remaining_sec > 0:
-            status = await self._wait(status.job_id, tool, callbacks, remaining_sec)
+            deadline = time.monotonic() + (self.wait_sec or (1 if status.state in ("queued", "ready") else 0))
+        if not status.done:
+            callbacks.report_progress(status.message.partition(". ")[0])
+            if (remaining_sec := deadline - time.monotonic()) > 0:
+                status = await self._wait(status.job_id, tool, callbacks, remaining_sec, claim)
+        self.claims.release(claim)  # not after an error, because the job may then still count as running
+        await self._withdraw_outdated(call, status)
         return self._build_answer(status, tool)
+
+    async def _withdraw_outdated(self, call: str, status: Status) -> None:
+        """Withdraw the job that the same call had under the tool's old definition, so that nobody reviews it."""
+        earlier = self._waiting.pop(call, status.job_id)
+        if not status.done and len(self._waiting) < WAITING_MAX:
+            self._waiting[call] = status.job_id
+        if earlier.split("-")[:3] != status.job_id.split("-")[:3]:  # see `_make_id_prefix`
+            with suppress(SluicegateError):
+                await self.api.withdraw(earlier)
 
     async def _ask_user(self, status: Status, params: Message, callbacks: CallCallbacks) -> Status:
         """Ask the user about a call, and report their answer. A call that is too long to be read goes to reviewers."""
@@ -234,26 +243,23 @@ class ToolJobs:
         except Refused:  # it has expired meanwhile, or an equal call was answered first
             return await self.api.get(status.job_id, wait_sec=0)
 
-    async def _submit(self, note: CallNote, params: Message, definition: Message, callbacks: CallCallbacks) -> Status:
-        """Submit the job, and run it if no person is needed."""
-        tool, arguments = params["name"], get_object(params, "arguments")
-        tool_use_id = get_object(params, "_meta").get("claudecode/toolUseId")
-        # Claude Code's hook may have submitted this call already. With the same claim, both get the same job.
-        claim = None
-        if isinstance(tool_use_id, str) and re.fullmatch(ID, tool_use_id) and self.notes.reserve(tool_use_id):
-            claim = tool_use_id
+    async def _submit(self, params: Message, definition: Message, callbacks: CallCallbacks, claim: str) -> Status:
+        """Find or submit the job, and run it if no person is needed."""
+        tool, arguments, meta = params["name"], get_object(params, "arguments"), get_object(params, "_meta")
+        prefix = f"{self._make_id_prefix(tool, definition)}-"
+
+        lookup = CallLookup(prefix, get_call_id(meta))
 
         async def run(payload: Any) -> Message:
-            note.write(note.job_id, started=True)
-            if claim and json.dumps(payload, sort_keys=True) == json.dumps(arguments, sort_keys=True):
+            if json.dumps(payload, sort_keys=True) == json.dumps(arguments, sort_keys=True):
                 payload = arguments  # a hook's job may have another order of keys
-            return await self._run(note.job_id, tool, payload, callbacks, has_waited=False)
+            return await self._run(lookup.job_id, tool, payload, callbacks, has_waited=lookup.exists)
 
-        status = await self.api.call(
+        return await self.api.call(
             tool_topic(self.name, tool),
             arguments,
             run,
-            job_id=note.job_id,
+            job_id=lookup,
             claim=claim,
             wait_sec=0,
             work_sec=self.wait_sec,
@@ -262,24 +268,19 @@ class ToolJobs:
             tool_definition=definition,
             user_can_confirm=callbacks.ask_user is not None,
             session={"workspace": self.workspace},
+            correlation_id=get_conversation_id(meta),
         )
-        if claim:
-            self.notes.release(claim)
-        if status.job_id != note.job_id:
-            note.write(status.job_id, started=True)
-        return status
 
-    def _build_answer(self, status: Status, tool: str, *, earlier: bool = False) -> Message:
+    def _build_answer(self, status: Status, tool: str) -> Message:
         if not status.done:
             handle = f"{status.job_id}/{tool}"
             if status.state == "output_held" and not handle.startswith(self._make_id_prefix(tool)):
                 self._joined.add(handle)
             advice = f'To check, call the tool `{self.result_tool}` with the handle "{handle}".'
             return make_error_result(f"{status.message} {advice}")
-        self.notes.forget(status.job_id)
         if isinstance(status.error, _ToolChanged):
             raise status.error
-        answer = to_answer(status, EARLIER) if earlier else to_answer(status)
+        answer = to_answer(status)
         original_shape = self._result_shapes.pop(status.job_id, None)
         schema = self._output_schemas.get(tool)
         if schema is None or (status.review == "passed" and status.run_by == "agent"):

@@ -11,6 +11,7 @@ other side cannot read the message differently than the proxy did. For example, 
 
 from __future__ import annotations
 
+import hashlib
 import json
 import re
 from typing import Any, Final
@@ -93,3 +94,8 @@ def extract_tools(response: Message) -> list[Message]:
     if not isinstance(tools, list):
         return []
     return [tool for tool in tools if isinstance(get_object(tool).get("name"), str)]
+
+
+def hash_json(*parts: Any) -> str:
+    """Return 32 hex digits that are equal for equal JSON. The order of keys matters."""
+    return hashlib.sha256(json.dumps(parts).encode()).hexdigest()[:32]

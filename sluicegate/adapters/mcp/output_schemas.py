@@ -16,8 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
-from sluicegate.adapters.mcp.messages import Message, get_object
-from sluicegate.adapters.mcp.notes import hash_json
+from sluicegate.adapters.mcp.messages import Message, get_object, hash_json
 
 _TEXT_CONSTRAINTS: Final = frozenset({"$ref", "const", "enum", "format", "maxLength", "minLength", "pattern"})
 """Keywords that a text with a redaction mark may break. `$ref` may lead to any of the others."""

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import json
 import re
+from dataclasses import replace
 from typing import Any, Final
 
 from sluicegate.adapters.client import Failed, Status
@@ -53,9 +54,10 @@ def make_error_result(text: str) -> Message:
     return {"result": {"content": _make_text_blocks(text), "isError": True}}
 
 
-def to_answer(status: Status, *notes: str) -> Message:
-    """Build the answer for a job that has ended, with ``notes`` for the model."""
-    output = status.output
+def to_answer(status: Status) -> Message:
+    """Build the answer for a job that has ended."""
+    notes: tuple[str, ...] = (status.notice,) if status.notice else ()
+    output, status = status.output, replace(status, notice=None)
     if status.review in ("redacted", "incomplete"):  # tell the model, or it may write the marks back into a file
         notes += (status.message,)
     if status.run_by != "agent" or not isinstance(output, dict):

@@ -63,6 +63,7 @@ export function gated(group, tools, options = {}) {
   const prefixOf = async (name) => `ai-${await digest(runId, name, topicOf(name))}-`;
   const waiting = new Set();
   const inputs = new Map(); // by handle, for `toModelOutput`
+  const notices = new Map(); // by the id of the tool call, for `toModelOutput`
   const withdraw = (jobId) => client.withdraw(jobId).catch((error) => error.code === "too_late" || onError(error));
   signal?.addEventListener("abort", () => waiting.forEach(withdraw));
 
@@ -102,7 +103,10 @@ export function gated(group, tools, options = {}) {
       throw new Error(messageOf(error));
     }
     waiting.delete(status.job_id);
+    notices.delete(call.toolCallId); // some providers use an id again
+    if (status.notice) notices.set(call.toolCallId, status.notice);
     if (ok(status)) return status.output;
+    if (status.notice && status.error instanceof Error) Reflect.set(status.error, "message", `${status.error.message}\n${status.notice}`);
     if ("error" in status) throw status.error;
     if (status.done || isNested || waitSec === Infinity) throw new Error(textOf(status));
     waiting.add(status.job_id);
@@ -120,8 +124,8 @@ export function gated(group, tools, options = {}) {
           const jobId = number > 1 ? `${firstId}.${number}` : firstId;
           const status = await client.call(topicOf(name), input, run, { ...more, jobId, fields });
           if (!status.done) inputs.set(jobId, input);
-          // A call that an earlier run has given up is a new job.
-          if (!status.interrupted || status.permittedHere || number === TRIES_MAX) return status;
+          // A call that an earlier run has interrupted is a new job, unless it may have taken effect.
+          if (!status.interrupted || status.has_run === null || status.permittedHere || number === TRIES_MAX) return status;
         }
       }
       return outputOf(name, execute, call, ask, !!nestedId);
@@ -141,7 +145,19 @@ export function gated(group, tools, options = {}) {
     }
     const execute = names.includes(name) ? gate(name, original) : (input, call) => delegating(original, input, call);
     originals.set(execute, null);
-    return [name, { ...tool, execute, ...withoutBrokenMedia(tool) }];
+    return [name, { ...tool, execute, toModelOutput: (given) => modelOutputOf(tool, given) }];
+  }
+
+  // What the model reads of an output: what the tool or the SDK makes of it, and then the agent API's notice.
+  async function modelOutputOf(tool, given) {
+    const { output, toolCallId } = given;
+    const plain = { type: typeof output === "string" ? "text" : "json", value: output ?? null };
+    const read = tool?.toModelOutput ? await withoutBrokenMedia(tool).toModelOutput.call(tool, given) : plain;
+    const notice = notices.get(toolCallId);
+    if (!notice) return read;
+    if (read.type === "content") return { ...read, value: [...read.value, { type: "text", text: notice }] };
+    const text = typeof read.value === "string" ? read.value : JSON.stringify(read.value);
+    return { type: read.type.startsWith("error") ? "error-text" : "text", value: `${text}\n${notice}` };
   }
 
   async function nameOf(jobId) {
@@ -159,14 +175,12 @@ export function gated(group, tools, options = {}) {
   // What the model reads of a check is what it would have read of the tool itself.
   async function toModelOutput({ input: { job_id }, output, ...more }) {
     const tool = tools[await nameOf(job_id).catch(() => undefined)];
-    if (!tool?.toModelOutput) return { type: typeof output === "string" ? "text" : "json", value: output ?? null };
-    return withoutBrokenMedia(tool).toModelOutput.call(tool, { ...more, input: inputs.get(job_id) ?? {}, output });
+    return modelOutputOf(tool, { ...more, input: inputs.get(job_id) ?? {}, output });
   }
 
   originals.set(check, null);
   const description = "Go on with a call that had to wait, and get its result. It never runs a call twice.";
-  const formats = names.some((name) => tools[name].toModelOutput) && { toModelOutput };
-  const added = waitSec === Infinity ? {} : { [CHECK]: { description, inputSchema: HANDLE_SCHEMA, execute: check, ...formats } };
+  const added = waitSec === Infinity ? {} : { [CHECK]: { description, inputSchema: HANDLE_SCHEMA, execute: check, toModelOutput } };
   return { ...Object.fromEntries(Object.entries(tools).map(wrap)), ...added };
 }
 

@@ -11,6 +11,10 @@ export interface Status {
   done: boolean;
   /** For the model: what is so, and what it may do next. */
   message: string;
+  /** For the model, besides the output: that a reviewer has changed the call, or that it has joined another. */
+  notice: string | null;
+  /** Once the job has ended: whether the tool was called. Null means that it may have been. */
+  has_run: boolean | null;
   /** For your logs, never for the model. */
   reason: string | null;
   run_by: "worker" | "agent" | null;
@@ -60,7 +64,10 @@ export interface ResumeOptions {
 }
 
 export interface CallOptions extends Omit<ResumeOptions, "topic"> {
-  /** The same id is the same job, which runs once, also after a crash. Default: a random one. */
+  /**
+   * The same id is the same job, which runs once, also after a crash. Without an id, a call joins an identical call of
+   * its conversation that is still open, and is otherwise a new job.
+   */
   jobId?: string;
   /** Other fields of `POST /v1/jobs`. */
   fields?: {
@@ -121,6 +128,8 @@ export class Client {
   get(jobId: string, waitSec?: number): Promise<Status>;
   /** End a job that has not started. Throws `too_late` if it has. */
   withdraw(jobId: string): Promise<Status>;
+  /** End a conversation that will not be resumed. Withdraws its jobs that have not started, and gives their ids. */
+  endConversation(id: string): Promise<string[]>;
   /** Report the user's answer to the `user_question` of a job; null if they could not be asked. Then `resume`. */
   confirm(jobId: string, isConfirmed: boolean | null): Promise<Status>;
   /** Answer the `reviewer_question` of a job. */
@@ -131,7 +140,7 @@ export class Client {
 
 /** Whether the job has succeeded and `output` is its reviewed output. */
 export function ok(status: Status): boolean;
-/** For the model: the reviewed output, or else the message with the reviewed error. */
+/** For the model: the reviewed output, or else the message with the reviewed error; and then the notice. */
 export function textOf(status: Status): string;
 /** For the model: a text instead of an error, whose own text names hosts and limits. */
 export function messageOf(error: unknown): string;

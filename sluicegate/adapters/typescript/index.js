@@ -60,8 +60,19 @@ export class Client {
     this.#traceparent = traceparent;
   }
 
-  call(topic, payload, run, { jobId = crypto.randomUUID(), fields, ...options } = {}) {
-    return this.#runLifecycle(jobId, { ...fields, topic, payload, job_id: jobId }, run, options);
+  async call(topic, payload, run, { jobId, fields, ...options } = {}) {
+    const runJob = (id) => this.#runLifecycle(id, { ...fields, topic, payload, job_id: id }, run, options);
+    const { correlation_id, session } = { ...conversations.getStore(), ...fields };
+    if (jobId || !correlation_id) return runJob(jobId || crypto.randomUUID());
+    // In a conversation, the agent API says whether this call joins an identical one.
+    const call = { topic, payload: described(payload ?? {}, []), correlation_id, session: foldersOf(session) };
+    const findAndRun = async () => runJob((await this.#send("POST", "/v1/calls", call, options)).job_id);
+    // After `id_reused`, the caller of the job that was found has cancelled it just now.
+    return findAndRun().catch((error) => (error?.code === "id_reused" ? findAndRun() : Promise.reject(error)));
+  }
+
+  async endConversation(id) {
+    return (await this.#send("POST", "/v1/conversations/end", { correlation_id: id })).withdrawn;
   }
 
   resume(jobId, run, options = {}) {
@@ -99,8 +110,7 @@ export class Client {
     const types = [];
     const payload = own.submission && described(own.submission.payload ?? {}, types);
     // With these, the agent API refuses a job that was judged for other folders.
-    const { workspace, cwd } = submission?.session ?? conversations.getStore()?.session ?? {};
-    const session = workspace === undefined && cwd === undefined ? undefined : { workspace, cwd };
+    const session = foldersOf(submission?.session ?? conversations.getStore()?.session);
     const start = (path, more) => this.#send("POST", path, { topic, session, ...more, payload, claim, wait_sec: remainingSec() }, { signal });
     let status, answer;
     try {
@@ -109,7 +119,7 @@ export class Client {
       while (!status.done && status.state !== "permitted" && !status.user_question && remainingSec()) status = await start(pathOf(jobId, "/start"));
       signal?.throwIfAborted();
     } catch (error) {
-      if (signal?.aborted) await this.#giveUp(jobId, claim).catch(() => {}); // without an agent API the job expires
+      if (signal?.aborted) await this.#cancel(jobId, claim, false);
       throw error;
     }
     const permittedHere = status.state === "permitted";
@@ -126,6 +136,7 @@ export class Client {
     } catch {
       // The last status says that it has run, which an error would hide.
     }
+    if (own.outcome && signal?.aborted) await this.#cancel(jobId, claim, true); // an identical call gets the result
     openCalls.delete(key);
     if (!status.done) openCalls.set(key, own);
     if (openCalls.size > OPEN_CALLS_MAX) openCalls.delete(openCalls.keys().next().value);
@@ -138,15 +149,9 @@ export class Client {
     return { ...status, output, permittedHere, error };
   }
 
-  async #giveUp(jobId, claim) {
-    try {
-      await this.#send("DELETE", pathOf(jobId), {}, { patience: 0 });
-    } catch (error) {
-      if (error.code !== "too_late") throw error;
-      // The permission may have been on its way. Without a report it would count against the agent.
-      const { state } = await this.#send("POST", pathOf(jobId, "/start"), { claim, wait_sec: 0 }, { patience: 0 });
-      if (state === "permitted") await this.#report(jobId, interruption("Cancelled", "the call has not run"));
-    }
+  // Without an agent API, the job expires.
+  #cancel(jobId, claim, hasStarted) {
+    return this.#send("POST", pathOf(jobId, "/cancel"), { claim, has_started: hasStarted }, { patience: 0 }).catch(() => {});
   }
 
   async #report(jobId, { output, succeeded, interrupted }) {
@@ -188,9 +193,9 @@ export function ok(status) {
 
 export function textOf(status) {
   const json = toJson(status.output);
-  if (json === null) return status.message;
-  const output = typeof json === "string" ? json : JSON.stringify(json);
-  return ok(status) ? output : `${status.message}\n${output}`;
+  const output = json === null || typeof json === "string" ? json : JSON.stringify(json);
+  const parts = [ok(status) && output !== null ? null : status.message, output, status.notice];
+  return parts.filter((part) => typeof part === "string").join("\n");
 }
 
 export function messageOf(error) {
@@ -207,6 +212,7 @@ export function messageOf(error) {
 
 const nowSec = () => performance.now() / 1000;
 const pathOf = (jobId, step = "") => `/v1/jobs/${encodeURIComponent(jobId)}${step}`;
+const foldersOf = ({ workspace, cwd } = {}) => (workspace === undefined && cwd === undefined ? undefined : { workspace, cwd });
 const interruption = (type, message) => outcome({ error: { type, message } }, { succeeded: false, interrupted: true });
 
 // One try. It gives the answer, or why and when to try again, or throws the agent API's refusal.
@@ -219,7 +225,7 @@ async function exchange(url, request) {
     const reason = `${error?.cause?.message || error?.message}; check SLUICEGATE_URL, and that \`sluicegate up\` runs`;
     return { reason, afterSec: 0 };
   }
-  if (response.ok && (answer?.state || answer?.tools)) return { answer };
+  if (response.ok && (answer?.job_id || answer?.tools || answer?.withdrawn)) return { answer };
   const reason = answer?.detail ?? `HTTP ${response.status} is not the answer of an agent API; check SLUICEGATE_URL`;
   if (response.status < 500 && ![408, 429].includes(response.status)) {
     throw new ClientError(answer?.code ?? "not_a_door", reason);
@@ -257,7 +263,10 @@ async function outcomeOf(run, { payload, payload_types, constraints }, submissio
     const work = (signal) => run(input, { constraints, signal });
     return outcome(await withTimeout(constraints.max_runtime_sec ?? Infinity, signal, work), { succeeded: true });
   } catch (error) {
-    return outcome({ error: describedError(error) }, { succeeded: false, interrupted: !!signal?.aborted, error });
+    // By the type `Cancelled`, the agent API knows that the call may have taken effect.
+    const interrupted = !!signal?.aborted;
+    const described = { ...describedError(error), ...(interrupted && { type: "Cancelled" }) };
+    return outcome({ error: described }, { succeeded: false, interrupted, error });
   }
 }
 

@@ -197,7 +197,8 @@ class Placement:
         }
         if is_current_here:
             candidates[self.member] = HERE
-        # All instances make the same choice, because an agent's rate limits and prompts are in one instance's memory.
+        # All instances make the same choice, because an agent's rate limits and waiting calls are in one instance's
+        # memory.
         owner = self._view.owners.get(partition, "")
         return candidates.get(owner if owner in candidates else min(candidates, default=""))
 

@@ -24,10 +24,12 @@ from __future__ import annotations
 
 import asyncio
 import json
+import secrets
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import chain
 from typing import Any, Final, NamedTuple, ParamSpec, TypeVar
 
 import msgspec
@@ -36,7 +38,6 @@ from sluicegate.api.jobs.backend import Backend
 from sluicegate.api.jobs.index import JobIndex
 from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.jobs.large_jobs import LARGE_BYTES, AgentSlots, current_slot
-from sluicegate.api.prompts import SessionPrompts
 from sluicegate.clients.desk.effects import build_effects
 from sluicegate.clients.jobs.intents import build_answer, build_intent
 from sluicegate.clients.jobs.outcomes import Outcome
@@ -51,21 +52,36 @@ from sluicegate.grants.decision import (
     Wait,
     judge_grant,
 )
+from sluicegate.grants.large_outputs import join_output
 from sluicegate.grants.outcomes import ERROR_CHARS_MAX, check_output
 from sluicegate.grants.records import WorkerEvents
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadInput, DamagedState, KeyErased, SealingError, SluicegateError, Unavailable
-from sluicegate.schemas.events import ApiReview, Confirmation, ConfirmationAnswer, Event, Grant, Refused, Withdrawal
+from sluicegate.schemas.events import (
+    ApiReview,
+    Confirmation,
+    ConfirmationAnswer,
+    Delivery,
+    Event,
+    Grant,
+    Refused,
+    Sealed,
+    StoredPart,
+    UserRequest,
+    Withdrawal,
+)
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
+from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import SALT_BYTES, matches_output_hash
 from sluicegate.schemas.session import Session
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record
 from sluicegate.streams.contract.partitioner import choose_partition
-from sluicegate.streams.contract.topics import INTENTS, to_kafka_name
-from sluicegate.streams.kafka.client import build_signed_headers
+from sluicegate.streams.contract.topics import INTENTS, PARTS, to_kafka_name
+from sluicegate.streams.kafka.client import build_signed_headers, fetch_records
 from sluicegate.streams.keys.folder import load_agent_signer
 from sluicegate.streams.keys.keyrings import WORKER_KEY_TIMEOUT_SEC, create_keyring
+from sluicegate.streams.keys.logins import API_LOGIN
 from sluicegate.text.safe_text import escape_line
 
 STEP_SEC_MAX: Final = 10.0
@@ -131,21 +147,21 @@ class AgentJobs:
         self._threads = asyncio.Semaphore(THREADS_MAX)
         self._large_jobs = AgentSlots()
         self._fault_at_ms = 0
-        self.prompts = SessionPrompts()
         self.run_folders = backend.settings.list_run_dir_spellings()
         self.partition = choose_partition(agent_id.encode(), backend.settings.partitions)
 
     @property
-    def _index(self) -> JobIndex:
+    def index(self) -> JobIndex:
+        """The index that has this agent's jobs. Raises Unavailable if it has moved to another instance."""
         return self._backend.get_index(self.partition)
 
     def get_job(self, job_id: str) -> TrackedJob:
         """Return a job as far as it has been indexed. Its ``job_hash`` is empty if there is no such job."""
-        return TrackedJob(self.agent_id, job_id, self._index.get_entries(self.agent_id, job_id), self._keys)
+        return TrackedJob(self.agent_id, job_id, self.index.get_entries(self.agent_id, job_id), self._keys)
 
     async def read_in_turn(self, job_id: str) -> TrackedJob:
         """Return a job like `get_job`. For a large job, first wait for a slot and the turn (`large_jobs.py`)."""
-        if self._index.get_record_bytes_max(self.agent_id, job_id) > LARGE_BYTES:
+        if self.index.get_record_bytes_max(self.agent_id, job_id) > LARGE_BYTES:
             await current_slot.get().take(self._large_jobs)
         return self.get_job(job_id)
 
@@ -161,22 +177,17 @@ class AgentJobs:
 
     def find_by_claim(self, claim: str, prefix: str = "") -> TrackedJob | None:
         """Find the last job that was started with this claim and whose id begins with ``prefix``."""
-        job_id = self._index.find_started_by(self.agent_id, derive_runner_id(claim), prefix)
-        return None if job_id is None else self.get_job(job_id)
-
-    def find_last(self, prefix: str) -> TrackedJob | None:
-        """Find the job with the greatest id that begins with ``prefix``."""
-        job_id = self._index.find_last(self.agent_id, prefix)
+        job_id = self.index.find_started_by(self.agent_id, derive_runner_id(claim), prefix)
         return None if job_id is None else self.get_job(job_id)
 
     def find_last_started(self, prefix: str) -> TrackedJob | None:
         """Find the most recently started job whose id begins with ``prefix``."""
-        job_id = self._index.find_last_started(self.agent_id, prefix)
+        job_id = self.index.find_last_started(self.agent_id, prefix)
         return None if job_id is None else self.get_job(job_id)
 
     def list_open(self, prefix: str) -> list[TrackedJob]:
         """List the jobs that the gate has not ended and whose ids begin with ``prefix``."""
-        return [self.get_job(job_id) for job_id in self._index.list_open(self.agent_id, prefix)]
+        return [self.get_job(job_id) for job_id in self.index.list_open(self.agent_id, prefix)]
 
     async def wait_until(self, job_id: str, condition: Callable[[TrackedJob], object], deadline: float) -> TrackedJob:
         """Wait until ``condition`` is true for the job, or until the deadline. Return the job as it is then.
@@ -248,10 +259,12 @@ class AgentJobs:
         """Submit a job and return it once the gate has accepted it. A job the gate already has is not rewritten.
 
         The caller must then call `take_permission` with the same ``claim``. Options as in `Agent.submit`.
-        With the option ``is_reserved``, the caller may repeat a job with this id, but not create one.
+        With the option ``is_reserved``, the caller may repeat a job with this id, but not create one. The options
+        ``call_hash`` and ``conversation_id`` are as in `Intent`.
         Raises BadInput, BadPayload, RecordTooLarge, or Declined with the gate's code.
         """
         is_reserved = options.pop("is_reserved", False)
+        call_hash, conversation_id = options.pop("call_hash", None), options.pop("conversation_id", None)
         options |= {
             "payload_bytes_max": (await self._backend.get_control()).settings.payload_bytes_max,
             "keys": self._keys,
@@ -266,6 +279,8 @@ class AgentJobs:
             raise BadInput(f"`job_id`: ids like `{job_id}` are reserved for the hooks and `/mcp`; choose another one")
         intent.api_fault_at_ms = max(self._fault_at_ms, self._backend.fault_at_ms, self._backend.copies.gap_at_ms)
         intent.runner_id = derive_runner_id(claim)
+        intent.call_hash = call_hash
+        intent.conversation_id = None if conversation_id == intent.correlation_id else conversation_id
         trace_headers = (("traceparent", traceparent.encode()),) if traceparent else ()
         record_id = derive_id("intent", self.agent_id, job_id, intent.job_hash)
         return await self._send_to_gate(
@@ -276,20 +291,48 @@ class AgentJobs:
         self, job_id: str, event: Event, record_id: str, condition: Callable[[TrackedJob], object], extra: Headers = ()
     ) -> TrackedJob:
         """Write an event of the agent and wait for its effect. Raises Declined if the gate refuses it."""
-        backend = self._backend
-        key = self.agent_id.encode()
-        value = self._backend.codec.encode(event)
-        kafka_topic = to_kafka_name(self.tenant, INTENTS)
-        headers = build_signed_headers(
-            self._signer, kafka_topic, event, record_id, wall_clock.now_ms(), key, value, extra, "api"
-        )
-        position = (await self.run_in_thread(backend.publisher.publish, INTENTS, key, value, headers))[:2]
+        backend, position = self._backend, await self._publish(event, record_id, extra)
         job = await self._wait_for_step(job_id, lambda job: condition(job) or position in backend.replies, "the gate")
         if condition(job):
             return job
         if isinstance(reply := backend.replies.get(position), Refused):
             raise Declined(reply.code, reply.message)
         raise Declined("id_reused", f"job id `{job_id}` was used before the agent API was; use a new id")
+
+    async def _publish(self, event: Event, record_id: str, extra: Headers = ()) -> tuple[int, int]:
+        """Sign and write an event of the agent. Return its partition and offset."""
+        key, value = self.agent_id.encode(), self._backend.codec.encode(event)
+        kafka_topic = to_kafka_name(self.tenant, INTENTS)
+        headers = build_signed_headers(
+            self._signer, kafka_topic, event, record_id, wall_clock.now_ms(), key, value, extra, "api"
+        )
+        return (await self.run_in_thread(self._backend.publisher.publish, INTENTS, key, value, headers))[:2]
+
+    async def notify_gate(self, event: Delivery | UserRequest, record_id: str) -> int | None:
+        """Write an event that the gate only records, without waiting for the gate. Return the record's offset.
+
+        Before logic version 2 a gate may not know the event. Nothing is written then, and the result is None.
+        """
+        return None if self._backend.logic_version < 2 else (await self._publish(event, record_id))[1]
+
+    async def encrypt(self, content: bytes, name: str) -> Sealed:
+        """Encrypt content with the key that a new job with the id ``name`` would get. Raises SealingError."""
+        key_id = job_key(self.tenant, self.agent_id, wall_clock.now_ms(), name).text
+        return await self.run_in_thread(self._keys.seal, content, secrets.token_bytes(SALT_BYTES), key_id)
+
+    async def decrypt(self, sealed: Sealed) -> bytes:
+        """Return the content of one of the agent's envelopes. Raises SealingError."""
+        return (await self.run_in_thread(self._keys.open, sealed))[0]
+
+    async def decrypt_edits(self, job: TrackedJob) -> dict[str, Any] | None:
+        """Return the values that reviewers have changed, by path. None if there is no edit; empty if it is unknown."""
+        if job.decision is None or job.decision.submitted_hash is None:
+            return None
+        edits: dict[str, Any] = {}
+        with suppress(SealingError):
+            for sealed in job.decision.edits:
+                edits |= json.loads(await self.decrypt(sealed))
+        return edits
 
     async def take_permission(
         self, job_id: str, claim: str, call: Call, deadline: float, check_caller: Callable[[], Awaitable[None]]
@@ -357,7 +400,7 @@ class AgentJobs:
         if job.grant.session is None:  # a grant of logic version 1 never has one
             return job.decision.logic_version < 2 or call.has_folders(Session())
         try:
-            session = from_json((await self.run_in_thread(self._keys.open, job.grant.session))[0], Session)
+            session = from_json(await self.decrypt(job.grant.session), Session)
         except KeyErased:
             return True  # its payload is erased too, so it cannot run, and the caller should learn its state
         except (SealingError, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -389,12 +432,12 @@ class AgentJobs:
         """Decrypt the payload that was permitted. The job must have a ``grant``."""
         if job.is_large:  # a job that was found by its claim has not passed `read_in_turn`
             await current_slot.get().take(self._large_jobs)
-        return json.loads((await self.run_in_thread(self._keys.open, _require_grant(job)[0].payload))[0])
+        return json.loads(await self.decrypt(_require_grant(job)[0].payload))
 
     async def decrypt_context(self, job: TrackedJob) -> Any:
         """Decrypt the submitted context; None if there is none. The job must have a ``grant``."""
         sealed = _require_grant(job)[0].context
-        return None if sealed is None else json.loads((await self.run_in_thread(self._keys.open, sealed))[0])
+        return None if sealed is None else json.loads(await self.decrypt(sealed))
 
     async def permitted(self, job_id: str) -> TrackedJob:
         """Return the job if its permission was issued. Raises Declined otherwise."""
@@ -512,7 +555,7 @@ class AgentJobs:
         if job.decision is None or not job.decision.asks_user:
             return None
         sealed = job.decision.effects
-        document = None if sealed is None else json.loads((await self.run_in_thread(self._keys.open, sealed))[0])
+        document = None if sealed is None else json.loads(await self.decrypt(sealed))
         effects = build_effects(document, None).effects
         return "\n".join(
             [f"{escape_line(job.decision.reason, 1_000).rstrip('.')}.", *(f"- {one.text}" for one in effects)]
@@ -524,6 +567,31 @@ class AgentJobs:
             return None
         needs_key = job.result is not None and job.result.output is not None
         return await self.run_in_thread(lambda: job.fold.outcome) if needs_key else job.fold.outcome
+
+    async def join_parts(self, job: TrackedJob, outcome: Outcome | None) -> Outcome | None:
+        """Return an outcome with the parts of a worker's output that are too large for the log, if Kafka has them."""
+        result = job.result
+        if outcome is None or outcome.value is None or result is None or result.output is None or not result.parts:
+            return outcome
+        await current_slot.get().take(self._large_jobs)
+        is_redacted = result.output_safety_decision == "REDACT"
+        with suppress(SealingError):  # the summaries stay, so the caller is told that the output is incomplete
+            value = await self.run_in_thread(
+                join_output, result.output, result.parts, self._keys, self._read_parts, is_redacted=is_redacted
+            )
+            return msgspec.structs.replace(outcome, value=value)
+        return outcome
+
+    def _read_parts(self, parts: Sequence[StoredPart]) -> dict[str, list[bytes]]:
+        positions: dict[str, list[tuple[str, int, int]]] = {}
+        for part in parts:
+            positions.setdefault(part.part_id, []).append((PARTS, part.partition, part.offset))
+        records = fetch_records(self._backend.settings, API_LOGIN, [*chain.from_iterable(positions.values())])
+        return {
+            part_id: [records[position].value for position in own]
+            for part_id, own in positions.items()
+            if records.keys() >= set(own)
+        }
 
     def _create_worker_events(self, runner: str) -> WorkerEvents:
         events = WorkerEvents(self._backend.codec, runner, self._keys, self.tenant)

@@ -15,7 +15,17 @@ from typing import Final, Protocol
 from sluicegate.api.jobs.index import JobIndex
 from sluicegate.api.jobs.job import Entry
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.events import AttemptOpened, AttemptRenewed, Event, Grant, Refused, Repeated, SubmissionEvent
+from sluicegate.schemas.events import (
+    AttemptOpened,
+    AttemptRenewed,
+    DeliveryRecorded,
+    Event,
+    Grant,
+    Refused,
+    Repeated,
+    SubmissionEvent,
+    UserRequestRecorded,
+)
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
@@ -127,7 +137,7 @@ class IndexFeed:
                 is_undecided = isinstance(event, Repeated) and event.decision is None  # its caller keeps waiting
                 if event.cause.topic == INTENTS and not is_undecided:
                     replies[event.cause.partition, event.cause.offset] = event
-            elif isinstance(event, (SubmissionEvent, Grant)):
+            elif isinstance(event, (SubmissionEvent, Grant, DeliveryRecorded, UserRequestRecorded)):
                 entries.append((agent_id, job_id, Entry(record, event)))
         # Otherwise each old grant would cost a transaction in the index of every partition.
         has_own_records = any(record.partition == self.partition for _, record in events)

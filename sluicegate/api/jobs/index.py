@@ -17,7 +17,7 @@ from typing import Any, Final
 from sluicegate.api.jobs.job import Entry
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import DamagedState
-from sluicegate.schemas.events import AttemptStarted
+from sluicegate.schemas.events import AttemptStarted, Decision, Held, UserRequestRecorded
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import DECISIONS
 from sluicegate.streams.keys.identity import STALE_AFTER_MS
@@ -34,11 +34,15 @@ CACHED_ENTRIES_MAX: Final = 256
 CACHED_BYTES_MAX: Final = 16_384
 """One call reads the entries of its job about twenty times, so the last small ones are kept decoded."""
 _TABLES: Final = """
-CREATE TABLE entries (agent, job, submission, topic, at_offset, at_ms, ends, runner, record);
+CREATE TABLE entries (agent, job, submission, topic, at_offset, at_ms, ends, runner, conversation, record);
 CREATE UNIQUE INDEX entries_of_job ON entries (agent, job, topic, at_offset);
 CREATE INDEX entries_of_runner ON entries (agent, runner) WHERE runner IS NOT NULL;
+CREATE INDEX entries_of_conversation ON entries (agent, conversation, at_ms) WHERE conversation IS NOT NULL;
 CREATE INDEX ending_entries ON entries (at_ms) WHERE ends
 """
+_OF_CONVERSATION: Final = (
+    "entries WHERE agent = ?1 AND job IN (SELECT job FROM entries WHERE agent = ?1 AND conversation = ?2)"
+)
 
 
 def delete_index(path: Path) -> None:
@@ -92,8 +96,13 @@ class JobIndex(SqliteStore):
                 if isinstance(event, AttemptStarted):
                     runner = event.worker_id
                 row_key = (agent, job, getattr(event, "submission_seq", 0), record.topic, record.offset)
-                row = (*row_key, record.timestamp_ms, get_outcome(event) is not None, runner, encode_row(record))
-                db.execute("INSERT OR IGNORE INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", row)
+                ends = get_outcome(event) is not None
+                if isinstance(event, UserRequestRecorded):  # it replaces the earlier one, and expires as a job does
+                    db.execute("DELETE FROM entries WHERE agent = ? AND job = ? AND submission = 0", (agent, job))
+                    ends = True
+                conversation = event.correlation_id if isinstance(event, (Decision, Held)) else None
+                row = (*row_key, record.timestamp_ms, ends, runner, conversation, encode_row(record))
+                db.execute("INSERT OR IGNORE INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", row)
                 reached_ms = self._reached_ms[record.topic, record.partition] = record.timestamp_ms
             reached_ms = min([reached_ms, *(self._reached_ms.get(partition, 0) for partition in behind)])
             query = "SELECT agent, job, submission FROM entries WHERE ends AND at_ms < ? LIMIT ?"
@@ -137,17 +146,43 @@ class JobIndex(SqliteStore):
         GROUP BY job, submission HAVING NOT max(ends)"""
         return self._query(query, agent, prefix, f"{prefix}\x7f")
 
-    def find_last(self, agent: str, prefix: str) -> str | None:
-        """Find the greatest job id that begins with ``prefix``."""
-        query = "SELECT job FROM entries WHERE agent = ? AND job BETWEEN ? AND ? ORDER BY job DESC"
-        return self._query_one(query, agent, prefix, f"{prefix}\x7f")
+    def list_last(self, agent: str, prefix: str, count: int) -> list[tuple[str, bool]]:
+        """List the greatest job ids that begin with ``prefix``, greatest first, each with whether its job is open."""
+        query = """SELECT job, NOT max(ends) FROM entries WHERE agent = ? AND job BETWEEN ? AND ?
+        GROUP BY job ORDER BY job DESC LIMIT ?"""
+        return [(job, bool(is_open)) for job, is_open in self._query_rows(query, agent, prefix, f"{prefix}\x7f", count)]
 
-    def _query_one(self, query: str, *values: str) -> str | None:
+    def list_open_in(self, agent: str, conversation: str) -> list[str]:
+        """List the ids of a conversation's jobs that have not ended."""
+        query = f"SELECT job FROM {_OF_CONVERSATION} GROUP BY job, submission HAVING NOT max(ends)"  # noqa: S608
+        return self._query(query, agent, conversation)
+
+    def is_active(self, agent: str, conversation: str, since_ms: int) -> bool:
+        """Return whether a conversation has a job that is open, or that has changed since this time."""
+        query = f"""SELECT job FROM {_OF_CONVERSATION}
+        GROUP BY job, submission HAVING NOT max(ends) OR max(at_ms) > ?3"""  # noqa: S608
+        return self._query_one(query, agent, conversation, since_ms) is not None
+
+    def find_last_conversation(self, agent: str, prefix: str) -> tuple[str, int] | None:
+        """Find the greatest conversation id that begins with ``prefix``, and the time of its last decision, in ms."""
+        query = """SELECT conversation, at_ms FROM entries WHERE agent = ? AND conversation BETWEEN ? AND ?
+        ORDER BY conversation DESC, at_ms DESC LIMIT 1"""
+        return next(iter(self._query_rows(query, agent, prefix, f"{prefix}\x7f")), None)
+
+    def find_user_request(self, agent: str, name: str) -> UserRequestRecorded | None:
+        """Find the last request of a user that was logged under this name."""
+        events = (event for _, event in self.get_entries(agent, name) if isinstance(event, UserRequestRecorded))
+        return next(events, None)
+
+    def _query_one(self, query: str, *values: str | int) -> str | None:
         return next(map(str, self._query(f"{query} LIMIT 1", *values)), None)
 
-    def _query(self, query: str, *values: str) -> list[Any]:
+    def _query(self, query: str, *values: str | int) -> list[Any]:
         """Return the first column of a query's rows."""
+        return [row[0] for row in self._query_rows(query, *values)]
+
+    def _query_rows(self, query: str, *values: str | int) -> list[Any]:
         with self.connection() as db:
             if self.is_rebuilding:
                 raise DamagedState("the agent API's index is being rebuilt from the log; try again in a moment")
-            return [row[0] for row in db.execute(query, values)]
+            return db.execute(query, values).fetchall()

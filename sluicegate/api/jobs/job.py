@@ -22,8 +22,10 @@ from sluicegate.clients.jobs.outcomes import Handle, JobFold
 from sluicegate.schemas.events import (
     LATE_REPORT_MS_MAX,
     AttemptEnded,
+    AttemptLost,
     Closed,
     ConfirmationAnswer,
+    DeliveryRecorded,
     Event,
     Grant,
     Quarantined,
@@ -59,6 +61,9 @@ class TrackedJob:
         grant: The grant of the current attempt, if the agent runs the job itself.
         runner: Who has started the current attempt, if anybody has.
         succeeded: What the job's report said. None without a report.
+        is_delivered: What the log says about the delivery of the result; None if it says nothing.
+        has_lost_attempt: Whether a worker was lost while it ran the job, and a person was asked whether to repeat it.
+        ended_at_ms: When the last record about the job's end was written, in ms since the epoch; 0 before.
     """
 
     def __init__(self, agent_id: str, job_id: str, entries: Iterable[Entry], keys: Keyring) -> None:
@@ -70,6 +75,7 @@ class TrackedJob:
         submission = self.fold.submission
         view = submission.view
         self.job_id = job_id
+        self.submission_seq = view.submission_seq
         self.job_hash = submission.job_hash
         self.decision = submission.decision
         self.result = submission.result
@@ -81,13 +87,22 @@ class TrackedJob:
         self.grant: Grant | None = None
         self.grant_record: Record | None = None
         self.succeeded: bool | None = None
-        self._overdue_at_ms = 0
+        self.is_delivered: bool | None = None
+        self.has_lost_attempt = False
+        self.ended_at_ms = self._overdue_at_ms = 0
         for record, event in entries:
-            if isinstance(event, (Grant, SubmissionEvent)) and event.submission_seq == view.submission_seq:
+            is_about_job = isinstance(event, (Grant, SubmissionEvent, DeliveryRecorded))
+            if is_about_job and getattr(event, "submission_seq", None) == view.submission_seq:
                 self._apply(record, event, view.attempt)
 
     def _apply(self, record: Record, event: Event, attempt: int) -> None:
-        if isinstance(event, Grant) and event.attempt == attempt:
+        if isinstance(event, (Closed, Result)):
+            self.ended_at_ms = max(self.ended_at_ms, record.timestamp_ms)
+        if isinstance(event, DeliveryRecorded):
+            self.is_delivered = event.is_delivered
+        elif isinstance(event, AttemptLost):
+            self.has_lost_attempt = True
+        elif isinstance(event, Grant) and event.attempt == attempt:
             self.grant, self.grant_record = event, record
         elif self.state == "ready" and (runner := get_runner_at_grant(event, record.timestamp_ms)) is not None:
             self.state, self.runner = "running", runner  # output review records the same, with its next commit
@@ -100,6 +115,26 @@ class TrackedJob:
     def has_ended(self) -> bool:
         """Whether the job has an outcome, and its result, if there is one, has been read."""
         return self.state in OUTCOMES
+
+    @property
+    def is_denied_by_person(self) -> bool:
+        """Whether a reviewer has denied the job."""
+        return self._is_closed_as("denied", "person/")
+
+    @property
+    def is_withdrawn_by_agent(self) -> bool:
+        """Whether the job was withdrawn at its agent's request."""
+        return self._is_closed_as("withdrawn", "agent/")
+
+    def _is_closed_as(self, outcome: str, by_prefix: str) -> bool:
+        closed = self.fold.submission.closed
+        return closed is not None and closed.outcome == outcome and (closed.by or "").startswith(by_prefix)
+
+    @property
+    def has_waited_for_person(self) -> bool:
+        """Whether a reviewer was asked about the job or about its output."""
+        was_asked = self.decision is not None and bool(self.decision.request_id or self.decision.again_after)
+        return was_asked or self.has_lost_attempt or (self.result is not None and self.result.request_id is not None)
 
     @property
     def by_agent(self) -> bool:

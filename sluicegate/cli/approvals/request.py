@@ -107,6 +107,8 @@ def _format_values(values: Iterable[NamedValue]) -> Iterator[str]:
 
 
 def _list_fields(request: Request, next_queue: str | None) -> Iterator[tuple[str, str]]:
+    from sluicegate.clients.desk.request import describe_identical_call
+
     chosen = f" ({request.choice})" if request.choice else ""
     by = f" by {request.by}" if request.by else ""
     ended = f"{request.outcome}{chosen}{by}"
@@ -121,6 +123,8 @@ def _list_fields(request: Request, next_queue: str | None) -> Iterator[tuple[str
     yield "job", f"{request.job_id}, attempt {request.attempt}" if request.job_id else "none"
     yield "wants", f"{request.topic} [{', '.join(request.risk_tags)}]"
     yield "reason", f"{'; '.join((request.reason, *request.more_reasons))} ({', '.join(request.rules)})"
+    for call in request.identical_calls:
+        yield "warning", describe_identical_call(call)
     yield "facts", _format_facts(request)
     yield "limits", output.to_json(request.constraints) if request.constraints else "none"
     if request.run_by_agent:

@@ -41,6 +41,7 @@ _OMITTED_EVENTS: Final = (
     "RequestWithdrawn",
     "Started",
     "Confirmation",
+    "Delivery",
     "LoginChecked",
     "TimerFired",
     "Compared",

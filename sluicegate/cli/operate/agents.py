@@ -29,6 +29,7 @@ from sluicegate.cli.policy.acknowledgements import print_refusals
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.keys.logins import OPERATOR
+from sluicegate.text.formatting import format_time
 from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
@@ -81,7 +82,7 @@ def add(
     from sluicegate.admin.agents_file import add_agent_entry, lock_folder
     from sluicegate.admin.folder_cache import parse_folder
     from sluicegate.admin.folder_sync import find_file
-    from sluicegate.cli.operate.tokens import print_access, renew_token
+    from sluicegate.cli.operate.tokens import issue_token, print_access
     from sluicegate.infra.admin import list_agents
     from sluicegate.infra.plan.check import is_self_managed
     from sluicegate.policies.snapshot.load import read_folder
@@ -106,7 +107,7 @@ def add(
             _make_password(settings, agent)
         remaining_step = None if active_entry else _publish_entry(out, settings, state, folder, bundle, agent, operator)
     needs_token = has_shared_key and not tokens.has_token(settings, agent)
-    access = renew_token(out, settings, agent, operator) if needs_token else {}
+    access = issue_token(out, settings, agent, operator) if needs_token else {}
     out.print_json(
         {
             "agent": agent,
@@ -194,7 +195,15 @@ def _publish_entry(
 @app.command()
 def token(
     agent: Annotated[str, Argument(help="The agent's id.", show_default=False)],
-    revoke: Annotated[bool, Option("--revoke", help="Revoke the agent's token without issuing a new token.")] = False,
+    *,
+    list_only: Annotated[bool, Option("--list", help="List the agent's tokens without issuing a new one.")] = False,
+    revoke: Annotated[
+        bool, Option("--revoke", help="Revoke all of the agent's tokens, or the one with --id, and issue no new one.")
+    ] = False,
+    token_id: Annotated[
+        str | None, Option("--id", metavar="ID", help="With --revoke: the id that --list shows.")
+    ] = None,
+    replace: Annotated[bool, Option("--replace", help="Revoke the agent's other tokens, as after a leak.")] = False,
     expires: Annotated[
         str,
         Option(metavar="TIME", help="How long the token is valid, such as `30m`, `12h` or `90d`. Default: forever."),
@@ -202,28 +211,47 @@ def token(
     operator: AsOperator = OPERATOR,
     as_json: JsonOption = False,
 ) -> None:
-    """Issue a new token with which an agent calls the agent API.
+    """Issue, list or revoke the tokens with which an agent calls the agent API.
 
-    The agent's previous token stops working within a second. The new token is printed only once, because Sluicegate
-    stores only its hash.
+    An agent can have up to 100 tokens, and a new one leaves the others valid. A revoked token stops working within a
+    second. A new token is printed only once, because Sluicegate stores only its hash.
 
     Example:
         sluicegate agents token deployer --expires 90d
     """
-    from sluicegate.cli.operate.tokens import print_access, renew_token, revoke_token
+    from sluicegate.cli.operate.tokens import issue_token, list_tokens, print_access, revoke_tokens
     from sluicegate.streams.keys.folder import load_agent_signer
 
     out, settings = Output(as_json), load_settings()
+    if list_only + revoke + (replace or bool(expires)) > 1 or (token_id is not None and not revoke):
+        raise BadInput("give either --list, or --revoke with or without --id, or the options of a new token")
     if revoke:
-        revoke_token(out, settings, agent, operator)
+        revoke_tokens(out, settings, agent, operator, token_id)
         out.print_json({"agent": agent, "token": None})
-        out.say(f"{escape_line(agent)} has no token now")
+        out.say(f"{escape_line(agent)} has no token now" if token_id is None else f"token {token_id} is revoked")
+        return
+    if list_only:
+        _print_tokens(out, agent, list_tokens(settings, agent))
         return
     load_agent_signer(settings, agent)  # fails early if the agent has no key, which the agent API signs with
     expires_at_ms = wall_clock.now_ms() + parse_duration_sec(expires) * 1000 if expires else None
-    access = renew_token(out, settings, agent, operator, expires_at_ms)
+    access = issue_token(out, settings, agent, operator, expires_at_ms, replaces=replace)
     out.print_json({"agent": agent, **access, **({"expires_at_ms": expires_at_ms} if expires_at_ms else {})})
     print_access(out, access)
+
+
+def _print_tokens(out: Output, agent: str, tokens: list[dict[str, Any]]) -> None:
+    out.print_json({"agent": agent, "tokens": tokens})
+    rows = [
+        (
+            one["id"],
+            format_time(one["issued_at_ms"]),
+            one["by"],
+            format_time(one["expires_at_ms"]) if one["expires_at_ms"] else "never",
+        )
+        for one in tokens
+    ]
+    out.print_table(("id", "issued", "by", "expires"), rows, empty=f"{escape_line(agent)} has no token")
 
 
 def _require_own_folder(settings: Settings, named: str) -> Path:

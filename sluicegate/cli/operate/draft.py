@@ -178,14 +178,14 @@ def _issue_first_token(out: Output, settings: Settings, agent: str) -> dict[str,
     The result is empty if the agent already has a token, or if Kafka is external and so may not be set up yet.
     """
     from sluicegate.admin import tokens
-    from sluicegate.cli.operate.tokens import renew_token
+    from sluicegate.cli.operate.tokens import issue_token
     from sluicegate.streams.keys import folder as keys
 
     keys.make_master(settings)
     keys.create_agent_key(settings, agent)
     if not settings.embedded or tokens.has_token(settings, agent):
         return {}
-    return renew_token(out, settings, agent, OPERATOR)
+    return issue_token(out, settings, agent, OPERATOR)
 
 
 def _build_client_config(

@@ -16,6 +16,7 @@ from typing import Annotated, Final
 from typer import Argument, Option
 
 from sluicegate.cli.configuration import load_settings
+from sluicegate.cli.operate.control import parse_duration_sec
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.files.names import to_pool_name, to_topic_segment
@@ -31,6 +32,14 @@ LimitOption = Annotated[
     Option(
         metavar="CONSTRAINT=PATH",
         help="Enforce a constraint as the upper limit of a tool argument, as in `max_amount_usd=amount`.",
+    ),
+]
+KeepStateOption = Annotated[
+    str,
+    Option(
+        metavar="TIME",
+        help="For a server that has state, such as a browser: keep one process for each conversation until it has been "
+        "idle for this long, such as `30m`. Default: start the server anew for each call.",
     ),
 ]
 EnvOption = Annotated[
@@ -59,6 +68,7 @@ def worker(
             metavar="CONSTRAINT", help="Declare that you have configured the server to enforce this constraint itself."
         ),
     ] = None,
+    keep_state: KeepStateOption = "",
     log: Annotated[Path | None, Option(metavar="FILE", help="Write what the server prints to this file.")] = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -87,6 +97,7 @@ def worker(
     variables = _read_variables([*(env or ()), *re.findall(r"(?<!\$)\$\{?(\w+)", " ".join(headers))])
     if malformed := [text for text in limit or () if "=" not in text]:
         raise BadInput(f"--limit `{malformed[0]}` is not CONSTRAINT=PATH; write it like `max_amount_usd=amount`")
+    keep_state_sec = parse_duration_sec(keep_state) if keep_state else None
     with out.show_status("asking the server for its tools"):
         tools = asyncio.run(fetch_tools(build_server(server, headers)))
     pool = pool or to_pool_name(name)
@@ -94,9 +105,9 @@ def worker(
         raise BadInput(f"there is no pool `{pool}` here yet; draft with --worker, then run `sluicegate policy publish`")
     running = Worker(settings, pool, environment=variables, handler_log=log)
     limits = dict(text.split("=", 1) for text in limit or ())
-    running.handles(f"job.{name}.*", limits=limits, enforces=enforces or ())(
-        McpHandler(name, server, headers, list(variables))
-    )
+    running.handles(
+        f"job.{name}.*", limits=limits, enforces=enforces or (), keep_state_sec=keep_state_sec, large_outputs=True
+    )(McpHandler(name, server, headers, list(variables)))
     manifest = running.manifest()
     out.print_json(manifest)
     out.say(

@@ -126,6 +126,7 @@ class Entry:
         state = self._state
         ended, opened = state.resolved, state.opened
         deadline_ms = state.expires_at_ms or request.expires_at_ms
+        reasons = dict.fromkeys(rule.reason for rule in request.rules)
         return Request(
             request_id=request.request_id,
             kind=request.kind,
@@ -138,11 +139,8 @@ class Entry:
             topic=request.topic,
             risk_tags=tuple(request.risk_tags),
             reason=request.reason,
-            more_reasons=tuple(
-                escape_text(reason)
-                for reason in dict.fromkeys(rule.reason for rule in request.rules)
-                if reason and reason != request.reason
-            ),
+            more_reasons=tuple(escape_text(reason) for reason in reasons if reason and reason != request.reason),
+            identical_calls=tuple(request.identical_calls),
             rules=tuple(f"{rule.layer}/{rule.id}" for rule in request.rules),
             facts={fact.name: (fact.value, fact.source) for fact in request.facts if fact != RUN_BY_AGENT},
             run_by_agent=RUN_BY_AGENT in request.facts,

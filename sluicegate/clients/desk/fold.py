@@ -12,7 +12,10 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
+from itertools import chain
 from typing import Final
+
+import msgspec
 
 from sluicegate.clients.desk.entry import CachedTitle, Entry
 from sluicegate.clients.desk.request import Request, SealedTexts, VerdictAnswer
@@ -22,6 +25,7 @@ from sluicegate.schemas.events import (
     DutyChanged,
     Event,
     Handled,
+    IdenticalCall,
     Noted,
     PermitCommandAccepted,
     Refused,
@@ -112,7 +116,32 @@ class DeskFold(RequestsView):
     def find(self, request_id: str, *, now_ms: int = 0, reader: str | None = None) -> Request | None:
         """One request, open or closed, without encrypted texts, as ``reader`` may see it."""
         entry = self._entry(request_id)
-        return None if entry is None else entry.get_view(now_ms, reader)
+        view = None if entry is None else entry.get_view(now_ms, reader)
+        if view is None or view.outcome is not None or view.kind != "intent":
+            return view
+        calls = self._list_identical_calls(view)
+        return view if calls == view.identical_calls else msgspec.structs.replace(view, identical_calls=calls)
+
+    def _list_identical_calls(self, view: Request) -> tuple[IdenticalCall, ...]:
+        """Return the identical calls of an open request as they are now, including those that came after it."""
+        later = [
+            IdenticalCall(request_id=other.request_id, job_id=other.job_id, at_ms=other.created_at_ms)
+            for state in chain(self.open_requests.values(), self.closed_requests.values())
+            if (other := state.request) is not None
+            and other.identical_calls
+            and any(call.request_id == view.request_id for call in other.identical_calls)
+        ]
+        calls = map(self._add_outcome, (*view.identical_calls, *later))
+        return tuple(call for call in calls if call.outcome in (None, "approved", "denied"))
+
+    def _add_outcome(self, call: IdenticalCall) -> IdenticalCall:
+        state = self.get_cached(call.request_id)
+        if call.outcome is not None or state is None or state.resolved is None:
+            return call
+        # Who has approved is left out, because the request may still get a blind second review.
+        is_denied = state.resolved.outcome == "denied"
+        by, reason = (state.resolved.by, state.votes[-1].reason) if is_denied and state.votes else (None, None)
+        return msgspec.structs.replace(call, outcome=state.resolved.outcome, by=by, reason=reason)
 
     def texts(self, request_id: str) -> SealedTexts | None:
         """The encrypted texts of a request. Decrypt them with `add_decrypted_texts`, which may take long."""

@@ -20,12 +20,21 @@ from sluicegate.clients.desk.effects import MarkedText, ShownEffect, build_effec
 from sluicegate.clients.desk.permits import ShownScope, build_scopes, open_subjects
 from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import SealingError, Unavailable
-from sluicegate.schemas.events import Permit, PermitScope, RedactionDetail, RiskTier, Sealed, Threshold, TimeoutAction
+from sluicegate.schemas.events import (
+    IdenticalCall,
+    Permit,
+    PermitScope,
+    RedactionDetail,
+    RiskTier,
+    Sealed,
+    Threshold,
+    TimeoutAction,
+)
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.schemas.titles import KeyringTitleReader, Title
 from sluicegate.streams.views.requests import HistoryEntry, Inquiry, Vote
-from sluicegate.text.safe_text import escape_text
+from sluicegate.text.safe_text import escape_line, escape_text
 
 DEFAULT_DESK: Final = "desk"
 LINE_CHARS_MAX: Final = 100
@@ -146,6 +155,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     more_reasons: tuple[str, ...] = ()
     """The reasons of further rules that require approval; safe text."""
+    identical_calls: tuple[IdenticalCall, ...] = ()
+    """The agent's other requests for the same call. Lists have only the earlier ones, as they were at the time."""
     rules: tuple[str, ...]
     facts: dict[str, tuple[float | None, str]] = {}
     level: int | None = None
@@ -260,6 +271,17 @@ class VerdictAnswer(msgspec.Struct, frozen=True, kw_only=True):
     winner_at_ms: int | None = None
     until_ms: int | None = None
     still_needed: tuple[str, ...] = ()
+
+
+def describe_identical_call(call: IdenticalCall) -> str:
+    """Return a warning about another request for the same call, as one line of safe text."""
+    which = f"an identical call (request {call.request_id}, job {call.job_id})"
+    if call.outcome is None:
+        return escape_line(f"This is a duplicate of {which}, which also waits. If both are approved, both run.", 1_000)
+    if call.outcome == "approved":
+        return escape_line(f"This is a duplicate of {which}, which was approved.", 1_000)
+    reason = f' Their reason: "{call.reason}"' if call.reason else ""
+    return escape_line(f"{(call.by or 'somebody').removeprefix('person/')} denied {which}.{reason}", 1_000)
 
 
 def decrypt_text(sealed: Sealed, keys: Keyring) -> str:

@@ -1,8 +1,8 @@
 """Claude Code's hooks of type `http`. The docstrings of the operations are texts of the OpenAPI document.
 
-A call that the model tries again has a new `tool_use_id`, and the API keeps no state. So a job's id is made of the
-session, the call's content, its workspace and a number; `POST /v1/jobs` creates no job with such an id. The
-`tool_use_id` is the claim, by which later hooks find the job.
+A call that the model tries again has a new `tool_use_id`, so `api/calls/lifecycle.py` chooses its job. The job's id
+begins with a hash of the session; `POST /v1/jobs` creates no job with such an id. The `tool_use_id` is the claim, by
+which later hooks find the job.
 """
 
 from __future__ import annotations
@@ -16,16 +16,17 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 from urllib.parse import unquote
+from weakref import WeakKeyDictionary
 
 from pydantic import ValidationError
 
-from sluicegate.api.jobs.agent_jobs import INDEX_LAG_SEC_MAX, Call, Declined
+from sluicegate.api.calls.lifecycle import Series
+from sluicegate.api.jobs.agent_jobs import INDEX_LAG_SEC_MAX, AgentJobs, Call, Declined
 from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.models import JobStatus, Report
 from sluicegate.api.operations import Operation, RequestContext, choose_tool_payload, report_output
 from sluicegate.api.problems import explain_error, to_invalid_request
-from sluicegate.api.status import MESSAGES, WITHHELD, build_job_status
-from sluicegate.clients.jobs.loggable import LoggableValue, make_loggable, restore
+from sluicegate.api.status import MESSAGES, WITHHELD
 from sluicegate.files.names import tool_topic
 from sluicegate.integrations.claude_code.conversations import (
     Notification,
@@ -53,6 +54,8 @@ from sluicegate.integrations.claude_code.hook_models import (
 )
 from sluicegate.integrations.claude_code.hook_script import MOD_NOT_RUNNING
 from sluicegate.integrations.claude_code.tools import MCP, UNREVIEWED_TOPICS, derive_topic
+from sluicegate.integrations.claude_code.turns import Turns
+from sluicegate.policies.output.loggable import LoggableValue, make_loggable, restore
 from sluicegate.policies.output.review import Review
 from sluicegate.policies.snapshot.subject import build_subject
 from sluicegate.schemas.constraints import find_unenforced
@@ -97,6 +100,7 @@ _EDITING_TOOLS: Final = ("Edit", "MultiEdit", "NotebookEdit")
 _EDIT_REFUSALS: Final = (SECRET_EDIT, UNCERTAIN_EDIT, MESSAGES["denied"])
 _PROMPTING_MODES: Final = ("default", "acceptEdits", "plan", "auto")
 _UNDECIDED: Final = ("waiting", "paused", "queued")
+_TURNS: Final = WeakKeyDictionary[AgentJobs, Turns]()
 
 
 def _parse_options(ctx: RequestContext) -> HookOptions:
@@ -115,20 +119,21 @@ def _build_session_prefix(event: HookEvent) -> str:
     return f"claude-{_digest(event.session_id)}-"
 
 
-def _build_call_prefix(event: ToolEvent) -> str:
-    """Return the job id prefix that equal calls share. The same command in another directory is not equal."""
-    return f"{_build_session_prefix(event)}{_digest_call(event, event.tool_input)}-"
-
-
-def _build_job_prefix(event: ToolEvent, workspace: str | None) -> str:
-    """Return a job's id without its number. The gate judges paths by both folders, so a grant holds only for these."""
-    return f"{_build_call_prefix(event)}{_digest(workspace, event.cwd)}-"
-
-
-def _digest_call(event: ToolEvent, tool_input: Any) -> str:
+def _hash_call(ctx: RequestContext, event: ToolEvent, topic: str, tool_input: Any) -> str:
     if event.tool_name == "Bash" and isinstance(tool_input, dict):
         tool_input = tool_input | {"description": ""}  # the model rewords it on each retry
-    return _digest(event.tool_name, tool_input, event.cwd)
+    return ctx.hash_call(topic, tool_input, _build_session(ctx, event))
+
+
+def _name_series(ctx: RequestContext, event: ToolEvent, call_hash: str) -> str:
+    # A grant holds only for the folders that the gate has judged, and two tools may have the same topic.
+    session = _build_session(ctx, event)
+    more = event.tool_name, session.workspace, session.cwd
+    return ctx.calls.name_series(_build_session_prefix(event), call_hash, event.session_id, *more)
+
+
+def _get_turns(ctx: RequestContext) -> Turns:
+    return _TURNS.setdefault(ctx.jobs, Turns())
 
 
 def _choose_topic(ctx: RequestContext, tool_name: str) -> str:
@@ -151,9 +156,9 @@ async def _find_objection(ctx: RequestContext, topic: str, value: LoggableValue)
 async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
     """Claude Code's hook `PreToolUse`: submit a call, and wait for its permission.
 
-    `sluicegate hooks install` sets up all hooks. Each needs `"onFailure": "block"`. An equal call in the same session,
-    workspace and folder is the same job until that has started. A call that still waits is denied, with the advice to
-    make it again.
+    `sluicegate hooks install` sets up all hooks. Each needs `"onFailure": "block"`. A call that still waits is denied,
+    with the advice to make it again. An identical call in the same session, workspace and folder then continues its
+    job.
 
     Headers: `Sluicegate-Wait-Sec` is the `wait_sec`. `Sluicegate-Enforces` names the constraints that you obey, with
     spaces between. With `Sluicegate-Defer: 1 sdk-cli` a call that waits is deferred at once. Never send that from a
@@ -163,8 +168,6 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
     """
     options = _parse_options(ctx)
     defers = options.defers and event.agent_id is None  # a subagent cannot be resumed
-    if (started := ctx.jobs.find_by_claim(event.tool_use_id, _build_call_prefix(event))) is not None:
-        return _build_denial(MESSAGES["unknown"], f"job `{started.job_id}` has started before")  # killed, then resumed
     if ctx.catalogue.get_run_by(topic := _choose_topic(ctx, event.tool_name)) != "agent":
         advice = "`sluicegate policy draft` adds the tools of Claude Code or of an MCP server"
         return _build_denial(NOT_ACCEPTED, f"`actions.yaml` does not say `run_by: agent` for `{topic}`; {advice}")
@@ -181,14 +184,16 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
             return _build_pre_tool_answer(permission_decision="defer")
         return _build_denial(status.message + RETRY_ADVICE, f"job `{status.job_id}` is {status.state}")
     if status.state != "permitted":
-        return _build_denial(status.message)
+        return _build_denial(
+            status.message, f"job `{status.job_id}` has started before" if status.state == "unknown" else None
+        )
     if names := ", ".join(find_unenforced(status.constraints, options.enforces.split())):
         reason = f"the call has not run: Claude Code does not enforce {names}"
         await _report_failure(ctx, status.job_id, reason, "ConstraintUnenforceable", interrupted=True)
         return _build_denial(NOT_ACCEPTED, f"{reason}; see `sluicegate hooks install --help`")
     permitted, fields = choose_tool_payload(status.payload, event.tool_input, payload), dict[str, Any]()
     if _digest(permitted) != _digest(event.tool_input):
-        notice = "This call runs with the arguments that were approved, which differ from the ones you gave."
+        notice = status.notice or "This call runs with the arguments that were approved, which differ from yours."
         fields |= {"updated_input": permitted, "additional_context": notice}
     # Also if the job counts as confirmed already: a program that the model has started could have claimed that.
     if (job := ctx.jobs.get_job(status.job_id)).confirmation in ("prompted", "confirmed"):
@@ -210,36 +215,46 @@ def _build_denial(for_model: str, for_user: str | None = None) -> HookAnswer:
 async def _request_permission(
     ctx: RequestContext, event: ToolEvent, payload: LoggableValue, deadline: float, defers: bool
 ) -> JobStatus:
-    session = _build_session(ctx, event)
-    jobs, prefix = ctx.jobs, _build_job_prefix(event, session.workspace)
+    jobs, claim, session = ctx.jobs, event.tool_use_id, _build_session(ctx, event)
     can_prompt = _parse_options(ctx).is_interactive and event.permission_mode in _PROMPTING_MODES
-    topic, digest = _choose_topic(ctx, event.tool_name), _digest_call(event, json.loads(payload.content))
+    topic, prefix = _choose_topic(ctx, event.tool_name), _build_session_prefix(event)
+    call_hash = _hash_call(ctx, event, topic, json.loads(payload.content))
+    if (started := jobs.find_by_claim(claim, f"{prefix}{call_hash[:16]}-")) is not None:  # killed, then resumed
+        return JobStatus(job_id=started.job_id, state="unknown", done=True, message=MESSAGES["unknown"])
     has_folders = partial(ctx.catalogue.has_same_folders, topic, session)
-    call = Call(topic, lambda granted: _digest_call(event, granted) == digest, has_folders)
-    while True:  # retry if an equal call won the race; the request's timeout bounds the loop
-        job = jobs.find_last(prefix)
-        if job is None or await _needs_new_job(ctx, job, defers) or not await jobs.is_for(job, call):
-            number = 1 if job is None else int(job.job_id.removeprefix(prefix)) + 1
-            correlation_id = "/".join(filter(None, (event.session_id, event.agent_id)))
-            job = await ctx.submit(
-                f"{prefix}{number:06}",
-                topic,
-                payload,
-                {"cwd": event.cwd},
-                claim=event.tool_use_id,
-                risk_tags=[UNREVIEWED_TAG] if _starts_subagent_task(event) else [],
-                correlation_id=correlation_id,
-                session=session,
-                user_can_confirm=can_prompt,
-            )
-        job = await jobs.wait_until(job.job_id, lambda job: job.asks_user or job.state not in _UNDECIDED, deadline)
-        if job.asks_user:  # after its prompt Claude Code runs the call without another hook, so it needs the grant now
-            job = await jobs.confirm(job.job_id, "prompted" if can_prompt else "nobody")
-            until = deadline if job.state != "queued" else max(deadline, time.monotonic() + INDEX_LAG_SEC_MAX)
-            await jobs.wait_until(job.job_id, lambda job: job.state not in _UNDECIDED, until)
-        job, permission = await jobs.take_permission(job.job_id, event.tool_use_id, call, 0, ctx.check_not_revoked)
-        if not job.by_agent or job.runner in (None, derive_runner_id(event.tool_use_id)):
-            return build_job_status(job, await jobs.get_outcome(job), permission)
+    call = Call(topic, lambda granted: _hash_call(ctx, event, topic, granted) == call_hash, has_folders)
+    series = Series(
+        _name_series(ctx, event, call_hash), "resumed" if defers else "new", fits=partial(jobs.is_for, call=call)
+    )
+    submit = partial(
+        ctx.submit,
+        topic=topic,
+        payload=payload,
+        context={"cwd": event.cwd},
+        claim=claim,
+        call_hash=call_hash,
+        risk_tags=[UNREVIEWED_TAG] if _starts_subagent_task(event) else [],
+        correlation_id="/".join(filter(None, (event.session_id, event.agent_id))),
+        conversation_id=event.session_id,
+        session=session,
+        user_can_confirm=can_prompt,
+    )
+    while True:  # retry if an identical call won the race; the request's timeout bounds the loop
+        async with ctx.calls.join_or_submit(series, claim, submit) as job_id:
+            job = await _wait_for_decision(ctx, job_id, deadline, can_prompt=can_prompt)
+            job, permission = await jobs.take_permission(job.job_id, claim, call, 0, ctx.check_not_revoked)
+        if not job.by_agent or job.runner in (None, derive_runner_id(claim)):
+            return await ctx.build_status(job, permission)
+
+
+async def _wait_for_decision(ctx: RequestContext, job_id: str, deadline: float, *, can_prompt: bool) -> TrackedJob:
+    job = await ctx.jobs.wait_until(job_id, lambda job: job.asks_user or job.state not in _UNDECIDED, deadline)
+    if not job.asks_user:
+        return job
+    # After its prompt Claude Code runs the call without another hook, so it needs the grant now.
+    job = await ctx.jobs.confirm(job_id, "prompted" if can_prompt else "nobody")
+    until = deadline if job.state != "queued" else max(deadline, time.monotonic() + INDEX_LAG_SEC_MAX)
+    return await ctx.jobs.wait_until(job_id, lambda job: job.state not in _UNDECIDED, until)
 
 
 def _starts_subagent_task(event: ToolEvent) -> bool:
@@ -253,16 +268,7 @@ def _build_session(ctx: RequestContext, event: HookEvent) -> Session:
     workspace = unquote(_parse_options(ctx).workspace) or find_project_folder(
         event.transcript_path or "", event.cwd or ""
     )
-    return Session(request=ctx.jobs.prompts.get(event.session_id), workspace=workspace, cwd=event.cwd)
-
-
-async def _needs_new_job(ctx: RequestContext, job: TrackedJob, defers: bool) -> bool:
-    """Check whether an equal call needs a new job. A person's denial stands: the model may not have read it."""
-    if job.runner is not None or (outcome := await ctx.jobs.get_outcome(job)) is None:
-        return job.runner is not None
-    if outcome.outcome == "expired":
-        return not defers  # a script that resumes until the call is decided would never end
-    return outcome.outcome != "denied" or outcome.by == "policy"
+    return Session(workspace=workspace, cwd=event.cwd)
 
 
 def _get_started_job(ctx: RequestContext, event: HookEvent, use: ToolUse) -> TrackedJob | None:
@@ -359,7 +365,7 @@ def _withhold_output(use: ToolUse, message: str) -> HookAnswer:
 def _end_turn(ctx: RequestContext, event: HookEvent, answer: HookAnswer) -> HookAnswer:
     """End the turn, and keep the notification of a background task from starting a new one before the user has."""
     if event.agent_id is None:  # a subagent's conversation is its own, so its parent may go on
-        ctx.jobs.prompts.end_turn(event.session_id)
+        _get_turns(ctx).end_turn(event.session_id)
     return _mark_turn_ended(answer)
 
 
@@ -385,7 +391,7 @@ async def _is_error_exposed(ctx: RequestContext, job: TrackedJob) -> bool:
     """Whether Claude Code may be about to show the model an error that has not passed review."""
     if job.succeeded is not False:
         return False
-    status = build_job_status(job, await ctx.jobs.get_outcome(job), has_parts=True)  # Claude Code has the whole error
+    status = await ctx.build_status(job, has_parts=True)  # Claude Code has the whole error
     match status.output:
         case {"isError": True}:  # from the MCP proxy, which gave Claude Code only the reviewed text
             return False
@@ -413,7 +419,7 @@ def _answers_guess_about_secret(ctx: RequestContext, event: HookEvent, use: Tool
         return False  # the arguments do not fit the tool's schema, so no file was read
     if response.startswith(tuple(_REJECTED_INPUT + refusal for refusal in _EDIT_REFUSALS)):
         return False  # `pre_edit` has refused the call, so Claude Code has not opened the file
-    if ctx.jobs.prompts.is_checked_edit(use.tool_use_id):
+    if _get_turns(ctx).is_checked_edit(use.tool_use_id):
         return False
     return _judge_secret_edit(ctx, event, use, normalize_edit(use.tool_input)) is not None
 
@@ -442,7 +448,7 @@ async def pre_edit(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
     payload = normalize_edit(event.tool_input, event.cwd if event.agent_id is None else None)
     decision = await ctx.jobs.run_in_thread(_judge_secret_edit, ctx, event, event, payload)
     if decision is None:
-        ctx.jobs.prompts.note_checked_edit(event.tool_use_id)
+        _get_turns(ctx).note_checked_edit(event.tool_use_id)
         return HookAnswer()
     if not payload:
         return _build_denial(UNCERTAIN_EDIT)
@@ -463,7 +469,7 @@ async def post_tool_batch(ctx: RequestContext, event: BatchEvent) -> HookAnswer:
     for use in event.tool_calls:
         if (job := _get_started_job(ctx, event, use)) is None:
             if await ctx.jobs.run_in_thread(_answers_guess_about_secret, ctx, event, use):
-                ctx.jobs.prompts.end_turn(event.session_id)
+                _get_turns(ctx).end_turn(event.session_id)
             continue
         if job.succeeded is None:
             job = await _report_failure(ctx, job.job_id, NO_RESULT, interrupted=True, shown=use.tool_response)
@@ -471,7 +477,7 @@ async def post_tool_batch(ctx: RequestContext, event: BatchEvent) -> HookAnswer:
         if is_unreviewed or (await _is_error_exposed(ctx, job) and not await _was_replaced(ctx, use)):
             _end_turn(ctx, event, answer)
     # An answer stops only the subagent that it is for. Its parent would learn from that whether the guess was wrong.
-    return _mark_turn_ended(answer) if ctx.jobs.prompts.has_turn_ended(event.session_id) else answer
+    return _mark_turn_ended(answer) if _get_turns(ctx).has_turn_ended(event.session_id) else answer
 
 
 async def _passes_review(ctx: RequestContext, event: HookEvent, notification: Notification) -> bool:
@@ -498,15 +504,16 @@ async def user_prompt_submit(ctx: RequestContext, event: PromptEvent) -> HookAns
     if _parse_options(ctx).has_unreviewed_context:
         return HookAnswer(decision="block", reason=MOD_MISSING)
     if (notification := parse_notification(event.prompt)) is None:
-        ctx.jobs.prompts.begin_turn(event.session_id)
-    elif ctx.jobs.prompts.has_turn_ended(event.session_id):
+        _get_turns(ctx).begin_turn(event.session_id)
+    elif _get_turns(ctx).has_turn_ended(event.session_id):
         return HookAnswer(decision="block", reason=EXPOSED)
     elif not await _passes_review(ctx, event, notification):
         return HookAnswer(decision="block", reason=DROPPED)
     if event.prompt and event.agent_id is None and is_users_text(event.prompt):
-        ctx.jobs.prompts.add(event.session_id, event.prompt)
+        earlier = await ctx.conversations.get_request(event.session_id) if ctx.catalogue.reads_requests else ""
+        await ctx.remember_request(event.session_id, "\n".join(filter(None, (earlier, event.prompt))))
     job = ctx.jobs.find_last_started(_build_session_prefix(event)) if _parse_options(ctx).defers else None
-    if job is None or ctx.jobs.prompts.has_replaced_result(job.runner) or not await _is_error_exposed(ctx, job):
+    if job is None or _get_turns(ctx).has_replaced_result(job.runner) or not await _is_error_exposed(ctx, job):
         return HookAnswer()
     return _mark_turn_ended(HookAnswer())
 
@@ -540,7 +547,7 @@ async def review_attachment(ctx: RequestContext, event: AttachmentEvent) -> Atta
     if review is None:
         return AttachmentAnswer()
     if event.tool_use_id is not None:
-        ctx.jobs.prompts.note_replaced_result(derive_runner_id(event.tool_use_id))
+        _get_turns(ctx).note_replaced_result(derive_runner_id(event.tool_use_id))
     redacted = None if review.document is None else restore(json.loads(review.document), attachment)
     if isinstance(redacted, str):
         return AttachmentAnswer(text=redacted)
@@ -567,14 +574,12 @@ async def review_context(ctx: RequestContext, event: ContextEvent) -> Attachment
 
 
 async def _close_jobs(ctx: RequestContext, jobs: list[TrackedJob], *, withdraws: bool) -> HookAnswer:
-    async def close(job: TrackedJob) -> None:
+    async def report(job: TrackedJob) -> None:
         with suppress(Declined):  # the job's state has changed meanwhile
-            if job.state == "running":
-                await _report_failure(ctx, job.job_id, NO_RESULT, interrupted=True)
-            elif withdraws:
-                await ctx.jobs.withdraw(job.job_id)
+            await _report_failure(ctx, job.job_id, NO_RESULT, interrupted=True)
 
-    await asyncio.gather(*map(close, jobs))
+    reports = [report(job) for job in jobs if job.state == "running"]
+    await asyncio.gather(*reports, ctx.calls.withdraw_all(jobs if withdraws else ()))
     return HookAnswer()
 
 
@@ -597,8 +602,6 @@ async def end_session(ctx: RequestContext, event: HookEvent) -> HookAnswer:
 
     With `Sluicegate-Defer` they go on waiting, because the session will be resumed.
     """
-    if not _parse_options(ctx).defers:
-        ctx.jobs.prompts.forget(event.session_id)
     return await _close_jobs(
         ctx, ctx.jobs.list_open(_build_session_prefix(event)), withdraws=not _parse_options(ctx).defers
     )

@@ -14,7 +14,7 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from sluicegate.clients.desk.request import Request
+from sluicegate.clients.desk.request import Request, describe_identical_call
 from sluicegate.text.safe_text import escape_line
 
 Block = dict[str, Any]
@@ -60,6 +60,7 @@ def list_content(request: Request, earlier_calls: Sequence[str]) -> list[Block] 
     details = {"Agent": request.agent_id, "Topic": request.topic, "Risk": request.tier, "For": request.on_behalf_of}
     blocks = [
         *map(_to_section, (request.reason, *request.more_reasons)),
+        *(_to_section(describe_identical_call(call)) for call in request.identical_calls),
         {"type": "section", "fields": [_to_text(escape_line(f"{k}: {v}", 500)) for k, v in details.items() if v]},
         *_iter_quotation("What the gate found in this call", "\n".join(effect.text for effect in request.effects)),
         *_iter_quotation("The whole payload", request.payload),

@@ -30,7 +30,7 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from sluicegate.grants.outcomes import ERROR_CHARS_MAX, OUTPUT_BYTES_MAX
+from sluicegate.grants.outcomes import ERROR_CHARS_MAX, LARGE_OUTPUT_BYTES_MAX, OUTPUT_BYTES_MAX, shorten_error
 from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError
 from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.worker.handler.frames import (
@@ -47,6 +47,7 @@ from sluicegate.worker.handler.frames import (
     SpendResponse,
     decode_spend_response,
     encode_frame,
+    get_frame_bytes_max,
 )
 from sluicegate.worker.handler.stopping import Stopped, Stopping
 
@@ -136,6 +137,9 @@ class Call(msgspec.Struct, frozen=True, kw_only=True):
         agent_id: The agent that asked for it.
         on_behalf_of: The user for whom the agent acts.
         tool_hash: The hash of the MCP tool's definition that the policy has recorded, if any.
+        keeps_process: Whether the conversation's next job will run in this process too; see `Worker.handles`.
+        has_lost_state: Whether the conversation's earlier jobs ran in a kept process that has ended since.
+        output_bytes_max: How much JSON the worker can take from the handler. A constraint may allow less.
         progress: Call it with a note at any time, to show people how far the job is.
         stopping: Whether the handler should stop. A handler that runs long should check it regularly.
         credentials: The credentials that the worker chose for the grant's constraints.
@@ -158,6 +162,9 @@ class Call(msgspec.Struct, frozen=True, kw_only=True):
     agent_id: str
     on_behalf_of: str | None = None
     tool_hash: str | None = None
+    keeps_process: bool = False
+    has_lost_state: bool = False
+    output_bytes_max: int = OUTPUT_BYTES_MAX
     progress: Callable[[str], None]
     stopping: Stopping = msgspec.field(default_factory=Stopping)
     credentials: dict[str, str] = {}
@@ -257,7 +264,9 @@ class Channel:
 
     def send(self, message: HandlerMessage) -> None:
         """Send a message to the worker. Raises BrokenPipeError if it has ended."""
-        frame = encode_frame(message)
+        # `run_call` has checked the size of an output.
+        is_output = isinstance(message, Returned)
+        frame = encode_frame(message, get_frame_bytes_max(LARGE_OUTPUT_BYTES_MAX if is_output else OUTPUT_BYTES_MAX))
         with self._locked():
             self._write(frame)
 
@@ -269,6 +278,12 @@ class Channel:
             return decode_spend_response(self.receive())
 
 
+class ErrorOutput(msgspec.Struct, frozen=True):
+    """A handler returns this if its job has failed, and ``value`` is the JSON that says how."""
+
+    value: Any
+
+
 def _to_raised(error: BaseException) -> Raised:
     name = type(error).__name__[:NAME_CHARS_MAX]
     kind = name if re.fullmatch(ERROR_KIND_PATTERN, name) else "Exception"
@@ -276,28 +291,31 @@ def _to_raised(error: BaseException) -> Raised:
         message = str(error)
     except Exception:  # noqa: BLE001  # the `__str__` of the handler's exception may itself raise
         message = ""
-    printable = message.encode(errors="replace").decode()[:ERROR_CHARS_MAX]
-    return Raised(kind, printable, isinstance(error, Stopped))
+    return Raised(kind, shorten_error(message), isinstance(error, Stopped))
 
 
-def run_call(handler: Handler, call: Call) -> HandlerMessage:
-    """Run a handler and return the message for the worker: `Returned` or `Raised`, whatever the handler does."""
+def run_call(handler: Handler, call: Call, run_coroutine: Callable[[Any], Any] | None = None) -> HandlerMessage:
+    """Run a handler and return the message for the worker: `Returned` or `Raised`, whatever the handler does.
+
+    An async handler runs in an event loop of its own, or else by ``run_coroutine``.
+    """
     try:
         value = handler(call)
         if inspect.iscoroutine(value):
             import asyncio  # lazy, as imports slow each fork; the zygote preloads it for async handlers
 
-            value = asyncio.run(value)
+            value = (run_coroutine or asyncio.run)(value)
     except BaseException as error:  # noqa: BLE001  # SystemExit is a failure, too
         return _to_raised(error)
+    has_failed = isinstance(value, ErrorOutput)
     try:
-        content = to_json_bytes(value)
+        content = to_json_bytes(value.value if has_failed else value)
     except BadPayload as error:
         return Raised("BadOutput", f"the handler returned {error}"[:ERROR_CHARS_MAX], stopped=False)
-    if len(content) > OUTPUT_BYTES_MAX:
-        message = f"the handler returned {len(content)} bytes, more than {OUTPUT_BYTES_MAX}; store it and return a link"
+    if len(content) > (bytes_max := call.output_bytes_max):
+        message = f"the handler returned {len(content)} bytes, more than {bytes_max}; store it and return a link"
         return Raised("OutputTooLarge", message, stopped=False)
-    return Returned(msgspec.Raw(content))
+    return Returned(msgspec.Raw(content), has_failed)
 
 
 class CallMessage(msgspec.Struct, frozen=True, kw_only=True):
@@ -312,6 +330,9 @@ class CallMessage(msgspec.Struct, frozen=True, kw_only=True):
     on_behalf_of: str | None
     credentials: dict[str, str]
     tool_hash: str | None = None
+    keeps_process: bool = False
+    has_lost_state: bool = False
+    output_bytes_max: int = OUTPUT_BYTES_MAX
 
 
 def serve_call(handler: Handler, to_worker_fd: int, from_worker_fd: int, stop_fd: int) -> None:
@@ -338,12 +359,25 @@ def warm_up() -> None:
 
 
 def _serve(handler: Handler, channel: Channel, stop_fd: int) -> None:
+    stopping = PipeStopping(stop_fd)
+    call = _receive_call(channel, stopping)
+    if not call.keeps_process:
+        channel.send(run_call(handler, call))
+        return
+    import asyncio  # as in `run_call`
+
+    runner = asyncio.Runner()  # one event loop for all calls, so that the handler's connections stay usable
+    while True:  # until the worker kills this process
+        channel.send(run_call(handler, call, runner.run))
+        call = _receive_call(channel, stopping)
+
+
+def _receive_call(channel: Channel, stopping: Stopping) -> Call:
     # Use the same JSON parser as the worker, so that the handler sees the same numbers as the worker.
     message = msgspec.convert(json.loads(channel.receive()), CallMessage)
-    call = Call(
+    return Call(
         **{name: getattr(message, name) for name in message.__struct_fields__},
         progress=lambda note: channel.send(Note(str(note)[:ERROR_CHARS_MAX])),
-        stopping=PipeStopping(stop_fd),
+        stopping=stopping,
         spender=channel,
     )
-    channel.send(run_call(handler, call))

@@ -59,11 +59,15 @@ class Capability(msgspec.Struct, frozen=True):
     limits: Mapping[str, PathSteps] = {}
     spends: frozenset[str] = frozenset()
     enforces: frozenset[str] = frozenset()
+    keeps_state: bool = False
+    """Whether a process serves many jobs. Its network is set up only once, so no job can limit it."""
 
     def describe(self) -> dict[str, str]:
         """Map each constraint to how it is enforced: `worker`, `argument`, `budget` or `handler`."""
         methods = dict.fromkeys(self.enforces, "handler") | dict.fromkeys(self.spends, "budget")
         methods |= dict.fromkeys(self.limits, "argument") | dict.fromkeys(BY_WORKER, "worker")
+        if self.keeps_state:
+            del methods[NETWORK]
         return dict(sorted(methods.items()))
 
 
@@ -73,6 +77,7 @@ def build_capability(
     limits: Mapping[str, str] | None = None,
     spends: Collection[str] = (),
     enforces: Collection[str] = (),
+    keeps_state: bool = False,
 ) -> Capability:
     """Build the `Capability` for a handler's registration. Raises BadInput if it is invalid or probably a mistake."""
     for option, names in (("limits", limits or {}), ("spends", spends), ("enforces", enforces)):
@@ -90,7 +95,7 @@ def build_capability(
                     f"the worker cannot check `{name}`, because it is not an upper limit; move it to `enforces`"
                 )
     paths = {name: _parse_path(path) for name, path in (limits or {}).items()}
-    return Capability(topics, paths, frozenset(spends), frozenset(enforces))
+    return Capability(topics, paths, frozenset(spends), frozenset(enforces), keeps_state)
 
 
 def check_credential_sets(credentials: Mapping[str, Any] | None) -> frozenset[str]:
@@ -173,6 +178,10 @@ def _check_constraint(name: str, value: Any, payload: Any, handler: Capability) 
 def _check_builtin_constraint(name: str, value: Any, handler: Capability) -> Refuse | None:
     """Return a refusal if a constraint that the worker enforces itself has an invalid value."""
     if name == NETWORK:
+        if handler.keeps_state:
+            return _refuse_unenforceable(
+                name, handler, "its process outlives the job; use a worker that keeps no state"
+            )
         if not isinstance(value, list) or not all(isinstance(entry, str) for entry in value):
             return _refuse_unenforceable(name, handler, "it is not a list of strings; correct the policy")
         problem = find_allowlist_problem(value)

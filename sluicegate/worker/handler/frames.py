@@ -20,7 +20,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from sluicegate.grants.outcomes import ERROR_CHARS_MAX
+from sluicegate.grants.outcomes import ERROR_CHARS_MAX, OUTPUT_BYTES_MAX
 from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX
 
 FRAME_BYTES_MAX: Final = MESSAGE_BYTES_MAX
@@ -52,9 +52,10 @@ class Spend(msgspec.Struct, frozen=True, tag="spend", forbid_unknown_fields=True
 
 
 class Returned(msgspec.Struct, frozen=True, tag="returned", forbid_unknown_fields=True):
-    """The JSON that the handler returned, byte for byte."""
+    """The JSON that the handler returned, byte for byte. With ``has_failed``, it describes an error."""
 
     content: msgspec.Raw
+    has_failed: bool = False
 
 
 class Raised(msgspec.Struct, frozen=True, tag="raised", forbid_unknown_fields=True):
@@ -87,6 +88,11 @@ _MESSAGE_DECODER: Final = msgspec.json.Decoder(HandlerMessage)
 _RESPONSE_DECODER: Final = msgspec.json.Decoder(SpendResponse)
 
 
+def get_frame_bytes_max(output_bytes_max: int) -> int:
+    """Return the size limit of a handler's messages, given that of its output."""
+    return FRAME_BYTES_MAX + output_bytes_max - OUTPUT_BYTES_MAX
+
+
 def encode_frame(value: msgspec.Struct, bytes_max: int = FRAME_BYTES_MAX) -> bytes:
     """Encode a message as a frame. Raises BadFrame if it is longer than ``bytes_max``."""
     content = msgspec.json.encode(value)
@@ -98,8 +104,8 @@ def encode_frame(value: msgspec.Struct, bytes_max: int = FRAME_BYTES_MAX) -> byt
 class FrameSplitter:
     """Splits a stream of bytes into frames."""
 
-    def __init__(self) -> None:
-        self._buffer = bytearray()
+    def __init__(self, bytes_max: int = FRAME_BYTES_MAX) -> None:
+        self._buffer, self.bytes_max = bytearray(), bytes_max
 
     def feed(self, data: bytes) -> list[bytes]:
         """Add bytes and return the frames that are now complete. Raises BadFrame as soon as a length is too large."""
@@ -108,8 +114,8 @@ class FrameSplitter:
         start = 0
         while len(self._buffer) - start >= LENGTH_BYTES:
             (size,) = _LENGTH.unpack_from(self._buffer, start)
-            if size > FRAME_BYTES_MAX:
-                raise BadFrame(f"a frame of {size} bytes, more than {FRAME_BYTES_MAX}")
+            if size > self.bytes_max:
+                raise BadFrame(f"a frame of {size} bytes, more than {self.bytes_max}")
             end = start + LENGTH_BYTES + size
             if len(self._buffer) < end:
                 break

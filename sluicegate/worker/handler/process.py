@@ -7,12 +7,16 @@
 `wait` returns only when every process of the attempt has exited, so nothing still runs once the log says that the
 attempt has ended. The run time is enforced twice. This module asks the handler to stop at its `max_runtime_sec`. The
 monitor process, which the handler cannot influence, kills it `KILL_AFTER_SEC` later.
+
+The exception is a call with `keeps_process` (`worker/kept_processes.py`). Its process *rests* once it has answered, and
+`continue_with` gives it another call. Each call has its own run time, so this module does the killing too.
 """
 
 from __future__ import annotations
 
 import os
 import queue
+import select
 import selectors
 import socket
 import threading
@@ -41,6 +45,7 @@ from sluicegate.worker.handler.frames import (
     SpendResponse,
     decode_message,
     encode_frame,
+    get_frame_bytes_max,
 )
 from sluicegate.worker.handler.messages import receive_message
 from sluicegate.worker.handler.monitor_process import (
@@ -115,7 +120,7 @@ class HandlerProcess:
         self._reported_budgets: set[str] = set()
         self._lock = threading.Lock()
         self._proxy: ForwardProxy | None = None
-        self._frames = FrameSplitter()
+        self._frames = FrameSplitter(get_frame_bytes_max(call_message.output_bytes_max))
         self._outgoing = bytearray()
         self._result: Returned | Raised | None = None
         self._frame_error: str | None = None
@@ -125,6 +130,8 @@ class HandlerProcess:
         self._stop_fd: int | None = None
         self._log_fd: int | None = None
         self._status: socket.socket | None = None
+        self.is_closed = False
+        """Whether the process has ended, and its pipes are closed."""
 
     def start(self) -> None:
         """Fork the process. Raises Unavailable or BadInput if it cannot start."""
@@ -138,7 +145,7 @@ class HandlerProcess:
             if not isolation.namespaces:
                 self._proxy.start()
                 environment |= dict.fromkeys(PROXY_VARIABLES, str(self._proxy.url))
-        runtime = self._limits.runtime_sec_max
+        runtime = None if self._call_message.keeps_process else self._limits.runtime_sec_max
         request = AttemptRequest(
             handler=self._handler,
             namespaces=isolation.namespaces,
@@ -177,6 +184,33 @@ class HandlerProcess:
             self._status = status
             self._forward_stop_and_kill()
 
+    @property
+    def _is_kept(self) -> bool:
+        return self._call_message.keeps_process and self._stop_reason is None and not self._kill_requested
+
+    @property
+    def is_resting(self) -> bool:
+        """Whether the process has answered its last call, still runs, and can take another call."""
+        if self._result is None or not self._is_kept or self._status is None:
+            return False
+        poller = select.poll()
+        poller.register(self._status, select.POLLIN)
+        return not poller.poll(0)  # the monitor process reports only the end
+
+    def continue_with(self, call_message: CallMessage, limits: EnforcedLimits, on_note: Callable[[str], None]) -> None:
+        """Give a resting process its next call. Then `wait` as after `start`."""
+        self._outgoing += encode_frame(call_message, CALL_BYTES_MAX)
+        self._outgoing_max = len(self._outgoing) + CHUNK_BYTES
+        self._call_message, self._limits, self._on_note = call_message, limits, on_note
+        self._ledger, self._reported_budgets, self._result = Ledger(limits.budget), set(), None
+        self._frames.bytes_max = get_frame_bytes_max(call_message.output_bytes_max)
+        self.started_at = time.monotonic()
+
+    def end(self) -> None:
+        """Kill a resting process, and wait until it has exited."""
+        self.kill()
+        self.wait()
+
     def request_stop(self, reason: str) -> None:
         """Ask the handler to stop, also if it has not started yet. Only the first reason is kept."""
         with self._lock:
@@ -204,7 +238,7 @@ class HandlerProcess:
         self.breaches.put(Breach(NETWORK, detail, prevented=True))
 
     def wait(self) -> ExitInfo:
-        """Serve the process until it has ended. On any error it is killed, and everything is closed."""
+        """Serve the process until it has ended or rests. On any error it is killed, and everything is closed."""
         try:
             return self._serve()
         except BaseException:
@@ -224,6 +258,8 @@ class HandlerProcess:
             if self._log_fd is not None:
                 selector.register(self._log_fd, selectors.EVENT_READ)
             while ended is None:
+                if self._result is not None and self._is_kept:
+                    return ExitInfo(result=self._result, ended=Ended(reason="itself"), overran=False)
                 self._flush_outgoing(selector)
                 due_times = [due_at for due_at in (deadline, self._exit_deadline) if due_at is not None]
                 wake_at = min(due_times, default=float("inf"))
@@ -259,6 +295,8 @@ class HandlerProcess:
         if self._result is None:
             self._overran = True
             self.request_stop(f"`{RUNTIME}` of {runtime:g} s is over")
+            if self._call_message.keeps_process:
+                self._exit_deadline = time.monotonic() + KILL_AFTER_SEC
 
     def _receive_report(self, status: socket.socket) -> Ended | None:
         """Receive a report from the monitor process. Return None if the handler still runs."""
@@ -309,7 +347,7 @@ class HandlerProcess:
                 raise BadFrame("it sends requests but does not read the answers")
         else:
             self._result = message
-            self._exit_deadline = time.monotonic() + EXIT_TIMEOUT_SEC
+            self._exit_deadline = None if self._is_kept else time.monotonic() + EXIT_TIMEOUT_SEC
 
     def _spend(self, request: Spend) -> SpendResponse:
         response = spend_from(self._ledger, request.budget, request.amount)
@@ -357,5 +395,6 @@ class HandlerProcess:
             if self._status is not None:
                 self._status.close()
             self._stop_fd = self._status = None
+            self.is_closed = True
         if proxy is not None:
             proxy.stop()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -26,6 +27,7 @@ from sluicegate.schemas.events import (
     TokenChanged,
 )
 from sluicegate.schemas.ids import AGENT_POOL, RUN_BY_AGENT
+from sluicegate.streams.control.state import TOKENS_MAX
 from sluicegate.streams.keys.identity import Signer
 from tests.support.fixtures.clickhouse import project, rows
 from tests.support.worlds.tree_world import SignedLog
@@ -205,6 +207,23 @@ def test_only_an_operator_changes_a_token_and_only_once(world: World) -> None:
     assert change("5", "dd", scope="everything") == "bad_scope"
     assert world.state().tokens == {"bb": "deployer"}
     assert (change("6", None), change("2", "bb"), world.state().tokens) == (None, "repeated", {})
+
+
+def test_an_agent_has_a_limited_number_of_tokens_and_expired_ones_do_not_count(world: World) -> None:
+    """An agent's list of tokens does not grow without a limit."""
+
+    def add(number: int, **terms: Any) -> str | None:
+        scope, digest = "agent:deployer", f"{number:064}"
+        event = TokenChanged(command_id=str(number), scope=scope, token_sha256=digest, by=OPERATOR.key_id, **terms)
+        world.signed(OPERATOR, "control.commands", scope, event)
+        last = world.state().last_result
+        return None if last is None else last.code
+
+    assert add(0, expires_at_ms=world.log.clock_ms + 60_000) is None
+    assert {add(number, keeps_others=True) for number in range(1, TOKENS_MAX)} == {None}
+    assert add(TOKENS_MAX, keeps_others=True) == "too_many_tokens"
+    world.advance(61)
+    assert (add(TOKENS_MAX + 1, keeps_others=True), len(world.state().tokens)) == (None, TOKENS_MAX)
 
 
 def test_of_10_000_calls_in_a_minute_those_within_the_rate_pass() -> None:

@@ -96,6 +96,7 @@ def test_a_pool_gets_keys_of_jobs_and_makes_none(world: KeyServiceWorld) -> None
 
 
 def test_only_a_pool_gets_the_key_of_an_unreviewed_output(world: KeyServiceWorld) -> None:
+    """An agent that has a copy of `job.outputs` cannot read an output before its review."""
     world.store.leaf(key_of("j"), create=True)
     key_id = to_unreviewed_key_id(key_of("j"))
     world.carried["r"] = {key_of("j")}

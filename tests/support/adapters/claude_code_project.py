@@ -5,16 +5,22 @@ from __future__ import annotations
 import json
 import secrets
 from pathlib import Path
-from typing import Any
+from types import SimpleNamespace
+from typing import Any, cast
 
 import pytest
 
+from sluicegate.api.calls.lifecycle import Calls
+from sluicegate.api.catalogue import get_catalogue
+from sluicegate.api.operations import RequestContext
 from sluicegate.integrations.claude_code import hooks
 from sluicegate.integrations.claude_code.hook_models import ToolEvent
 from sluicegate.integrations.claude_code.hook_script import CONTEXT_SWITCHES
 from sluicegate.integrations.claude_code.install import PATH, main
+from sluicegate.policies.snapshot.load import parse_bundle, read_folder
+from sluicegate.streams.keys.folder import load_agent_signer
 from tests.support.adapters.claude_code import ScriptedModel, Step, Use, claude
-from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
+from tests.support.fixtures.api import HELD, POLICIES, REDACTED, ApiTenant
 
 ALLOWED = "--allowedTools=Bash,Write,Edit,Read,Grep,Glob,NotebookEdit,mcp__hooked"
 MANAGED = '--managed-settings={"permissions":{"deny":["WebFetch"]}}'
@@ -23,6 +29,17 @@ MANAGED = '--managed-settings={"permissions":{"deny":["WebFetch"]}}'
 
 def bash(command: str) -> Use:
     return "Bash", {"command": command}
+
+
+def derive_job_id(site: ApiTenant, event: dict[str, Any], workspace: str = "", number: int = 1) -> str:
+    """Compute the id that the hooks give to a call's job, as somebody who has the agent's key can."""
+    signer, use = load_agent_signer(site.settings, "bot", first_salts=True), ToolEvent(**event)
+    jobs: Any = SimpleNamespace(agent_id="bot", hash_privately=lambda text: signer.salt(f"hash of {text}").hex())
+    catalogue, unused = get_catalogue(parse_bundle(read_folder(POLICIES)).published), cast(Any, None)
+    headers = {"sluicegate-workspace": workspace}
+    ctx = RequestContext(jobs, Calls(jobs), unused, unused, catalogue, unused, "", "", 0, headers)
+    call_hash = hooks._hash_call(ctx, use, hooks._choose_topic(ctx, use.tool_name), use.tool_input)
+    return f"{hooks._name_series(ctx, use, call_hash)}{number:06}"
 
 
 class Project:
@@ -62,8 +79,8 @@ class Project:
         return {"session_id": self.session, "cwd": str(self.folder), **call}
 
     def job(self, use: Use, number: int = 1) -> Any:
-        prefix = hooks._build_job_prefix(ToolEvent(**self.event(use)), str(self.folder))
-        return self.site.http.get(f"/v1/jobs/{prefix}{number:06}?wait_sec=0").json()
+        job_id = derive_job_id(self.site, self.event(use), str(self.folder), number)
+        return self.site.http.get(f"/v1/jobs/{job_id}?wait_sec=0").json()
 
     def hook(self, name: str, use: Use, claim: str = "first", headers: Any = (), **more: Any) -> Any:
         """Call a hook as Claude Code does. Return the response with `hookSpecificOutput` merged into its top level."""

@@ -28,7 +28,7 @@ def make_project(folder: Path) -> None:
     subprocess.run(install, cwd=folder, check=True, timeout=120)
     for name in ("ai", "zod"):
         (folder / "node_modules" / name).symlink_to(NODE_MODULES / name)
-    for name in ("yours.ts", "agent.js", "conformance.js", "delegation.js"):
+    for name in ("yours.ts", "agent.js", "conformance.js", "delegation.js", "lifecycle.js"):
         shutil.copy(ROOT / "tests" / "node" / name, folder)
     options = {"strict": True, "module": "nodenext", "target": "es2022", "skipLibCheck": True}
     (folder / "tsconfig.json").write_text(json.dumps({"compilerOptions": options}))

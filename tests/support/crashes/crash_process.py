@@ -26,7 +26,7 @@ import sys
 import threading
 import time
 import zlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -42,7 +42,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.events import Verdict
 from sluicegate.schemas.ids import derive_id
-from sluicegate.streams.contract.engine import Headers, OutputRecord
+from sluicegate.streams.contract.engine import OutputRecord
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import VERDICTS, to_kafka_name
 from sluicegate.streams.kafka.client import Publisher, build_signed_headers
@@ -203,8 +203,8 @@ def build_handler_output(call: Call) -> dict[str, Any]:
 def written_again(output: Any) -> Any:
     """The worker's outputs, some of which are written a second time, byte for byte."""
 
-    def outputs(self: WorkerEvents, done: Finished, headers: Headers, broken: Iterable[str] = ()) -> list[OutputRecord]:
-        out, *more = output(self, done, headers, broken)
+    def outputs(self: WorkerEvents, done: Finished, *more_args: Any) -> list[OutputRecord]:
+        out, *more = output(self, done, *more_args)
         last = done.grant.job_id.rpartition("-")[2]
         again = (int(last) if last.isdigit() else zlib.crc32(last.encode())) % TWICE_EVERY == 0
         return [out, out, *more] if again else [out, *more]

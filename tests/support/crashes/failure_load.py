@@ -20,7 +20,7 @@ from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartit
 from confluent_kafka.admin import NewTopic
 
 from sluicegate.adapters.client import Client
-from sluicegate.admin.tokens import set_token
+from sluicegate.admin.tokens import TokenChange, change_tokens
 from sluicegate.cli.audit.verify import verify_live
 from sluicegate.cli.output import Output
 from sluicegate.clients.agent import Agent
@@ -188,7 +188,9 @@ class Load:
 
 def _connect(settings: Settings, agent_id: str) -> Client:
     token = secrets.token_urlsafe(32)
-    set_token(settings, agent_id, OPERATOR, hashlib.sha256(token.encode()).hexdigest(), Output(as_json=True), None)
+    change_tokens(
+        settings, agent_id, OPERATOR, TokenChange(hashlib.sha256(token.encode()).hexdigest()), Output(as_json=True)
+    )
     return Client(f"http://127.0.0.1:{settings.api_port}", token, retry_sec=JOB_SEC_MAX)
 
 

@@ -7,9 +7,18 @@ from typing import Any, Final
 
 import yaml
 
-from sluicegate.schemas.events import ApprovalRequest, Ask, Breached, MemberRevoked, PermitOffered, Progressed
+from sluicegate.schemas.events import (
+    ApprovalRequest,
+    Ask,
+    Breached,
+    Delivery,
+    MemberRevoked,
+    PermitOffered,
+    Progressed,
+    UserRequest,
+)
 from sluicegate.schemas.ids import AGENT_POOL
-from sluicegate.schemas.payload import edit_payload, hash_payload
+from sluicegate.schemas.payload import SALT_BYTES, edit_payload, hash_payload, wrap_unencrypted
 from sluicegate.streams.control.members import ROOT_OPERATOR
 from tests.support.policies.autonomy import earn_level
 from tests.support.policies.autonomy import files as trust_files
@@ -22,7 +31,7 @@ from tests.support.worlds.desk_world import Desk
 from tests.support.worlds.login_world import FIRST_OPERATOR, MEMBER, LoginWorld, make_web_signer
 from tests.support.worlds.permit_world import PermitWorld, draft_coding_files
 from tests.support.worlds.workflow_world import WorkflowWorld
-from tests.support.worlds.world import World, ids, policy_files
+from tests.support.worlds.world import World, agent_key, ids, policy_files
 
 SECOND_LOOK: Final = "approval_queue_policy: {}\nfatigue_controls: { sampled_second_review_rate: 1.0 }\n"
 
@@ -91,6 +100,21 @@ def barred() -> World:
     return world
 
 
+def cancelled() -> World:
+    """A tool call that is cancelled after its grant, and what the agent API reports about its conversation."""
+    world = World()
+    world.submit("j1", "job.crm.read", call_hash="0" * 32)
+    world.withdraw("j1")
+    words = wrap_unencrypted(b"Read the orders", bytes(SALT_BYTES))
+    for event in (
+        Delivery(job_id="j1", agent_id="deployer", is_delivered=False),
+        UserRequest(job_id="conversation:chat-1", agent_id="deployer", request=words),
+    ):
+        world.signed(agent_key("deployer"), "job.intents", "deployer", event)
+    world.run()
+    return world
+
+
 def build_worlds() -> list[World]:
     """Return worlds whose logs together contain every class in `CLASSES`."""
     jobs = World()
@@ -153,4 +177,5 @@ def build_worlds() -> list[World]:
         permitted(),
         barred(),
         build_audited_world(12),
+        cancelled(),
     ]

@@ -1,0 +1,89 @@
+"""A handler with `keep_state_sec` has one process for each conversation."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from sluicegate.grants.decision import EnforcedLimits, Refuse, Start
+from sluicegate.worker.attempts import build_finished
+from sluicegate.worker.handler.call import Call
+from sluicegate.worker.handlers import Handlers
+from tests.support.handlers.handler_world import make_call_message
+from tests.support.worlds.clients_events import grant
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def handlers() -> Iterator[Handlers]:
+    seen: list[Any] = []
+
+    async def remember(call: Call) -> Any:
+        seen.append(call.payload)
+        if call.payload == "crash":
+            os._exit(3)
+        if call.payload == "hang":
+            call.stopping.wait(60)
+        return [seen, call.has_lost_state]
+
+    handlers = Handlers()
+    handlers.add("*", remember, keep_state_sec=600)
+    handlers.start()
+    yield handlers
+    handlers.stop()
+
+
+def create(handlers: Handlers, conversation: str | None, payload: Any, agent: str = "a", **limits: Any) -> Any:
+    start = Start(payload, {}, EnforcedLimits(**limits))
+    return handlers.create_process(0, make_call_message(payload, agent_id=agent), start, print, conversation)
+
+
+def finish(process: Any, **limits: Any) -> Any:
+    process.start()
+    return json.loads(build_finished(grant(), process.wait(), EnforcedLimits(**limits), asked=False).content)
+
+
+def run(handlers: Handlers, conversation: str | None, payload: Any, agent: str = "a", **limits: Any) -> Any:
+    return finish(create(handlers, conversation, payload, agent, **limits), **limits)
+
+
+def test_only_the_jobs_of_one_conversation_share_a_process(handlers: Handlers) -> None:
+    """Another agent's conversation of the same name has its own, and a job without a conversation too."""
+    assert [run(handlers, "shared", number) for number in (1, 2)] == [[[1], False], [[1, 2], False]]
+    others = [
+        run(handlers, "other", 3),
+        run(handlers, "shared", 3, "b"),
+        run(handlers, None, 3),
+        run(handlers, None, 3),
+    ]
+    assert others == [[[3], False]] * 4
+    assert run(handlers, "shared", 4) == [[1, 2, 4], False]
+
+
+def test_an_idle_process_ends_and_the_next_job_is_told(handlers: Handlers) -> None:
+    """A process is kept only for the idle time, and the loss of its state is not hidden."""
+    run(handlers, "idle", 1)
+    handlers.end_idle_processes(math.inf)
+    assert [run(handlers, "idle", number) for number in (2, 3)] == [[[2], True], [[2, 3], False]]
+
+
+@pytest.mark.parametrize(("payload", "error"), [("crash", "Crashed"), ("hang", "Overran")])
+def test_a_crash_or_an_overrun_ends_the_process(handlers: Handlers, payload: str, error: str) -> None:
+    """Each job has its own limit on run time."""
+    run(handlers, payload, 1, runtime_sec_max=60)
+    limit_sec = 0.1 if payload == "hang" else 60
+    assert run(handlers, payload, payload, runtime_sec_max=limit_sec)["error"]["type"] == error
+    assert run(handlers, payload, 2) == [[2], True]
+
+
+def test_a_job_that_limits_the_network_is_refused(handlers: Handlers) -> None:
+    """A process that outlives its job cannot be held to that job's allowlist."""
+    refusal = handlers.apply_constraints(0, Start({}, {"network_allowlist": ["example.com"]}, EnforcedLimits()))
+    assert isinstance(refusal, Refuse)
+    assert "network_allowlist" not in handlers.capabilities[0].describe()
