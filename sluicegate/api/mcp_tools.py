@@ -161,7 +161,7 @@ class ToolServer:
             raise MCPError(mcp_types.INVALID_PARAMS, f"there is no tool `{params.name[:100]}`; list the tools again")
         request = _ToolRequest((self._ctx.token_id, context.request_id))
         if self._clients.cancelled_early.pop(request.key, False):
-            return mcp_types.CallToolResult.model_validate(make_error_result(_CANCELLED)["result"])
+            return _to_result(make_error_result(_CANCELLED))
         request.work = work = asyncio.create_task(self._answer(request, context, params))
         self._clients.open.add(request)
         try:
@@ -173,9 +173,9 @@ class ToolServer:
                 self._ctx.calls.run_in_background(self._give_up(request))
                 self._clients.answered[request.key] = "", request.claim
         if work.cancelled():
-            return mcp_types.CallToolResult.model_validate(make_error_result(_CANCELLED)["result"])
+            return _to_result(make_error_result(_CANCELLED))
         self._clients.answered[request.key] = request.job_id, request.claim
-        return mcp_types.CallToolResult.model_validate(work.result()["result"])
+        return _to_result(work.result())
 
     async def _give_up(self, request: _ToolRequest) -> None:
         ctx = self._ctx
@@ -256,6 +256,11 @@ class ToolServer:
         return job
 
 
+def _to_result(answer: Message) -> mcp_types.CallToolResult:
+    """Return an answer as the SDK's type. Raises ValidationError if it is no valid result of a tool."""
+    return mcp_types.CallToolResult.model_validate(answer["result"])
+
+
 def _explain(error: Exception, job_id: str, *, is_check: bool) -> str:
     """Tell the model about an error. ``job_id`` is empty if no job can have been submitted."""
     code, message = explain_error(error)
@@ -286,7 +291,7 @@ def _to_answer(job_status: JobStatus) -> Message:
         # `to_answer` passes an MCP result on as such only if the agent ran the job, so present the job that way.
         with suppress(ValidationError):
             answer = to_answer(replace(status, run_by="agent"))
-            mcp_types.CallToolResult.model_validate(answer["result"])
+            _to_result(answer)
             return answer
     return to_answer(status)
 

@@ -117,8 +117,7 @@ class Handlers:
 
     def get_conversation(self, grant: Grant | None) -> tuple[int, str, str] | None:
         """Return what the jobs that must run one after another have in common, or None if this job need not."""
-        index = None if grant is None else self.find(grant.topic)
-        if grant is None or grant.correlation_id is None or index is None:
+        if grant is None or grant.correlation_id is None or (index := self.find(grant.topic)) is None:
             return None
         return None if self._registered[index].keep_state_sec is None else (index, grant.agent_id, grant.correlation_id)
 
