@@ -396,6 +396,7 @@ class Grant(Event, kw_only=True):
     context: Annotated[Sealed | None, "the intent's context, encrypted; only if the agent runs the job itself"] = None
     tool_hash: Annotated[str | None, "SHA-256 in hex of the MCP tool's definition, if the policy records one"] = None
     session: Annotated[Sealed | None, "the intent's session, encrypted; only if the agent runs the job itself"] = None
+    earlier_grant_id: Annotated[str | None, "the last grant that ran on this MCP server in this conversation"] = None
 
 
 class GrantWithdrawn(Event, kw_only=True):

@@ -24,6 +24,7 @@ from sluicegate.policies.snapshot import subject
 from sluicegate.policies.trust.autonomy import ScoredJob as Scored
 from sluicegate.policies.trust.sampling import Inclusion
 from sluicegate.processors.base.context import DEFAULT_DESK, PROPAGATED_HEADERS, ProcessorState, StepContext
+from sluicegate.processors.gate.conversation_grants import find_earlier_grant
 from sluicegate.schemas.events import (
     LATE_REPORT_MS_MAX,
     ActionEnded,
@@ -400,6 +401,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         context=intent.context if by_agent else None,
         tool_hash=action.tool_definition and definition_hash(action.tool_definition),
         session=intent.session if by_agent and ctx.logic_version >= 2 else None,
+        earlier_grant_id=find_earlier_grant(ctx, intent),
     )
     if not ctx.control.can_write(GRANTS_PREFIX + action.pool, _estimate_record_bytes(ctx, grant_event)):
         topic = to_kafka_name(ctx.control.tenant, GRANTS_PREFIX + action.pool)

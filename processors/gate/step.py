@@ -32,6 +32,7 @@ from sluicegate.processors.base.replies import forward_to_run
 from sluicegate.processors.base.requests import withdraw_request
 from sluicegate.processors.gate import (
     audits,
+    conversation_grants,
     conversations,
     cross_agent,
     identical_calls,
@@ -356,6 +357,7 @@ def on_result(ctx: GateContext, event: Result) -> None:
     ctx.state.reports += job.by_agent
     _score_job(ctx, event, job)
     intent = decode_intent(ctx, job)
+    conversation_grants.record_result(ctx, intent, event.grant_id, job.granted_at_ms)
     outcome: JobOutcome = "succeeded" if event.succeeded else "failed"
     audits.draw_audit(ctx, intent, job, outcome, event)
     close_job(ctx, intent, job, outcome, None, CLOSED_BY_REVIEW)

@@ -31,6 +31,7 @@ from sluicegate.grants.outcomes import (
     Finished,
     build_failure,
     check_output,
+    shorten_error,
 )
 from sluicegate.grants.records import WorkerEvents
 from sluicegate.schemas.events import (
@@ -182,7 +183,7 @@ class Attempt:
 
     def progress(self, note: str) -> None:
         """Store a progress note of the handler, and make a heartbeat due at once to carry the note."""
-        self._note, self._has_new_note = note[:ERROR_CHARS_MAX], True
+        self._note, self._has_new_note = shorten_error(note), True
 
     def is_heartbeat_due(self, now: float) -> bool:
         """Whether a heartbeat is due; times are from the monotonic clock."""

@@ -8,7 +8,8 @@ events, so that a crash can neither lose a grant nor start it twice. One round o
     offsets = grants.compute_offsets(taken)    # commit these together with the events
     grants.mark_taken(taken)                   # only after that commit has succeeded
 
-Grants can be taken out of order. `partition_state.py` explains how the committed offset records that.
+Grants can be taken out of order. `partition_state.py` explains how the committed offset records that, and
+`withdrawals.py` how a worker with a backlog learns of cancellations.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from sluicegate.schemas.events import Grant, GrantWithdrawn
 from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, SESSION_TIMEOUT_MS
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import GRANTS_PREFIX, to_kafka_name
+from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.kafka.client import (
     BrokerErrors,
     count_partitions,
@@ -37,6 +39,7 @@ from sluicegate.streams.kafka.messages import poll_batch, to_record
 from sluicegate.streams.kafka.transact import ProducerFenced
 from sluicegate.streams.keys.logins import build_kafka_config
 from sluicegate.worker.partition_state import WAITING_MAX, PartitionState, WaitingGrant
+from sluicegate.worker.withdrawals import WithdrawalScanner
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -47,6 +50,10 @@ FULL_SEC_MAX: Final = 0.5
 
 After that it pauses the consumer. It does not pause at once, because a pause discards all prefetched records.
 """
+BACKLOG_AGE_MS: Final = 1_000
+"""If a grant is older than this when it is read, later records may be waiting in its partition."""
+SCANNER_IDLE_SEC_MAX: Final = 30.0
+"""How long after its last backlog a worker keeps the scanner, whose start delays jobs by a moment."""
 _LOGGER: Final = logging.getLogger("sluicegate.worker")
 _TRANSIENT_CODES: Final = {KafkaError._PARTITION_EOF, KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN}
 
@@ -55,7 +62,7 @@ class GrantConsumer:
     """Reads the partitions of grants that Kafka has assigned to this worker. Only one thread may use it."""
 
     def __init__(self, settings: Settings, user: str, member: str, pool: str, codec: Codec) -> None:
-        self._codec, self._user, self._member = codec, user, member
+        self._settings, self._codec, self._user, self._member = settings, codec, user, member
         self._logical_topic = GRANTS_PREFIX + pool
         self._topic = to_kafka_name(settings.tenant, self._logical_topic)
         self._errors = BrokerErrors(user)
@@ -73,6 +80,9 @@ class GrantConsumer:
         self._partition_count = 0
         self._had_capacity_at = 0.0
         self._paused = self._was_assigned = False
+        self._scanner: WithdrawalScanner | None = None
+        self._has_read_old_grant = self._was_reassigned = False
+        self._had_backlog_at = 0.0
         self._consumer.subscribe(
             [self._topic], on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_revoke
         )
@@ -97,10 +107,11 @@ class GrantConsumer:
         assignment = [TopicPartition(position.topic, position.partition, position.offset) for position in committed]
         consumer.assign(assignment)
         consumer.resume(assignment)  # a partition that was paused when it was revoked would stay paused
-        self._was_assigned, self._paused = True, False
+        self._was_assigned, self._was_reassigned, self._paused = True, True, False
 
     def _on_revoke(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         self._partition_count = 0  # count again later: new partitions may have caused this rebalance
+        self._was_reassigned = True
         for revoked in partitions:
             self._partition_states.pop(revoked.partition, None)
 
@@ -109,11 +120,43 @@ class GrantConsumer:
         """Grants that were read but not taken, in the order of each partition."""
         return [waiting for state in self._partition_states.values() for waiting in state.waiting.values()]
 
+    def list_withdrawn(self) -> set[str]:
+        """Return the ids of the grants that were withdrawn and may still be waiting."""
+        read = {waiting.withdraws for waiting in self.waiting if waiting.withdraws is not None}
+        return read if self._scanner is None else read | self._scanner.withdrawals.keys()
+
+    def may_be_withdrawn(self, waiting: WaitingGrant) -> bool:
+        """Return whether a withdrawal of this grant could be in the part of the backlog that nobody has read yet."""
+        return self._scanner is not None and not self._scanner.has_read_all(waiting.record.partition)
+
     def poll(self, timeout_sec: float) -> None:
-        """Read more grants if there is room; handle rebalances.
+        """Read more grants if there is room, look for withdrawals in the backlog, and handle rebalances.
 
         Raises LoginRefused, NotPermitted, ProducerFenced or Unavailable.
         """
+        self._read_grants(timeout_sec)
+        self._scan_backlog()
+
+    def _scan_backlog(self) -> None:
+        now = time.monotonic()
+        has_backlog = self._has_read_old_grant or len(self.waiting) >= WAITING_MAX
+        if has_backlog:
+            self._had_backlog_at = now
+        if self._was_reassigned or now - self._had_backlog_at > SCANNER_IDLE_SEC_MAX:
+            self._close_scanner()
+        self._has_read_old_grant = self._was_reassigned = False
+        read_to = {partition: state.read_to for partition, state in self._partition_states.items()}
+        if has_backlog and self._scanner is None:
+            self._scanner = WithdrawalScanner(self._settings, self._user, self._topic, self._codec, read_to)
+        if self._scanner is not None:
+            self._scanner.poll(read_to)
+
+    def _close_scanner(self) -> None:
+        scanner, self._scanner = self._scanner, None
+        if scanner is not None:
+            scanner.close()
+
+    def _read_grants(self, timeout_sec: float) -> None:
         capacity = WAITING_MAX - len(self.waiting)
         if capacity > 0:
             self._had_capacity_at = time.monotonic()
@@ -161,6 +204,7 @@ class GrantConsumer:
         except Undecodable as error:
             _LOGGER.warning("skipped record %d of %s, which is not a grant: %s", record.offset, self._topic, error)
             event = None
+        self._has_read_old_grant |= now_ms() - record.timestamp_ms > BACKLOG_AGE_MS
         is_misplaced = choose_partition(record.key, self._count_partitions()) != record.partition
         withdraws = event.grant_id if isinstance(event, GrantWithdrawn) else None
         state.add(WaitingGrant(record, event if isinstance(event, Grant) else None, is_misplaced, withdraws))
@@ -187,4 +231,5 @@ class GrantConsumer:
 
     def close(self) -> None:
         """Close the consumer. A static member keeps its partitions until its session ends."""
+        self._close_scanner()
         self._consumer.close()

@@ -33,7 +33,7 @@ from sluicegate.worker.handler.log import HandlerLog
 from sluicegate.worker.handler.process import HandlerProcess
 from sluicegate.worker.handler.sandbox import HiddenPath, Isolation, record_hidden_path
 from sluicegate.worker.handler.zygote_process import Zygote, build_environment, detect_isolation
-from sluicegate.worker.kept_processes import KeptProcesses, Turn
+from sluicegate.worker.kept_processes import KeptProcesses, ProcessKey, Turn
 
 Credentials = Mapping[str, Mapping[str, str]]
 """Credentials by the constraints that select them, such as `read_only`; the default set has an empty name."""
@@ -179,8 +179,17 @@ class Handlers:
         if idle_sec_max is None or conversation_id is None:
             return create(call_message)
         # A process may remember credentials, so a job never gets one that has seen other credentials than its own.
-        key = index, call_message.agent_id, conversation_id, call_message.on_behalf_of, start.limits.credential_set
+        conversation = index, call_message.agent_id, conversation_id
+        key = ProcessKey(conversation, (call_message.on_behalf_of, start.limits.credential_set))
         return Turn(self._kept, key, idle_sec_max, create, (call_message, start.limits, on_note))
+
+    def forget_state(self, grant: Grant) -> None:
+        """Note that a grant's conversation has had a job in another worker, or in this one before a restart.
+
+        A process that this worker still has for the conversation lacks that job's state, so it ends too.
+        """
+        if (conversation := self.get_conversation(grant)) is not None:
+            self._kept.forget(conversation)
 
     def end_idle_processes(self, now: float) -> None:
         """End the kept processes that have been idle for too long, at this time of `time.monotonic`."""

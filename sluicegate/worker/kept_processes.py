@@ -8,7 +8,8 @@ The worker starts a conversation's next job only after the one before it has end
 waits, so it can still be withdrawn.
 
 A process ends when it has been idle for too long, when one of its jobs is stopped or overruns, and when the worker
-needs room. The conversation's next job then gets a new process, and `Call.has_lost_state` tells its handler so.
+needs room. The conversation's next job then gets a new process, and `Call.has_lost_state` tells its handler so. For
+the tools of an MCP server, the grant also reveals a state that was in another worker, or in this one before a restart.
 """
 
 from __future__ import annotations
@@ -35,6 +36,13 @@ CONVERSATIONS_MAX: Final = 10_000
 CreateProcess = Callable[[CallMessage], HandlerProcess]
 
 
+class ProcessKey(NamedTuple):
+    """What the jobs of one process have in common. ``access`` says with whose credentials they run."""
+
+    conversation: Hashable
+    access: Hashable
+
+
 class _IdleProcess(NamedTuple):
     """``ends_at`` is a time of `time.monotonic`."""
 
@@ -51,22 +59,32 @@ class KeptProcesses:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._idle: dict[Hashable, _IdleProcess] = {}
+        self._idle: dict[ProcessKey, _IdleProcess] = {}
         """By conversation, the one that has been idle for longest first."""
         self._known: dict[Hashable, None] = {}
-        """The conversations that have had a process, the most recent one last."""
+        """The keys that have had a process here, and the conversations that have had one elsewhere, the latest last."""
 
-    def take(self, key: Hashable) -> tuple[HandlerProcess | None, bool]:
+    def take(self, key: ProcessKey) -> tuple[HandlerProcess | None, bool]:
         """Return a conversation's idle process, if it has one, and whether the conversation has had a job before."""
         with self._lock:
-            idle, is_known = self._idle.pop(key, None), key in self._known
-            self._known.pop(key, None)
-            self._known[key] = None
-            if len(self._known) > CONVERSATIONS_MAX:
-                del self._known[next(iter(self._known))]
+            idle, is_known = self._idle.pop(key, None), key in self._known or key.conversation in self._known
+            self._remember(key)
         return None if idle is None else idle.process, is_known
 
-    def keep(self, key: Hashable, process: HandlerProcess, idle_sec_max: float) -> None:
+    def forget(self, conversation: Hashable) -> None:
+        """End a conversation's idle processes, and count it as one that has had a job before."""
+        with self._lock:
+            self._remember(conversation)
+            for key in [key for key in self._idle if key.conversation == conversation]:
+                _end_in_background(self._idle.pop(key).process)
+
+    def _remember(self, name: Hashable) -> None:
+        self._known.pop(name, None)
+        self._known[name] = None
+        if len(self._known) > CONVERSATIONS_MAX:
+            del self._known[next(iter(self._known))]
+
+    def keep(self, key: ProcessKey, process: HandlerProcess, idle_sec_max: float) -> None:
         """Keep a process for its conversation's next job."""
         with self._lock:
             if (other := self._idle.pop(key, None)) is not None:
@@ -88,7 +106,7 @@ class Turn:
     def __init__(
         self,
         kept: KeptProcesses,
-        key: Hashable,
+        key: ProcessKey,
         idle_sec_max: float,
         create: CreateProcess,
         call: tuple[CallMessage, EnforcedLimits, Callable[[str], None]],

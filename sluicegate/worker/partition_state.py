@@ -55,6 +55,11 @@ class PartitionState:
         if metadata:
             self._skip_below, self._not_skipped = _parse_metadata(position, metadata)
 
+    @property
+    def read_to(self) -> int:
+        """The offset after the last record that was read."""
+        return self._read_to
+
     def add(self, waiting: WaitingGrant) -> bool:
         """Add a record; returns False if it was taken before."""
         offset = waiting.record.offset

@@ -420,14 +420,15 @@ class Worker:
         outputs: list[OutputRecord] = []
         # New ids go into the first map, so they are forgotten if the commit fails and the grants are judged again.
         seen = ChainMap[str, None]({}, self._seen_grant_ids)
-        withdrawn = {waiting.withdraws for waiting in grants.waiting}
+        withdrawn = grants.list_withdrawn()
         busy = {self._handlers.get_conversation(attempt.grant) for attempt in self._running.values()}
         for waiting in grants.waiting:
             if waiting.withdraws is not None:  # its grant is refused in this transaction, or was taken earlier
                 taken.append(waiting)
                 continue
             conversation = self._handlers.get_conversation(waiting.grant)
-            has_slot = len(starts) < free_slots and (conversation is None or conversation not in busy)
+            has_turn = (conversation is None or conversation not in busy) and not grants.may_be_withdrawn(waiting)
+            has_slot = has_turn and len(starts) < free_slots
             judgement: Judgement | None = Refuse(REVOKED, "the agent withdrew the job")
             if waiting.grant is None or waiting.grant.grant_id not in withdrawn:
                 judgement = self._judge(waiting, now_ms, seen, control, has_slot=has_slot)
@@ -479,7 +480,12 @@ class Worker:
         handler_index = None if grant is None else self._handlers.find(grant.topic)
         if grant is None or handler_index is None:
             return
+        is_taken_over = grant.earlier_grant_id is not None and grant.earlier_grant_id not in self._seen_grant_ids
+        if grant.earlier_grant_id is not None:  # the conversation's next grants may name the same one
+            self._seen_grant_ids[grant.earlier_grant_id] = None
         self._seen_grant_ids[grant.grant_id] = None
+        if is_taken_over:
+            self._handlers.forget_state(grant)
         while len(self._seen_grant_ids) > SEEN_GRANTS_MAX:
             self._seen_grant_ids.popitem(last=False)
         scope = get_grant_scope(grant)

@@ -13,6 +13,7 @@ import shutil
 import sys
 import uuid
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -28,7 +29,10 @@ from sluicegate.api import status
 from sluicegate.clients.desk.request import Request
 from sluicegate.clients.operator import Operator
 from sluicegate.clients.reviewer import Reviewer
+from sluicegate.schemas.tool_definitions import definition_text
+from sluicegate.worker import consumer
 from sluicegate.worker.mcp_handler import McpHandler
+from sluicegate.worker.partition_state import WAITING_MAX
 from sluicegate.worker.runtime import Worker
 from tests.support.adapters.conformance import make_png
 from tests.support.adapters.entry_points import ENTRY_POINTS, SERVER, McpEndpoint, StartedCall, Use, open_entry_points
@@ -48,9 +52,11 @@ everywhere = pytest.mark.parametrize("entry", ENTRY_POINTS)
 FILES: Final = {
     "actions.yaml": f"""
 actions:
+  - {{ topics: [job.shop.remote], run_by: worker }}
   - {{ topics: ["job.shop.*"], run_by: agent, audience: customer }}
   - {{ topics: {[f"job.box.{name}" for name in NAMES]}, audience: customer }}
   - {{ topics: [job.late.read], pool: late }}
+  - {{ topics: [job.kept.read], pool: late, tool_definition: {json.dumps(definition_text({"name": "read"}))} }}
   - {{ topics: [job.shop.visit], targets: {{ how: text }}, request_from: [adapter] }}
 """,
     "rules.yaml": """
@@ -59,7 +65,7 @@ rules:
   - { id: unnamed, match: { topics: ["job.*.visit"], risk_tags: [unknown_target] }, decision: deny }
   - { id: few, match: { topics: ["job.*.export"] }, decision: allow_with_constraints,
       constraints: { max_affected_rows: 10 } }
-  - { id: rest, match: { topics: ["job.*.read", "job.*.visit"] }, decision: allow }
+  - { id: rest, match: { topics: ["job.*.read", "job.*.visit", "job.*.remote"] }, decision: allow }
 """,
 }
 
@@ -76,6 +82,7 @@ def site(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPa
         worker.handles("job.box.*", limits={"max_affected_rows": "amount"}, large_outputs=True)(
             McpHandler("box", SERVER, (), ())
         )
+        worker.handles("job.shop.remote")(McpHandler("shop", SERVER, (), ()))
         worker.start()
         try:
             with Operator(tenant.settings()) as operator, Reviewer(tenant.settings(), "ken") as ken:
@@ -231,7 +238,7 @@ def test_a_denial_stands_for_the_conversation_and_a_later_reviewer_sees_it(chat:
 
 @everywhere
 def test_a_refusal_a_failure_and_a_withheld_output_read_differently(chat: Chat) -> None:
-    """An error of the tool itself arrives as it does without the gate. For an unknown outcome, see the retry above."""
+    """An error of the tool itself arrives as it does without the gate. An unknown outcome has the next test."""
     refused = chat.call("export").read()
     assert ("has not run" in refused, "some effect" in refused, chat.runs) == (True, False, [])
     failed = chat.call("read", "fail").read()
@@ -243,10 +250,10 @@ def test_a_refusal_a_failure_and_a_withheld_output_read_differently(chat: Chat) 
     assert (status.WITHHELD in leaking.read(), SECRET in leaking.read(), chat.runs) == (True, False, [900, 900])
 
 
-@pytest.mark.parametrize("entry", ["mcp"])
-def test_the_outcome_is_unknown_if_a_workers_server_ends_during_the_call(chat: Chat) -> None:
-    """The tool may have done its work before the server ended."""
-    assert status.MESSAGES["unknown"] in chat.call("read", "crash").read()
+@everywhere
+def test_the_outcome_is_unknown_if_a_server_ends_during_the_call(chat: Chat) -> None:
+    """The tool may have done its work before the server ended. Claude Code runs its servers itself."""
+    assert status.MESSAGES["unknown"] in chat.call("read" if chat.entry == "hooks" else "remote", "crash").read()
 
 
 @pytest.mark.parametrize("entry", ["http"])
@@ -274,10 +281,12 @@ def test_the_users_request_is_known_after_a_resume_and_at_another_instance(chat:
     assert "denied" in chat.call("visit", place, url=other_url, conversation_id=str(uuid.uuid4())).read()
 
 
-@pytest.mark.parametrize("entry", ["http"])
+@everywhere
 def test_the_end_of_a_conversation_withdraws_only_its_own_jobs(chat: Chat) -> None:
     """The waiting jobs of other conversations stay."""
-    own, other = chat.call("pay"), chat.call("pay", conversation_id="another")
+    own = chat.call("pay")
+    chat.await_requests(1)
+    other = chat.call("pay", conversation_id=str(uuid.uuid4()))
     chat.await_requests(2)
     with Client() as client:
         assert len(client.end_conversation(chat.conversation_id)) == 1
@@ -372,8 +381,12 @@ def test_a_client_with_a_short_timeout_gets_a_handle_for_a_call_that_waits(chat:
 
 
 @pytest.mark.parametrize("entry", ["http"])
-def test_a_cancelled_job_does_not_run_when_its_worker_comes_later(chat: Chat) -> None:
-    """The job has its grant already. The one after it runs."""
+@pytest.mark.parametrize("waiting_max", [WAITING_MAX, 1], ids=["read", "backlog"])
+def test_a_cancelled_job_does_not_run_when_its_worker_comes_later(
+    chat: Chat, waiting_max: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The job has its grant already. The one after it runs. With a backlog, the worker has not read the withdrawal."""
+    monkeypatch.setattr(consumer, "WAITING_MAX", waiting_max)
     site, ids = chat.site, [secrets.token_hex(6), secrets.token_hex(6)]
     with Client() as client:
         assert {client.submit("job.late.read", {}, job_id=job_id, wait_sec=0).state for job_id in ids} == {"queued"}
@@ -410,6 +423,26 @@ def test_a_job_that_waits_for_its_conversations_process_can_be_cancelled(chat: C
     finally:
         chat.let_finish()
         worker.stop()
+
+
+@pytest.mark.parametrize("entry", ["http"])
+def test_a_restarted_worker_knows_that_a_conversation_has_lost_its_state(chat: Chat) -> None:
+    """Only the first call after the restart is told so, and a new conversation is not."""
+
+    def ask_new_worker(*conversation_ids: str) -> list[Any]:
+        worker = Worker(chat.site.settings, "late")
+        worker.handles("*", keep_state_sec=60)(lambda call: call.has_lost_state)
+        worker.start()
+        try:
+            with Client() as client:
+                submit = partial(client.submit, "job.kept.read", wait_sec=55)
+                return [submit({"n": secrets.token_hex(4)}, correlation_id=name).output for name in conversation_ids]
+        finally:
+            worker.stop()
+
+    own = chat.conversation_id
+    assert ask_new_worker(own, own) == [False, False]
+    assert ask_new_worker(own, own, str(uuid.uuid4())) == [True, False, False]
 
 
 def make_large_result(size_bytes: int, text: str = "") -> dict[str, Any]:

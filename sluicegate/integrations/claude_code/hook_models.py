@@ -146,7 +146,7 @@ def _is_none(value: object) -> bool:
 class ToolAnswer(HookResponseModel):
     """What happens to one call."""
 
-    hook_event_name: Literal["PreToolUse", "PostToolUse"]
+    hook_event_name: Literal["PreToolUse", "PostToolUse", "PostToolUseFailure"]
     """The hook that is answered."""
     permission_decision: Literal["deny", "defer", "ask"] | None = Field(default=None, exclude_if=_is_none)
     """Absent if the call may run. Never `allow`, which would skip Claude Code's own permission prompts."""

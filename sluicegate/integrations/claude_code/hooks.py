@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import json
+import re
 import time
 from contextlib import suppress
 from dataclasses import replace
@@ -26,7 +27,7 @@ from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.models import JobStatus, Report
 from sluicegate.api.operations import Operation, RequestContext, choose_tool_payload, report_output
 from sluicegate.api.problems import explain_error, to_invalid_request
-from sluicegate.api.status import MESSAGES, WITHHELD
+from sluicegate.api.status import MESSAGES, NO_ANSWER, WITHHELD
 from sluicegate.files.names import tool_topic
 from sluicegate.integrations.claude_code.conversations import (
     Notification,
@@ -96,6 +97,10 @@ UNREVIEWED_TAG: Final = "unreviewed_output"
 Drafted rules allow `Bash` and `Monitor` only with the tags that they list, so such a call waits."""
 _REJECTED_INPUT: Final = "<tool_use_error>"
 """How the result begins if Claude Code has rejected a call's input, which it does before the hook `PreToolUse`."""
+_UNANSWERED: Final = re.compile(
+    r"(?:MCP error -3200[01]: )?(?:Connection closed|Request timed out)\Z|MCP server \".*\" tool \".*\" timed out"
+)
+"""Matches Claude Code's error for an MCP server that has exited during a call, or has not answered in time."""
 _EDITING_TOOLS: Final = ("Edit", "MultiEdit", "NotebookEdit")
 _EDIT_REFUSALS: Final = (SECRET_EDIT, UNCERTAIN_EDIT, MESSAGES["denied"])
 _PROMPTING_MODES: Final = ("default", "acceptEdits", "plan", "auto")
@@ -378,13 +383,15 @@ async def post_tool_use_failure(ctx: RequestContext, event: ToolEvent) -> HookAn
     """Claude Code's hook `PostToolUseFailure`: report the error of a call.
 
     This hook can neither replace the error's text nor end the turn. If review objects to the text, the mod replaces
-    it. Without the mod, `PostToolBatch` ends the turn.
+    it. Without the mod, `PostToolBatch` ends the turn. If an MCP server has not answered, the model is told that the
+    outcome is unknown.
     """
-    job = await _report_failure(
-        ctx, (await _find_started_job(ctx, event)).job_id, event.error, interrupted=event.is_interrupt
-    )
+    is_unanswered = event.tool_name.startswith(MCP) and _UNANSWERED.match(event.error) is not None
+    job, kind = await _find_started_job(ctx, event), NO_ANSWER if is_unanswered else "ToolError"
+    job = await _report_failure(ctx, job.job_id, event.error, kind, interrupted=event.is_interrupt)
     await ctx.jobs.wait_until(job.job_id, lambda job: job.has_ended, ctx.started_at + _parse_options(ctx).wait_sec)
-    return HookAnswer()
+    notice = ToolAnswer(hook_event_name="PostToolUseFailure", additional_context=MESSAGES["unknown"])
+    return HookAnswer(hook_specific_output=notice if is_unanswered else None)
 
 
 async def _is_error_exposed(ctx: RequestContext, job: TrackedJob) -> bool:

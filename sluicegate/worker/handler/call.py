@@ -30,7 +30,7 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from sluicegate.grants.outcomes import ERROR_CHARS_MAX, LARGE_OUTPUT_BYTES_MAX, OUTPUT_BYTES_MAX, shorten_error
+from sluicegate.grants.outcomes import LARGE_OUTPUT_BYTES_MAX, OUTPUT_BYTES_MAX, shorten_error
 from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError
 from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.worker.handler.frames import (
@@ -311,7 +311,7 @@ def run_call(handler: Handler, call: Call, run_coroutine: Callable[[Any], Any] |
     try:
         content = to_json_bytes(value.value if has_failed else value)
     except BadPayload as error:
-        return Raised("BadOutput", f"the handler returned {error}"[:ERROR_CHARS_MAX], stopped=False)
+        return Raised("BadOutput", shorten_error(f"the handler returned {error}"), stopped=False)
     if len(content) > (bytes_max := call.output_bytes_max):
         message = f"the handler returned {len(content)} bytes, more than {bytes_max}; store it and return a link"
         return Raised("OutputTooLarge", message, stopped=False)
@@ -377,7 +377,7 @@ def _receive_call(channel: Channel, stopping: Stopping) -> Call:
     message = msgspec.convert(json.loads(channel.receive()), CallMessage)
     return Call(
         **{name: getattr(message, name) for name in message.__struct_fields__},
-        progress=lambda note: channel.send(Note(str(note)[:ERROR_CHARS_MAX])),
+        progress=lambda note: channel.send(Note(shorten_error(str(note)))),
         stopping=stopping,
         spender=channel,
     )

@@ -31,6 +31,7 @@ from tests.support.adapters.shop import KINDS
 
 WAIT_SEC: Final = 60
 SERVER: Final = [sys.executable, "-S", lifecycle_tool.__file__]
+_NOTICE: Final = r"A reviewer changed the arguments.*?Tell the user|This call started, and nobody.*?to check\."
 
 
 class Use(NamedTuple):
@@ -251,7 +252,7 @@ class ClaudeCode(EntryPoint):
         with scripted(self.folder, (f"mcp__shop__{use.tool}", use.arguments)) as (model, environment):
             await _run_program(command, self.folder, environment | self.environment(use.url))
         # Claude Code adds a hook's notice beside the result.
-        notices = re.findall(r"A reviewer changed the arguments.*?Tell the user", model.read.replace('\\"', '"'))
+        notices = re.findall(_NOTICE, model.read.replace('\\"', '"'))
         return " ".join([*model.results[-1:], *notices[-1:]])
 
 

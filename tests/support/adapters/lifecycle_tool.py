@@ -8,9 +8,9 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-NAMES: Final = ("read", "pay", "export", "visit")
-"""The policy allows `read`, asks about `pay`, limits `export`, and allows `visit` only to a place that the user
-named."""
+NAMES: Final = ("read", "pay", "export", "visit", "remote")
+"""The policy allows `read`, asks about `pay`, limits `export`, and allows `visit` only to a place that the user named.
+A worker runs `remote` at every entry point."""
 SECRET: Final = "AKIA" + "Q3EGUNXKZ7T5WB2M"
 WAIT_SEC_MAX: Final = 60
 
