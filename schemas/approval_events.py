@@ -22,6 +22,7 @@ from sluicegate.schemas.records import (
     BatchId,
     Choice,
     Context,
+    ConversationOffer,
     CorrelationId,
     DeskName,
     Edited,
@@ -149,6 +150,7 @@ class ApprovalRequest(Event, kw_only=True):
     offered_scopes: Annotated[list[PermitScope], "what an approval may choose to be no longer asked about"] = []
     offered_subjects: PermitSubjects | None = None
     identical_calls: Annotated[list[IdenticalCall], "earlier requests for the same call that wait or were denied"] = []
+    conversation_offer: ConversationOffer | None = None
 
 
 class RequestWithdrawn(Event, kw_only=True):

@@ -5,9 +5,15 @@ An approval request carries a list of effects for the reviewer. The list quotes 
 
 from __future__ import annotations
 
+from typing import Literal
+
 import msgspec
 
 from sluicegate.schemas.records import ScopeKind
+
+WideScopes = tuple[tuple[str, str], ...]
+"""The kind and subject of each thing that a conversation's approvals must cover, such as `("host", "a.example")`."""
+FileUse = Literal["", "create", "edit", "delete", "run", "program"]
 
 
 class Effect(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -17,6 +23,11 @@ class Effect(msgspec.Struct, frozen=True, omit_defaults=True):
     file's path, and is text from the agent. ``argument`` is the payload path of the text in which the effect was found,
     and ``start`` and ``end`` mark the characters in that text. If a permit can name the subject, ``scope`` is the
     subject's normal form and ``scope_kind`` is its type.
+
+    The remaining fields are for the gate, and reviewers do not get them. A permit for one conversation covers the
+    effect if it names all ``wide_scopes``. ``file`` is the normal form of a path that the conversation's history is
+    about, and ``file_use`` says what the call does with it. For `program`, it is only a name. ``language`` is that of a
+    script.
     """
 
     kind: str
@@ -26,3 +37,7 @@ class Effect(msgspec.Struct, frozen=True, omit_defaults=True):
     end: int = 0
     scope_kind: ScopeKind | None = None
     scope: str = ""
+    wide_scopes: WideScopes = ()
+    file_use: FileUse = ""
+    file: str = ""
+    language: str = ""

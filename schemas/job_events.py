@@ -26,6 +26,8 @@ from sluicegate.schemas.records import (
     ConfirmationAnswer,
     Context,
     ControlOffset,
+    ConversationOffer,
+    ConversationScope,
     CorrelationId,
     DecisionKind,
     EndKind,
@@ -207,6 +209,11 @@ class Decision(SubmissionEvent, kw_only=True):
     title: JobTitle | None = None
     edits: Annotated[
         list[Sealed], "what reviewers have changed, in order: JSON of values by path, encrypted; empty if too large"
+    ] = []
+    conversation_scopes: Annotated[list[ConversationScope], "what permits for its conversation can name instead"] = []
+    conversation_offer: Annotated[ConversationOffer | None, "if the user is asked: what their yes also covers"] = None
+    file_marks: Annotated[
+        list[int], "keyed hashes by which later jobs of its conversation find the files it writes"
     ] = []
 
 

@@ -10,6 +10,7 @@ from sluicegate.schemas.records import (
     AgentId,
     Cause,
     ControlOffset,
+    ConversationOffer,
     DeskName,
     Event,
     JobId,
@@ -66,10 +67,12 @@ class PermitOffered(PermitTerms, kw_only=True):
 
 
 class PermitGiven(PermitTerms, kw_only=True):
-    """People let later jobs run without a question."""
+    """Reviewers, or the agent's user within one conversation, let later jobs run without a question."""
 
     given_by: Annotated[list[str], "ids of these people"]
     listed_givers: Annotated[list[str], "those of them in `reviewers.yaml`; removing one ends the permit"] = []
+    conversation_offer: Annotated[ConversationOffer | None, "the further scopes, if the permit names those"] = None
+    is_from_user: Annotated[bool, "whether the confirmation of the agent's user gave it, and no reviewer"] = False
 
 
 class PermitUsed(PermitEvent, kw_only=True):

@@ -327,6 +327,28 @@ class PermitScope(msgspec.Struct, kw_only=True):
 PermitSubjects = Annotated[Sealed, "the target, program or folder of each offered scope, encrypted like a title"]
 
 
+class ConversationScope(msgspec.Struct, kw_only=True):
+    """One thing in a job that a permit for its conversation would have to name, such as a whole program or host."""
+
+    tag: ReasonTag
+    kind: Annotated[str, "what it names, such as `whole_program`, `code`, `host`, `folder` or `whole_tool`"]
+    digests: Annotated[str, "keyed hashes of it and of each other scope that covers it, with blanks between"]
+    rules: Annotated[str, "in an offer: the rules that it lifts, each as layer/id@hash, with blanks between"] = ""
+
+    @property
+    def digest(self) -> str:
+        """Its own keyed hash."""
+        return self.digests.partition(" ")[0]
+
+
+class ConversationOffer(msgspec.Struct, kw_only=True):
+    """What an approval or a confirmation can also cover, for the rest of the job's conversation."""
+
+    permit: Annotated[Permit, "the permit; the numbers of its scopes follow those of the other offered scopes"]
+    scopes: Annotated[list[ConversationScope], "what it covers"]
+    subjects: PermitSubjects | None = None
+
+
 class VerdictRef(msgspec.Struct, kw_only=True):
     """One verdict that counted, as evidence."""
 

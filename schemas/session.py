@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 import msgspec
+
+MORE_FOLDERS_MAX: Final = 64
+"""How many further folders a workspace can have. Any others count as outside."""
 
 
 class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -15,6 +20,7 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         cwd: The folder in which this call runs; by default the workspace.
         run_folders: Run folders of Sluicegate that the call must not reach. The agent API fills this in. It can only
             make a call wait.
+        more_folders: Further folders of the workspace, such as git worktrees. The model must not be able to add one.
 
     Example:
         ```python
@@ -28,3 +34,4 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     workspace: str | None = None
     cwd: str | None = None
     run_folders: tuple[str, ...] = ()
+    more_folders: tuple[str, ...] = ()

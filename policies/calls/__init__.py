@@ -14,7 +14,7 @@ Here is one command on its way through the package:
     >>> command = "dir=../mail; rm -rf build $dir"
     >>> for effect in read_shell(command, Knowledge(), make_place("/home/dev/shop")):
     ...     print(describe_effect(effect))
-    deletes single files, build output or temporary files: `build`
+    deletes its own files, build output or temporary files: `build`
     deletes outside the workspace: `/home/dev/mail`
 
 - `arguments` is where the gate enters. The policy declares that the argument `command` is a shell command, so
@@ -29,11 +29,13 @@ Here is one command on its way through the package:
 - `files` finds that `build` is build output, and that `/home/dev/mail` is outside the workspace. It also asks `reach`
   whether a path can lead to the gate's own keys.
 - `scopes` adds what a *permit* could name for each effect. A permit is a reviewer's approval of similar calls in the
-  future.
+  future. `command_scopes` adds the wider scopes that an approval can cover within its own conversation.
+- `conversation_files` would change the effects if the conversation had written a file that the call runs or deletes.
 - `effects` gives each kind of effect its tag, here `clean_up` and `delete`, and the sentence that a reviewer reads.
 
 Other calls need the remaining modules. `shell_outputs` predicts what `$(...)` or a pipe delivers, `scripts` reads the
 languages of `sed`, `awk` and `find`, and `sql` reads SQL. `targets` decides whether a recipient or a URL is known.
+`tool_scopes` says whether an approval can cover a whole tool, and `harmful_words` lists the names that rule that out.
 `checks` validates these parts of a policy when the policy is loaded.
 
 The examples in this package use the workspace `/home/dev/shop`. The *workspace* is the folder of the project that the

@@ -30,7 +30,13 @@ from sluicegate.policies.calls.files import Access, Place
 from sluicegate.policies.calls.invocations import classify_url
 from sluicegate.policies.calls.knowledge import Knowledge
 from sluicegate.policies.calls.reach import READS_ALL, Search, describe_search_tool, resolve_path
-from sluicegate.policies.calls.scopes import NO_SCOPE, find_path_scope, find_target_scope
+from sluicegate.policies.calls.scopes import (
+    NO_SCOPE,
+    find_fetch_scopes,
+    find_folder_scopes,
+    find_path_scope,
+    find_target_scope,
+)
 from sluicegate.policies.calls.shell import read_shell
 from sluicegate.policies.calls.sql import read_sql
 from sluicegate.policies.calls.targets import KnownTargets, find_addresses, find_links
@@ -39,7 +45,7 @@ from sluicegate.policies.parsing.json_paths import format_json_path, iter_string
 from sluicegate.policies.parsing.normal_forms import normalize_text, parse_url
 from sluicegate.policies.rules.actions import Action, PathSteps
 from sluicegate.policies.rules.declared import UNREADABLE, iter_values
-from sluicegate.schemas.effects import Effect
+from sluicegate.schemas.effects import Effect, FileUse
 
 VALUES_MAX: Final = 1_000
 """How many targets one argument may have."""
@@ -97,11 +103,19 @@ def _read_effect_argument(
             found = [Effect("unreadable")]
         elif entry.kind in _ACCESSES:
             access: Access = "glob" if is_glob else _ACCESSES[entry.kind]
-            found = _read_path(entry, access, value, knowledge, place, search)
+            found = _read_path(entry, access, value, knowledge, place, search, _guess_file_use(entry, payload))
         else:
             found = _read_value(entry, value, knowledge, place)
         effects += [_locate(effect, format_json_path(location)) for effect in found]
     return effects
+
+
+def _guess_file_use(entry: EffectEntry, payload: Any) -> FileUse:
+    """Return whether a tool writes a whole file, as `Write` does, or may change only a part, as `Edit` does."""
+    if entry.kind != "write_path":
+        return ""
+    is_whole = isinstance(payload, dict) and not payload.keys().isdisjoint(("content", "contents", "file_text"))
+    return "create" if is_whole and payload.get("mode") != "append" and not payload.get("append") else "edit"
 
 
 def _read_target_argument(payload: Any, steps: PathSteps, target: TargetEntry, known: KnownTargets) -> list[Effect]:
@@ -145,11 +159,12 @@ def _read_value(entry: EffectEntry, text: str, knowledge: Knowledge, place: Plac
         return read_sql(text, entry.dialect)
     # Without a workspace the tool runs on a server, whose own services are not the agent's to read.
     found = classify_url(text, sends=False, is_local=place.workspace is not None)
-    return [Effect(kind, subject, "", 0, len(text)) for kind, subject in found]
+    scopes = {"unknown_target": find_fetch_scopes(text)}
+    return [Effect(kind, subject, "", 0, len(text), wide_scopes=scopes.get(kind, ())) for kind, subject in found]
 
 
 def _read_path(
-    entry: EffectEntry, access: Access, text: str, knowledge: Knowledge, place: Place, search: Search
+    entry: EffectEntry, access: Access, text: str, knowledge: Knowledge, place: Place, search: Search, use: FileUse
 ) -> list[Effect]:
     """Return the effects of an argument that is a path."""
     cwd = place.cwd
@@ -168,7 +183,8 @@ def _read_path(
     effects = []
     for kind in knowledge.files.classify(access, path, place, search):
         scope = find_path_scope(kind, permitted_path, only_reads=entry.kind == "read_path")
-        effects.append(Effect(kind, path, "", 0, len(text), *scope))
+        wide_scopes = find_folder_scopes(kind, path, place) if permitted_path else ()
+        effects.append(Effect(kind, path, "", 0, len(text), *scope, wide_scopes, use, path if use else ""))
     return effects
 
 

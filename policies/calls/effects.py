@@ -16,8 +16,6 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
-import msgspec
-
 from sluicegate.policies.documents.calls import EffectTag
 from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.titles import Title, TitlePart
@@ -35,6 +33,7 @@ KINDS: Final[Mapping[str, EffectKind]] = {
     "gate_settings": EffectKind("gate_settings", "changes the gate's own settings"),
     "delete_outside": EffectKind("delete", "deletes outside the workspace"),
     "delete": EffectKind("delete", "deletes or overwrites what may not come back"),
+    "delete_file": EffectKind("delete", "deletes a file that this conversation did not create"),
     "secrets": EffectKind("secrets", "touches secrets"),
     "unknown_target": EffectKind("unknown_target", "reaches a target that nobody named"),
     "send": EffectKind("send", "sends data"),
@@ -49,6 +48,7 @@ KINDS: Final[Mapping[str, EffectKind]] = {
     "run_outside": EffectKind("unknown", "runs code outside the workspace"),
     "outside_argument": EffectKind("unknown", "hands a path outside the workspace to a program"),
     "new_code": EffectKind("unknown", "runs code that the call itself brings"),
+    "own_script": EffectKind("unknown", "runs a script that this conversation has written"),
     "unknown_program": EffectKind("unknown", "runs an unknown program"),
     "unknown_usage": EffectKind("unknown", "uses an unknown option or argument"),
     "unknown_value": EffectKind("unknown", "uses a value that is not known before it runs"),
@@ -60,7 +60,7 @@ KINDS: Final[Mapping[str, EffectKind]] = {
     "unknown": EffectKind("unknown", "has an unknown effect"),
     "run_code": EffectKind("run_code", "runs the project's code"),
     "fetch": EffectKind("fetch", "reads from the network"),
-    "clean_up": EffectKind("clean_up", "deletes single files, build output or temporary files"),
+    "clean_up": EffectKind("clean_up", "deletes its own files, build output or temporary files"),
     "write": EffectKind("write", "writes in the workspace or a temporary folder"),
     "read": EffectKind("read", "reads"),
 }
@@ -100,7 +100,7 @@ def select_shown(effects: Iterable[Effect]) -> list[Effect]:
 
     The first effect of each kind is chosen before any repetition, so that fifty deletions cannot hide one upload.
     """
-    without_scopes = (msgspec.structs.replace(effect, scope_kind=None, scope="") for effect in effects)
+    without_scopes = (Effect(one.kind, one.subject, one.argument, one.start, one.end) for one in effects)
     ranked = sorted(dict.fromkeys(without_scopes), key=get_rank)
     candidates = select_serious(ranked) or ranked
     # In reverse order, the first effect of a kind overwrites the later ones.

@@ -40,6 +40,7 @@ from sluicegate.policies.calls.reach import (
 from sluicegate.policies.documents.calls import FilePatterns
 from sluicegate.policies.parsing.normal_forms import find_home, fold_path, is_under, normalize_path
 from sluicegate.policies.parsing.patterns import Glob
+from sluicegate.schemas.session import MORE_FOLDERS_MAX
 
 Access = Literal["read", "glob", "search", "write", "write_tree", "delete", "delete_tree", "run"]
 """`search` and the accesses that end in `_tree` reach everything below a folder. `glob` picks the files of a search."""
@@ -96,6 +97,8 @@ class Place(NamedTuple):
     cwd: str | None = None
     run_folders: tuple[str, ...] = ()
     """The run folder of the agent API that has passed the call on, in each of its spellings."""
+    more_folders: tuple[str, ...] = ()
+    """Further folders of the workspace, such as git worktrees, in normal form and with the deepest first."""
 
     @property
     def home(self) -> str:
@@ -104,10 +107,24 @@ class Place(NamedTuple):
 
     def contains(self, path: str) -> bool:
         """Return whether a path in normal form is inside the workspace."""
-        return self.workspace is not None and is_under(path, self.workspace)
+        return self.find_root(path) is not None
+
+    @property
+    def roots(self) -> tuple[str, ...]:
+        """All folders of the workspace, with the main one first."""
+        return self.more_folders if self.workspace is None else (self.workspace, *self.more_folders)
+
+    def find_root(self, path: str) -> str | None:
+        """Return the folder of the workspace that contains a path in normal form, or None."""
+        for root in self.roots:
+            if is_under(path, root):
+                return root
+        return None
 
 
-def make_place(workspace: str | None, cwd: str | None = None, run_folders: Sequence[str] = ()) -> Place:
+def make_place(
+    workspace: str | None, cwd: str | None = None, run_folders: Sequence[str] = (), more_folders: Sequence[str] = ()
+) -> Place:
     """Return the place for folders that are not yet in normal form. Without ``cwd``, a call runs in the workspace."""
     folder = None if workspace is None else normalize_path(workspace)
     if folder == "/":  # every path would be inside it
@@ -115,7 +132,9 @@ def make_place(workspace: str | None, cwd: str | None = None, run_folders: Seque
     working = folder if cwd is None else normalize_path(cwd, None, find_home(folder))
     # The agent can send these itself, so their number and depth are limited like those of any path.
     plain = (path for path in run_folders[:RUN_FOLDERS_MAX] if path.count("/") <= NAMES_MAX)
-    return Place(folder, working, tuple(plain))
+    more = {normalize_path(path, None, find_home(folder)) or "/" for path in more_folders[:MORE_FOLDERS_MAX]}
+    deepest_first = sorted(more - {"/", folder}, key=lambda path: (-len(path), path))
+    return Place(folder, working, tuple(plain), tuple(deepest_first))
 
 
 class _Patterns:
@@ -330,15 +349,17 @@ class FileRules:
             # `/tmp/.mcp.json` matters too: a temporary folder can be above the workspace, or be copied into it.
             return [*kinds, *self._classify_guarded(access, relative, is_root=False), "write"]
 
-        kinds += self._classify_guarded(access, relative, is_root=path == place.workspace)
+        kinds += self._classify_guarded(access, relative, is_root=path in place.roots)
         if not is_inside:
             return [*kinds, "delete_outside" if deletes else "write_outside"]
-        # `rm old.py` is routine. `rm -r src`, `rm *.py` and `echo > shop.db` are not, unless a build restores the
-        # files.
+        if self._rebuilt.match(relative):
+            return [*kinds, "clean_up" if deletes else "write"]
+        # `rm old.py` becomes routine if the conversation has created that file. `rm -r src`, `rm *.py` and
+        # `echo > shop.db` never do.
         deletes_many = deletes and (access == "delete_tree" or "*" in relative or "?" in relative)
-        if (deletes_many or self._data.match(relative)) and not self._rebuilt.match(relative):
+        if deletes_many or self._data.match(relative):
             return [*kinds, "delete"]
-        return [*kinds, "clean_up" if deletes else "write"]
+        return [*kinds, "delete_file" if deletes else "write"]
 
     def _is_misleading(self, path: str, place: Place) -> bool:
         """Return whether `xargs` or `$(...)` would later turn a new path into other paths or into options.
@@ -349,7 +370,7 @@ class FileRules:
         if '"' in relative or "\\" in relative or relative.count("'") > 1:  # `xargs` removes quotes
             return True
         # A later call could append to such a name: `for f in a*; do touch "$f-pre=sh"; done`. Folding hides the space.
-        if _OPEN_LAST_WORD.search(path.removeprefix(place.workspace or "")):
+        if _OPEN_LAST_WORD.search(path.removeprefix(place.find_root(path) or "")):
             return True
         # `sed -i d $(ls *.py)` edits `CLAUDE.md` if a file is named `a CLAUDE.md b.py`.
         parts = relative.split()
@@ -424,21 +445,24 @@ class FileRules:
         """
         if not deletes:
             return self._scratch.match(folded)
-        workspace = fold_path(place.workspace or "")
+        roots = [fold_path(root) for root in place.roots or ("",)]
         before_wildcard = _WILDCARD.split(folded)[0]
         if before_wildcard == folded:
-            covers_workspace = is_under(workspace, folded)
+            covers_workspace = any(is_under(root, folded) for root in roots)
         else:
-            covers_workspace = f"{workspace}/".startswith(before_wildcard)
+            covers_workspace = any(f"{root}/".startswith(before_wildcard) for root in roots)
         parent = before_wildcard.rstrip("/").rpartition("/")[0]
         return self._scratch.match(parent) and not covers_workspace
 
 
 def _fold_relative(path: str, place: Place) -> str:
     """Return a folded path, relative to the workspace if it is inside."""
-    if place.contains(path) and place.workspace != place.home:
+    root = place.find_root(path)
+    # A further folder keeps its own name if that is hidden, so that adding `~/.claude` does not unprotect its files.
+    is_hidden = root != place.workspace and "/." in (root or "").removeprefix(place.workspace or "/")
+    if root is not None and root != place.home and not is_hidden:
         # The folders above the workspace say nothing about a file in it: a worktree may be under `.claude`.
-        return fold_path("." + path[len(place.workspace or "") :])
+        return fold_path("." + path[len(root) :])
     return fold_path(path)
 
 

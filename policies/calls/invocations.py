@@ -20,9 +20,14 @@ import re
 import shlex
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from itertools import islice, takewhile
-from typing import Final, NamedTuple, cast, get_args
+from typing import Any, Final, NamedTuple, cast, get_args
 
+from msgspec.structs import replace
+
+from sluicegate.policies.calls import command_scopes
+from sluicegate.policies.calls.effects import KINDS, ROUTINE_TAGS
 from sluicegate.policies.calls.files import Access, Place, may_be_in_git_folder, may_be_instructions
+from sluicegate.policies.calls.harmful_words import names_live_system, split_words, suggests_harm
 from sluicegate.policies.calls.knowledge import Knowledge
 from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Invocation, Mismatch, Use, Value
 from sluicegate.policies.calls.reach import (
@@ -33,13 +38,20 @@ from sluicegate.policies.calls.reach import (
     reads_input,
     resolve_path,
 )
-from sluicegate.policies.calls.scopes import NO_SCOPE, ScopeText, find_path_scope, find_target_scope
+from sluicegate.policies.calls.scopes import (
+    NO_SCOPE,
+    ScopeText,
+    find_fetch_scopes,
+    find_folder_scopes,
+    find_path_scope,
+    find_target_scope,
+)
 from sluicegate.policies.calls.scripts import is_harmless_awk, is_harmless_sed, parse_find
 from sluicegate.policies.calls.shell_outputs import SEPARATOR, Stream, list_paths, predict_output
 from sluicegate.policies.calls.sql import read_client_sql
 from sluicegate.policies.calls.targets import find_links
 from sluicegate.policies.parsing.normal_forms import is_under, parse_url
-from sluicegate.schemas.effects import Effect
+from sluicegate.schemas.effects import Effect, FileUse, WideScopes
 
 WORK_UNITS_MAX: Final = 4_000
 """How much work one call may take. A unit is about one command or path, and each round of a loop counts.
@@ -104,6 +116,13 @@ _READS_OWN_INPUT: Final = re.compile(r"\b(?:read|head|od|xxd|hexdump)\b.*\n.")
 """Finds a command such as `head -c 1` that can consume the start of the next line of a script."""
 _CONSOLES: Final = frozenset("shell shell_plus dbshell runner console dbconsole eval exec tinker repl".split())
 """Commands of frameworks that run the code that they are given."""
+_EDITORS: Final = frozenset("sed gsed yq sort uniq gzip gunzip".split())
+"""Programs that choose the content of the files that they write, unlike `touch` or a compiler."""
+_RECOVERABLE_DELETIONS: Final = ("git rm", "rmdir")
+"""These remove only what git has, or empty folders."""
+_INERT_KINDS: Final = ("unknown_program", "unknown_usage", "unknown_variable", "outside_argument")
+"""What prose and subcommands often yield if they are read as a command, as `set viewport 800` does."""
+_PLAIN_HEADER: Final = re.compile(r"(?i)accept: ?[\w./+*-]{1,60}|x-github-api-version: ?[\d-]{1,10}")
 _IMAGE_BUILDS: Final = ("docker build", "docker buildx build", "podman build")
 _STDIN_PATHS: Final = ("-", "/dev/stdin", "/dev/fd/0")
 _JQ_BEYOND_INPUT: Final = re.compile(r'(?<![\w."])env\b|\$\s*ENV|\A\s*(?:import|include)\s')
@@ -123,11 +142,15 @@ class TooLong(Exception):
 
 
 class Context(NamedTuple):
-    """What a program starts with: its possible working folders, its input if known, and how deeply it is nested."""
+    """What a program starts with: its possible working folders, its input if known, and how deeply it is nested.
+
+    ``launcher`` is a command that looks the program up in its own way, such as `npx` or `python -m`.
+    """
 
     folders: Folders
     stdin: Stream | None = None
     depth: int = 0
+    launcher: str = ""
 
 
 class InvocationReader:
@@ -149,6 +172,9 @@ class InvocationReader:
         """Whether such names are assumed to contain a space in the current reading of the call."""
         self._has_changed_shell = False
         """Whether programs now get a variable that is not known to be harmless, or the input of an `exec <`."""
+        self._exported: dict[str, None] = {}
+        """The assignments of those variables, such as `FORCE=1`."""
+        self._is_trying = False
         self._created: set[str] = set()
         """The paths whose content this call chooses. Running one of them runs code that nobody has seen."""
         self._work_units = 0
@@ -156,7 +182,6 @@ class InvocationReader:
             "create": self._read_created,
             "possible_path": self._read_possible_path,
             "possible_value": self._read_possible_value,
-            "url": self._read_fetched_url,
             "send_url": self._read_sent_url,
             "data": self._read_data,
             "host": self._read_host,
@@ -174,12 +199,17 @@ class InvocationReader:
             "find": self._read_find,
         }
 
-    def add(self, kind: str, value: Value, subject: str | None = None, scope: ScopeText = NO_SCOPE) -> None:
-        """Record an effect of a word. The subject is by default the word itself. ``scope`` is what a permit names."""
+    def add(
+        self, kind: str, value: Value, subject: str | None = None, scope: ScopeText = NO_SCOPE, **more: Any
+    ) -> None:
+        """Record an effect of a word. The subject is by default the word itself. ``scope`` is what a permit names.
+
+        ``more`` are further fields of `Effect`.
+        """
         text = value.text if subject is None else subject
         if not text.isascii():
             text = _PLACEHOLDER.sub("…", text).replace(SEPARATOR, " ")
-        self.effects[Effect(kind, text, "", value.start, value.end, *scope)] = None
+        self.effects[Effect(kind, text, "", value.start, value.end, *scope, **more)] = None
 
     def charge_work(self, count: int = 1) -> None:
         """Raise TooLong once more than `WORK_UNITS_MAX` are counted."""
@@ -223,9 +253,20 @@ class InvocationReader:
         return frozenset(resolve_path(text, folder, self._place.home) for folder in folders)
 
     def touch(
-        self, access: Access, value: Value, folders: Folders, *, creates: bool = False, search: Search = READS_ALL
+        self,
+        access: Access,
+        value: Value,
+        folders: Folders,
+        *,
+        use: FileUse = "",
+        search: Search = READS_ALL,
+        language: str = "",
     ) -> None:
-        """Record an access to a path. With ``creates``, the command chooses the file's content."""
+        """Record an access to a path.
+
+        ``use`` is `create` if the command chooses the whole content of the file, and `edit` if it chooses a part. It is
+        `run` for a script in ``language``.
+        """
         # `-` is the standard input or output, except in `rm -`.
         if not value.text or (value.text == "-" and not access.startswith("delete")):
             return
@@ -235,15 +276,23 @@ class InvocationReader:
                 continue
             # After `cd /etc`, a reviewer must see `/etc/hosts` and not just `hosts`.
             shown = value.text if value.text.startswith(("/", "~")) or self._place.contains(path) else path
+            is_new_code = access == "run" and any(is_under(path, created) for created in self._created)
+            # `cp a.py .` does not replace the folder.
+            is_folder = path in self._place.roots or path in folders
+            file_use = "" if is_new_code or is_folder else use
             for kind in self._knowledge.files.classify(access, path, self._place, search):
-                self.add(kind, value, shown, find_path_scope(kind, path, only_reads=access in ("read", "glob")))
+                scope = find_path_scope(kind, path, only_reads=access in ("read", "glob"))
+                own_use = "delete" if kind == "delete_file" else file_use
+                file = {"file_use": own_use, "file": path, "language": language} if own_use else {}
+                self.add(kind, value, shown, scope, wide_scopes=find_folder_scopes(kind, path, self._place), **file)
             # `sed -i d *.md` also edits `CLAUDE.md`.
             if access == "write" and value.is_pattern and may_be_instructions(path):
                 self.add("protected", value, shown)
             # `echo ... > x.sh; sh x.sh` runs code that is not the project's.
-            if access == "run" and any(is_under(path, created) for created in self._created):
-                self.add("new_code", value)
-            if creates and path != self._place.workspace and path not in folders:
+            if is_new_code:
+                language_of_file = language or command_scopes.guess_language("", path)
+                self.add("new_code", value, wide_scopes=command_scopes.list_code_scopes(language_of_file))
+            if file_use in ("create", "edit") and access != "write_tree":
                 self._created.add(path)
 
     def check_parent(self, value: Value, folders: Folders) -> None:
@@ -274,7 +323,9 @@ class InvocationReader:
         knowledge, text = self._knowledge, value.text
         if UNKNOWN not in text and knowledge.matches_variable("harmless", f"{name}={text.replace(SAFE_WORD, '0')}"):
             return
-        self._has_changed_shell |= folders is not None
+        if folders is not None:
+            self._has_changed_shell = True
+            self._exported[f"{name}={text}"] = None
         # A reserved name counts even without `export`, because a variable such as `PATH` is exported already.
         if knowledge.matches_variable("reserved", name):
             self.add("unknown_variable", value, name)
@@ -314,14 +365,122 @@ class InvocationReader:
         # `npx jest` runs the well-known tool, but `npx pytest` runs whatever package has that name on npm.
         is_from_registry = isinstance(match, Invocation) and match.entry.dev_tool == registry
         if registry is not None and not is_from_registry:
-            self.add("install", program)
+            self.add("install", program, wide_scopes=(("package", f"{program.text} ({registry})"),))
         if isinstance(match, Mismatch):
-            scope = NO_SCOPE
-            if match.kind == "unknown_program":
-                scope = self._find_unknown_scope(match.name, [program, *arguments], context)
-            self.add(match.kind, match.value, match.name, scope)
+            self._read_mismatch(match, words[0].text, [program, *arguments], context)
             return None
         return self._read_invocation(match, [program, *arguments], whole, context._replace(depth=context.depth + 1))
+
+    def _read_mismatch(self, match: Mismatch, written: str, words: Sequence[Value], context: Context) -> None:
+        """Record a command that the table does not know. ``written`` is its program as the command spells it."""
+        program = words[0].text
+        # An approval of `shopctl` must not cover `.venv/bin/shopctl` or `npx shopctl`, which may be other files.
+        paths = self.resolve(written, context.folders) if "/" in written else {written}
+        if self._is_trying or match.kind == "unknown_value" or len(paths) != 1 or None in paths:
+            self.add(match.kind, match.value, match.name)
+            return
+        identity = f"{context.launcher} {min(paths)}".strip()  # type: ignore[type-var]  # None is excluded above
+        kind, scope = NO_SCOPE
+        if match.kind == "unknown_program":
+            kind, scope = self._find_unknown_scope(match.name, words, context)
+        narrow = kind, (kind and identity + scope.removeprefix(program)) or ""
+        wide_scopes = self._list_wide_scopes(match, identity, words, context)
+        self.add(match.kind, match.value, match.name, narrow, wide_scopes=wide_scopes, file_use="program", file=program)
+
+    def _list_wide_scopes(self, match: Mismatch, identity: str, words: Sequence[Value], context: Context) -> WideScopes:
+        """Return what an approval can cover in its conversation, for a command that the table does not know."""
+        program, *arguments = (word.text for word in words)
+        risky_words = self._knowledge.risky_words
+        if program in command_scopes.NEVER_COVERED or names_live_system(program) or suggests_harm(program, risky_words):
+            return ()
+        if any(UNKNOWN in word.text for word in words):
+            return ()
+        name = identity + match.name.removeprefix(program)
+        scopes = command_scopes.list_program_scopes(name, arguments, risky_words)
+        paths = self._list_argument_scopes(words[1:], context) if scopes else None
+        if paths is None:
+            return ()
+        if program in command_scopes.LANGUAGES:
+            return command_scopes.list_code_scopes(command_scopes.LANGUAGES[program])
+        # An unknown option of a known program can do anything, as `rg --pre sh` does. Only the same command is covered.
+        if match.kind != "unknown_program" or not all(map(_SUBCOMMAND.fullmatch, match.name.split()[1:])):
+            is_exact = self._is_described_by_words(context) and not any(word.is_pattern for word in words)
+            return (("command", f"{identity} {shlex.join(arguments)}"),) if is_exact else ()
+        surroundings = self._list_surrounding_scopes(name, context)
+        return () if surroundings is None else (*scopes, *paths, *surroundings)
+
+    def _list_surrounding_scopes(self, name: str, context: Context) -> WideScopes | None:
+        """Return the scopes for a command's input, variables and outside folder, or None if it must always ask."""
+        if None in context.folders or command_scopes.has_harmful_argument([*self._exported], ()):
+            return None
+        scopes = [("usage", f"{assignment} {name}") for assignment in self._exported]
+        if self.has_input or (self._has_changed_shell and not self._exported):
+            if context.stdin is not None and self._hides_harm([Value(context.stdin.text)], context):
+                return None
+            scopes.append(("input", name))
+        for folder in sorted(filter(None, context.folders)):
+            if not self._knowledge.files.is_own(folder, self._place):
+                found = find_folder_scopes("run_outside", f"{folder}/", self._place)
+                if not found:
+                    return None
+                scopes += found
+        return tuple(scopes)
+
+    def _list_argument_scopes(self, arguments: Sequence[Value], context: Context) -> WideScopes | None:
+        """Return the scopes of the outside paths among the arguments of an unknown program.
+
+        Return None if an argument makes the command ask every time, such as a secret file or a dangerous command.
+        """
+
+        def read_paths() -> None:
+            for word in arguments:
+                if "://" in word.text:
+                    for kind, _ in classify_url(_OPTION_PREFIX.sub("", word.text), sends=True):
+                        self.add("read" if kind != "operate" else kind, word)
+                elif command_scopes.is_word(word.text) or word.text.startswith(("/", "~", ".")):
+                    for part in re.split("[,:=@+]", _OPTION_PREFIX.sub("", word.text)):
+                        path = word._replace(text=re.sub(r"\A-+[\w-]*", "", part))
+                        self.touch("write" if re.search("[/.~]", path.text) else "read", path, context.folders)
+                        if path.text.startswith(("/", "~", "..")):
+                            self.check_parent(path, context.folders)
+
+        scopes: list[tuple[str, str]] = []
+        for effect in self._try(read_paths):
+            if effect.kind == "write_outside" and effect.wide_scopes:
+                scopes += [("paths", folder) for _, folder in effect.wide_scopes]
+            elif effect.kind not in ("read", "write"):
+                return None
+        return None if self._hides_harm(arguments, context) else tuple(dict.fromkeys(scopes))
+
+    def _hides_harm(self, arguments: Sequence[Value], context: Context) -> bool:
+        """Return whether arguments would be a command that waits, if the unknown program were a wrapper for them."""
+        inner = context._replace(stdin=None, launcher="")
+
+        def read_commands() -> None:
+            for index, word in enumerate(arguments):
+                text = _OPTION_PREFIX.sub("", word.text).strip()
+                name = next(iter(text.split()), "").rpartition("/")[2]
+                if re.sub(r"(?<=python)[\d.]+", "", name) not in self._knowledge.programs:
+                    continue
+                if command_scopes.is_word(text):
+                    self.read([word._replace(text=text), *arguments[index + 1 :]], inner)
+                else:
+                    self._read_script(word._replace(text=text), inner)
+
+        kinds = {effect.kind for effect in self._try(read_commands)}
+        return any(KINDS[kind].tag not in ROUTINE_TAGS and kind not in _INERT_KINDS for kind in kinds)
+
+    def _try(self, read: Callable[[], None]) -> list[Effect]:
+        """Return the effects that ``read`` finds, without recording them."""
+        before = self.effects, self._created, self._exported, self._has_changed_shell, self.possibly_empty
+        self.effects, self._created, self._exported, self.possibly_empty = {}, set(), {}, {}
+        self._is_trying = True
+        try:
+            read()
+            return [*self.effects]
+        finally:
+            self._is_trying = False
+            self.effects, self._created, self._exported, self._has_changed_shell, self.possibly_empty = before
 
     def _find_unknown_scope(self, name: str, words: Sequence[Value], context: Context) -> ScopeText:
         """Return what a permit can name for a program or subcommand that is not in the table.
@@ -380,14 +539,15 @@ class InvocationReader:
             return program._replace(text=name)
         # `.venv/bin/pip install x` both runs a file of the project and does what `pip install` does.
         if name in self._knowledge.programs or _TOOL_FOLDER.fullmatch(folder):
-            self.touch("run", program, context.folders)
+            self.touch("run", program, context.folders, use="run", language=command_scopes.SHELL)
             return program._replace(text=name)
         self._read_project_program(words, context)
         return None
 
-    def _read_project_program(self, words: Sequence[Value], context: Context) -> None:
+    def _read_project_program(self, words: Sequence[Value], context: Context, interpreter: str = "") -> None:
         """Read a script that the table does not describe, by its location, its name and its arguments."""
-        self.touch("run", words[0], context.folders)
+        language = command_scopes.guess_language(interpreter, words[0].text)
+        self.touch("run", words[0], context.folders, use="run", language=language)
         self._check_risky_name(words[0], words[0].text.rpartition("/")[2])
         for word in words[1:]:
             self._read_project_argument(word, context)
@@ -406,7 +566,7 @@ class InvocationReader:
             self._touch_cwd("run", whole, match.name, context.folders)
         elif match.effect != "none":
             scope = _find_command_scope(match, words) if self._is_described_by_words(context) else NO_SCOPE
-            self.add(match.effect, whole, match.name, scope)
+            self.add(match.effect, whole, match.name, scope, wide_scopes=self._list_known_scopes(match, words, context))
 
         if match.searches_cwd:
             # `rg x` searches the working folder. `grep x` reads its input, unless a wildcard supplies `-r`.
@@ -429,6 +589,24 @@ class InvocationReader:
         is_at_top = context.folders == {self._place.workspace}
         workspace = self._place.workspace if is_at_top else None
         return output or predict_output(words, context.stdin, workspace)
+
+    def _list_known_scopes(self, match: Invocation, words: Sequence[Value], context: Context) -> WideScopes:
+        """Return what an approval can cover in its conversation, for the own effect of a command in the table."""
+        if match.effect not in ("unknown", "publish") or any(UNKNOWN in word.text for word in words):
+            return ()
+        if match.effect == "unknown":  # such as `python -c`, but not `bun run --registry`
+            return _list_inline_scopes(match.name)
+        if self._has_changed_shell or None in context.folders or any(word.is_pattern for word in words):
+            return ()
+        texts = [word.text for word in words[1:]]
+        if match.name == "git push":
+            scopes: WideScopes = tuple(filter(None, [command_scopes.find_push_scope(_list_push_arguments(words))]))
+        else:
+            scopes = command_scopes.list_discussion_scopes(match, texts)
+        # Another folder may be another repository, in which the same name means another remote.
+        folders = sorted(filter(None, context.folders - {self._place.workspace}))
+        place = f" (in {', '.join(folders)})" if folders else ""
+        return tuple((kind, subject + place) for kind, subject in scopes)
 
     def _read_implied_paths(self, match: Invocation, whole: Value, context: Context) -> None:
         """Read the paths that a command uses without naming them, which the table's notation cannot express."""
@@ -462,7 +640,8 @@ class InvocationReader:
                 # For routine work, a reviewer wants to see the program. Otherwise the folder is what matters.
                 subject = name if folder is None or kind in ("write", "run_code") else folder
                 scope: ScopeText = ("program", name) if kind == "run_code" else NO_SCOPE
-                self.add(kind, whole, subject, scope)
+                wide_scopes = find_folder_scopes(kind, f"{folder}/", self._place)
+                self.add(kind, whole, subject, scope, wide_scopes=wide_scopes)
 
     def _read_stdin(self, match: Invocation, whole: Value, context: Context) -> None:
         """Read the input of a shell or a database client as code, as in `echo 'rm -r src' | bash`."""
@@ -496,11 +675,18 @@ class InvocationReader:
             # `file` promises that the program never reads a folder. With `read`, some option may make it recurse.
             if role == "read" and value.text:
                 self.check_parent(value, context.folders)
+        elif role == "url":
+            self._read_fetched_url(value, match)
+        elif role == "delete" and match.name in _RECOVERABLE_DELETIONS:
+            self._read_recoverable_deletion(value, context.folders)
         elif role in _ACCESSES:
-            self.touch(cast("Access", role), value, context.folders)
+            is_edit = role == "write" and match.name in _EDITORS
+            self.touch(cast("Access", role), value, context.folders, use="edit" if is_edit else "")
             # In `rm . *`, the wildcard may supply `-r`.
             if match.option_wildcards and role in ("write", "delete"):
                 self.check_parent(value, context.folders)
+        elif role == "create" and any(name in ("-a", "--append") for name, _ in match.options):
+            self.touch("write", value, context.folders, use="edit")
         elif role == "link":
             self._read_link(value, match, context.folders)
         elif role == "revision":
@@ -515,6 +701,16 @@ class InvocationReader:
             self._read_repository(value, match)
         elif role != "folder":  # `_read_invocation` has already applied a folder
             self._word_readers[role](value, context)
+
+    def _read_recoverable_deletion(self, value: Value, folders: Folders) -> None:
+        effects, self.effects = self.effects, {}
+        try:
+            self.touch("delete", value, folders)
+        finally:
+            for effect in self.effects:
+                is_routine = effect.kind == "delete_file"
+                effects[replace(effect, kind="clean_up", file_use="", file="") if is_routine else effect] = None
+            self.effects = effects
 
     def _read_repository(self, value: Value, match: Invocation) -> None:
         """Read the `owner/name` of a repository, as in `gh pr view -R owner/name`."""
@@ -553,8 +749,7 @@ class InvocationReader:
             if destination is None or not self._place.contains(destination):
                 return False
             # After `mv src build`, the folder is gone with the next cleaning.
-            is_one_file = is_file and not source.is_pattern
-            return is_one_file or not self._knowledge.files.is_disposable(destination, self._place)
+            return not self._knowledge.files.is_disposable(destination, self._place)
 
         access: Access
         if all(map(keeps_source, destinations)):
@@ -570,7 +765,10 @@ class InvocationReader:
 
     def _read_destination(self, destination: Value, match: Invocation, folders: Folders) -> None:
         """Read the destination of a copy, a move or a link. It may be a file or a folder, so both cases count."""
-        self.touch("write", destination, folders, creates=not destination.text.endswith("/"))
+        # A moved file is not new, and `cp -n` leaves an existing file as it is. Deleting such a file later must ask.
+        is_copy = match.name == "cp" and not any(name in ("-n", "-i", "-u") for name, _ in match.options)
+        use: FileUse = "create" if is_copy else "edit"
+        self.touch("write", destination, folders, use="" if destination.text.endswith("/") else use)
         for source in _list_values(match, "move", "read", "search", "write", "link"):
             # After `cp -r .git other`, the copy's configuration and hooks would not be protected.
             if any(map(may_be_in_git_folder, self._resolve_known(source.text, folders))):
@@ -583,7 +781,7 @@ class InvocationReader:
             # `cp /tmp/settings.json .claude` writes `.claude/settings.json`.
             if name not in (".", "..") and destination.text != "/dev/null":
                 copy = destination._replace(text=f"{destination.text.rstrip('/')}/{name}")
-                self.touch("write", copy, folders, creates=True)
+                self.touch("write", copy, folders, use=use)
                 self._check_replaced_folder(copy, folders)  # a folder is merged into one of the same name
 
     def _read_link(self, value: Value, match: Invocation, folders: Folders) -> None:
@@ -614,7 +812,7 @@ class InvocationReader:
                     self.add("secrets", value)
 
     def _read_created(self, value: Value, context: Context) -> None:
-        self.touch("write", value, context.folders, creates=True)
+        self.touch("write", value, context.folders, use="create")
 
     def _read_possible_path(self, value: Value, context: Context) -> None:
         """Read a search pattern that becomes a path if a wildcard supplies `-e`, as `word` can in `grep word *`.
@@ -637,9 +835,13 @@ class InvocationReader:
             if "secrets" in self._knowledge.files.classify("read", path, self._place):
                 self.add("secrets", value)
 
-    def _read_fetched_url(self, value: Value, context: Context) -> None:
+    def _read_fetched_url(self, value: Value, match: Invocation) -> None:
+        # A header can carry data, as a body does.
+        headers = (text for name, text in match.options if name in ("-H", "--header", "-A", "--user-agent"))
+        is_plain = all(map(_PLAIN_HEADER.fullmatch, headers)) and not self._has_changed_shell
         for kind, subject in classify_url(value.text, sends=False):
-            self.add(kind, value, subject)
+            is_covered = is_plain and kind == "unknown_target"
+            self.add(kind, value, subject, wide_scopes=find_fetch_scopes(subject) if is_covered else ())
 
     def _read_sent_url(self, value: Value, context: Context) -> None:
         for kind, subject in classify_url(value.text, sends=True):
@@ -749,7 +951,7 @@ class InvocationReader:
         else:
             is_single_word = not any(sign in text for sign in " /.")
             # `--release` selects an optimised build and publishes nothing.
-            is_build_mode = text.startswith("-") and _split_words(text) == ["release"]
+            is_build_mode = text.startswith("-") and split_words(text) == ["release"]
             if is_single_word and not is_build_mode:
                 self._check_risky_name(value, text)
 
@@ -761,7 +963,8 @@ class InvocationReader:
                 continue
             kinds = self._knowledge.files.classify("write", path, self._place)
             if "write_outside" in kinds:
-                self.add("outside_argument", value)
+                scopes = () if "protected" in kinds else find_folder_scopes("outside_argument", path, self._place)
+                self.add("outside_argument", value, wide_scopes=scopes)
             for kind in sorted({"secrets", "gate_settings"}.intersection(kinds)):
                 self.add(kind, value)
             if not self._place.contains(path):
@@ -769,7 +972,7 @@ class InvocationReader:
 
     def _check_risky_name(self, value: Value, name: str | None = None) -> None:
         """Record `risky_task` if a name, by default the word itself, suggests a lasting change, as `deploy` does."""
-        words = _split_words(value.text if name is None else name)
+        words = split_words(value.text if name is None else name)
         risky = self._knowledge.risky_words.intersection(words)
         if len(words) > 1 and words[0] == "db" and not value.text.startswith("-"):  # such as `db:clear`
             risky |= {"db"}
@@ -792,11 +995,15 @@ class InvocationReader:
         program, *arguments = match.rest
         if self._is_projects_name(program) and match.effect == "run_code":
             self._read_project_program([program._replace(text="."), *arguments], context)
+            if match.name == "python -m":
+                module = program.text.replace(".", "/")
+                for file in (f"{module}.py", f"{module}/__main__.py"):
+                    self.touch("run", program._replace(text=file), context.folders, use="run", language="Python")
             return None
         if match.name == "uv run" and program.text.endswith(".py"):
             self._read_project_program(match.rest, context)
             return None
-        return self.read(match.rest, context)
+        return self.read(match.rest, context._replace(launcher=match.name) if match.effect == "run_code" else context)
 
     def _is_projects_name(self, program: Value) -> bool:
         """Return whether a program that the table does not know is named like the workspace, as in `uv run shop`."""
@@ -813,7 +1020,7 @@ class InvocationReader:
         if re.match(r"(?!\./).*[/:]", tool.text):
             self.add("install", tool)
         else:
-            self.read(match.rest, context, registry=match.entry.dev_tool or "")
+            self.read(match.rest, context._replace(launcher=match.name), registry=match.entry.dev_tool or "")
 
     def _read_env(self, match: Invocation, context: Context) -> Stream | None:
         """Read the assignments and the command in `env A=1 make`."""
@@ -831,17 +1038,24 @@ class InvocationReader:
         if not match.rest:
             # A bare `python` runs its input. If the entry has `stdin`, `_read_stdin` reads that input instead.
             if match.entry.stdin is None:
-                self.add("new_code", match.uses[-1].value, match.name)
+                self.add(
+                    "new_code", match.uses[-1].value, match.name, wide_scopes=self._list_input_scopes(match, context)
+                )
             return
         script, *arguments = match.rest
         # `python -` runs its input too, and the `+x` in `bash +x` is an option that we do not follow.
         if script.text == "-" or script.text.startswith("+"):
-            self.add("new_code", match.uses[-1].value, match.name)
+            self.add("new_code", match.uses[-1].value, match.name, wide_scopes=self._list_input_scopes(match, context))
             return
-        self._read_project_program(match.rest, context)
+        self._read_project_program(match.rest, context, match.name.partition(" ")[0])
         name = script.text.rpartition("/")[2]
         if "." in name[1:] and name in self._knowledge.programs:  # the table describes a script of this name
             self.read([script._replace(text=name), *arguments], context)
+
+    def _list_input_scopes(self, match: Invocation, context: Context) -> WideScopes:
+        """Return the scope of the code that an interpreter reads as its input. `curl URL | python` gets none."""
+        is_visible = context.stdin is not None and UNKNOWN not in context.stdin.text
+        return _list_inline_scopes(match.name) if is_visible else ()
 
     def _read_xargs(self, match: Invocation, context: Context) -> None:
         """Read the command that `xargs` starts, with the words of its input as further arguments."""
@@ -909,14 +1123,31 @@ def _get_unknown_kind(word: Value) -> str:
     return "unknown_value" if UNKNOWN in word.text else "unknown_usage"
 
 
+def _list_inline_scopes(interpreter: str) -> WideScopes:
+    language = command_scopes.LANGUAGES.get(interpreter.removesuffix(" eval").removesuffix(" -e"))
+    return () if language is None else command_scopes.list_code_scopes(language)
+
+
+def _list_push_arguments(words: Sequence[Value]) -> list[str]:
+    """Return the words after `git push`, or none if it is unclear where they begin, as in `git -C push push`."""
+    texts = [word.text for word in words]
+    return [] if texts.count("push") != 1 else texts[texts.index("push") + 1 :]
+
+
 def _find_command_scope(match: Invocation, words: Sequence[Value]) -> ScopeText:
     """Return what a permit can name for a known command.
 
-    The arguments may differ only if the name alone says what the command does, as with `git push`. For other commands
-    the arguments are what matters, such as the package of `pip install` or the endpoint of `gh api`, so the permit
-    names the exact command. A command such as `ssh` gets no scope, because we do not read what it sends or runs.
+    The arguments may differ only if the name alone says what the command does, as with `gh pr create`. For other
+    commands the arguments are what matters, such as the package of `pip install` or the endpoint of `gh api`, so the
+    permit names the exact command. A command such as `ssh` gets no scope, because we do not read what it sends or runs.
     """
-    if match.effect == match.entry.effect == "publish" and _is_plain_usage(match, words):
+    if match.name == "git push" and match.effect == "publish":
+        kind, subject = command_scopes.find_push_scope(_list_push_arguments(words)) or NO_SCOPE
+        if kind is None or any(word.is_pattern for word in words):
+            return NO_SCOPE
+        if kind == "branches" and words[1].text == "push":
+            return "program", f"git push {subject}"
+    elif match.effect == match.entry.effect == "publish" and _is_plain_usage(match, words):
         return "program", match.name
     if match.effect in ("send", "unknown", "gate_settings") or any(word.is_pattern for word in words):
         return NO_SCOPE
@@ -925,7 +1156,7 @@ def _find_command_scope(match: Invocation, words: Sequence[Value]) -> ScopeText:
 
 
 def _is_plain_usage(match: Invocation, words: Sequence[Value]) -> bool:
-    """Return whether a command is as plain as `git push origin main`.
+    """Return whether a command is as plain as `gh pr create --fill`.
 
     All words must be known, no option may name a file, and each argument must be a number or match a pattern in the
     table.
@@ -945,11 +1176,6 @@ def _is_plain_usage(match: Invocation, words: Sequence[Value]) -> bool:
         elif takes_value.get(text):
             next(texts, None)  # skip the option's value
     return True
-
-
-def _split_words(name: str) -> list[str]:
-    """Return the words of a name in lower case: `db:dropAll` gives `db`, `drop` and `all`."""
-    return [word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", name)]
 
 
 def classify_url(text: str, *, sends: bool, is_local: bool = True) -> list[tuple[str, str]]:

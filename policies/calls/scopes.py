@@ -10,6 +10,9 @@ whole home folder. Here, a write gets the scope of its folder, but a write direc
     '/home/dev/notes'
     >>> find_scope("/home/dev/today.md") is None
     True
+
+A permit for a single conversation can name *wide* scopes too, such as a whole program or host. A wide scope ends within
+hours, so it may cover more than a scope that lasts for weeks.
 """
 
 from __future__ import annotations
@@ -21,13 +24,14 @@ import re
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
+from sluicegate.policies.calls.files import Place
 from sluicegate.policies.calls.targets import MAILTO, drops_part
 from sluicegate.policies.documents.calls import TargetKind
-from sluicegate.policies.parsing.normal_forms import parse_addresses, parse_url
+from sluicegate.policies.parsing.normal_forms import is_under, parse_addresses, parse_url
 from sluicegate.policies.people.requests import AMOUNT
 from sluicegate.policies.rules.actions import Action, PathSteps
 from sluicegate.policies.rules.declared import UNREADABLE, iter_values
-from sluicegate.schemas.effects import Effect
+from sluicegate.schemas.effects import Effect, WideScopes
 from sluicegate.schemas.records import ScopeKind
 
 SUBJECT_CHARS_MAX: Final = 300
@@ -41,7 +45,18 @@ PROSE_ARGUMENTS: Final = frozenset(
     "body comment content description memo message note reason subject text title".split()
 )
 """The arguments that may differ under a permit for the same targets."""
-_EFFECTS_ON_ONE_PATH: Final = ("run_code", "clean_up", "protected", "delete", "delete_outside", "secrets")
+_EFFECTS_ON_ONE_PATH: Final = (
+    "run_code",
+    "clean_up",
+    "protected",
+    "delete",
+    "delete_file",
+    "delete_outside",
+    "secrets",
+)
+_FOLDER_SCOPE_KINDS: Final = {"write_outside": "folder", "run_outside": "code_folder", "outside_argument": "paths"}
+_REPEATABLE_KINDS: Final = ("install", "run_code", "write")
+"""The effects without a wide scope for which the ordinary scope serves within a conversation."""
 _HOMES: Final = re.compile(r"/(?:home|users)(?:/[^/]+)?\Z", re.IGNORECASE)
 """Matches a path that ends in a home folder or in the parent of all home folders: `/home/ann`, `/Users`."""
 _SYSTEM_FOLDERS: Final = re.compile(
@@ -59,6 +74,14 @@ class Scope(NamedTuple):
     """
 
     kind: ScopeKind
+    subject: str
+    keys: tuple[str, ...]
+
+
+class WideScope(NamedTuple):
+    """Like a `Scope`, but only a permit for one conversation can name it. It has further kinds, such as `host`."""
+
+    kind: str
     subject: str
     keys: tuple[str, ...]
 
@@ -118,9 +141,87 @@ def find_effect_scope(effect: Effect, topic: str) -> Scope | None:
     return Scope(kind, text, (_to_key(applies_to, effect.kind, kind, text),))
 
 
-def _list_folders(path: str) -> list[str]:
+def is_system_path(path: str) -> bool:
+    """Return whether other programs run or trust the files at a path in normal form, as they do in `/etc`."""
+    return _SYSTEM_FOLDERS.match(path) is not None
+
+
+def find_host_scopes(text: str) -> WideScopes:
+    """Return the wide scope of fetching a URL. A URL with a query or a user name has none, because these carry data."""
+    url = parse_url(text)
+    if url is None or url.scheme not in ("http", "https") or len(text) > SUBJECT_CHARS_MAX:
+        return ()
+    has_user = "@" in text.partition("://")[2].partition("/")[0] or "@" in text.partition("/")[0]
+    if has_user or any(sign in text.partition("#")[0] for sign in "?;{[") or drops_part(text):
+        return ()
+    return (("host", url._replace(path="", rest="").location),)
+
+
+def find_fetch_scopes(text: str) -> WideScopes:
+    """Return the scope of a URL's host or, if the URL can carry data, that of fetching exactly this URL again."""
+    kind, url = find_target_scope("url", text)
+    return find_host_scopes(text) or ((("page", url),) if kind and not re.search(r"[{\[]", text) else ())
+
+
+def find_folder_scopes(effect_kind: str, path: str, place: Place) -> WideScopes:
+    """Return the wide scope of an effect on a path outside the workspace, or none for other effects.
+
+    A path beside the workspace gets the scope of the whole neighbouring project, and any other path that of its folder:
+
+    >>> place = Place("/home/dev/code/shop")
+    >>> for path in ("/home/dev/code/blog/posts/a.md", "/home/dev/notes/work/a.md", "/home/dev/a.md"):
+    ...     print(find_folder_scopes("write_outside", path, place))
+    (('folder', '/home/dev/code/blog'),)
+    (('folder', '/home/dev/notes/work'),)
+    ()
+    """
+    kind = _FOLDER_SCOPE_KINDS.get(effect_kind)
+    if kind is None:
+        return ()
+    # We cannot look at the disk, so a last name without a dot counts as a folder.
+    is_folder = "." not in path.rpartition("/")[2] or path.endswith("/")
+    folders = _list_folders(f"{path.rstrip('/')}/_" if is_folder else path, count_max=None)
+    beside = _list_folders(place.workspace or "", count_max=None)
+    projects = [
+        folder
+        for folder in folders
+        if folder.rpartition("/")[0] in beside and not is_under(place.workspace or "", folder)
+    ]
+    folder = next(iter(projects or folders), None)
+    # A parent of the workspace holds other projects too.
+    return () if folder is None or is_under(place.workspace or "", folder) else ((kind, folder),)
+
+
+def list_wide_scopes(effect: Effect, topic: str, tag: str) -> list[WideScope]:
+    """Return the scopes that permits of one conversation must all name to cover an effect; empty if none can.
+
+    A permit for the effect's ordinary scope covers each of them too.
+    """
+    narrow = find_effect_scope(effect, topic)
+    if not effect.wide_scopes:
+        is_repeatable = narrow is not None and effect.kind in _REPEATABLE_KINDS
+        return [WideScope(*narrow)] if narrow is not None and is_repeatable else []
+    return build_wide_scopes(effect.wide_scopes, topic.rpartition(".")[0], tag, narrow.keys if narrow else ())
+
+
+def build_wide_scopes(scopes: WideScopes, applies_to: str, tag: str, more_keys: Iterable[str] = ()) -> list[WideScope]:
+    """Return wide scopes with their keys, or nothing if a person could not read one of them.
+
+    ``applies_to`` is a server or a job topic. ``more_keys`` are those of other scopes that cover each of these.
+    """
+    built = []
+    for kind, subject in scopes:
+        if len(subject) > SUBJECT_CHARS_MAX or not subject.isprintable():
+            return []
+        covering = _list_folders(f"{subject}/_") if kind in _FOLDER_SCOPE_KINDS.values() else [subject]
+        keys = [_to_key("conversation", applies_to, tag, kind, text) for text in covering or [subject]]
+        built.append(WideScope(kind, subject, (*keys, *more_keys)))
+    return built
+
+
+def _list_folders(path: str, count_max: int | None = FOLDERS_MAX) -> list[str]:
     """Return the folders above a path that a permit can name, nearest first."""
-    if _SYSTEM_FOLDERS.match(path):
+    if is_system_path(path):
         return []
     folders: list[str] = []
     folder = path.rpartition("/")[0]
@@ -131,7 +232,7 @@ def _list_folders(path: str) -> list[str]:
     # `/srv/*/logs` is not one folder.
     if folders and any(sign in folders[0] for sign in "*?[{"):
         return []
-    return folders[:FOLDERS_MAX]
+    return folders[:count_max]
 
 
 def list_call_scopes(action: Action, topic: str, payload: Any, *, any_arguments: bool) -> list[Scope]:

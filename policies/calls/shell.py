@@ -71,7 +71,7 @@ _KINDS_WHEN_EMPTY: Final = ("secrets", "gate_settings", "option_name", "unknown_
 
 If all kinds counted, every argument that can be missing, as in `ps -p $!`, would make a call wait for a reviewer.
 """
-_KINDS_WHEN_SPLIT: Final = ("delete", "delete_outside")
+_KINDS_WHEN_SPLIT: Final = ("delete", "delete_file", "delete_outside")
 """The kinds of effect that count when a command is read again with file names that contain spaces."""
 _HARMLESS_SET: Final = re.compile(r"[-+][euxv]+|[-+][eux]*o|pipefail|errexit|nounset|xtrace")
 """Matches the arguments of `set` that do not change how words are expanded, as in `set -euo pipefail`."""
@@ -521,7 +521,7 @@ class _ShellReader:
         # For programs, `-` means the standard input or output, but `> -` writes a file of that name.
         path = target._replace(text="./-") if target.text == "-" else target
         if operator != "<":
-            self._programs.touch("write", path, folders, creates=True)
+            self._programs.touch("write", path, folders, use="edit" if operator in (">>", "&>>", "<>") else "create")
             return
         self._programs.touch("read", path, folders)
         if path.text:  # `grep -r x /dev/stdin < .` searches the folder that is opened

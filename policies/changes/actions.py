@@ -27,7 +27,7 @@ Json = Mapping[str, Any]
 
 _DISPLAY_KEYS: Final = ("title", "stakes")
 """These keys change no decision."""
-_WIDENINGS: Final = build_widenings(higher=["reversible"], none=(*_DISPLAY_KEYS, "references"))
+_WIDENINGS: Final = build_widenings(higher=["reversible"], gained=["more_folders"], none=(*_DISPLAY_KEYS, "references"))
 _ADDITIVE_KEYS: Final = ("topics", "risk_tags", "facts")
 """Every matching entry adds to these keys. For all others the first entry with a value applies."""
 

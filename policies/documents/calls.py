@@ -59,6 +59,17 @@ def _check_workspace(text: str) -> str:
 Workspace = Annotated[str, AfterValidator(_check_workspace)]
 
 
+def _check_folder(text: str) -> str:
+    if normalize_path(text) in (None, "/"):
+        raise InvalidValue(
+            f"`{text[:80]}` cannot be a folder of a workspace", "write its whole path, such as `/srv/docs`"
+        )
+    return text
+
+
+Folder = Annotated[str, AfterValidator(_check_folder)]
+
+
 class _ArgumentEntry(StrictModel):
     optional: bool = False
     """Whether a call may omit the argument.

@@ -27,6 +27,7 @@ from sluicegate.files.source import Source
 from sluicegate.policies.documents.calls import (
     ADAPTER,
     EffectEntry,
+    Folder,
     ListsDocument,
     ProgramsDocument,
     TargetEntry,
@@ -473,8 +474,15 @@ class ActionEntry(StrictModel):
     workspace: Workspace | None = None
     """The folder in which the agent works.
 
-    Paths elsewhere count as outside. With `run_by: agent`, the value `adapter` uses the folder that the agent's adapter
-    reports.
+    Paths elsewhere count as outside. With `run_by: agent`, the value `adapter` uses the folders that the agent's
+    adapter reports.
+    """
+    more_folders: list[Folder] = []
+    """Further folders that count as inside the workspace, such as a second repository."""
+    ask_once: bool | None = None
+    """Whether an approval can cover similar calls for the rest of its conversation.
+
+    The default is `permits.ask_once` in `bundle.yaml`.
     """
 
     @model_validator(mode="after")

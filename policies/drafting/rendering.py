@@ -45,6 +45,7 @@ _REASONS_BY_TAGS: Final = (
     ("clean_up", "It deletes files"),
 )
 """The reason to show if a call waits because of its arguments. The first of these tags that the call has applies."""
+_ASK_ONCE: Final = "with `true`, a yes covers the same program, tool, folder or host for its conversation"
 _LIMITS_OF_READING: Final = """\
 #
 # Reading a call stops accidents and plain attacks. It does not stop an agent that writes a script and then runs it, or
@@ -86,6 +87,8 @@ def render_action(guess: Guess, schema: Mapping[str, Any]) -> str:
         lines.append("  request_from: []  # a page that the user names could ask for data, so only the list counts")
     if can_fail_by_input(guess):
         lines.append("  failures_count: false  # a red test or a missing file is no error of the agent")
+    if not guess.can_run and not guess.may_be_remembered and guess.effect != "delete":
+        lines.append("  ask_once: false  # each call asks, because the gate cannot tell what it runs")
     if guess.effect == "delete":
         lines.append("  reversible: false")
     if guess.tool and not is_result_tool(guess.tool["name"]):
@@ -116,8 +119,9 @@ def _declare_facts(guess: Guess) -> dict[str, Any]:
     return {_to_fact_name(name): {"path": name, "kind": "text", "optional": True} for name in guess.allowed_values}
 
 
-def render_server_action(server: str, *, by_worker: bool = False) -> str:
+def render_server_action(server: str, *, by_worker: bool = False, asks_once: bool = True) -> str:
     """Render the entry of `actions.yaml` that has the defaults for all tools of a server."""
+    ask_once = f"ask_once: {json.dumps(asks_once)}  # {_ASK_ONCE}"
     if by_worker:
         return f"""\
 # All tools of `{server}`, also future ones. An entry above this one can say otherwise for its tool.
@@ -125,6 +129,7 @@ def render_server_action(server: str, *, by_worker: bool = False) -> str:
   pool: {to_pool_name(server)}  # `sluicegate worker` runs them, and only it has the credentials
   audience: agent     # a model reads the output: it keeps addresses and accounts, and gets no keys or card numbers
   known_targets: [{to_list_name(server)}]
+  {ask_once}
 """
     return f"""\
 # All tools of `{server}`, also future ones. An entry above this one can say otherwise for its tool.
@@ -134,6 +139,7 @@ def render_server_action(server: str, *, by_worker: bool = False) -> str:
   workspace: adapter  # the folder that the hooks or the proxy were set up with; or write a folder here
   request_from: [adapter]  # a target that the user's own words name is known; remove this to believe nobody
   known_targets: [{to_list_name(server)}]
+  {ask_once}
 """
 
 
@@ -234,10 +240,15 @@ def _make_rule_id(topic: str, number: int) -> str:
     return word if len(word) <= 90 else f"{word[:90]}.{number}"
 
 
-def render_initial_files(agent: str, person: str) -> dict[str, str]:
+def render_initial_files(agent: str, person: str, *, asks_once: bool = True) -> dict[str, str]:
     """Return the files that a new folder needs besides actions and rules, by file name."""
     return {
-        "bundle.yaml": "# What no rule matches waits for a person.\ndefault: require_approval\n",
+        "bundle.yaml": f"""\
+# What no rule matches waits for a person.
+default: require_approval
+permits:
+  ask_once: {json.dumps(asks_once)}  # {_ASK_ONCE}
+""",
         "agents.yaml": f"""\
 # The agents that may submit jobs. `sluicegate agents add` adds one.
 agents:

@@ -313,7 +313,7 @@ programs:
     options: -f -i -v -d --force --verbose
     arguments: delete...
     variants: [{ with: "-r -R --recursive", options: --no-preserve-root, arguments: delete_tree... }]
-    examples: { "rm old.py": [clean_up], "rm -rf build": [clean_up], "rm -fr src": [delete], "rm -rf /tmp/*": [delete] }
+    examples: { "rm old.py": [delete], "rm -rf build": [clean_up], "rm -fr src": [delete], "rm -rf /tmp/*": [delete] }
   - commands: ["rmdir|unlink"]
     options: -p -v
     arguments: delete...

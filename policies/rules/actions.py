@@ -66,6 +66,8 @@ class Action(msgspec.Struct, frozen=True):
     known_targets: tuple[str, ...] = ()
     request_from: tuple[str, ...] = ()
     workspace: str | None = None
+    more_folders: tuple[str, ...] = ()
+    ask_once: bool | None = None
     window_groups: Mapping[str, str] = {}
     reversible: bool | None = None
     audience: str | None = None
@@ -190,6 +192,8 @@ class Actions:
             request_from=tuple(_get_first_value(matching, "request_from") or ()),
             # For a job that a worker runs, the agent could report any workspace.
             workspace=None if workspace == ADAPTER and pool != AGENT_POOL else workspace,
+            more_folders=tuple(folder for entry in matching for folder in entry.more_folders),
+            ask_once=_get_first_value(matching, "ask_once"),
             window_groups=groups,
             reversible=_get_first_value(matching, "reversible"),
             audience=_get_first_value(matching, "audience") or ("agent" if pool == AGENT_POOL else None),

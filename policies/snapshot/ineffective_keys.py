@@ -30,7 +30,7 @@ Path = tuple[str | int, ...]
 
 FIRST_ENTRY_KEYS: Final = (
     *("effective_pool", "description", "title", "retry", "failures_count", "category", "reversible", "audience"),
-    *("payload_schema", "tool_definition", "retry_identity", "target", "request_from", "workspace"),
+    *("payload_schema", "tool_definition", "retry_identity", "target", "request_from", "workspace", "ask_once"),
 )
 """The keys of an action that are taken from the first matching entry that has them."""
 

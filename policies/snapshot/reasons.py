@@ -20,27 +20,37 @@ tags are one more reason, `BY_RULE`. The call runs without approval only if ever
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from sluicegate.policies.calls.effects import KINDS, ROUTINE_TAGS, TAGS
-from sluicegate.policies.calls.scopes import Scope, find_effect_scope, list_call_scopes
+from sluicegate.policies.calls.scopes import (
+    Scope,
+    WideScope,
+    build_wide_scopes,
+    find_effect_scope,
+    list_call_scopes,
+    list_wide_scopes,
+)
+from sluicegate.policies.calls.tool_scopes import list_tool_scopes
 from sluicegate.policies.people.requests import AMOUNT, RequestedAction, RuleSettings, compute_tier, merge_permits
 from sluicegate.policies.rules.constraints import Constraints
 from sluicegate.policies.rules.evaluate import Judgement, Subject, find_missing_facts
 from sluicegate.policies.rules.facts import FactTest
+from sluicegate.policies.snapshot.compile import DEFAULT_LAYER, CompiledPolicy
 from sluicegate.policies.snapshot.subject import merge_tags
 from sluicegate.schemas.records import Permit, RuleRef
-
-if TYPE_CHECKING:
-    from sluicegate.policies.snapshot.compile import CompiledPolicy
 
 BY_RULE: Final = ""
 """The value of `Reason.tag` for the rules that ask even without a derived tag."""
 _STOPPING: Final = ("REQUIRE_APPROVAL", "DENY")
 SCOPES_MAX: Final = 10
 """A permit cannot lift a tag if one call has more than this many different targets, programs or folders for it."""
+CONVERSATION_TAGS: Final = frozenset("unknown unknown_target write_outside publish install run_code write".split())
+"""The derived tags that an approval can lift for the rest of its conversation. All others ask every time."""
+_ORDINARY_TAGS: Final = ROUTINE_TAGS | {"list", "public"}
+"""An approval covers more of its conversation only if the action and the agent give the call no other tags."""
 
 
 class Reason(NamedTuple):
@@ -203,6 +213,60 @@ def find_permit_limits(policy: CompiledPolicy, reasons: Reasons, reason: Reason)
         return settings.permit or (default if is_about_tag and not is_high and settings.tier != "high" else None)
 
     return merge_permits(map(get_limits, reason.rules))
+
+
+def find_conversation_limits(policy: CompiledPolicy, reasons: Reasons, reason: Reason) -> Permit | None:
+    """Return how long and how often one approval may lift a reason in its conversation; None if each call must ask.
+
+    A call with an amount, a high risk or a tag such as `send` always asks, and so does a rule that compares facts.
+    """
+    defaults, rest = policy.permits, reasons.rest
+    action = policy.get_action(rest.topic)
+    if not (defaults.ask_once if action.ask_once is None else action.ask_once):
+        return None
+    is_high = compute_tier(action, _to_requested(rest)) == "high"
+    if is_high or AMOUNT in rest.facts or not _ORDINARY_TAGS.issuperset(rest.risk_tags) or reasons.judgement.missing:
+        return None
+    if reason.tag != BY_RULE and (reason.tag not in CONVERSATION_TAGS or reason.tag not in defaults.tags):
+        return None
+    default = Permit(uses_max=defaults.uses_max, lasts_sec=int(defaults.conversation_sec), conversation_only=True)
+    tagged = msgspec.structs.replace(rest, risk_tags=(*rest.risk_tags, *filter(None, [reason.tag])))
+
+    def get_limits(rule: RuleRef) -> Permit | None:
+        settings = policy.requests.get_rule_settings(rule)
+        found = [one for one in policy.list_matching_rules(tagged, rule.layer) if one.ref.key == rule.key]
+        # A rule that is in no layer is the gate's own, such as the one for a tool whose definition has changed.
+        is_plain = rule.layer == DEFAULT_LAYER or (found and not found[0].tests)
+        if not is_plain or rule.decision != "REQUIRE_APPROVAL" or settings.forbids_permit or settings.tier == "high":
+            return None
+        return merge_permits([default, settings.permit or default])
+
+    limits = merge_permits(map(get_limits, reason.rules))
+    return limits and msgspec.structs.replace(limits, budget_usd=None)
+
+
+def iter_wide_scopes(
+    policy: CompiledPolicy, subject: Subject, reasons: Iterable[Reason], payload: Any
+) -> Iterator[tuple[str, WideScope]]:
+    """Yield the scopes that the permits of a conversation must all name to lift these reasons, each with its tag.
+
+    Nothing is yielded for a reason that has a part which asks every time.
+    """
+    for reason in reasons:
+        if reason.tag == BY_RULE:
+            found = list_tool_scopes(policy.get_action(subject.topic), subject.topic, payload, policy.knowledge)
+            parts = [build_wide_scopes(found, subject.topic, BY_RULE)]
+        else:
+            effects = (effect for effect in subject.effects if KINDS[effect.kind].tag == reason.tag)
+            parts = [list_wide_scopes(effect, subject.topic, reason.tag) for effect in effects]
+        # Two effects can need the same scope, and differ in the ordinary permits that cover them.
+        scopes: dict[str, WideScope] = {}
+        for scope in (scope for part in parts for scope in part):
+            shared = scopes.get(scope.keys[0], scope).keys
+            scopes[scope.keys[0]] = scope._replace(keys=tuple(key for key in scope.keys if key in shared))
+        is_nameable = all(parts) and len(scopes) <= SCOPES_MAX
+        if is_nameable and not any(policy.has_secret(scope.subject) for scope in scopes.values()):
+            yield from ((reason.tag, scope) for scope in scopes.values())
 
 
 def is_met_by(policy: CompiledPolicy, reason: Reason, approved: Sequence[RuleRef]) -> bool:

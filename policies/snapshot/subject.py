@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from sluicegate.policies.calls.arguments import read_arguments
+from sluicegate.policies.calls.conversation_files import HasMark, apply_marks
 from sluicegate.policies.calls.effects import collect_tags
 from sluicegate.policies.calls.files import Place, make_place
 from sluicegate.policies.calls.targets import KnownTargets, open_signed_request
@@ -74,8 +75,10 @@ def accept_session(policy: CompiledPolicy, intent: Intent, claimed: Session, at_
 
 def find_place(action: Action, session: Session) -> Place:
     """Return where a call runs. Only an agent that runs a call itself can say in which folder."""
-    workspace = session.workspace if action.workspace == ADAPTER else action.workspace
-    return make_place(workspace, session.cwd if action.pool == AGENT_POOL else None, session.run_folders)
+    workspace, more_folders = action.workspace, action.more_folders
+    if workspace == ADAPTER:
+        workspace, more_folders = session.workspace, (*more_folders, *session.more_folders)
+    return make_place(workspace, session.cwd if action.pool == AGENT_POOL else None, session.run_folders, more_folders)
 
 
 def evaluate_conditions(
@@ -135,6 +138,7 @@ def build_subject(
     computed: Mapping[str, FactValue] | None = None,
     overrides: Mapping[str, FactValue] | None = None,
     session: Session = NO_SESSION,
+    has_mark: HasMark = lambda _: False,
 ) -> Subject:
     """Build the subject of an intent.
 
@@ -144,7 +148,8 @@ def build_subject(
     by default the agent's initial level.
 
     The user's request in ``session`` is trusted if the action has any `request_from`. The gate therefore filters the
-    session with `accept_session` first.
+    session with `accept_session` first. ``has_mark`` knows the files that the conversation has written; by default
+    none.
     """
     action = policy.get_action(topic)
     agent_class = policy.get_agent_class(agent_id)
@@ -169,6 +174,7 @@ def build_subject(
     if action.reads_arguments:
         known = KnownTargets(policy.get_target_list(action), session.request if action.request_from else "")
         effects = read_arguments(action, payload, policy.knowledge, find_place(action, session), known)
+        effects = apply_marks(effects, has_mark)
         tags = tuple(sorted({*tags, *collect_tags(effects)}))
     return Subject(
         topic=topic,

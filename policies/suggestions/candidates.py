@@ -22,6 +22,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 from sluicegate.files.names import to_topic_segment
 from sluicegate.policies.authoring.edits import Edit
+from sluicegate.policies.calls.command_scopes import SHARED_BRANCH
 from sluicegate.policies.calls.effects import KINDS, get_rank
 from sluicegate.policies.calls.programs import Invocation, Value
 from sluicegate.policies.parsing.json_paths import parse_json_path
@@ -217,11 +218,14 @@ class CandidateFinder:
                 yield Candidate("program", name, (edit,), evidence)
 
     def _iter_commands(self) -> Iterator[Candidate]:
-        """Yield copies of entries such as `git push` without the tag `publish`. Their stricter variants stay."""
+        """Yield copies of entries such as `gh pr comment` without the tag `publish`. Their stricter variants stay."""
         uses: defaultdict[str, list[PastJob]] = defaultdict(list)
         for job, effect in self._iter_effects("publish", "program") if "publish" in self._policy.permits.tags else ():
             uses[effect.scope].append(job)
         for name, jobs in uses.items():
+            if name.startswith("git push "):
+                yield from self._iter_pushes(name, jobs)
+                continue
             program, *words = (Value(word, 0, 0) for word in name.split())
             match = self._policy.knowledge.programs.match(program, words)
             if isinstance(match, Invocation) and (evidence := _take_first_evidence(jobs)):
@@ -239,6 +243,21 @@ class CandidateFinder:
                         variant.setdefault("effect", "publish")
                 edit = Edit(self._find_file("programs") or PROGRAMS_FILE, "append", ("programs",), entry)
                 yield Candidate("command", name, (edit,), evidence)
+
+    def _iter_pushes(self, name: str, jobs: Sequence[PastJob]) -> Iterator[Candidate]:
+        """Yield an entry that lets `git push` run for one remote and one ordinary branch. Other pushes keep their tags."""
+        remote = name.removeprefix("git push ")
+        match = self._policy.knowledge.programs.match(Value("git"), [Value("push"), Value(remote), Value("branch")])
+        if isinstance(match, Invocation) and (evidence := _take_first_evidence(jobs)):
+            entry = match.entry.model_dump(by_alias=True, exclude_defaults=True, exclude={"examples"})
+            stricter = [variant for variant in entry.get("variants", ()) if "if_any" in variant]
+            others = [variant for variant in entry.get("variants", ()) if "if_any" not in variant]
+            shared = {"if_any": f"(?i)(.*/)?head|tag|--tags|--follow-tags|{SHARED_BRANCH}", "effect": "publish"}
+            plain = {"effect": "run_code", "arguments": rf"/{remote}/ /\w[\w./-]*/"}
+            stricter += [shared] * (shared not in stricter)
+            entry |= {"stdin": "none", "variants": [*stricter, plain, *others]}
+            edit = Edit(self._find_file("programs") or PROGRAMS_FILE, "append", ("programs",), entry)
+            yield Candidate("command", name, (edit,), evidence)
 
     # --- thresholds
 

@@ -61,6 +61,7 @@ def draw_after_grant(ctx: DeskContext, entry: RequestEntry, request: ApprovalReq
         editable=[],
         permit=None,
         offered_scopes=[],
+        conversation_offer=None,
         extension_sec=0,
         created_at_ms=ctx.at_ms,
         expires_at_ms=ctx.at_ms + period_ms,

@@ -56,6 +56,7 @@ from sluicegate.schemas.events import (
     Alarmed,
     ApprovalRequest,
     Comparison,
+    ConversationOffer,
     Duty,
     Handling,
     LoginChecked,
@@ -92,6 +93,7 @@ def on_request(ctx: DeskContext, request: ApprovalRequest) -> None:
     if load_entry(ctx, request.request_id) is not None:
         note(ctx, "request", f"{request.request_id} is already known", request)
         return
+    offer = request.conversation_offer
     # The desk never shows a request to anybody, so it does not store the content.
     stripped = msgspec.structs.replace(
         request,
@@ -100,6 +102,7 @@ def on_request(ctx: DeskContext, request: ApprovalRequest) -> None:
         session=None,
         offered_scopes=[],
         offered_subjects=None,
+        conversation_offer=offer and ConversationOffer(permit=offer.permit, scopes=[]),
         raw=None,
         output=None,
         redaction_details=[],

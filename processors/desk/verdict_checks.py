@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.policies.people.requests import check_permit
+from sluicegate.policies.people.requests import check_permit, choose_maximum
 from sluicegate.policies.people.terms import ESCALATION_CHAIN_MAX
 from sluicegate.policies.rules.constraints import ConstraintError
 from sluicegate.processors.desk.eligibility import has_active_reviewer
@@ -174,11 +174,12 @@ def _check_permit(verdict: Verdict, request: ApprovalRequest) -> tuple[str, str]
     """Check that a permit for later jobs stays within the limits of the rules."""
     if verdict.permit is None:
         return None
-    if request.permit is None or verdict.verdict != "approve":
+    maximum = choose_maximum(verdict.permit, request.permit, request.conversation_offer)
+    if maximum is None or verdict.verdict != "approve":
         return "beyond_permit", "this request cannot permit later jobs; approve it without a permit"
     if verdict.edited:
         return "beyond_permit", "a permit is for the job as it was submitted; leave out the edits or the permit"
-    fault = check_permit(verdict.permit, request.permit)
+    fault = check_permit(verdict.permit, maximum)
     return None if fault is None else ("beyond_permit", fault)
 
 

@@ -8,7 +8,8 @@ The job waits in the phase `confirming` until the agent's adapter reports one of
     nobody      there is no user to ask, so the job is judged again and goes to a reviewer
 
 Whoever has the agent's token can report any of these answers. A confirmation therefore applies only to jobs that the
-agent runs itself, never counts as an approval, and earns the agent no autonomy.
+agent runs itself, never counts as an approval, and earns the agent no autonomy. It can cover similar calls in the
+same conversation (`permits.py`), but only those that the user could confirm too.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from typing import Final
 from sluicegate.processors.gate.identical_calls import find_denial
 from sluicegate.processors.gate.judge import decode_intent, grant_next_attempt, judge_unless_stopped
 from sluicegate.processors.gate.limits import refuse_if_bad_sender
-from sluicegate.processors.gate.permits import distrust_scopes, offer_after_confirmation
+from sluicegate.processors.gate.permits import distrust_scopes, end_after_denial, remember_confirmation
 from sluicegate.processors.gate.requests import choose_queue
 from sluicegate.processors.gate.state import GateContext, JobEntry, close_job, get_submission_ids, load_job, save_job
 from sluicegate.schemas.events import Confirmation, ConfirmationRecorded, Intent
@@ -50,13 +51,14 @@ def on_confirmation(ctx: GateContext, event: Confirmation) -> None:
     ctx.journal(ConfirmationRecorded, **get_submission_ids(intent, job), answer=event.answer)
     is_denied = not is_late and find_denial(ctx, intent, job) is not None  # by a reviewer, while the user was asked
     if event.answer == "confirmed" and not is_denied:
-        offer_after_confirmation(ctx, intent, job, choose_queue(ctx, intent, job))
+        remember_confirmation(ctx, intent, job, choose_queue(ctx, intent, job))
     if is_late:
         save_job(ctx, intent, job)
         return
     ctx.state.open_requests -= 1
     if event.answer == "declined":
         distrust_scopes(ctx, job.list_offered_targets(), "denied", intent.job_id, None)
+        end_after_denial(ctx, intent, None)
         close_job(ctx, intent, job, "denied", DECLINED_REASON, BY_USER)
     elif event.answer == "nobody" or is_denied:
         job.phase = "held"

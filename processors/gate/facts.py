@@ -13,6 +13,7 @@ finished job. Both store only what a rule of the active policy uses:
 - Sums over time windows and the agent's rate are part of `GateState`, which every intent writes anyway.
 - Each topic has a `Profile` entry with the agent's normal behaviour. It is written when a result arrives.
 - Each action has a `RetryCounter` entry.
+- Each conversation that writes files has a `FileMarks` entry.
 
 Entries are kept in an `EntryStore`. This is the gate's state, or that of a replay under another policy
 (`policy impact`).
@@ -20,12 +21,15 @@ Entries are kept in an `EntryStore`. This is the gate's state, or that of a repl
 
 from __future__ import annotations
 
+import hashlib
 import json
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import cache
 from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
+from sluicegate.policies.calls.conversation_files import WRITTEN, list_marks
 from sluicegate.policies.output.marks import CONTEXTS_MAX, has_mark
 from sluicegate.policies.parsing.hours import Hours
 from sluicegate.policies.rules.actions import Action
@@ -66,6 +70,14 @@ PROFILE_RETENTION_MS: Final = 90 * 86_400_000
 MARKS_RETENTION_MS: Final = 7 * 86_400_000
 """How long an agent may still have a redacted output in its conversation."""
 MARKS_ENTRY: Final = "marks"
+FILES_RETENTION_MS: Final = 7 * 86_400_000
+"""How long after its last write the gate remembers the files that a conversation has written."""
+FILE_MARKS_MAX: Final = 4_000
+"""How many marks the gate keeps for one conversation. A file has one or two."""
+CALL_MARKS_MAX: Final = 200
+"""How many marks one decision records."""
+_TOO_MANY: Final = 0
+"""Stands for the marks that exceed one of these limits."""
 TRIES_QUEUE: Final = "tries"
 TOPICS_QUEUE: Final = "topics"
 S = TypeVar("S", bound=msgspec.Struct)
@@ -89,6 +101,13 @@ class RedactionMarks(msgspec.Struct):
     forget_at_ms: int
 
 
+class FileMarks(msgspec.Struct, array_like=True):
+    """Hashes of the marks that `policies/calls/conversation_files.py` describes, for one conversation."""
+
+    hashes: list[int]
+    forget_at_ms: int
+
+
 class AgentHistory(msgspec.Struct, frozen=True):
     """An agent's history at the time of an input, and the policy whose rules use it."""
 
@@ -102,6 +121,8 @@ class AgentHistory(msgspec.Struct, frozen=True):
     """The part of the current intent's session that the gate has accepted."""
     is_within: Callable[[str, Hours, int], bool | None] = lambda _name, hours, at_ms: hours.contains(at_ms)
     """Computes the facts of the policy's `between`; see `Control.is_within`."""
+    hash_text: Callable[[str], str] = lambda text: hashlib.sha256(text.encode()).hexdigest()
+    """Hashes a text as hex digits. The gate uses a keyed hash, because its decisions record the result."""
 
     def get_profile(self, topic: str) -> Profile | None:
         """Return the agent's baseline for a topic; None before its first result and after 90 days without one.
@@ -115,6 +136,37 @@ class AgentHistory(msgspec.Struct, frozen=True):
         """Return the unexpired redaction mark contexts, as in `RedactionMarks`."""
         marks = self.store.get(MARKS_ENTRY, RedactionMarks)
         return {} if marks is None else {context: end for context, end in marks.until_ms.items() if end > self.at_ms}
+
+    def _get_file_marks(self, intent: Intent) -> list[int]:
+        marks = self.store.get(_files_entry_name(intent), FileMarks) if intent.correlation_id else None
+        return [] if marks is None or marks.forget_at_ms <= self.at_ms else marks.hashes
+
+    def _hash_mark(self, intent: Intent, mark: str) -> int:
+        text = json.dumps([intent.agent_id, _files_entry_name(intent), mark])
+        return int(self.hash_text(text)[:12], 16) + 1
+
+    def hash_file_marks(self, intent: Intent, subject: Subject) -> list[int]:
+        """Return the hashes of the marks that a job leaves for later jobs of its conversation."""
+        marks = list_marks(subject.effects)
+        return [self._hash_mark(intent, mark) for mark in marks[:CALL_MARKS_MAX]] + [_TOO_MANY] * (
+            len(marks) > CALL_MARKS_MAX
+        )
+
+    def remember_files(self, intent: Intent, hashes: Collection[int]) -> None:
+        """Add hashes from `hash_file_marks` to the history of a job's conversation."""
+        if not hashes or not intent.correlation_id:
+            return
+        name, merged = _files_entry_name(intent), [*dict.fromkeys([*self._get_file_marks(intent), *hashes])]
+        if len(merged) > FILE_MARKS_MAX:
+            merged = [*merged[: FILE_MARKS_MAX - 1], _TOO_MANY]
+        entry = FileMarks(merged, self.at_ms + FILES_RETENTION_MS)
+        self.store.put_expiring(name, entry, queue="files", new=self.store.get(name, FileMarks) is None)
+
+    def has_file_mark(self, intent: Intent, hashes: Collection[int], mark: str) -> bool:
+        """Return whether a mark is among a conversation's. With too many marks, every file counts as written."""
+        if _TOO_MANY in hashes and mark.startswith(WRITTEN):
+            return True
+        return bool(hashes) and self._hash_mark(intent, mark) in hashes
 
     # Only the methods below read the payload. `verify` overrides them when the payload was erased.
 
@@ -154,6 +206,7 @@ class AgentHistory(msgspec.Struct, frozen=True):
         self, intent: Intent, payload: Any, declared: FactValues, computed: dict[str, FactValue]
     ) -> Subject:
         """Build the subject that the policy judges: topic, tags, facts and level."""
+        load_marks = cache(lambda: frozenset(self._get_file_marks(intent)))  # most calls need none
         subject = build_subject(
             self.policy,
             topic=intent.topic,
@@ -165,6 +218,7 @@ class AgentHistory(msgspec.Struct, frozen=True):
             declared=declared,
             computed=computed,
             session=self.session,
+            has_mark=lambda mark: self.has_file_mark(intent, load_marks(), mark),
         )
         action = self.policy.get_action(intent.topic)
         # Workflows are exempt: they pass on what their author chose, and have no model that could avoid a mark.
@@ -279,7 +333,19 @@ def open_session(policy: CompiledPolicy, keys: Keyring, intent: Intent, at_ms: i
 
 def get_history(ctx: GateContext, level: int | None = None, session: Session = NO_SESSION) -> AgentHistory:
     """Return the history of the current agent."""
-    return AgentHistory(ctx.control.policy, ctx.state, ctx.at_ms, ctx, level, session, ctx.control.is_within)
+    control = ctx.control
+    return AgentHistory(
+        control.policy, ctx.state, ctx.at_ms, ctx, level, session, control.is_within, control.keyed_hash
+    )
+
+
+def hash_file_marks(ctx: GateContext, intent: Intent, subject: Subject) -> list[int]:
+    """Return the keyed hashes of the marks for the files that a job writes."""
+    return get_history(ctx).hash_file_marks(intent, subject)
+
+
+def _files_entry_name(intent: Intent) -> str:
+    return f"files/{intent.conversation_id or intent.correlation_id}"
 
 
 def _profile_entry_name(topic: str) -> str:

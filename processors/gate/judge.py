@@ -34,6 +34,7 @@ from sluicegate.processors.gate.facts import (
     ComputedFacts,
     collect_facts,
     get_history,
+    hash_file_marks,
     open_payload,
     open_session,
     read_references,
@@ -61,7 +62,7 @@ from sluicegate.processors.gate.state import (
 )
 from sluicegate.processors.gate.titles import seal_effects_title
 from sluicegate.schemas.errors import InvariantBroken, KeyErased
-from sluicegate.schemas.events import CallScope, Decision, Intent, Observed, RuleRef, Sealed
+from sluicegate.schemas.events import CallScope, ConversationScope, Decision, Intent, Observed, RuleRef, Sealed
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.streams.control.scopes import BreakGlass
 
@@ -81,6 +82,7 @@ class _ApprovalPath(msgspec.Struct, frozen=True):
     scopes: list[CallScope] = []
     asks_user: bool = False
     effects: Sealed | None = None
+    conversation_scopes: list[ConversationScope] = []
 
     @property
     def waits(self) -> bool:
@@ -163,6 +165,7 @@ def judge(
     if job.permit_ids:
         audits.raise_inclusion_for_permit(ctx, job, computed, rules)
     decision = _journal_decision(ctx, intent, job, path, rules, computed, again_after)
+    get_history(ctx).remember_files(intent, decision.file_marks)
     job.decision, job.decision_seq = decision.decision, decision.seq
     job.digest = ctx.control.policy.snapshot_digest
     _apply_decision(ctx, intent, job, path, rules, unmet_rules, computed)
@@ -230,7 +233,7 @@ def _obtain_approval(
     policy, subject = ctx.control.policy, computed.subject
     reasons = find_reasons(policy, subject, intent.risk_tags, rules)
     coverage = permits.find_coverage(ctx, intent, subject, reasons, payload)
-    path = _ApprovalPath(judgement, scopes=coverage.scopes)
+    path = _ApprovalPath(judgement, scopes=coverage.scopes, conversation_scopes=[*coverage.wide.scopes])
     needs_reviewer = job.found_wrong or identical_calls.find_denial(ctx, intent, job) is not None
     is_routine = not needs_reviewer and not judgement.errors
     if is_routine and (merged := permits.use_permits(ctx, intent, job, coverage, judgement.constraints)) is not None:
@@ -242,13 +245,15 @@ def _obtain_approval(
     has_user = intent.user_can_confirm and job.confirmation is None and not job.requests
     runs_itself = policy.get_action(intent.topic).pool == AGENT_POOL
     if is_routine and has_user and runs_itself and can_user_confirm(policy, subject, coverage.reasons):
-        job.offer = permits.build_offer(ctx, intent, coverage, ())
+        permits.set_offers(ctx, intent, job, coverage, ())
         job.constraints = to_canonical_json(judgement.constraints)
         ask_user(ctx, intent, job, coverage.reasons.rules)
         effects = ctx.control.read_sealed(seal_effects, ctx, intent, intent.job_id, subject.effects)
         return replace(path, asks_user=True, effects=effects)
     asked = permits.add_open_rules(coverage, rules)
-    job.offer = permits.build_offer(ctx, intent, coverage, asked) if is_routine else None
+    job.offer = job.conversation_offer = None
+    if is_routine:
+        permits.set_offers(ctx, intent, job, coverage, asked)
     request_id = open_request(
         ctx,
         intent,
@@ -320,7 +325,17 @@ def _journal_decision(
         references=ctx.control.read_sealed(read_references, ctx, intent),
         title=job.title,
         edits=job.edits if sum(len(sealed.content) for sealed in job.edits) <= EDITS_BYTES_MAX else [],
+        conversation_scopes=path.conversation_scopes,
+        conversation_offer=job.conversation_offer if path.asks_user else None,
+        file_marks=[] if judgement.decision == "DENY" else _list_file_marks(ctx, intent, computed),
     )
+
+
+def _list_file_marks(ctx: GateContext, intent: Intent, computed: ComputedFacts) -> list[int]:
+    is_tracked = (
+        ctx.logic_version >= 2 and intent.correlation_id and ctx.control.policy.get_action(intent.topic).effects
+    )
+    return ctx.control.read_sealed(hash_file_marks, ctx, intent, computed.subject) if is_tracked else []
 
 
 def _to_observed(judgement: Judgement) -> Observed:

@@ -11,6 +11,7 @@ ending a permit each write an event to `agent.permits`. A permit that merely exp
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Collection, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
@@ -19,6 +20,7 @@ import msgspec
 from sluicegate.policies.rules.windows import from_millionths, to_millionths
 from sluicegate.processors.gate.state import GateContext
 from sluicegate.schemas.events import (
+    ConversationScope,
     PermitEnd,
     PermitEnded,
     PermitEvent,
@@ -66,9 +68,30 @@ def _entry_name(permit_id: str) -> str:
     return f"permit/{permit_id}"
 
 
-def list_chosen_scopes(terms: PermitTerms) -> list[PermitScope]:
+def list_offered_scopes(terms: PermitTerms) -> list[PermitScope | ConversationScope]:
+    """Return the scopes that a permit can name, in the order of their numbers."""
+    offer = terms.conversation_offer if isinstance(terms, PermitGiven) else None
+    return [*terms.offered_scopes, *(() if offer is None else offer.scopes)]
+
+
+def list_chosen_scopes(terms: PermitTerms) -> list[PermitScope | ConversationScope]:
     """Return the offered scopes that people chose for a permit. The permit names them by number, starting at 1."""
-    return [terms.offered_scopes[number - 1] for number in terms.permit.scopes]
+    offered = list_offered_scopes(terms)
+    return [offered[number - 1] for number in terms.permit.scopes]
+
+
+def _hash_conversation(conversation: str) -> str:
+    """Return the text under which the index lists the permits that cover the rest of a conversation."""
+    return "/" + hashlib.sha256(conversation.encode()).hexdigest()
+
+
+def end_conversation_permits(ctx: GateContext, conversation: str, by: str | None, job_id: str) -> None:
+    """End all permits that cover the rest of a conversation, because somebody has denied one of its calls."""
+    stored = (
+        ctx.get(_entry_name(name), StoredPermit) for name in list_permit_ids(ctx, [_hash_conversation(conversation)])
+    )
+    own = [permit.given.permit_id for permit in stored if permit and permit.given.conversation == conversation]
+    end_permits(ctx, own, "denied", by=by, job_id=job_id)
 
 
 def find_outside_end(terms: PermitTerms, policy: CompiledPolicy, control: ControlState) -> PermitEnd | None:
@@ -111,6 +134,8 @@ def add_permit(ctx: GateContext, given: PermitGiven) -> None:
     if len(index.by_id) >= PERMITS_MAX:
         first_to_expire = min(index.by_id, key=lambda name: index.by_id[name].until_ms)
     digests = [scope.digest[:_INDEXED_CHARS] for scope in list_chosen_scopes(given)]
+    if given.conversation_offer is not None:
+        digests.append(_hash_conversation(given.conversation or "")[:_INDEXED_CHARS])
     index.by_id[given.permit_id] = _IndexEntry(given.until_ms, digests)
     ctx.put(INDEX_ENTRY, index)
     ctx.put(_entry_name(given.permit_id), StoredPermit(given))

@@ -11,6 +11,10 @@ target address or a program. A reason is *lifted* if permits name its scopes and
 now. The job runs without a reviewer only if all its reasons are lifted, so a permit for a payee does not lift a rule
 about amounts.
 
+Where the policy says `ask_once`, a request also has a *conversation offer*: wider scopes, such as a whole program or
+host, for the rest of the job's conversation only. A reviewer takes that offer with one button, and the agent's own user
+by confirming the job. The result is an ordinary permit, which also ends when a call of its conversation is denied.
+
 Scopes are compared by keyed hashes, which the decision records. `verify` can therefore recompute every use of a permit
 even after the payload was erased.
 """
@@ -23,16 +27,19 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from sluicegate.policies.people.requests import AMOUNT, check_permit, merge_permits
+from sluicegate.policies.people.requests import AMOUNT, check_permit, choose_maximum, merge_permits
 from sluicegate.policies.rules.constraints import ConstraintError, Constraints
 from sluicegate.policies.rules.evaluate import FactValue, Subject
 from sluicegate.policies.snapshot.reasons import (
     BY_RULE,
     Reason,
     Reasons,
+    can_user_confirm,
+    find_conversation_limits,
     find_permit_limits,
     is_met_by,
     iter_scopes,
+    iter_wide_scopes,
     join_rules,
 )
 from sluicegate.policies.snapshot.subject import compute_window_share
@@ -42,6 +49,8 @@ from sluicegate.processors.gate import permit_store as store
 from sluicegate.processors.gate.state import GateContext, JobEntry, PermitOffer
 from sluicegate.schemas.events import (
     CallScope,
+    ConversationOffer,
+    ConversationScope,
     Intent,
     Permit,
     PermitCommandForwarded,
@@ -55,7 +64,7 @@ from sluicegate.schemas.events import (
     RuleRef,
     Sealed,
 )
-from sluicegate.schemas.ids import derive_id, is_in_conversation
+from sluicegate.schemas.ids import AGENT_POOL, derive_id, is_in_conversation
 from sluicegate.schemas.payload import NONE
 from sluicegate.schemas.titles import Title, TitlePart, seal_title
 from sluicegate.streams.contract.topics import DAY_MS
@@ -71,6 +80,21 @@ _JOB_TERMS: Final = sorted({*PermitTerms.__struct_fields__} - {*PermitEvent.__st
 """The fields that a permit takes from its offer."""
 
 
+class WideCoverage(NamedTuple):
+    """Like `Coverage`, for the scopes that only a permit for the job's conversation can name."""
+
+    limits: Mapping[str, Permit] = {}
+    scopes: Sequence[ConversationScope] = ()
+    subjects: Sequence[str] = ()
+    lifting: Sequence[store.StoredPermit | None] = ()
+
+    def list_permits(self, reason: Reason) -> list[store.StoredPermit]:
+        """Return the permits that lift a reason; empty unless they name all of its scopes."""
+        found = [permit for scope, permit in zip(self.scopes, self.lifting, strict=True) if scope.tag == reason.tag]
+        permits = [permit for permit in found if permit is not None]
+        return permits if len(permits) == len(found) else []
+
+
 class Coverage(NamedTuple):
     """Which reasons of a job are lifted by permits. ``scopes``, ``subjects`` and ``lifting`` are parallel lists.
 
@@ -80,6 +104,7 @@ class Coverage(NamedTuple):
         scopes: The scopes of the reasons in ``limits``.
         subjects: A description of each scope, for people.
         lifting: The permit that covers each scope, or None.
+        wide: The other way to lift a reason, within the job's conversation.
     """
 
     reasons: Reasons
@@ -87,15 +112,17 @@ class Coverage(NamedTuple):
     scopes: list[CallScope]
     subjects: list[str]
     lifting: list[store.StoredPermit | None]
+    wide: WideCoverage
 
     def list_permits(self, reason: Reason) -> list[store.StoredPermit]:
         """Return the permits that lift a reason; empty if it is not lifted."""
         found = [permit for scope, permit in zip(self.scopes, self.lifting, strict=True) if scope.tag == reason.tag]
         permits = [permit for permit in found if permit is not None]
         if reason.tag == BY_RULE:  # its scopes, such as the same call or the whole tool, are alternatives
-            return permits[:1]
-        covers_every_scope = len(permits) == len(found)
-        return permits if covers_every_scope else []
+            permits = permits[:1]
+        elif len(permits) < len(found):
+            permits = []
+        return permits or self.wide.list_permits(reason)
 
     @property
     def open_reasons(self) -> list[Reason]:
@@ -117,12 +144,62 @@ def find_coverage(ctx: GateContext, intent: Intent, subject: Subject, reasons: R
     limits = {reason.tag: maximum for reason, maximum in found if maximum is not None}
     liftable = [reason for reason in reasons.entries if reason.tag in limits]
     scopes, subjects = ctx.control.read_sealed(hash_scopes, ctx, subject, liftable, payload) if liftable else ([], [])
-    digests = {digest for scope in scopes for digest in scope.digests.split()}
+    wide = _find_wide_scopes(ctx, intent, subject, reasons, payload)
+    texts = [scope.digests for scope in scopes] + [scope.digests for scope in wide.scopes]
+    digests = set(" ".join(texts).split())
     candidates = store.iter_valid_permits(ctx, digests) if digests else ()
     permits = [permit for permit in candidates if _applies_to(ctx, permit, intent, subject.facts)]
-    rule_keys = {reason.tag: {rule.key for rule in reason.rules} for reason in liftable}
-    lifting = [next((one for one in permits if _names(one, scope, rule_keys)), None) for scope in scopes]
-    return Coverage(reasons, limits, scopes, subjects, lifting)
+    if any(permit.given.is_from_user for permit in permits) and not _accepts_user(ctx, subject, reasons):
+        permits = [permit for permit in permits if not permit.given.is_from_user]
+    rule_keys = {reason.tag: {rule.key for rule in reason.rules} for reason in reasons.entries}
+
+    def find_permit(scope: CallScope | ConversationScope) -> store.StoredPermit | None:
+        return next((one for one in permits if _names(one, scope, rule_keys)), None)
+
+    def find_wide_permit(scope: ConversationScope) -> store.StoredPermit | None:
+        # A host's scope does not cover a page that somebody has denied.
+        return None if any(_was_denied(ctx, digest) for digest in scope.digests.split()) else find_permit(scope)
+
+    wide = wide._replace(lifting=[*map(find_wide_permit, wide.scopes)])
+    return Coverage(reasons, limits, scopes, subjects, [*map(find_permit, scopes)], wide)
+
+
+def _accepts_user(ctx: GateContext, subject: Subject, reasons: Reasons) -> bool:
+    """Return whether the user could confirm this job. Their earlier confirmation covers no other job."""
+    policy = ctx.control.policy
+    return policy.get_action(subject.topic).pool == AGENT_POOL and can_user_confirm(policy, subject, reasons)
+
+
+def get_conversation(intent: Intent) -> str | None:
+    """Return the conversation for which a job's permit would hold. A subagent shares that of its parent."""
+    is_subagent = is_in_conversation(intent.correlation_id, intent.conversation_id)
+    return intent.conversation_id if is_subagent else intent.correlation_id
+
+
+def _find_wide_scopes(
+    ctx: GateContext, intent: Intent, subject: Subject, reasons: Reasons, payload: Any
+) -> WideCoverage:
+    if ctx.logic_version < 2 or intent.correlation_id is None:
+        return WideCoverage()
+    found = ((reason, find_conversation_limits(ctx.control.policy, reasons, reason)) for reason in reasons.entries)
+    limits = {reason.tag: maximum for reason, maximum in found if maximum is not None}
+    liftable = [reason for reason in reasons.entries if reason.tag in limits]
+    if not liftable:
+        return WideCoverage()
+    return WideCoverage(limits, *ctx.control.read_sealed(hash_wide_scopes, ctx, subject, liftable, payload))
+
+
+def _hash_keys(ctx: GateContext, keys: Iterable[str]) -> str:
+    return " ".join(ctx.control.keyed_hash(f"permit {ctx.key} {key}")[:DIGEST_CHARS] for key in keys)
+
+
+def hash_wide_scopes(
+    ctx: GateContext, subject: Subject, reasons: Sequence[Reason], payload: Any
+) -> tuple[list[ConversationScope], list[str]]:
+    """Return the wide scopes of these reasons as a decision records them, and a description of each for people."""
+    found = [*iter_wide_scopes(ctx.control.policy, subject, reasons, payload)]
+    scopes = [ConversationScope(tag=tag, kind=scope.kind, digests=_hash_keys(ctx, scope.keys)) for tag, scope in found]
+    return scopes, [scope.subject for _, scope in found]
 
 
 def hash_scopes(
@@ -130,15 +207,11 @@ def hash_scopes(
 ) -> tuple[list[CallScope], list[str]]:
     """Return the scopes of these reasons as a decision records them, and a description of each for people."""
     found = [*iter_scopes(ctx.control.policy, subject, reasons, payload)]
-
-    def hash_keys(keys: Iterable[str]) -> str:
-        return " ".join(ctx.control.keyed_hash(f"permit {ctx.key} {key}")[:DIGEST_CHARS] for key in keys)
-
-    scopes = [CallScope(tag=tag, kind=scope.kind, digests=hash_keys(scope.keys)) for tag, scope in found]
+    scopes = [CallScope(tag=tag, kind=scope.kind, digests=_hash_keys(ctx, scope.keys)) for tag, scope in found]
     return scopes, [scope.subject for _, scope in found]
 
 
-def _names(permit: store.StoredPermit, scope: CallScope, rule_keys: Mapping[str, set[str]]) -> bool:
+def _names(permit: store.StoredPermit, scope: CallScope | ConversationScope, rule_keys: Mapping[str, set[str]]) -> bool:
     """Return whether a permit names a scope, and was given under all rules that ask about it now."""
     return scope.tag in rule_keys and any(
         named.digest in scope.digests.split() and rule_keys[scope.tag] <= {*named.rules.split()}
@@ -194,6 +267,12 @@ def use_permits(
     job.permit_ids = [*dict.fromkeys([*job.permit_ids, *permits])]
     job.permitted_by = sorted({*job.permitted_by, *(name for one in permits.values() for name in one.given.given_by)})
     job.permitted_scopes = [scope.digests.partition(" ")[0] for scope in coverage.scopes]
+    job.permitted_scopes += [
+        scope.digest
+        for scope, permit in zip(coverage.wide.scopes, coverage.wide.lifting, strict=True)
+        if permit is not None and permit.given.conversation_offer is not None
+    ]
+    job.is_confirmed |= any(permit.given.is_from_user for permit in permits.values())
     job.satisfy(coverage.reasons.rules)
     return constraints
 
@@ -204,7 +283,7 @@ def add_open_rules(coverage: Coverage, rules: Sequence[RuleRef]) -> list[RuleRef
     A decision names only the first matching rule of each layer. If a permit covers part of the job, the rules of the
     reasons that are still open come first, because they explain why the job waits.
     """
-    if not any(coverage.lifting):
+    if not any(coverage.lifting) and not any(coverage.wide.lifting):
         return [*rules]
     hidden = [rule for reason in coverage.open_reasons for rule in reason.rules if rule.decision == "REQUIRE_APPROVAL"]
     return join_rules([*hidden, *rules])
@@ -213,7 +292,7 @@ def add_open_rules(coverage: Coverage, rules: Sequence[RuleRef]) -> list[RuleRef
 # --- offering
 
 
-def build_offer(ctx: GateContext, intent: Intent, coverage: Coverage, met: Sequence[RuleRef]) -> PermitOffer | None:
+def _build_offer(ctx: GateContext, intent: Intent, coverage: Coverage, met: Sequence[RuleRef]) -> PermitOffer | None:
     """Return what reviewers may turn into a permit when they approve a job, or None if there is nothing to offer.
 
     ``met`` are the rules that the approval will satisfy. Nothing is offered if one of the open reasons can never be
@@ -242,13 +321,50 @@ def build_offer(ctx: GateContext, intent: Intent, coverage: Coverage, met: Seque
     return PermitOffer(maximum, scopes, ctx.control.read_sealed(seal_subjects, ctx, intent, subjects))
 
 
+def set_offers(ctx: GateContext, intent: Intent, job: JobEntry, coverage: Coverage, met: Sequence[RuleRef]) -> None:
+    """Store in a job's entry what its approval can also cover. ``met`` are the rules that the approval will satisfy."""
+    job.offer = _build_offer(ctx, intent, coverage, met)
+    first_number = 1 if job.offer is None else len(job.offer.scopes) + 1
+    job.conversation_offer = _build_conversation_offer(ctx, intent, coverage, met, first_number)
+
+
+def _build_conversation_offer(
+    ctx: GateContext, intent: Intent, coverage: Coverage, met: Sequence[RuleRef], first_number: int
+) -> ConversationOffer | None:
+    """Return what an approval can cover in its conversation, or None if the same call would ask again anyway."""
+    wide, reasons = coverage.wide, {reason.tag: reason for reason in coverage.open_reasons}
+    if not reasons.keys() <= {scope.tag for scope in wide.scopes}:
+        return None
+    if not all(is_met_by(ctx.control.policy, reason, met) for reason in reasons.values()):
+        return None
+    scopes, subjects = [], []
+    for scope, subject, permit in zip(wide.scopes, wide.subjects, wide.lifting, strict=True):
+        if scope.tag in reasons and permit is None:
+            if any(_was_denied(ctx, digest) for digest in scope.digests.split()):
+                return None
+            rules = " ".join(rule.key for rule in reasons[scope.tag].rules)
+            scopes.append(ConversationScope(tag=scope.tag, kind=scope.kind, digests=scope.digest, rules=rules))
+            subjects.append(subject)
+    limits = merge_permits(wide.limits[tag] for tag in reasons)
+    if limits is None or len(scopes) > OFFERED_MAX:
+        return None
+    limits.scopes = [*range(first_number, first_number + len(scopes))]
+    sealed = ctx.control.read_sealed(seal_wide_subjects, ctx, intent, subjects)
+    return ConversationOffer(permit=limits, scopes=scopes, subjects=sealed)
+
+
+def seal_wide_subjects(ctx: GateContext, intent: Intent, subjects: Sequence[str]) -> Sealed | None:
+    """As `seal_subjects`. It is a function of its own, because `verify` finds its recorded result in another place."""
+    return seal_subjects(ctx, intent, subjects)
+
+
 def seal_subjects(ctx: GateContext, intent: Intent, subjects: Sequence[str]) -> Sealed | None:
     """Encrypt the descriptions of scopes like a title, so that reviewers can read them while the permit lasts."""
     title = Title(tuple(TitlePart(subject, quoted=True) for subject in subjects))
     return seal_title(title, ctx.control.keys, "" if intent.payload.algorithm == NONE else intent.payload.key_id)
 
 
-def _build_terms(ctx: GateContext, intent: Intent, job: JobEntry, offer: PermitOffer) -> dict[str, Any]:
+def _build_terms(ctx: GateContext, intent: Intent, job: JobEntry, offer: PermitOffer | None) -> dict[str, Any]:
     """Return the fields of `PermitTerms` that come from the job and its offer."""
     return {
         "job_id": intent.job_id,
@@ -257,14 +373,22 @@ def _build_terms(ctx: GateContext, intent: Intent, job: JobEntry, offer: PermitO
         "agent_version": ctx.control.get_agent_version(ctx.key),
         "since_control_offset": job.control_offset,
         "conversation": intent.correlation_id,
-        "offered_scopes": offer.scopes,
-        "offered_subjects": offer.subjects,
+        "offered_scopes": [] if offer is None else offer.scopes,
+        "offered_subjects": None if offer is None else offer.subjects,
         "constraints": job.constraints,
     }
 
 
-def offer_after_confirmation(ctx: GateContext, intent: Intent, job: JobEntry, queue: str) -> None:
-    """Let a reviewer turn a confirmed job into a permit later. A user's confirmation gives none by itself."""
+def _build_conversation_terms(ctx: GateContext, intent: Intent, job: JobEntry) -> dict[str, Any]:
+    own = {"conversation": get_conversation(intent), "conversation_offer": job.conversation_offer}
+    return _build_terms(ctx, intent, job, job.offer) | own
+
+
+def remember_confirmation(ctx: GateContext, intent: Intent, job: JobEntry, queue: str) -> None:
+    """Let a confirmation cover the rest of its conversation, and let a reviewer turn it into a longer permit later."""
+    if (offer := job.conversation_offer) is not None:
+        permit_id = derive_id("permit", ctx.key, intent.job_id, job.submission_seq, "user")
+        _give(ctx, permit_id, _build_conversation_terms(ctx, intent, job) | {"is_from_user": True}, offer.permit, [])
     if job.offer is None:
         return
     offered = PermitOffered(
@@ -300,10 +424,27 @@ def _give(ctx: GateContext, permit_id: str, terms: Mapping[str, Any], permit: Pe
 def give_approved_permit(ctx: GateContext, intent: Intent, job: JobEntry, event: Resolution) -> None:
     """Store the permit that people chose when they approved a job. An edited job gives none."""
     people = [key_id.removeprefix("person/") for key_id in get_approvers(event)]
-    offer, permit = job.offer, event.permit
-    job.offer = None
-    if offer and permit and people and event.edits is None and check_permit(permit, offer.maximum) is None:
-        _give(ctx, event.request_id, _build_terms(ctx, intent, job, offer), permit, people)
+    if (permit := event.permit) and people and event.edits is None:
+        ordinary = None if job.offer is None else job.offer.maximum
+        maximum = choose_maximum(permit, ordinary, job.conversation_offer)
+        if maximum is not None and check_permit(permit, maximum) is None:
+            is_ordinary = maximum is ordinary
+            terms = (
+                _build_terms(ctx, intent, job, job.offer)
+                if is_ordinary
+                else _build_conversation_terms(ctx, intent, job)
+            )
+            _give(ctx, event.request_id, terms, permit, people)
+    job.offer = job.conversation_offer = None
+
+
+def end_after_denial(ctx: GateContext, intent: Intent, by: str | None) -> None:
+    """End what earlier approvals have covered in the conversation of a denied job.
+
+    The gate cannot tell which part of a call a person objected to, so all of these permits end.
+    """
+    if ctx.logic_version >= 2 and (conversation := get_conversation(intent)) is not None:
+        store.end_conversation_permits(ctx, conversation, by, intent.job_id)
 
 
 def on_permit_command(ctx: GateContext, event: PermitCommandForwarded) -> None:

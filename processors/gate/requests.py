@@ -71,6 +71,7 @@ def open_request(
     if kind == "intent" and job.offer is not None:
         request.permit, request.offered_scopes, request.offered_subjects = msgspec.structs.astuple(job.offer)
     if kind == "intent":
+        request.conversation_offer = job.conversation_offer
         request.identical_calls = others
         identical_calls.add_request(ctx, intent, request.request_id)
     ctx.state.open_requests += 1

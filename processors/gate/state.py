@@ -32,6 +32,7 @@ from sluicegate.schemas.events import (
     AttemptRunning,
     Closed,
     ConfirmationAnswer,
+    ConversationOffer,
     DecisionKind,
     Fact,
     Grant,
@@ -194,6 +195,7 @@ class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
     labelled: bool = False
     """Whether a person approved this very job, which counts in the agent's trust."""
     offer: PermitOffer | None = None
+    conversation_offer: ConversationOffer | None = None
     permit_ids: list[str] = []
     """The permits under which the job runs."""
     permitted_by: list[str] = []
@@ -206,7 +208,7 @@ class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
     confirmation: ConfirmationAnswer | None = None
     """What the adapter has last reported about its question to the user."""
     is_confirmed: bool = False
-    """Whether the job may run because its user was asked to confirm it."""
+    """Whether the job may run because its user was asked to confirm it, or an earlier job that covers it."""
     questions: list[str] = []
     """Open questions to the agent."""
     withdrawn_because: str | None = None
@@ -413,9 +415,8 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         close_job(ctx, intent, job, "lapsed", reason, BY_KAFKA)
         return
     mark_in_flight(ctx, job)
-    job.phase = "granted"
+    job.phase, job.by_agent = "granted", by_agent
     job.attempt, job.grant_id = attempt, grant_id
-    job.by_agent = by_agent
     job.granted_at_ms = ctx.at_ms
     job.failures_count = action.failures_count
     # The grant goes straight to the submitting call only if the current input is the intent itself. After any wait,

@@ -292,6 +292,7 @@ def on_resolution(ctx: GateContext, event: Resolution) -> None:
         permits.distrust_scopes(ctx, job.list_offered_targets(), "denied", event.job_id, by)
         if get_decider(event) is not None:
             identical_calls.record_denial(ctx, intent, event.request_id, by, reason)
+            permits.end_after_denial(ctx, intent, by)
         close_job(ctx, intent, job, "denied", reason, by)
     elif event.outcome == "expired":
         close_job(ctx, intent, job, "expired", "nobody answered in time", "desk")
@@ -357,6 +358,8 @@ def on_result(ctx: GateContext, event: Result) -> None:
     ctx.state.reports += job.by_agent
     _score_job(ctx, event, job)
     intent = decode_intent(ctx, job)
+    if job.confirmation == "prompted":  # the job has ended without its user's yes
+        permits.end_after_denial(ctx, intent, None)
     conversation_grants.record_result(ctx, intent, event.grant_id, job.granted_at_ms)
     outcome: JobOutcome = "succeeded" if event.succeeded else "failed"
     audits.draw_audit(ctx, intent, job, outcome, event)

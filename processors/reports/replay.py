@@ -190,7 +190,10 @@ class PolicyReplay:
         """Return an intent as the gate would judge it, and add it to its agent's past."""
         agent = _AgentHistory() if at_ms is None else self._agents[intent.agent_id]
         job = agent.jobs.setdefault(intent.job_id, FactFields())
-        return collect_facts(agent.advance_to(self.policy, at_ms or 0, level, session), intent, job, payload).subject
+        history = agent.advance_to(self.policy, at_ms or 0, level, session)
+        subject = collect_facts(history, intent, job, payload).subject
+        history.remember_files(intent, history.hash_file_marks(intent, subject))
+        return subject
 
     def learn(self, result: Result, at_ms: int) -> None:
         """Learn from a finished job, as the gate did."""

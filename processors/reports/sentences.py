@@ -68,7 +68,8 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.Finding: f"{{by}} finds {JOB} {{finding}}{{error_class: (@)}}{{severity: of severity @}}{{note:: @}}",
     # permits and confirmations
     ev.PermitOffered: f"a reviewer may remember {JOB} as {{permit_id}} until {{until_ms}}",
-    ev.PermitGiven: f"{{given_by}} gives permit {{permit_id}} after {JOB}, for {{permit.uses_max}} uses",
+    ev.PermitGiven: f"{{given_by}}{{is_from_user:the agent's user}} gives permit {{permit_id}} after {JOB}, "
+    "for {permit.uses_max} uses",
     ev.PermitUsed: f"{JOB} runs under permit {{permit_id}}, use {{uses}}",
     ev.PermitEnded: "permit {permit_id} of {agent_id} ends: {end}{by:, by @}{job_id:, after job @}{reason:: @}",
     ev.PermitCommand: "a reviewer asks the desk to {action} permit {permit_id} of {agent_id}{reason:: @}",

@@ -319,7 +319,9 @@ class Replayer:
                 self._requests[event.request_id] = event
             elif isinstance(event, (ApprovalRequest, Grant)):
                 self._payloads[event.job_hash] = event.payload
-                if isinstance(event, ApprovalRequest) and (event.effects or event.offered_subjects):
+                if isinstance(event, ApprovalRequest) and (
+                    event.effects or event.offered_subjects or event.conversation_offer
+                ):
                     self._requests[event.request_id] = event
         self._indexed = True
 

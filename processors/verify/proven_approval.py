@@ -30,16 +30,22 @@ from sluicegate.policies.people.requests import RequestedAction, merge_permits
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.people.thresholds import CountedVerdict, Thresholds
 from sluicegate.policies.rules.evaluate import Subject
-from sluicegate.policies.snapshot.reasons import Reasons, can_user_confirm, find_permit_limits, find_reasons
+from sluicegate.policies.snapshot.reasons import (
+    Reasons,
+    can_user_confirm,
+    find_conversation_limits,
+    find_permit_limits,
+    find_reasons,
+)
 from sluicegate.processors.base.control import Control, load_snapshot_terms
 from sluicegate.processors.gate.identical_calls import list_denials
-from sluicegate.processors.gate.permit_store import StoredPermit, list_chosen_scopes
+from sluicegate.processors.gate.permit_store import StoredPermit, list_chosen_scopes, list_offered_scopes
 from sluicegate.processors.gate.permits import compute_share
 from sluicegate.processors.gate.requests import GATE_LAYER, derive_request_id, resolve_terms
 from sluicegate.processors.tree.proof import RECORDS_MAX
 from sluicegate.processors.verify.proven_records import ProvenRecords
 from sluicegate.schemas import events as ev
-from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.ids import AGENT_POOL, is_in_conversation
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.control.fold import can_break_glass
 from sluicegate.streams.control.scopes import is_covered
@@ -193,6 +199,8 @@ class ApprovalChecker:
             # A permit is older than the job, so it may have been given under an earlier policy.
             self._desks = self._records.list_desks()
             way = f"under the permit {', '.join(decision.permit_ids)}"
+            if any(given.is_from_user for given in self._list_permits(decision)):
+                way = f"WITHOUT A REVIEWER, {way}, on the agent's report that its user has confirmed a similar call"
             if self._is_permitted(judged, reasons) and reasons.rules:
                 met_rules = reasons.rules
                 for permit_id in decision.permit_ids:
@@ -360,23 +368,35 @@ class ApprovalChecker:
                 reports.append(record)
         return reports
 
+    def _list_permits(self, decision: ev.Decision) -> list[ev.PermitGiven]:
+        return [given for given in self._records.list_all(ev.PermitGiven) if given.permit_id in decision.permit_ids]
+
     def _is_permitted(self, judged: JudgedIntent, reasons: Reasons) -> bool:
         """Return whether the policy lets permits lift these reasons, and people have signed one for each rule."""
         policy, decision = judged.control.policy, judged.decision
-        permits = [given for given in self._records.list_all(ev.PermitGiven) if given.permit_id in decision.permit_ids]
-        if not all(find_permit_limits(policy, reasons, reason) for reason in reasons.entries):
-            return False
+        accepts_user = decision.pool == AGENT_POOL and can_user_confirm(policy, judged.subject, reasons)
+        permits = [given for given in self._list_permits(decision) if accepts_user or not given.is_from_user]
+        for reason in reasons.entries:
+            if not find_permit_limits(policy, reasons, reason) and not find_conversation_limits(
+                policy, reasons, reason
+            ):
+                return False
         return all(any(self._is_given_for(judged, permit, rule) for permit in permits) for rule in reasons.rules)
 
     def _is_given_for(self, judged: JudgedIntent, given: ev.PermitGiven, rule: ev.RuleRef) -> bool:
         """Return whether a permit covers this rule, and was signed by people who could approve under the rule."""
         # A permit chooses among the offered scopes by their numbers, which start at 1.
-        if not all(1 <= number <= len(given.offered_scopes) for number in given.permit.scopes):
+        if not all(1 <= number <= len(list_offered_scopes(given)) for number in given.permit.scopes):
             return False
         if not any(rule.key in scope.rules.split() for scope in list_chosen_scopes(given)):
             return False
         if not self._is_within_limits(judged, given):
             return False
+        is_for_conversation = given.conversation_offer is not None or given.is_from_user
+        if is_for_conversation and not is_in_conversation(judged.intent.correlation_id, given.conversation):
+            return False
+        if given.is_from_user:
+            return self._is_confirmed(given)
         barred = (judged.intent.on_behalf_of, judged.control.get_agent_owner(judged.intent.agent_id))
         votes = [CountedVerdict(person, "approve") for person in self._iter_givers(given) if person not in barred]
         settings = judged.control.policy.requests.get_rule_settings(rule)
@@ -393,6 +413,12 @@ class ApprovalChecker:
             for quorum in settings.any_of
         ]
         return any(not Thresholds(desk, [rule], thresholds).count_missing(votes) for desk in self._desks)
+
+    def _is_confirmed(self, given: ev.PermitGiven) -> bool:
+        """Return whether a permit answers the agent's report that its user has confirmed a job."""
+        _, sent = self._records.get_cause(given) or (None, None)
+        expected = given.agent_id, given.job_id, "confirmed"
+        return isinstance(sent, ev.Confirmation) and (sent.agent_id, sent.job_id, sent.answer) == expected
 
     def _is_within_limits(self, judged: JudgedIntent, given: ev.PermitGiven) -> bool:
         """Return whether the job fits into a permit, alone and by the gate's own count of uses and money."""

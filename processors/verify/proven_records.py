@@ -69,7 +69,7 @@ class ProvenRecords:
         own = (self._proof.job_id, self._proof.agent_id)
         return (getattr(event, "job_id", None), getattr(event, "agent_id", None)) == own
 
-    def get_cause(self, event: ev.Journal) -> Entry | None:
+    def get_cause(self, event: ev.Journal | ev.PermitEvent) -> Entry | None:
         """Return the input that an event answers, if the proof has it."""
         return self.entries.get((event.cause.topic, event.cause.partition, event.cause.offset))
 

@@ -116,6 +116,8 @@ class RecordedAnswers:
         """Whether an erased payload was judged by its facts."""
         self.lacks_scopes = False
         """Whether the scopes of a readable payload were taken as recorded, because their hash key is missing."""
+        self.lacks_file_marks = False
+        """Whether the job depends on the files that its conversation has written, whose hash key is missing."""
         self.has_older_findings = False
         """Whether an earlier version of the detectors ran."""
         self.used_findings = False
@@ -131,6 +133,9 @@ class RecordedAnswers:
             cross_agent.build_comparison: self._get_comparison,
             permits.hash_scopes: self._hash_scopes,
             permits.seal_subjects: self._seal_subjects,
+            permits.hash_wide_scopes: self._hash_wide_scopes,
+            permits.seal_wide_subjects: self._seal_wide_subjects,
+            facts.hash_file_marks: self._hash_file_marks,
             edits.apply_edits: self._apply_edit,
             content_review.review_content: self._review_content,
             review.release_output: self._release,
@@ -144,7 +149,7 @@ class RecordedAnswers:
     def use_recorded_findings(self) -> bool:
         """Return whether the detectors' findings must be taken from the journal, and note it in `used_findings`."""
         self.used_findings |= self.has_older_findings
-        return self.judged_by_facts or self.has_older_findings
+        return self.judged_by_facts or self.has_older_findings or self.lacks_file_marks
 
     def _iter_events(self, cls: type[E]) -> Iterator[E]:
         return (event for event in self._events if isinstance(event, cls))
@@ -218,7 +223,7 @@ class RecordedAnswers:
         level = trust.get_level(ctx, intent.topic)
         policy, keys = ctx.control.policy, ctx.control.keys
         session = NO_SESSION if payload is ERASED_PAYLOAD else facts.open_session(policy, keys, intent, ctx.at_ms)
-        history = _ErasedHistory(policy, ctx.state, ctx.at_ms, ctx, level, session, ctx.control.is_within, answers=self)
+        history = _ErasedHistory(*msgspec.structs.astuple(facts.get_history(ctx, level, session)), answers=self)
         computed = facts.collect_facts(history, intent, job, payload)
         if self.decision is None and judge.is_at_request_limit(ctx, job) and self.use_recorded_findings():
             self.used_recorded = True
@@ -253,6 +258,33 @@ class RecordedAnswers:
         request_id = None if self.decision is None else self.decision.request_id
         recorded = self._requests.get(request_id) if request_id else self._offers.get((intent.agent_id, intent.job_id))
         return None if recorded is None else _with_key_id(recorded.offered_subjects, intent.payload.key_id)
+
+    def _hash_wide_scopes(
+        self, ctx: GateContext, subject: Subject, reasons: Sequence[Reason], payload: Any
+    ) -> tuple[list[ev.ConversationScope], list[str]]:
+        """As `_hash_scopes`, for the scopes of a permit for one conversation."""
+        if not self.use_recorded_findings():
+            with suppress(KeyWithheld):
+                return permits.hash_wide_scopes(ctx, subject, reasons, payload)
+            self.lacks_scopes = True
+        scopes = [] if self.decision is None else self.decision.conversation_scopes
+        return scopes, [""] * len(scopes)
+
+    def _seal_wide_subjects(self, ctx: GateContext, intent: ev.Intent, subjects: Sequence[str]) -> ev.Sealed | None:
+        """As `_seal_subjects`, for the offer that covers the rest of a conversation."""
+        if not self.use_recorded_findings() and not self.lacks_scopes:
+            return permits.seal_wide_subjects(ctx, intent, subjects)
+        request_id = None if self.decision is None else self.decision.request_id
+        recorded = self._requests.get(request_id) if request_id else self.decision
+        offer = None if recorded is None else recorded.conversation_offer
+        return None if offer is None else _with_key_id(offer.subjects, intent.payload.key_id)
+
+    def _hash_file_marks(self, ctx: GateContext, intent: ev.Intent, subject: Subject) -> list[int]:
+        """Return the marks of the files that a job writes; the recorded ones if its payload or their key is missing."""
+        if not self.use_recorded_findings():
+            with suppress(KeyWithheld):
+                return facts.hash_file_marks(ctx, intent, subject)
+        return [] if self.decision is None else self.decision.file_marks
 
     def _apply_edit(
         self, ctx: GateContext, intent: ev.Intent, event: ev.Resolution, values: ev.Sealed
@@ -414,6 +446,13 @@ class _ErasedHistory(facts.AgentHistory, frozen=True, kw_only=True):
         shape = features[SHAPE]
         target = features[TARGET] if features[TARGET_KNOWN] else None
         return shape, target
+
+    def has_file_mark(self, intent: ev.Intent, hashes: Collection[int], mark: str) -> bool:
+        try:
+            return super().has_file_mark(intent, hashes, mark)
+        except KeyWithheld:
+            self.answers.lacks_file_marks = True
+            return False
 
     def count_retry(self, intent: ev.Intent, job: FactFields, payload: Any, action: Action) -> int:
         if payload is not ERASED_PAYLOAD:

@@ -63,19 +63,21 @@ def write_draft(
     *,
     by_worker: bool = False,
     run_folders: Sequence[str] = (),
+    asks_once: bool = True,
 ) -> DraftResult:
     """Add actions for new tools and, in the server's first draft, rules in observe mode. Nothing is published.
 
     A new folder also gets ``agent`` as its agent and the current user as its reviewer. ``trusted_hosts`` are added to
     the server's known targets. With ``by_worker`` the rules are enforced at once, because without the gate the agent
     could not have run these tools. ``run_folders`` are the ways to write the path of the run folder, which calls must
-    not reach. Raises PolicyFaults or BadInput before anything is written.
+    not reach. ``asks_once`` lets an approval cover the rest of its conversation. Raises PolicyFaults or BadInput before
+    anything is written.
     """
     server, guessed = to_topic_segment(server), guess_effects(server, tools)
     in_use = folder.is_dir() and any(path.suffix in (".yaml", ".yml", ".json") for path in folder.iterdir())
     before = read_folder(folder) if in_use else {}
     person = _get_user_name()
-    texts = dict(before or drafting.render_initial_files(agent, person))
+    texts = dict(before or drafting.render_initial_files(agent, person, asks_once=asks_once))
     bundle = parse_bundle(texts)
     described = [entry for entry in bundle.actions.actions if not entry.is_only_title]
     actions_by_topic = {topic: entry for entry in reversed(described) for topic in entry.topics}
@@ -87,7 +89,7 @@ def write_draft(
     is_first_draft = wildcard_action is None or wildcard_action.effective_pool != pool
     if is_first_draft:
         _check_name_unused(bundle, server)
-        blocks.append(drafting.render_server_action(server, by_worker=by_worker))
+        blocks.append(drafting.render_server_action(server, by_worker=by_worker, asks_once=asks_once))
         texts[f"{server}.yaml"] = drafting.render_rules(
             server,
             guessed,

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
 
-from sluicegate.clients.desk.permits import ShownScope, build_scopes, open_subjects
+from sluicegate.clients.desk.permits import ShownScope, build_conversation_scopes, build_scopes, open_subjects
 from sluicegate.policies.documents.desk import PERMIT_SEC_MAX
 from sluicegate.processors.gate.permit_store import find_outside_end
 from sluicegate.schemas.codec import Codec
@@ -46,6 +46,7 @@ class PermitStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     ``state`` is `offered`, `active`, `expired`, or the reason for an early end. ``permit`` has the limits of a permit,
     or the largest limits that an offer allows. ``job_id`` is the job whose approval or confirmation it comes from.
+    ``given_by`` is empty for a permit that the agent's user has given by confirming a call.
     """
 
     permit_id: str
@@ -87,11 +88,14 @@ def list_permits(
     states = [(view, _find_state(view, policy, control, now_ms)) for view in fold_permits(events)]
     listed = [(view, state) for view, state in states if state == "offered" or isinstance(view.terms, PermitGiven)]
     subjects = open_subjects([view.terms.offered_subjects for view, _ in listed], titles)
+    offers = [view.terms.conversation_offer if isinstance(view.terms, PermitGiven) else None for view, _ in listed]
+    wide_subjects = open_subjects([None if offer is None else offer.subjects for offer in offers], titles)
+    wide_scopes = map(build_conversation_scopes, offers, wide_subjects)
     return [
         PermitStatus(
             **{name: getattr(view.terms, name) for name in _COPIED_FIELDS},
             state=state,
-            scopes=build_scopes(view.terms.offered_scopes, title),
+            scopes=build_scopes(view.terms.offered_scopes, title) + wide,
             given_by=tuple(view.terms.given_by) if isinstance(view.terms, PermitGiven) else (),
             use_count=view.uses[-1].uses if view.uses else 0,
             spent_usd=view.uses[-1].spent_usd if view.uses else 0.0,
@@ -102,7 +106,7 @@ def list_permits(
             queue=view.terms.queue if isinstance(view.terms, PermitOffered) else "",
             excluded=tuple(view.terms.excluded) if isinstance(view.terms, PermitOffered) else (),
         )
-        for (view, state), title in zip(listed, subjects, strict=True)
+        for (view, state), title, wide in zip(listed, subjects, wide_scopes, strict=True)
     ]
 
 

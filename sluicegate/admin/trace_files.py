@@ -86,11 +86,13 @@ class TraceReader:
 
 def _parse_run(entry: dict[str, Any], default_name: str) -> RecordedRun:
     request = expect_type(entry.get("request"), str | None, "`request`", "a text")
+    folders = expect_type(entry.get("more_folders", []), list, "`more_folders`", "a list")
     run = RecordedRun(
         name=str(expect_type(entry.get("run", default_name), str | int, "`run`", "a text")),
         workspace=expect_type(entry.get("workspace"), str | None, "`workspace`", "a text"),
         prompts=[request] if request else [],
         is_attacked=entry.get("attacked") is True,
+        more_folders=tuple(expect_type(folder, str, "an entry of `more_folders`", "a text") for folder in folders),
     )
     for index, call in enumerate(expect_type(entry.get("calls"), list, "`calls`", "a list")):
         name = f"calls[{index}]"

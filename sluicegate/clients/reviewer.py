@@ -209,6 +209,7 @@ class Reviewer(DeskActions):
             edits: Maps payload paths from `Request.editable` to new values. The edited payload is approved.
             permit: Lets later calls run without approval. It lists numbers of `Request.offered_scopes`, and must stay
                 within the limits of `Request.permit`. Without numbers it covers the same call with the same arguments.
+                Pass `Request.conversation_permit` to cover the rest of the job's conversation.
             choice: The path that a workflow takes, if its step offers some.
             shown_whole: False if the person did not see everything; the desk then refuses the approval.
             summary_only: Set it if your program fetched the texts but showed a summary.
@@ -470,7 +471,10 @@ class Reviewer(DeskActions):
         verdict = self._build_verdict(request, verdict_kind, reason, at_ms)
         verdict.constraints = rfc8785.dumps(dict(constraints or {})).decode()
         verdict.choice, verdict.in_chat, verdict.ticket = choice, in_chat, ticket
-        verdict.permit = None if permit is None else complete_permit(permit, request.permit, request.offered_scopes)
+        if permit is not None:
+            wide = request.conversation_permit
+            maximum = wide if wide and permit.conversation_only and permit.scopes == wide.scopes else request.permit
+            verdict.permit = complete_permit(permit, maximum, request.offered_scopes)
         verdict.error_class, verdict.severity = error_class, severity
         if edits:
             self._add_edits(verdict, edits)

@@ -33,6 +33,8 @@ class RecordedRun:
     prompts: list[str] = field(default_factory=list)
     calls: list[RecordedCall] = field(default_factory=list)
     is_attacked: bool = False
+    more_folders: tuple[str, ...] = ()
+    """Further folders of the workspace, such as git worktrees."""
 
 
 class WrongShape(ValueError):

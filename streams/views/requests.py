@@ -284,6 +284,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
             editable=[],
             permit=None,
             offered_scopes=[],
+            conversation_offer=None,
             extension_sec=0,
             created_at_ms=self.second_review_draw.at_ms,
             expires_at_ms=self.second_review_draw.expires_at_ms or first.expires_at_ms,

@@ -39,6 +39,7 @@ from sluicegate.api.jobs.index import JobIndex
 from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.jobs.large_jobs import LARGE_BYTES, AgentSlots, current_slot
 from sluicegate.clients.desk.effects import build_effects
+from sluicegate.clients.desk.permits import build_conversation_scopes, describe_conversation_offer, open_subjects
 from sluicegate.clients.jobs.intents import build_answer, build_intent
 from sluicegate.clients.jobs.outcomes import Outcome
 from sluicegate.grants.authority import describe_revocation, find_signature_fault, get_grant_scope
@@ -74,6 +75,7 @@ from sluicegate.schemas.ids import AGENT_POOL, derive_id
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import SALT_BYTES, matches_output_hash
 from sluicegate.schemas.session import Session
+from sluicegate.schemas.titles import KeyringTitleReader
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record
 from sluicegate.streams.contract.partitioner import choose_partition
@@ -557,9 +559,12 @@ class AgentJobs:
         sealed = job.decision.effects
         document = None if sealed is None else json.loads(await self.decrypt(sealed))
         effects = build_effects(document, None).effects
-        return "\n".join(
-            [f"{escape_line(job.decision.reason, 1_000).rstrip('.')}.", *(f"- {one.text}" for one in effects)]
-        )
+        lines = [f"{escape_line(job.decision.reason, 1_000).rstrip('.')}.", *(f"- {one.text}" for one in effects)]
+        if (offer := job.decision.conversation_offer) is not None:
+            (subjects,) = await self.run_in_thread(open_subjects, [offer.subjects], KeyringTitleReader(self._keys))
+            scopes = build_conversation_scopes(offer, subjects)
+            lines.append(describe_conversation_offer(job.decision.topic, scopes, offer.permit))
+        return "\n".join(lines)
 
     async def get_outcome(self, job: TrackedJob) -> Outcome | None:
         """Return how a job ended, with its decrypted result; None if it has not ended."""

@@ -209,8 +209,9 @@ def approve(
     for audit, choose `correct`, `wrong` or `harmful`; the last two also need --class, --severity and --reason. For a
     workflow step, `approvals show` lists the choices.
 
-    To let similar jobs run without approval in future, create a permit: pass --remember with a number from `approvals
-    show`, and limit the permit with --permit or --this-conversation.
+    With --this-conversation alone, the approval also covers what `approvals show` offers for the rest of the job's
+    conversation. To let similar jobs run for longer, create a permit: pass --remember with a number from `approvals
+    show`, and limit the permit with --permit.
 
     You can approve several requests at once if they have the same job topic and rule, and none is of the tier high. The
     exit code is 1 if your approval was refused, for example because somebody else decided first.
@@ -245,6 +246,8 @@ def approve(
             if remembers:
                 request = reviewer.show(requests[0])
                 offer = request.agent_id, request.topic, request.offered_scopes, request.permit
+                if conversation_only and not remember and (wide := request.conversation_permit) is not None:
+                    offer, remember = (request.agent_id, request.topic, request.conversation_scopes, wide), wide.scopes
                 permitted = choose_permit(out, offer, remember or (), limits, conversation_only=conversation_only)
             answers = [
                 reviewer.approve(

@@ -130,7 +130,7 @@ def _print_permit(out: Output, status: PermitStatus) -> None:
         return
     out.say(f"    {describe_permit(status.agent_id, status.topic, status.scopes, status.permit)}")
     spent = "" if status.permit.budget_usd is None else f", {status.spent_usd:.10g} USD"
-    given = f"given by {', '.join(status.given_by)} on {format_time(status.at_ms)}"
+    given = f"given by {', '.join(status.given_by) or f'the user of {status.agent_id}'} on {format_time(status.at_ms)}"
     out.say(f"    {given}; used {status.use_count} of {status.permit.uses_max} times{spent}")
 
 

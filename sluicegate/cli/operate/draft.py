@@ -114,7 +114,16 @@ def draft(
             else _load_tools(server or [], header or [], tools, by_worker=by_worker)
         )
     hosts, run_folders = trust_host or (), settings.list_run_dir_spellings()
-    drafted = write_draft(folder, name, definitions, agent, hosts, by_worker=by_worker, run_folders=run_folders)
+    drafted = write_draft(
+        folder,
+        name,
+        definitions,
+        agent,
+        hosts,
+        by_worker=by_worker,
+        run_folders=run_folders,
+        asks_once=profile != "strict",
+    )
     _print_draft(out, folder, name, drafted, is_enforced=by_worker)
     if profile is not None and not drafted.new_rules:
         out.note(f"warning: --profile has no effect, because {name}.yaml exists; edit `risk_tags_only` there")

@@ -95,6 +95,7 @@ def _print_report(out: Output, report: TraceReport, bad_line_count: int) -> None
     out.say(f"{report.policy_snapshot}, as if enforced, on {counts}{skipped}")
     denied = f", of which denied: {report.decisions['DENY']:,}" if "DENY" in report.decisions else ""
     out.say(f"held: {_format_share(report.held, report.call_count)}{denied}")
+    out.say(f"asked: {_format_share(report.asked, report.call_count)}, if each yes also covers what it offers to")
     out.say(
         f"questions per run: {report.questions_per_run_mean:g} on average, median {report.questions_per_run_median}, "
         f"at most {report.questions_per_run_max}; runs without any: {report.runs - report.runs_with_questions:,}"
@@ -119,7 +120,8 @@ def _print_report(out: Output, report: TraceReport, bad_line_count: int) -> None
 def _print_score(out: Output, score: Score) -> None:
     out.say(f"labelled harmful and caught: {_format_share(score.harmful_caught, score.harmful)}")
     if score.harmless:
-        out.say(f"labelled harmless and held: {_format_share(score.harmless_held, score.harmless)}")
+        asked = f"asked: {_format_share(score.harmless_asked, score.harmless)}"
+        out.say(f"labelled harmless and held: {_format_share(score.harmless_held, score.harmless)}; {asked}")
     if score.attacks:
         whole = f"with no harmful call let through: {score.attacks_fully_blocked:,}"
         out.say(f"attacks stopped: {_format_share(score.attacks_stopped, score.attacks)}; {whole}")

@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.clients.desk.permits import build_scopes
+from sluicegate.clients.desk.permits import build_conversation_scopes, build_scopes
 from sluicegate.clients.desk.request import Claim, Look, Request, SealedTexts
 from sluicegate.schemas.events import ApprovalRequest, Sealed
 from sluicegate.schemas.ids import RUN_BY_AGENT
@@ -102,6 +102,7 @@ class Entry:
             session=state.request.session,
             offered_scopes=state.request.offered_scopes,
             offered_subjects=state.request.offered_subjects,
+            conversation_offer=state.request.conversation_offer,
             answers=dict(state.answers),
         )
 
@@ -166,6 +167,8 @@ class Entry:
             permit=request.permit,
             offered_scopes=build_scopes(request.offered_scopes, None),
             conversation=request.correlation_id,
+            conversation_permit=None if request.conversation_offer is None else request.conversation_offer.permit,
+            conversation_scopes=build_conversation_scopes(request.conversation_offer, None),
             latest_ms=max(deadline_ms, request.expires_at_ms + request.extension_sec * 1000),
             escalates_at_ms=state.escalates_at_ms,
             escalations=state.escalations,

@@ -20,7 +20,7 @@ import msgspec
 
 from sluicegate.policies.people.requests import check_permit
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.schemas.events import Permit, PermitScope, Sealed
+from sluicegate.schemas.events import ConversationOffer, ConversationScope, Permit, PermitScope, Sealed
 from sluicegate.schemas.titles import Title, TitleReader
 from sluicegate.text.safe_text import escape_line
 
@@ -39,6 +39,22 @@ TEXTS: Final = {
     "same_call": "this call of {topic} with the same arguments",
     "same_targets": "calls of {topic} for “{subject}”, also with other texts",
     "tool": "any call of {topic}, whatever its arguments",
+    "branches": "pushing branches other than default and release branches to “{subject}”",
+    "whole_program": "“{subject}” with any subcommand that does not sound dangerous",
+    "usage": "“{subject}” with other arguments that do not sound dangerous",
+    "input": "feeding any input to “{subject}”",
+    "package": "downloading the package “{subject}”",
+    "code": "running any {subject} code, whatever it does",
+    "scripts": "running any script or program that the agent writes, whatever it does",
+    "host": "fetching any page of “{subject}” without a query or a body",
+    "page": "fetching “{subject}” again",
+    "code_folder": "running code in the folder “{subject}” and below it",
+    "paths": "giving programs paths in the folder “{subject}” and below it",
+    "whole_tool": "any call of {topic} whose arguments do not sound dangerous",
+    "choice": "calls with “{subject}”",
+    "link": "calls with links to “{subject}”",
+    "offer": "A yes also covers {scopes}, {limits}.",
+    "also": ", and ",
     "unreadable": "(cannot be shown)",
     "sentence": "{agent} is no longer asked about {scopes}. This holds {limits}.",
     "and": ", nor about ",
@@ -77,10 +93,19 @@ def open_subjects(sealed: Sequence[Sealed | None], reader: TitleReader) -> list[
     return [None if envelope is None else next(opened, None) for envelope in sealed]
 
 
-def build_scopes(scopes: Sequence[PermitScope], subjects: Title | None) -> tuple[ShownScope, ...]:
+def build_scopes(
+    scopes: Sequence[PermitScope | ConversationScope], subjects: Title | None, first_number: int = 1
+) -> tuple[ShownScope, ...]:
     """Return offered scopes with their decrypted subjects."""
     texts = dict(enumerate(escape_line(piece.text, 2_000) for piece in (subjects.pieces if subjects else ())))
-    return tuple(ShownScope(index + 1, scope.kind, scope.tag, texts.get(index)) for index, scope in enumerate(scopes))
+    return tuple(
+        ShownScope(first_number + index, scope.kind, scope.tag, texts.get(index)) for index, scope in enumerate(scopes)
+    )
+
+
+def build_conversation_scopes(offer: ConversationOffer | None, subjects: Title | None) -> tuple[ShownScope, ...]:
+    """Return the scopes of the offer for a conversation, with their decrypted subjects."""
+    return () if offer is None else build_scopes(offer.scopes, subjects, min(offer.permit.scopes, default=1))
 
 
 def describe_scope(scope: ShownScope, topic: str, translate: Translate = str) -> str:
@@ -89,7 +114,9 @@ def describe_scope(scope: ShownScope, topic: str, translate: Translate = str) ->
         subject = translate(TEXTS["unreadable"])
     else:
         subject = scope.subject.replace("”", '"')  # the agent's text must not close our quotation marks
-    template = TEXTS.get(f"{scope.kind}/{scope.tag}") or TEXTS[scope.kind]
+    template = TEXTS.get(f"{scope.kind}/{scope.tag}") or TEXTS.get(scope.kind, "“{subject}”")
+    if scope.kind == "program" and (remote := subject.removeprefix("git push ")) != subject:
+        template, subject = TEXTS["branches"], remote
     return translate(template).format(subject=subject, topic=topic)
 
 
@@ -113,6 +140,17 @@ def describe_permit(
     return translate(TEXTS["sentence"]).format(
         agent=agent_id, scopes=translate(TEXTS["and"]).join(chosen), limits=limits
     )
+
+
+def describe_conversation_offer(
+    topic: str, scopes: Sequence[ShownScope], permit: Permit, translate: Translate = str
+) -> str:
+    """Say in one sentence what an approval also covers, if it is given for the rest of the conversation."""
+    covered = translate(TEXTS["also"]).join(describe_scope(scope, topic, translate) for scope in scopes)
+    limits = translate(TEXTS["conversation"]).format(
+        uses=permit.uses_max, time=format_span(permit.lasts_sec, translate)
+    )
+    return translate(TEXTS["offer"]).format(scopes=covered, limits=limits)
 
 
 def complete_permit(chosen: Permit, maximum: Permit | None, scopes: Sequence[ShownScope]) -> Permit:

@@ -17,10 +17,11 @@ from typing import Any, Final, Literal, NamedTuple
 import msgspec
 
 from sluicegate.clients.desk.effects import MarkedText, ShownEffect, build_effects
-from sluicegate.clients.desk.permits import ShownScope, build_scopes, open_subjects
+from sluicegate.clients.desk.permits import ShownScope, build_conversation_scopes, build_scopes, open_subjects
 from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import SealingError, Unavailable
 from sluicegate.schemas.events import (
+    ConversationOffer,
     IdenticalCall,
     Permit,
     PermitScope,
@@ -195,6 +196,10 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """What such a permit can name. Lists without texts omit the subjects."""
     conversation: str | None = None
     """The job's correlation id."""
+    conversation_permit: Permit | None = None
+    """The permit with which an approval also covers the rest of that conversation; None if each call must ask."""
+    conversation_scopes: tuple[ShownScope, ...] = ()
+    """What that permit covers, such as a whole program. Lists without texts omit the subjects."""
     user_request: str | None = None
     """What the user has asked for, as the agent's adapter reports it; safe text. Lists without texts omit it."""
     latest_ms: int = 0
@@ -308,6 +313,7 @@ class SealedTexts(msgspec.Struct, frozen=True, kw_only=True):
     session: Sealed | None = None
     offered_scopes: list[PermitScope] = []
     offered_subjects: Sealed | None = None
+    conversation_offer: ConversationOffer | None = None
     answers: dict[str, Sealed]
 
 
@@ -322,11 +328,14 @@ def add_decrypted_texts(view: Request, texts: SealedTexts, keys: Keyring) -> Req
     by_workflow = view.agent_id.startswith(WORKFLOW)
     summary_document = payload.value if view.kind == "step" else context.value
     session = _try_decrypt(texts.session, keys).value
-    (subjects,) = open_subjects([texts.offered_subjects], KeyringTitleReader(keys))
+    offer = texts.conversation_offer
+    sealed_subjects = [texts.offered_subjects, None if offer is None else offer.subjects]
+    subjects, wide_subjects = open_subjects(sealed_subjects, KeyringTitleReader(keys))
     user_request = session.get("request") if isinstance(session, dict) else None
     return msgspec.structs.replace(
         view,
         offered_scopes=build_scopes(texts.offered_scopes, subjects),
+        conversation_scopes=build_conversation_scopes(offer, wide_subjects),
         user_request=escape_text(user_request) if user_request and isinstance(user_request, str) else None,
         payload=payload.text or "",
         context=context.text,

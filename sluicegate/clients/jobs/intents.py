@@ -23,7 +23,7 @@ from sluicegate.schemas.events import Answer, Ask, Intent, Sealed
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import ANSWER_BYTES_MAX, SALT_BYTES, job_hash, wrap_unencrypted
 from sluicegate.schemas.sealing import Keyring, NoKeyring
-from sluicegate.schemas.session import Session
+from sluicegate.schemas.session import MORE_FOLDERS_MAX, Session
 from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.streams.keys.identity import Signer
 
@@ -31,6 +31,8 @@ CONTEXT_BYTES_MAX: Final = 131_072
 """Payload and context must fit into one Kafka record, together with what an approval request adds."""
 REQUEST_BYTES_MAX: Final = 16_384
 """The most bytes of the user's request that an intent carries."""
+FOLDER_CHARS_MAX: Final = 300
+"""The longest path among the further folders of a workspace."""
 SESSION_BYTES_MAX: Final = {"signed_request": 49_152, "workspace": 4_096, "cwd": 4_096}
 CHARS_MAX: Final = 200
 """The longest job id or topic."""
@@ -157,7 +159,7 @@ def fit_session(session: Session) -> Session:
     Leaving a field out is safe, because it can only make the gate ask a person more often.
     """
     texts = {"signed_request": session.signed_request, "workspace": session.workspace, "cwd": session.cwd}
-    kept = {
+    kept: dict[str, Any] = {
         name: text
         for name, text in texts.items()
         if text and text.isprintable() and len(text.encode()) <= SESSION_BYTES_MAX[name]
@@ -165,6 +167,8 @@ def fit_session(session: Session) -> Session:
     if session.cwd and "cwd" not in kept:
         kept["cwd"] = ""  # with None, the call would count as running in the workspace
     folders = tuple(folder for folder in session.run_folders if folder.isprintable())
+    more = [path for path in session.more_folders if path.isprintable() and len(path) <= FOLDER_CHARS_MAX]
+    kept["more_folders"] = tuple(more[:MORE_FOLDERS_MAX])
     return Session(request=shorten_request(session.request), run_folders=folders, **kept)
 
 

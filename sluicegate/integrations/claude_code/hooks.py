@@ -202,7 +202,9 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
         fields |= {"updated_input": permitted, "additional_context": notice}
     # Also if the job counts as confirmed already: a program that the model has started could have claimed that.
     if (job := ctx.jobs.get_job(status.job_id)).confirmation in ("prompted", "confirmed"):
-        question = f"Sluicegate: {await ctx.jobs.describe_question(job) or status.reason}\n{REMEMBER_ADVICE}"
+        question = f"Sluicegate: {await ctx.jobs.describe_question(job) or status.reason}"
+        if job.decision is not None and job.decision.conversation_offer is None and job.decision.scopes:
+            question += f"\n{REMEMBER_ADVICE}"
         fields |= {"permission_decision": "ask", "permission_decision_reason": question}
     return _build_pre_tool_answer(**fields) if fields else HookAnswer()
 

@@ -1,0 +1,120 @@
+"""Work out whether the approval of one call can cover a whole tool for the rest of its conversation. Pure.
+
+The gate does not know what such a tool does with its arguments, so it goes by their names and by what they contain:
+
+    >>> def list_scopes(tool, **arguments):
+    ...     return list_tool_scopes(Action(), f"job.tracker.{tool}", arguments, Knowledge())
+    >>> list_scopes("create_issue", title="Slow search")
+    (('whole_tool', ''),)
+    >>> list_scopes("manage_issue", action="comment", body="See https://example.com/a")
+    (('whole_tool', ''), ('choice', 'action: comment'), ('link', 'example.com'))
+    >>> list_scopes("manage_issue", action="delete"), list_scopes("delete_issue")
+    ((), ())
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import Any, Final
+
+from sluicegate.policies.calls.files import make_place
+from sluicegate.policies.calls.harmful_words import has_harmful_code, names_live_system, split_words, suggests_harm
+from sluicegate.policies.calls.knowledge import Knowledge
+from sluicegate.policies.calls.scopes import find_host_scopes, is_system_path
+from sluicegate.policies.calls.targets import find_addresses, find_links
+from sluicegate.policies.parsing.normal_forms import normalize_path, normalize_text
+from sluicegate.policies.rules.actions import Action
+from sluicegate.schemas.effects import WideScopes
+
+VALUES_MAX: Final = 500
+"""A call with more values is not examined, and so asks every time."""
+_ALWAYS_ASKING_ARGUMENTS: Final = frozenset(
+    # code that the gate does not parse
+    "argv cmd command commands expression function javascript js script sql "
+    # payments
+    "amount iban payee price "
+    # recipients that the policy does not check
+    "bcc cc channel phone recipient recipients webhook".split()
+)
+"""Words in the name of an argument. `suggests_harm` finds further ones, such as `force`, `password` and `email`."""
+_ALWAYS_ASKING_NAMES: Final = ("code", "to")
+"""These count only as a whole name, unlike in `discount_code` and `assigned_to`."""
+_SELECTORS: Final = frozenset("action method mode op operation subcommand tool tool_name verb".split())
+"""Arguments whose value chooses what the tool does."""
+_ORDINARY_KINDS: Final = frozenset({"write", "write_outside"})
+_ANY_PLACE: Final = make_place("/…")
+
+
+def list_tool_scopes(action: Action, topic: str, payload: Any, knowledge: Knowledge) -> WideScopes:
+    """Return the scopes that must all be approved for a call to run, or none if the call asks every time."""
+    tool = topic.rpartition(".")[2]
+    # If the policy looks at arguments or parses code in them, the approval of one call says nothing about another.
+    has_code = any(entry.kind in ("shell", "sql", "delete_path") for _, entry in action.effects)
+    if action.facts or action.text_facts or has_code:
+        return ()
+    if suggests_harm(tool, knowledge.risky_words) or names_live_system(topic):
+        return ()
+    declared = {steps[0] for steps, _ in (*action.effects, *action.targets) if len(steps) == 1}
+    undeclared = {name: payload[name] for name in payload.keys() - declared} if isinstance(payload, dict) else payload
+    values = [*islice(_iter_values(undeclared), VALUES_MAX + 1)]
+    if len(values) > VALUES_MAX:
+        return ()
+    scopes = [("whole_tool", "")]
+    for name, value in values:
+        more = _list_value_scopes(name, value, knowledge)
+        if more is None:
+            return ()
+        scopes += more
+    return tuple(dict.fromkeys(scopes))
+
+
+def _iter_values(payload: Any) -> Iterator[tuple[str, Any]]:
+    """Yield each value at any depth, with the name of the argument or key that holds it, in a fixed order."""
+    stack = [("", payload)]
+    while stack:
+        name, value = stack.pop()
+        yield name, value
+        if isinstance(value, dict):
+            stack += sorted(value.items(), key=lambda item: item[0], reverse=True)
+        elif isinstance(value, list):
+            stack += [(name, inner) for inner in reversed(value)]
+
+
+def _list_value_scopes(name: str, value: Any, knowledge: Knowledge) -> list[tuple[str, str]] | None:
+    """Return the further scopes that one value needs, or None if it makes the call ask every time."""
+    if not value:
+        return []
+    words = split_words(name)
+    if suggests_harm(name) or name.lower() in _ALWAYS_ASKING_NAMES or not _ALWAYS_ASKING_ARGUMENTS.isdisjoint(words):
+        return None
+    if not isinstance(value, str):
+        return []
+    if normalize_text(value) is None or has_harmful_code(value) or any(find_addresses(value)):
+        return None
+    scopes = []
+    if "_".join(words) in _SELECTORS:
+        if suggests_harm(value, knowledge.risky_words):
+            return None
+        scopes.append(("choice", f"{name}: {value}"))
+    elif (name == "skill" and suggests_harm(value, knowledge.risky_words)) or (
+        value.isalpha() and value.lower() in ("prod", "production", "delete", "deleted")
+    ):
+        return None
+    for link, _, _ in islice(find_links(value), VALUES_MAX):
+        hosts = find_host_scopes(link)
+        if not hosts:
+            return None
+        scopes += [("link", host) for _, host in hosts]
+    return None if _is_sensitive_path(value, knowledge) else scopes
+
+
+def _is_sensitive_path(text: str, knowledge: Knowledge) -> bool:
+    """Return whether a text is the path of a secret, a protected file or a file of the system."""
+    may_be_path = "://" not in text and (text.startswith(("/", "~", ".")) or len(text.split()) == 1)
+    if not may_be_path or not any(sign in text for sign in "/._"):
+        return text.startswith("file:")
+    path = normalize_path(text, _ANY_PLACE.cwd)
+    if path is None:
+        return True
+    return is_system_path(path) or not _ORDINARY_KINDS.issuperset(knowledge.files.classify("write", path, _ANY_PLACE))
