@@ -39,20 +39,63 @@ _WRITES: Final = frozenset(
 )
 _ALSO_NOUNS: Final = frozenset("commit merge patch post refund run transfer".split())
 """These count as writes, unless the name begins with a read verb, as `get_commit` does."""
-_READS: Final = frozenset("describe find get list read search show view".split())
-_SECRETS: Final = frozenset(
-    "cookie cookies credential credentials env environment key keys password passwords secret secrets "
-    "token tokens".split()
+_READS: Final = frozenset("describe find get list lookup read retrieve search show view".split())
+_REPORTS: Final = frozenset("count details history info logs stats status summary total".split())
+"""A name that ends in one of these nouns, such as `order_status`, may read although it has no verb."""
+_MAY_CHANGE: Final = frozenset(
+    "abort accept ack acknowledge activate adjust alter amend apply archive assign attach authorize ban bind "
+    "block book broadcast build bump call change choose claim clone commit compact complete configure confirm "
+    "connect consume convert cut decline decrement demote dequeue detach discard dismiss dispatch do download "
+    "drain dump duplicate empty enqueue enroll evict expire export extend fill finish fix flag flush follow "
+    "force fork format forward freeze generate give hide import increment init invoke join launch leave like "
+    "link load lock login logout make manage mark migrate mount mute new notify open pause pin place pop "
+    "populate print promote provision purchase rebase reboot record redeem refresh register reindex reject "
+    "reload reopen reorder repair reply report request resolve restore resume retry return revert roll "
+    "rollback rotate scale schedule seed sell share shuffle sign snooze sort star store subscribe suspend "
+    "swap switch sync take toggle touch track trash trigger trim undo upgrade use verify void vote watch "
+    "withdraw".split()
 )
-_CODE_ARGUMENTS: Final = frozenset("cmd command script sql".split())
-_LOOKS_UP: Final = frozenset("browse cat fetch glob grep lookup ls query stat".split())
+"""More words that suggest a change, as in `mark_read`. Many are nouns too, so a leading read verb overrules them."""
+_MAY_BE_SECRET: Final = frozenset(
+    "auth cert certificate clipboard config configuration connection kv mfa parameter seed ssh variable variables "
+    "vault wallet".split()
+)
+"""Words that suggest a secret, as in `vault_read`. A leading read verb overrules them too."""
+_CHANGE_ARGUMENTS: Final = frozenset(
+    "action actions args arguments argv body code content data flags method op operation payload statement uri value "
+    "values".split()
+)
+"""With such an argument, `todo_list` may change the list, and `resource_read` may read any file."""
+_ID_ENDINGS: Final = frozenset("id ids path namespace repo owner project limit".split())
+_SECRETS: Final = frozenset(
+    "apikey apikeys cookie cookies credential credentials creds env environment jwt key keychain keys kubeconfig "
+    "mnemonic otp passphrase password passwords secret secrets token tokens totp".split()
+)
+_KUBERNETES: Final = re.compile("k8s|kube|openshift")
+_KIND_ARGUMENTS: Final = frozenset("kind plural resource resource_kind resource_type resources type".split())
+_ORDINARY_KINDS: Final = tuple(
+    spelling
+    for kind in """ConfigMap CronJob DaemonSet Deployment Event Ingress Job Namespace Node PersistentVolume
+        PersistentVolumeClaim Pod ReplicaSet Service StatefulSet""".split()
+    for spelling in (kind, kind.lower(), kind.lower() + ("es" if kind.endswith("s") else "s"))
+)
+"""The Kubernetes objects that a tool may read without a person. `Secret` has too many spellings to exclude it."""
+_COMMAND_ARGUMENTS: Final = frozenset(
+    "bash_command cmd cmd_line cmdline command command_line commandline commands shell_cmd shell_command".split()
+)
+_CODE_ARGUMENTS: Final = _COMMAND_ARGUMENTS | {"script", "sql"}
+_LOOKS_UP: Final = frozenset("browse cat fetch glob grep ls query stat".split())
 _CODE_RUNNING_WORDS: Final = frozenset(
     "bash build cmd command compile eval exec lint powershell pytest python sh shell terminal test tests zsh".split()
 )
 _SHELL_ARGUMENTS: Final = frozenset("argv cmd code command commands script".split())
-_RUNS_SHELL: Final = frozenset("bash sh shell terminal zsh run execute exec process".split())
+_SHELLS: Final = frozenset("bash sh shell zsh".split())
+_RUNS_SHELL: Final = _SHELLS | frozenset("terminal run execute exec process".split())
+_SCRIPT_ARGUMENTS: Final = frozenset("code input script".split())
+"""These hold a shell command only if the tool's name says nothing but that it runs a shell, as in `run_bash_script`."""
 _OTHER_INTERPRETERS: Final = frozenset(
-    "powershell ssh remote redis mongo docker container pod kubectl python sql sudo root admin".split()
+    "powershell pwsh windows ssh remote adb redis mongo mongodb docker container pod kubectl kubernetes python node "
+    "javascript applescript sql sudo root admin".split()
 )
 _HARMLESS_SHELL_ARGUMENTS: Final = frozenset(
     "description explanation reason timeout timeout_ms timeout_sec background".split()
@@ -70,6 +113,7 @@ _PATHS: Final = frozenset(
     "path paths file_path file_paths filepath repo_path directory dir source destination notebook_path".split()
 )
 _PATH_ENDINGS: Final = frozenset("path paths file files filepath dir directory".split())
+_DESTINATIONS: Final = frozenset("dest destination folder filename".split())
 _NESTING_MAX: Final = 3
 _WRITES_FILES: Final = frozenset("append copy create edit mkdir move overwrite rename replace save write".split())
 _HARMLESS_FILE_ARGUMENTS: Final = frozenset(
@@ -212,15 +256,16 @@ class _ToolGuesser:
             return guess._replace(effect="write", reason="The name of an argument has unusual signs")
         if not is_named_plainly or not _DELETES.isdisjoint(self._words):
             return guess
-        for refine in (self._as_shell, self._as_sql, self._as_file_change, self._as_message, self._as_reading):
+        kinds = self._as_shell, self._as_sql, self._as_file_change, self._as_download, self._as_message
+        for refine in (*kinds, self._as_reading):
             if (refined := refine(guess)) is not None:
                 return refined
         return guess._replace(targets=self._list_targets())
 
     def _guess_by_name(self) -> tuple[Access, str]:
         hints, name, words = self._hints, self._tool["name"], self._words
-        # The first word may name the server, as in `slack_get_users`, but `mark_read` and `share_list` do not read.
-        verbs = words[:2] if words[:1] and words[0] in (*self._server_words, "browser", "git") else words[:1]
+        # The first word may name the server, as in `slack_get_users`.
+        verbs = words[:2] if words[:1] and words[0] in (*self._server_words, "api", "browser", "git") else words[:1]
         is_joined = not {"and", "or", "then"}.isdisjoint(words)
         writes = _WRITES if _READS.intersection(words[:2]) and not is_joined else _WRITES | _ALSO_NOUNS
         prefix = "The server calls it read-only, but its" if hints.get("readOnlyHint") else "Its"
@@ -238,12 +283,39 @@ class _ToolGuesser:
             return "read", "Sluicegate's own tool, which fetches the result of a call"
         if hints.get("readOnlyHint"):
             return "read", "The server says that it only reads"
-        if "readOnlyHint" not in hints and not is_joined and (matched := _READS.intersection(verbs)):
+        matched = _READS.intersection(verbs) or self._find_later_read_words()
+        if "readOnlyHint" not in hints and not is_joined and matched:
             return "read", f"Guess: its name says `{min(matched)}`"
         return "write", "The server does not say that it only reads"
 
+    def _may_change(self) -> bool:
+        """Return whether a word of the name suggests a change, also after a prefix, as in `unpin` or `resend`."""
+        words = re.sub(r"\bpull request\b", "", " ".join(self._words)).split()
+        stems = [re.sub("^(?:un|re|de)", "", word) for word in words]
+        return not (_MAY_CHANGE | _WRITES | _ALSO_NOUNS | _DELETES).isdisjoint(words + stems)
+
+    def _find_later_read_words(self) -> frozenset[str]:
+        """Return the words that make `products_list` or `cart_total` a read, if nothing else raises a doubt.
+
+        Such a word is weaker evidence than a leading verb, because it may be the object of a verb: `share_list`.
+        """
+        words = self._words
+        if self._may_change() or _MAY_BE_SECRET.intersection(words + self._server_words):
+            return frozenset()
+        argument_words = {word for name in self._properties for word in _split_name(name)}
+        if self._find(_CHANGE_ARGUMENTS) or argument_words & (_DELETES | {"mark", "new", "save", "set", "update"}):
+            return frozenset()
+        if self._find(("query",)) and {"find", "list", "search"}.isdisjoint(words):
+            return frozenset()  # the query of `database_read` may be a statement
+        # `order_status(order_id)` can only read, but `order_status(order_id, status)` may set the status.
+        has_only_ids = all(spelled.rpartition("_")[2] in _ID_ENDINGS for spelled in self._spelled.values())
+        return _READS.intersection(words) or _REPORTS.intersection(words[-1:] if has_only_ids else ())
+
     def _as_shell(self, guess: Guess) -> Guess | None:
-        commands = self._find(("command", "cmd"))
+        is_only_shell = _SHELLS.intersection(self._words) and {*self._words} <= (
+            _RUNS_SHELL | _SCRIPT_ARGUMENTS | {"command", "tool"}
+        )
+        commands = self._find(_COMMAND_ARGUMENTS) or self._find(_SCRIPT_ARGUMENTS if is_only_shell else ())
         others = [name for name in self._properties if name not in (*commands, *self._find(_HARMLESS_SHELL_ARGUMENTS))]
         is_shell = _RUNS_SHELL.intersection(self._words) and _OTHER_INTERPRETERS.isdisjoint(
             self._words + self._server_words
@@ -300,6 +372,26 @@ class _ToolGuesser:
             effects |= self._declare(self._find(("files",)), "read_path")
         reason = "Guess: it changes an ordinary file of the workspace"
         return guess._replace(effect="write", reason=reason, allowed_tags=("read", "write"), effects=effects)
+
+    def _as_download(self, guess: Guess) -> Guess | None:
+        urls = self._find_by_ending(_URLS)
+        paths = self._find_by_ending(_PATH_ENDINGS | _DESTINATIONS)
+        other_words = {*self._words} - {"download"}
+        if "download" not in self._words or guess.effect == "delete" or len(paths) != 1:
+            return None
+        if other_words & (_WRITES | _ALSO_NOUNS | _MAY_CHANGE | _SECRETS | {"and", "then"}):
+            return None
+        others = [name for name in self._properties if name not in (*urls, *paths)]
+        if not urls or {*others} & {*self._required}:
+            return None
+        return guess._replace(
+            effect="write",
+            reason="Guess: it saves a file from a known host in the workspace",
+            allowed_tags=("read", "write", "fetch"),
+            # Neither is optional: without them, the gate could not tell what is fetched, or where it is saved.
+            effects=dict.fromkeys(urls, "fetch_url") | {paths[0]: "write_path"},
+            allowed_values=dict.fromkeys(others, ()),  # headers or a body would make it a send
+        )
 
     def _list_targets(self) -> dict[str, Any]:
         kinds = {
@@ -360,10 +452,13 @@ class _ToolGuesser:
             return guess._replace(effect="write", reason=REASON_SENDS_OUT, targets=self._list_targets())
         if guess.effect != "read":
             return None
+        if _KUBERNETES.search(self._topic) and not {"config", "configuration"}.isdisjoint(words):
+            return guess._replace(effect="write", reason="A cluster's configuration may contain credentials")
+        guess = guess._replace(allowed_values={} if is_browser else self._list_reading_values())
         searches = not {"search", "grep"}.isdisjoint(words)
         effects = self._declare(self._find_by_ending(_PATH_ENDINGS), "search_path" if searches else "read_path")
         effects |= self._declare(urls, "fetch_url")
-        effects |= self._declare(self._find(("filename",)) if is_browser else (), "write_path")
+        effects |= self._declare(self._find(("filename", "file_name")), "write_path" if is_browser else "read_path")
         # A tool that reaches the outside could be sent anywhere by an argument of any name.
         others = [name for name in self._properties if name not in (*effects, *self._find(("q", "query", "text")))]
         reaches_out = self._hints.get("openWorldHint") is not False and not is_browser
@@ -372,7 +467,21 @@ class _ToolGuesser:
         targets = {name: "links" for name in others if reaches_out and self._may_hold_text(name)}
         targets |= self._declare(self._find(("host", "hostname", "domain")), "url")
         allowed = ("read", "fetch", "write") if is_browser else ("read", "fetch")
-        return guess._replace(allowed_tags=allowed if effects or targets else None, effects=effects, targets=targets)
+        is_checked = effects or targets or guess.allowed_values
+        return guess._replace(allowed_tags=allowed if is_checked else None, effects=effects, targets=targets)
+
+    def _list_reading_values(self) -> dict[str, Sequence[str]]:
+        """Return the harmless values of the arguments with which a reading tool could change or reveal something."""
+        # With `is_url`, a tool fetches its path from any host.
+        values: dict[str, Sequence[str]] = dict.fromkeys(self._find(("is_url",)), ())
+        is_kubernetes = _KUBERNETES.search(self._topic) or self._find(("api_version", "namespace"))
+        if is_kubernetes and "explain" not in self._words:
+            values |= dict.fromkeys(self._find(_KIND_ARGUMENTS), _ORDINARY_KINDS)
+        for name in self._find(("action", "operation")):
+            choices = _get_object(self._properties, name).get("enum")
+            if isinstance(choices, list) and (_WRITES | _DELETES | _MAY_CHANGE).intersection(_split_name(str(choices))):
+                values[name] = [verb for verb in sorted(_READS) if verb in choices]
+        return values
 
 
 def can_fail_by_input(guess: Guess) -> bool:
