@@ -14,6 +14,7 @@ Start reading at `review`, which makes the decision, and then `scan`, which find
   across line breaks. The functions in `validators`, `secret_validators`, `assignments` and `phones` confirm a match.
 - Secrets with a revealing name: `structured_secrets` reads JSON and `text_secrets` reads plain text. They ask
   `naming` whether a name suggests a secret, and `literals` whether a value is only a variable in source code.
+  `call_tokens` knows the names of the tokens that an agent needs for its next call.
 - Generated passwords: `generated` knows common formats, and `unnamed_passwords` uses `randomness` for all others.
 
 Most functions here do not receive the JSON document. They receive its *scan text*: all keys and values joined into

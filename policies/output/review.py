@@ -95,18 +95,29 @@ class _FieldAction(msgspec.Struct):
     hold_reasons: dict[str, None] = {}
 
 
-def review(content: bytes, *, topic: str, audience: AudienceKind, tenant: str | None, policy: OutputPolicy) -> Review:
+def review(
+    content: bytes,
+    *,
+    topic: str,
+    audience: AudienceKind,
+    tenant: str | None,
+    policy: OutputPolicy,
+    is_quotation: bool = False,
+) -> Review:
     """Review an output, given as the JSON that a worker returned.
 
     ``tenant`` is the tenant of the job. Identifiers of other tenants are findings. With None or `default` there is only
     one tenant, and it has no name: keys that name a tenant are ignored, and every identifier of a tenant is foreign.
+    The audience `agent` keeps the tokens for its next call (see `call_tokens`), unless ``is_quotation`` says that the
+    content will be shown to people or stored.
     Never raises because of ``content``: a failed review gives a quarantine.
     """
     rule = policy.find_rule(topic, audience)
     if tenant == DEFAULT_TENANT:
         tenant = None
+    keeps_call_tokens = audience == "agent" and not is_quotation
     try:
-        return _OutputReviewer(content, rule, tenant, policy).review()
+        return _OutputReviewer(content, rule, tenant, policy, keeps_call_tokens).review()
     except _Unreviewable as unreviewable:
         return _build_quarantine(rule, str(unreviewable))
     except Exception as error:  # noqa: BLE001  # a bug must not release anything; its text may quote the output
@@ -132,11 +143,14 @@ def find_phrase_tags(document: Any, policy: OutputPolicy) -> frozenset[str]:
 class _OutputReviewer:
     """The review of one output."""
 
-    def __init__(self, content: bytes, rule: CompiledRule, tenant: str | None, policy: OutputPolicy) -> None:
+    def __init__(
+        self, content: bytes, rule: CompiledRule, tenant: str | None, policy: OutputPolicy, keeps_call_tokens: bool
+    ) -> None:
         self.content = content
         self.rule = rule
         self.tenant = tenant
         self.policy = policy
+        self.keeps_call_tokens = keeps_call_tokens
         self.fields: dict[JsonPath, _FieldAction] = {}
         self.classes: set[str] = set()
         self.sensitive_keys: set[JsonPath] = set()
@@ -230,7 +244,13 @@ class _OutputReviewer:
     def _find_violations(self, document: Any, foreign_tenant_findings: list[Finding]) -> dict[JsonPath, list[Finding]]:
         """Return the findings that are not allowed, by path. Raises `_Unreviewable` if the scan hits a limit."""
         allowed = frozenset(klass for klass, action in self.rule.actions.items() if action == "allow")
-        result = scan(document, self.policy.detectors, tenant=self.tenant, allowed=allowed - {FOREIGN_TENANT})
+        result = scan(
+            document,
+            self.policy.detectors,
+            tenant=self.tenant,
+            allowed=allowed - {FOREIGN_TENANT},
+            keeps_call_tokens=self.keeps_call_tokens,
+        )
         if result.exceeded is not None:
             raise _Unreviewable(f"Cannot be scanned: {result.exceeded}")
         violations: dict[JsonPath, list[Finding]] = {}

@@ -27,6 +27,7 @@ from typing import Any, Final, TypeGuard
 
 import msgspec
 
+from sluicegate.policies.output.call_tokens import mask_names, mask_names_in_strings
 from sluicegate.policies.output.decodings import (
     ENTRY_SEPARATOR,
     KEY_SEPARATOR,
@@ -80,6 +81,8 @@ BLOCK_BYTES: Final = 1024
 """Characters are counted once for each block, and not from the start of a text for each finding."""
 NAMED_SECRET: Final = "named_secret"
 """The detector id for secrets that are found by their key names; see `structured_secrets`."""
+_BY_NAME: Final = frozenset({NAMED_SECRET, "assigned_secret", "token_by_key", "random_by_key"})
+"""The detectors that may take a call token for a secret. What any other detector finds is always reported."""
 CREDENTIAL: Final = "credential"
 NUMBER_MIN: Final = 1_000_000
 """Numbers closer to zero are too short for any class."""
@@ -124,11 +127,13 @@ def scan(
     *,
     tenant: str | None = None,
     allowed: frozenset[str] = frozenset(),
+    keeps_call_tokens: bool = False,
 ) -> ScanResult:
     """Return all findings in a document as `json.loads` returns it.
 
     ``tenant`` is the tenant of the job; its identifiers are not foreign. Of the classes in ``allowed`` the caller
-    needs to know only whether they occur and in which keys, so not all their values are reported.
+    needs to know only whether they occur and in which keys, so not all their values are reported. With
+    ``keeps_call_tokens``, a token that a tool issues for its next call is not a finding; see `call_tokens`.
     """
     entries = _Entries(limits)
     findings: dict[Finding, int] = {}  # each finding with the index of its entry, for sorting
@@ -137,6 +142,14 @@ def scan(
         _search(entries, detectors, limits, tenant, allowed, findings)
         if detectors.detects_by_name:
             _add_named_secrets(document, entries, findings)
+        has_findings_by_name = any(finding.detector in _BY_NAME for finding in findings)
+        if keeps_call_tokens and has_findings_by_name and (masked := mask_names(entries.data)) != entries.data:
+            # Search again without the names of call tokens. All offsets stay valid, because no length changes.
+            entries.data = masked
+            remaining = {finding: index for finding, index in findings.items() if finding.detector not in _BY_NAME}
+            _search(entries, detectors, limits, tenant, allowed, remaining)
+            _add_named_secrets(mask_names_in_strings(document), entries, remaining)
+            findings = remaining
     except _LimitExceeded as exceeded:
         return ScanResult(_sort_findings(findings), str(exceeded))
     return ScanResult(_sort_findings(findings))

@@ -288,7 +288,8 @@ class CompiledPolicy:
 
     def review_quotation(self, value: Any) -> Review:
         """Review a JSON value from an agent that a report, a permit or a policy file is about to quote."""
-        return review(json.dumps(value).encode(), topic="", audience="agent", tenant=None, policy=self.output_policy)
+        content = json.dumps(value).encode()
+        return review(content, topic="", audience="agent", tenant=None, policy=self.output_policy, is_quotation=True)
 
     def has_secret(self, value: Any) -> bool:
         """Return whether a JSON value has a key, a password or a card number."""
