@@ -48,6 +48,7 @@ Access = Literal["read", "glob", "search", "write", "write_tree", "delete", "del
 _WILDCARD: Final = re.compile(r"[*?\[]")
 _BROAD_WILDCARD: Final = re.compile(r"\*+(?:[\w.-]*\.\w+)?")
 """Matches `*` and `*.json`. Such a pattern could match the name of a secret, but nothing in it aims at one."""
+_MANIFESTS: Final = ("package.json", "tsconfig.json", "composer.json")
 _ALTERNATIVES: Final = re.compile(r"\{([^{},]*,[^{}]*)\}")
 """Matches braces with alternatives, such as `{pem,key}`."""
 _ALTERNATIVES_MAX: Final = 12
@@ -183,7 +184,9 @@ class _Patterns:
                 if not all(glob.matches(name) or (expands and _may_expand_to(name, glob)) for glob, name in pairs):
                     continue
                 # `*.pem` aims at the pattern `*.pem`, but `**/*.json` does not aim at `secrets/*.json`.
-                is_aimed = any(not _BROAD_WILDCARD.fullmatch(name) for _, name in pairs)
+                # Nor does `*/package.json`.
+                named = (name for glob, name in pairs if name not in _MANIFESTS or name == glob.pattern)
+                is_aimed = any(not _BROAD_WILDCARD.fullmatch(name) for name in named)
                 if not expands or is_aimed or (len(pairs) == 1 and globs[0].matches(names[start])):
                     return True
         return False

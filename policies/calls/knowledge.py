@@ -55,6 +55,11 @@ class Knowledge:
         return ProgramTable([entry for document in self._documents for entry in document.programs])
 
     @cached_property
+    def own_programs(self) -> ProgramTable:
+        """The part of the table that comes from the policy."""
+        return ProgramTable([entry for document in self._own for entry in document.programs])
+
+    @cached_property
     def files(self) -> FileRules:
         """The patterns of paths."""
         return FileRules([document.files for document in self._documents], [document.files for document in self._own])

@@ -485,7 +485,7 @@ class _Level(NamedTuple):
 
     ``commands`` are those in the table that match the first ``depth`` words, which ``name`` repeats. ``words`` are the
     words that remain. ``uses`` come from the options on the way, and ``inherited`` are the options of earlier levels
-    that may still follow.
+    that may still follow. ``given`` are those of the inherited options that have been given already.
     """
 
     commands: Sequence[_Command]
@@ -494,6 +494,7 @@ class _Level(NamedTuple):
     words: Sequence[Value]
     uses: list[Use]
     inherited: Mapping[str, _Option]
+    given: frozenset[str] = frozenset()
 
 
 class ProgramTable:
@@ -525,14 +526,20 @@ class ProgramTable:
                 registries = (command.usages.entry.dev_tool for command in level.commands)
                 entry = ProgramEntry(commands=[level.name], dev_tool=next(filter(None, registries), None))
                 return Invocation(level.name, entry, "none", level.uses)
-            if usages is not None:
-                return _match_usages(usages, level, program)
+            if usages is None:
+                continue
+            match = _match_usages(usages, _restore_script(level, usages, words), program)
+            # `bun` has an entry of its own for `bun -e`, but `bun x1` is still an unknown subcommand.
+            has_subcommands = len(levels) == 1 and _find_usages(level, is_group=True) is not None
+            if isinstance(match, Invocation) or not has_subcommands or _read_leading_options(level) is None:
+                return match
 
         # The table has the program but not this subcommand, which is reported by name.
         deepest = levels[-1]
         word, name = program, deepest.name
         if deepest.words:
-            word = deepest.words[0]
+            parse = _read_leading_options(deepest)
+            word = deepest.words[0] if parse is None else parse.rest[0]
             name = f"{name} {word.text}"
         kind = "unknown_value" if UNKNOWN in word.text else "unknown_program"
         return Mismatch(kind, name, word)
@@ -546,30 +553,49 @@ def _find_usages(level: _Level, *, is_group: bool) -> _Usages | None:
     return None
 
 
+def _restore_script(level: _Level, usages: _Usages, words: Sequence[Value]) -> _Level:
+    """Return the level with its last word as the first argument, if the entry is like `bun *.ts` with a `script`.
+
+    ``words`` are all words after the program.
+    """
+    if not (usages.entry.arguments or "").startswith(("script", "task")):
+        return level
+    last_words = (command.words[-1] for command in level.commands if command.usages is usages)
+    if not all(choice.startswith("*") for choices in last_words for choice in choices):
+        return level
+    return level._replace(name=level.name.rsplit(" ", 1)[0], words=words[-len(level.words) - 1 :])
+
+
+def _read_leading_options(level: _Level) -> _Parse | None:
+    """Read the options before a subcommand, as in `git -C src log`. Return None unless a subcommand follows them."""
+    group = _find_usages(level, is_group=True) or _PLAIN_GROUP
+    parse = group.compiled[-1].parse(level.words, level.inherited)
+    return parse if parse.rejected is None and parse.rest else None
+
+
 def _descend(level: _Level) -> Iterator[_Level]:
     """Yield the level, and each deeper one that a subcommand leads to."""
     while True:
         yield level
-        uses, inherited = level.uses, level.inherited
+        uses, inherited, given = level.uses, level.inherited, level.given
         group = _find_usages(level, is_group=True)
         words = _split_module_option(level)
         if not words:
             return
         deeper = [command for command in level.commands if command.has_word(level.depth, words[0].text)]
         if not deeper and words[0].text.startswith(("-", "+")):
-            # Read the options before the subcommand, as in `git -C src log` or `cargo +nightly build`.
-            usage = (group or _PLAIN_GROUP).compiled[-1]
-            parse = usage.parse(words, inherited)
-            if parse.rejected is not None or not parse.rest:
+            parse = _read_leading_options(level)
+            if parse is None:
                 return
-            words = parse.rest
+            words, given = parse.rest, given | parse.given
             uses = uses + parse.uses[:-1]  # the last use is the subcommand itself
             deeper = [command for command in level.commands if command.has_word(level.depth, words[0].text)]
         if not deeper:
             return
         if group is not None and group.entry.passes_options:
             inherited = {**inherited, **group.compiled[-1].options}
-        level = _Level(deeper, level.depth + 1, f"{level.name} {words[0].text}", words[1:], uses, inherited)
+        name = f"{level.name} {words[0].text}"
+        level = _Level(deeper, level.depth + 1, name, words[1:], uses, inherited, given.intersection(inherited))
 
 
 def _split_module_option(level: _Level) -> Sequence[Value]:
@@ -600,7 +626,7 @@ def _match_usages(usages: _Usages, level: _Level, program: Value) -> Invocation 
         parse = usage.parse(level.words, level.inherited)
         # In `command test -v`, the option belongs to the program that is started and selects no variant.
         given = parse.given if own_usage.rest_role is None else parse.leading
-        if usage.selecting and usage.selecting.isdisjoint(given):
+        if usage.selecting and usage.selecting.isdisjoint(given | level.given):
             continue
         if parse.rejected is None:
             return Invocation(

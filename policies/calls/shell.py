@@ -17,6 +17,9 @@ interpretation). It takes every branch, because it cannot know which commands wi
 A value that only the running shell knows is represented by the placeholder `UNKNOWN`. Where such a value matters, as in
 `rm $x`, it causes an effect with the tag `unknown`. Methods named `_run_...` only follow a command; nothing is ever
 executed.
+
+The body of a function is followed at each call. The agent's shell may also keep a function or a trap for later calls,
+so those are read once more without what is known now; see `_read_leftovers`.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from itertools import combinations, product, takewhile
 from typing import Final, NamedTuple
 
@@ -75,6 +79,47 @@ _KINDS_WHEN_SPLIT: Final = ("delete", "delete_file", "delete_outside")
 """The kinds of effect that count when a command is read again with file names that contain spaces."""
 _HARMLESS_SET: Final = re.compile(r"[-+][euxv]+|[-+][eux]*o|pipefail|errexit|nounset|xtrace")
 """Matches the arguments of `set` that do not change how words are expanded, as in `set -euo pipefail`."""
+_ALL_ARGUMENTS: Final = [syntax.Text("", is_quoted=True), syntax.Variable("@", "", is_quoted=True)]
+"""The parts of the word `"$@"`."""
+_SHELL_NAMES: Final = re.compile(
+    r"alias|bg|bind|builtin|caller|cd|comp(?:gen|lete|opt)|coproc|dirs|disown|enable|eval|export|fc|fg|getopts|hash|"
+    r"help|let|local|logout|mapfile|popd|pushd|read(?:array|only)?|shift|shopt|suspend|times|trap|ulimit|umask|"
+    r"un(?:alias|set)|(?:un)?setopt|case|do|done|elif|else|esac|fi|for|function|if|in|select|then|until|while|"
+    r"command_not_found_handler?|chpwd|periodic|precmd|preexec|zsh\w+|TRAP\w+|_.*|(?:python|pip)[23]"
+)
+"""Matches names that have a meaning although the table lacks them: built-in commands, keywords, and shells' hooks."""
+
+
+class _Arguments(NamedTuple):
+    """The arguments of a function. Each of the first ``certain`` words is exactly one argument.
+
+    A later word, such as `*.py`, can be any number of arguments, so the positions from there on are unknown.
+    """
+
+    words: tuple[Value, ...]
+    certain: int
+
+    def get(self, number: int) -> str:
+        """Return the value of a parameter such as `$1`."""
+        count = len(self.words)
+        if number <= self.certain or number == count == self.certain + 1:
+            return _to_stored(self.words[number - 1])
+        return "" if self.certain == count else UNKNOWN
+
+    def shift(self, count: int) -> _Arguments | None:
+        return _Arguments(self.words[count:], self.certain - count) if count <= self.certain else None
+
+
+_PLAIN_ARGUMENTS: Final = _Arguments((Value(SAFE_WORD),) * 9, 9)
+"""Stands for the arguments that a permit for an unknown program covers: plain words that name nothing special."""
+
+
+@dataclass(slots=True)
+class _Leftovers:
+    """What a script leaves in its shell: its functions, each with whether it was called, and its traps."""
+
+    functions: dict[syntax.Function, bool] = field(default_factory=dict)
+    traps: dict[Value, None] = field(default_factory=dict)
 
 
 class _State(NamedTuple):
@@ -82,9 +127,23 @@ class _State(NamedTuple):
 
     folders: Folders
     variables: Mapping[str, str]
+    functions: tuple[syntax.Function, ...] = ()
+    """The definitions that may be in force. After an `if`, there can be several for one name."""
+    defined: frozenset[str] = frozenset()
+    """The names that are certain to be functions."""
+    arguments: _Arguments | None = None
+    """None outside a function, and if the arguments are unknown."""
+    local_names: frozenset[str] = frozenset()
+    """The variables that are certain to be `local`."""
+    has_set_global: bool = False
+    """Whether any other variable may have been assigned, or a function defined."""
 
     def assign(self, name: str, text: str) -> _State:
-        return _State(self.folders, {**self.variables, name: text})
+        has_set_global = self.has_set_global or name not in self.local_names
+        return self._replace(variables={**self.variables, name: text}, has_set_global=has_set_global)
+
+    def declare_local(self, name: str) -> _State:
+        return self._replace(local_names=self.local_names | {name}).assign(name, UNKNOWN)
 
 
 class _Outcome(NamedTuple):
@@ -117,7 +176,14 @@ def _merge(*states: _State | None) -> _State | None:
             variables[name] = SAFE_WORD
         else:
             variables[name] = UNKNOWN
-    return _State(folders, variables)
+    functions = tuple(dict.fromkeys(function for state in possible for function in state.functions))
+    defined = frozenset.intersection(*(state.defined for state in possible))
+    arguments = possible[0].arguments
+    if any(state.arguments != arguments for state in possible):
+        arguments = None
+    local_names = frozenset.intersection(*(state.local_names for state in possible))
+    has_set_global = any(state.has_set_global for state in possible)
+    return _State(folders, variables, functions, defined, arguments, local_names, has_set_global)
 
 
 def _is_count(text: str) -> bool:
@@ -142,6 +208,9 @@ class _ShellReader:
         """The state after each command so far, since a loop can end after any of them."""
         self._option_words: set[tuple[Value | None, int]] = set()
         """The positions of the words that expand to an option when no expansion is empty."""
+        self._leftovers = _Leftovers()
+        self._running: list[syntax.Function] = []
+        """The functions whose bodies are being followed."""
 
     def read(self, text: str) -> list[Effect]:
         try:
@@ -196,7 +265,32 @@ class _ShellReader:
             excerpt = text[error.position : error.position + 40].partition("\n")[0]
             self._programs.add("unreadable", self._locate(excerpt, error.position, error.position + len(excerpt)))
         else:
+            outer, self._leftovers = self._leftovers, _Leftovers()
             self._run_block(block, _State(folders, {}), None)
+            self._read_leftovers()
+            self._leftovers = outer
+
+    def _read_leftovers(self) -> None:
+        """Read the functions and traps of a script as they may run later, when any variable may have changed.
+
+        A later call of a function is an unknown program, which waits unless a permit covers that name. So the function
+        must be harmless with the arguments that a permit covers. A function that the script never calls can only be
+        meant for later, and must be harmless with any arguments and in any folder.
+        """
+        functions = dict(self._leftovers.functions)
+        later = _State(frozenset([None]), {}, tuple(functions), frozenset(function.name for function in functions))
+        can_persist = self._outer is None  # the functions of `sh -c '...'` end with that shell
+        for function, is_called in functions.items():
+            if is_called and not can_persist:
+                continue
+            before = later._replace(folders=frozenset([self._place.cwd])) if is_called else later
+            after = self._run_function(function, before, _PLAIN_ARGUMENTS if is_called else None, None)
+            # In a later `d=build; f; rm -r $d`, we would not know that `f` changes the variable or the folder.
+            if can_persist and (after.has_set_global or after.folders != before.folders):
+                self._refuse_function(function)
+        # A trap knows no functions, because a later call can redefine them.
+        for script in self._leftovers.traps:
+            self._read_inner_script(script, Context(later.folders, None, self._depth + 1))
 
     def _read_inner_script(self, script: Value, context: Context) -> None:
         """Read a script that another shell is given, as in `sh -c 'rm x'`. It starts without known variables."""
@@ -257,6 +351,9 @@ class _ShellReader:
         outcome = _Outcome(state, state, stdin)
         had_input = self._programs.has_input
         for index, command in enumerate(pipeline.commands):
+            if isinstance(command, syntax.Function):
+                outcome = self._define(command, state)
+                continue
             redirects_input = any("<" in redirect.operator for redirect in command.redirects)
             self._programs.has_input = had_input or index > 0 or redirects_input
             if isinstance(command, syntax.Simple):
@@ -289,7 +386,9 @@ class _ShellReader:
 
         ends: list[_State | None]
         if command.kind == "subshell":
+            visited_before = len(self._visited)
             self._run_block(command.blocks[0], state, stdin)
+            del self._visited[visited_before:]  # no state of a subshell outlasts it
             ends = [state]
         elif command.kind == "if":
             ends = [*self._run_if(command.blocks, state, stdin), if_skipped]
@@ -347,6 +446,81 @@ class _ShellReader:
                 widened = widened._replace(folders=widened.folders | {None})
             state = widened
 
+    # --- functions
+
+    def _define(self, function: syntax.Function, state: _State) -> _Outcome:
+        """Follow the definition of a function."""
+        name = function.name
+        self._programs.charge_work(1 + len(state.functions) // 8)
+        self._leftovers.functions.setdefault(function, False)
+        # After `ls() { ...; }`, a later call of `ls` would pass for the program.
+        if name in self._knowledge.programs or _SHELL_NAMES.fullmatch(name):
+            self._refuse_function(function)
+        if function.may_run_at_once:  # such a shell then exits at the closing brace
+            self._run_function(function, state, _Arguments((), 0) if self._outer is None else None, None)
+        others = [other for other in state.functions if other.name != name]
+        state = state._replace(functions=(*others, function), defined=state.defined | {name}, has_set_global=True)
+        return _Outcome(state, state)
+
+    def _refuse_function(self, function: syntax.Function) -> None:
+        end = function.start + len(function.name)
+        self._programs.add("unreadable", self._locate(f"{function.name}()", function.start, end))
+
+    def _call(self, name: str, arguments: _Arguments | None, state: _State, stdin: Stream | None) -> _State:
+        """Follow each definition that a name may have, and return what is known afterwards."""
+        ends = []
+        for function in state.functions:
+            if function.name == name:
+                self._leftovers.functions[function] = True
+                ends.append(self._run_function(function, state, arguments, stdin))
+        return _merge(*ends) or state
+
+    def _run_function(
+        self, function: syntax.Function, state: _State, arguments: _Arguments | None, stdin: Stream | None
+    ) -> _State:
+        """Follow the body of a function, and return what is known afterwards."""
+        self._programs.charge_work(1 + len(state.functions) // 8)
+        if function in self._running:  # we take every branch, so a recursion would never end
+            self._refuse_function(function)
+            return state
+        visited_before = len(self._visited)
+        self._running.append(function)
+        self._run_pipeline(syntax.Pipeline("", False, [function.body]), state._replace(arguments=arguments), stdin)
+        self._running.pop()
+        # The function can return after any of its commands, and a `local` variable gets its old value back. So only
+        # what holds before the call and throughout the body is known afterwards.
+        after = _merge(state, *self._visited[visited_before:]) or state
+        del self._visited[visited_before:]
+        return after._replace(arguments=state.arguments)
+
+    def _declare_local(self, words: Sequence[syntax.Word], before: _State) -> _State:
+        """Follow `local` with these arguments."""
+        state = before
+        for word in words:
+            if _is_assignment(word):
+                # `local a+=x` does not append to the caller's `a`.
+                name = _get_assigned_name(word)
+                state = self._assign(word, state.declare_local(name), is_exported=False, expand_in=before)
+                continue
+            argument = self._expand_whole(word, before)
+            if argument.text.isidentifier() and _is_literal(word, argument.text):
+                self._programs.check_variable(argument.text, argument._replace(text=UNKNOWN), None)
+                state = state.declare_local(argument.text)
+            else:  # with an option such as `-n` or `-i`, assignments do more than they seem to
+                self._programs.add("unreadable", argument, f"local {argument.text}")
+        if before.arguments is None:  # this may be outside a function, where `local` fails
+            return (_merge(before, state) or state)._replace(local_names=state.local_names)
+        return state
+
+    def _set_trap(self, words: Sequence[Value]) -> None:
+        """Follow `trap 'command' EXIT`. Any other trap can change the folder or a variable between two commands."""
+        texts = [word.text for word in words]
+        is_known = len(words) == 3 and not words[1].is_pattern and UNKNOWN not in texts[1]
+        if not is_known or texts[2] not in ("EXIT", "0"):
+            self._programs.add("unreadable", words[0], " ".join(texts))
+        elif texts[1] != "-":
+            self._leftovers.traps[words[1]._replace(text=texts[1].replace(SAFE_WORD, "0"))] = None
+
     # --- simple commands
 
     def _run_simple(self, command: syntax.Simple, state: _State, stdin: Stream | None) -> _Outcome:
@@ -361,9 +535,12 @@ class _ShellReader:
         stdin, is_output_changed = self._redirect(command.redirects, _merge(state, assigned) or state, stdin)
 
         is_export = bool(program_words) and _is_literal(program_words[0], "export")
+        is_local = len(program_words) > 1 and not assignments and _is_literal(program_words[0], "local")
         if is_export:
             assigned = self._export(program_words[1:], state)
-        if is_export or not program_words:
+        elif is_local:
+            assigned = self._declare_local(program_words[1:], state)
+        if is_export or is_local or not program_words:
             # If a redirection fails, the variables may keep their old values.
             failed = _merge(state, assigned) if command.redirects else assigned
             return _Outcome(assigned, failed)
@@ -371,24 +548,35 @@ class _ShellReader:
             self._check_test(program_words[1:], state, is_conditional=command.is_conditional)
             return _Outcome(state, state)
 
-        words = self._expand_all(program_words, state)
+        expansions = [self._expand(word, state) for word in program_words]
+        words = [value for values in expansions for value in values]
         if assignments or not words:
             # `A=1` outlasts the command in `A=1 $empty`, and in some shells also before a built-in command.
             state = _merge(state, assigned) or state
         if not words:
             return _Outcome(state, state)
+        name, after_call = words[0].text, None
+        if any(function.name == name for function in state.functions):
+            certain = [*takewhile(lambda pair: _is_one_word(*pair), zip(program_words, expansions, strict=True))]
+            arguments = _Arguments(tuple(words), len(certain)).shift(1)
+            after_call = self._call(name, arguments, state, stdin)
+            if name in state.defined:
+                return _Outcome(after_call, after_call)
         outcome = self._run_built_in(words, state, stdin, may_fail=bool(command.redirects))
         if outcome is not None:
             return outcome
 
         output = self._programs.read(words, Context(state.folders, stdin, self._depth))
         reads_file = any(redirect.operator.lstrip("0123456789") == "<" for redirect in command.redirects)
-        if is_output_changed or assignments:  # a variable can change what a program prints
+        # A variable can change what a program prints, and so can a wrapper that the policy describes.
+        has_own_program = any(word.text.rpartition("/")[2] in self._knowledge.own_programs for word in words)
+        if is_output_changed or assignments or has_own_program:
             output = None
         elif output is not None and reads_file:  # `wc -l < missing` prints nothing
             output = output._replace(may_be_empty=True)
-        if words[0].text in ("source", "."):  # the script may set any variable
-            state = _State(state.folders, {})
+        if name in ("source", "."):  # the script may set any variable, and remove any function
+            state = _State(state.folders, {}, state.functions, has_set_global=True)
+        state = _merge(state, after_call) or state
         return _Outcome(state, state, output)
 
     def _run_built_in(
@@ -403,8 +591,23 @@ class _ShellReader:
             folders = self._programs.resolve(_get_new_folder(name, arguments), state.folders)
             return _Outcome(succeeded=state._replace(folders=folders), failed=state)
         # `exit 1 2` is an error, after which the shell can continue.
-        if name == "exit" and not may_fail and all(map(_is_count, arguments)) and len(arguments) <= 1:
+        is_leaving = name == "exit" or (name == "return" and state.arguments is not None)
+        if is_leaving and not may_fail and all(map(_is_count, arguments)) and len(arguments) <= 1:
+            if name == "return":
+                self._visited.append(state)
             return _Outcome(None, None)
+        if name == "shift" and re.fullmatch("[1-9]?", " ".join(arguments)) and "" not in arguments:
+            shifted = None if state.arguments is None or may_fail else state.arguments.shift(int(*arguments or "1"))
+            state = state._replace(arguments=shifted)
+            return _Outcome(state, state)
+        if name == "trap":
+            self._set_trap(words)
+            return _Outcome(state, state)
+        # `time f` calls the function, which the table of programs does not know.
+        wraps_function = name in ("time", "exec") and any(function.name in arguments for function in state.functions)
+        if wraps_function or name in ("local", "shift"):
+            self._programs.add("unreadable", words[0])
+            return _Outcome(state, state)
         if name == "pwd" and not arguments:
             folder = _get_only_folder(state)
             output = None if folder is None or may_fail else Stream(folder)
@@ -422,6 +625,9 @@ class _ShellReader:
             for word in variables:
                 self._programs.check_variable(word.text, word._replace(text=UNKNOWN), None)
                 state = state.assign(word.text, text)
+                if name == "unset":  # it can also remove a function, or uncover a global variable
+                    removed = {word.text}
+                    state = state._replace(defined=state.defined - removed, local_names=state.local_names - removed)
             return _Outcome(state, state)
         return None
 
@@ -439,6 +645,10 @@ class _ShellReader:
         name, plus = prefix.groups()
         value_parts = [first._replace(text=first.text[prefix.end() :]), *others]
         value = self._expand_whole(syntax.Word(value_parts, word.start, word.end), expand_in or state)
+        # After `export` and `local`, bash expands braces, so `export a={b,c}` assigns `c`.
+        unquoted = (part.text for part in value_parts if isinstance(part, syntax.Text) and not part.is_quoted)
+        if expand_in is not None and any("{" in text for text in unquoted):
+            value = value._replace(text=UNKNOWN)
         if plus:
             value = value._replace(text=state.variables.get(name, UNKNOWN) + value.text)
         self._programs.check_variable(name, value, state.folders if is_exported else None)
@@ -541,6 +751,11 @@ class _ShellReader:
         Without ``splits`` the result is exactly one word, as in an assignment. ``may_reveal`` is False where the
         command cannot show the value of a secret variable.
         """
+        if splits and state.arguments is not None and word.parts == _ALL_ARGUMENTS:
+            self._programs.charge_work(len(state.arguments.words) // 4)
+            return [
+                self._locate(one.text, word.start, word.end, is_pattern=one.is_pattern) for one in state.arguments.words
+            ]
         joined, is_pattern = self._join_parts(word, state, splits=splits, may_reveal=may_reveal)
         texts = [joined]
         if splits:
@@ -625,6 +840,8 @@ class _ShellReader:
     def _get_variable(self, name: str, state: _State) -> str:
         if name in state.variables:
             return state.variables[name]
+        if state.arguments is not None and re.fullmatch("[1-9]", name):
+            return state.arguments.get(int(name))
         if name == "PWD":
             return _get_only_folder(state) or UNKNOWN
         if name in _SAFE_WORD_VARIABLES:
@@ -656,6 +873,26 @@ def _is_literal(word: syntax.Word, *texts: str) -> bool:
 def _is_assignment(word: syntax.Word) -> bool:
     first = word.parts[0]
     return isinstance(first, syntax.Text) and not first.is_quoted and _ASSIGNED_NAME.match(first.text) is not None
+
+
+def _get_assigned_name(assignment: syntax.Word) -> str:
+    first = assignment.parts[0]
+    assert isinstance(first, syntax.Text)
+    return first.text.partition("=")[0].removesuffix("+")
+
+
+def _is_one_word(word: syntax.Word, values: Sequence[Value]) -> bool:
+    """Return whether a word with this expansion is certain to be exactly one argument."""
+    for part in word.parts:
+        if isinstance(part, syntax.Text):
+            may_vary = not part.is_quoted and re.search(r"[*?\[{]", part.text) is not None
+        elif isinstance(part, syntax.Variable):
+            may_vary = not part.is_quoted or "@" in part.name + part.modifier
+        else:
+            may_vary = isinstance(part, syntax.Substitution) and not part.is_quoted
+        if may_vary:
+            return False
+    return len(values) == 1
 
 
 def _is_quoted(part: syntax.Part) -> bool:

@@ -8,9 +8,9 @@ This module therefore either reads a command as bash does, or raises `Unreadable
     ['', '&&']
     >>> statement.pipelines[1].commands[0].words[2].parts
     [Variable(name='dir', modifier='', is_quoted=False)]
-    >>> parse_shell("ls() { rm -r src; }; ls")  # functions are not supported
+    >>> parse_shell("names=(a b)")  # arrays are not supported
     Traceback (most recent call last):
-    sluicegate.policies.calls.shell_syntax.Unreadable: 0
+    sluicegate.policies.calls.shell_syntax.Unreadable: 6
 
 tree-sitter-bash finds the structure. It is made for editors, so it misreads some commands without reporting an error:
 backticks in a here-document, a line continuation inside a word, words after a redirection, and the precedence of `&&`
@@ -67,6 +67,10 @@ _ARITHMETIC_SIDE_EFFECT: Final = re.compile(r"\+\+|--|\$(?![A-Za-z_])|[\w$]\$")
 """Finds what changes a variable (`i++`), or reads one whose name we cannot tell (`$1`, `a$b`)."""
 _ANSI_C: Final = re.compile(r"\$'((?:[^'\\]|\\[nt])*)'")
 r"""Matches `$'a\tb'`. Other escapes than `\n` and `\t` are refused, because `$'\x72m'` spells `rm`."""
+_FUNCTION_HEAD: Final = re.compile(
+    r"(?P<keyword>function[ \t]+)?(?P<name>[A-Za-z_][\w-]*)(?P<parentheses>[ \t]*\([ \t]*\))?", re.ASCII
+)
+"""Matches what precedes the body of a function: `name()`, `function name` or `function name()`."""
 _WORD_END: Final = " \t\n|&;()<>"
 _TERMINATORS: Final = (";", "&")
 _TEST_OPERATOR: Final = re.compile(r"&&|\|\|")
@@ -154,12 +158,23 @@ class Compound(NamedTuple):
     variable: str = ""
 
 
+@dataclass(slots=True, eq=False)
+class Function:
+    """The definition of a function. The redirections of ``body`` apply to each call. ``start`` is the name's index."""
+
+    name: str
+    start: int
+    body: Compound
+    may_run_at_once: bool
+    """Whether a shell without the keyword `function`, such as dash, takes the lines of the body for commands."""
+
+
 class Pipeline(NamedTuple):
     """Commands joined by `|`. ``operator`` joins it to the one before: `&&`, `||`, or empty for the first."""
 
     operator: str
     is_negated: bool
-    commands: list[Simple | Compound]
+    commands: list[Simple | Compound | Function]
 
 
 class Statement(NamedTuple):
@@ -355,15 +370,33 @@ class _Reader:
         self._require(not needs_command)
         return Statement(pipelines, False)
 
-    def _read_command(self, item: _Item) -> Simple | Compound:
+    def _read_command(self, item: _Item) -> Simple | Compound | Function:
         node = item.node
         self._skip_to(node.start_byte)
+        if node.type == "function_definition":
+            return self._read_function(node, item.end)
         if node.type in _SIMPLE_TYPES:
             is_conditional = node.type == "test_command" and self._text.startswith("[[", self._position)
             words, redirects = self._read_words(item.end, is_conditional=is_conditional)
             return Simple(words, redirects, is_conditional)
+        return self._read_redirected_compound(node, item.end)
+
+    def _read_function(self, node: Node, end: int) -> Function:
+        """Read `name() { ...; }`, `name() ( ... )` or `function name { ...; }`."""
+        head, body = _FUNCTION_HEAD.match(self._text, self._position), node.child_by_field_name("body")
+        if head is None or body is None:
+            raise Unreadable(self._position)
+        has_braces = body.type == "compound_statement"
+        self._require((has_braces or body.type == "subshell") if head["parentheses"] else has_braces)
+        self._require(head["keyword"] or head["parentheses"])
+        self._position = head.end()
+        compound = self._read_redirected_compound(body, end)
+        may_run_at_once = not head["parentheses"] and "\n" in self._text[head.end() : self._position]
+        return Function(head["name"], head.start("name"), compound, may_run_at_once)
+
+    def _read_redirected_compound(self, node: Node, end: int) -> Compound:
         compound = self._read_compound(node.type, [child for child in node.children if child.type != "comment"])
-        words, redirects = self._read_words(item.end)
+        words, redirects = self._read_words(end)
         # Only redirections may follow a compound command, as in `done < list`.
         self._require(not words)
         return compound._replace(redirects=redirects)

@@ -215,7 +215,7 @@ programs:
       --include=glob --exclude= --exclude-dir= --line-buffered --line-number --recursive --ignore-case --count --null
       --files-with-matches --files-without-match --only-matching --invert-match --extended-regexp --fixed-strings
       --quiet --text --word-regexp --no-filename --with-filename --context= --after-context= --before-context=
-      --max-count= --binary-files= --perl-regexp
+      --max-count= --binary-files= --perl-regexp --line-regexp --no-messages --byte-offset
     arguments: text search...
     variants: [{ with: "-e= --regexp= -f=read --file=read", arguments: search... }]
     examples: { "grep -rn TODO src": [read], "grep -r AKIA ~": [secrets], "grep -e x .env": [secrets] }
@@ -227,7 +227,8 @@ programs:
       --only-matching --ignore-case --smart-case --case-sensitive --fixed-strings --word-regexp --invert-match
       --multiline --multiline-dotall --pcre2 --json --vimgrep --column --color= --context= --after-context=
       --before-context= --max-count= --max-depth= --max-columns= --max-filesize= --replace= --sort= --stats --trim
-      --no-filename --with-filename --no-messages --follow --null --quiet --text
+      --no-filename --with-filename --no-messages --follow --null --quiet --text --line-regexp --max-columns-preview
+      --no-config --pretty --byte-offset --sortr= --threads= --crlf
     arguments: text search...
     variants:
       - { with: "--files --type-list", effect: read, arguments: text... }

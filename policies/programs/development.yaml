@@ -93,6 +93,14 @@ programs:
       - { if_any: '--(?:[^qr]|ro).*|-[^-qre].*|-r[^r].*|[^-.r].*|\.[^\[].*' }
       - { effect: run_code, options: '-r=/requirements([/.]?[\w-]+)*\.txt/ -e=/\.(\[[\w,-]+\])?/', arguments: '/\.(\[[\w,-]+\])?/...' }
     examples: { "pip install -r requirements.txt": [run_code], "pip install -e '.[dev]'": [run_code], "pip install requests": [install] }
+  - commands: [uv]
+    options: -q -v --quiet --verbose --offline --no-cache --no-progress --color= --directory=folder --project=source
+    arguments: subcommand
+    passes_options: true
+    examples: { "uv --directory api run pytest": [run_code], "uv --directory ../other sync": [unknown] }
+  - commands: [poetry]
+    options: -q -v -n --quiet --no-ansi --no-interaction -C=folder --directory=folder
+    arguments: subcommand
   - commands: ["uv sync|lock|build", "poetry install|lock|build", "pipenv sync", "pdm install|sync"]
     effect: run_code
     options: >-
@@ -126,7 +134,28 @@ programs:
       - { with: "--test", effect: run_code, options: --test-name-pattern= --test-reporter=/\w+/, arguments: source... }
       - { with: "-c --check", arguments: read }
     examples: { "node dist/cli.js --json": [run_code], "node -e 1": [unknown] }
-  - commands: ["npm|pnpm|yarn|bun"]
+  - commands: [pnpm]  # unlike npm's, its `-w` takes no value
+    options: >-
+      -s -r -w -F= -C=folder --silent --recursive --filter= --workspace-root --prefix=folder --dir=folder --if-present
+      --parallel --stream --no-bail --workspace-concurrency=
+    arguments: subcommand
+    passes_options: true
+    examples: { "pnpm -w lint": [run_code], "pnpm -w add test": [install], "pnpm --filter web build": [run_code] }
+  - commands: [bun]
+    options: -F= --filter= --cwd=folder --silent --workspaces --if-present --parallel --bun --watch --hot --smol
+    arguments: subcommand
+    passes_options: true
+  - commands: [bun]
+    variants: [{ with: "-e= -p= --eval= --print=", effect: unknown, arguments: text... }]
+    examples: { "bun -e 1": [unknown], "bun rimraf src": [unknown], "bun exec 'rm -r src'": [unknown] }
+  - commands: ["bun *.ts|*.tsx|*.mts|*.cts|*.js|*.jsx|*.mjs|*.cjs"]
+    arguments: script
+    examples: { "bun --watch src/cli.ts -e x": [run_code], "bun ~/x.ts": [unknown], "bun deploy.ts": [operate, run_code] }
+  - commands: ["bun *:*"]  # a name without a colon may be a program in `node_modules`
+    effect: run_code
+    arguments: task project...
+    examples: { "bun --filter web docs:build": [run_code], "bun db:reset": [operate, run_code] }
+  - commands: ["npm|yarn"]
     options: >-
       -s -r -w= -F= -C=folder --silent --recursive --filter= --workspace= --workspaces --prefix=folder --dir=folder
       --cwd=folder --if-present --parallel
@@ -163,8 +192,8 @@ programs:
     effect: read
     arguments: /registry|prefix|cache|store-dir/
   - commands: ["npm|pnpm|yarn|bun test|t|start",
-               "pnpm|yarn build|lint|typecheck|type-check|check|dev|format|fmt|e2e|coverage|generate|codegen|clean|storybook",
-               "pnpm|yarn test:*|build:*|lint:*|check:*|format:*|typecheck:*|dev:*", "bun build|dev"]
+               "pnpm|yarn|bun build|lint|typecheck|type-check|check|dev|format|fmt|e2e|coverage|generate|codegen|clean|storybook",
+               "pnpm|yarn test:*|build:*|lint:*|check:*|format:*|typecheck:*|dev:*"]
     effect: run_code
     other_options: plain
     options: -t= -g= --grep= --testNamePattern=
@@ -204,7 +233,7 @@ programs:
     variants: [{ if_any: fix, effect: install }]
   - commands: ["npm|pnpm pack"]
     effect: run_code
-    options: --dry-run --json
+    options: --dry-run --json --pack-destination=write
   - commands: ["npx|bunx", "npm exec", "pnpm|yarn dlx", "bun x"]
     dev_tool: npm
     options: -y --yes --no-install --no
@@ -251,7 +280,7 @@ programs:
 
   # --- Rust, C, Java, Ruby, PHP
   - commands: [cargo]
-    options: +nightly +stable -q --quiet --offline --locked
+    options: +nightly +beta +stable -q -v --quiet --verbose --offline --locked --frozen --color=
     arguments: subcommand
     passes_options: true
   - commands: ["cargo build|b|check|c|test|t|bench|clippy|fmt|doc|clean|fetch|fix|insta|audit|expand|llvm-cov", "cargo nextest run"]

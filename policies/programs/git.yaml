@@ -22,7 +22,7 @@ programs:
       --ignore-all-space --ignore-blank-lines --ignore-space-change --invert-grep --left-only --left-right
       --max-count= --max-parents= --merge-base --merges --min-parents= --minimal --name-only --name-status
       --no-abbrev --no-color --no-commit-id --no-decorate --no-ext-diff --no-index --no-merges --no-notes --no-patch
-      --no-prefix --no-renames --no-walk --not --numbered --numstat --objects --oneline --parents --patch --patience
+      --no-prefix --no-stat --no-renames --no-walk --not --numbered --numstat --objects --oneline --parents --patch --patience
       --pickaxe-regex --pretty? --quiet --raw --reflog --regexp-ignore-case --relative? --relative-date --remotes?
       --reverse --right-only --root --shortstat --simplify-by-decoration --since= --skip= --source --staged --stat?
       --submodule? --summary --tags? --topo-order --unified= --until= --walk-reflogs --word-diff? --output=write
@@ -34,7 +34,7 @@ programs:
       "git log --output=/etc/motd": [read, write_outside]
       "git diff --ext-diff": [unknown]
   - commands: ["git status|rev-parse|merge-base|describe|name-rev|ls-files|ls-tree|show-ref|for-each-ref|show-branch",
-               "git check-ignore|check-attr|check-ref-format|count-objects|version|var|merge-tree",
+               "git check-ignore|check-attr|check-ref-format|count-objects|verify-pack|version|var|merge-tree",
                "git worktree list", "git submodule status", "git lfs ls-files|status", "git notes list|show"]
     effect: read
     other_options: harmless
@@ -42,7 +42,7 @@ programs:
     examples: { "git status --porcelain=v2": [read] }
   - commands: ["git cat-file"]
     effect: read
-    options: -p -t -s -e --batch-check?
+    options: -p -t -s -e --batch-check? --batch-all-objects
     arguments: revision...
   - commands: ["git blame|annotate"]
     effect: read
@@ -141,7 +141,7 @@ programs:
     arguments: text text
   - commands: ["git switch"]
     effect: write
-    options: -c= -d -t -q --create= --detach --track --no-track
+    options: -c= -d -t -q --create= --orphan= --quiet --detach --track --no-track
     arguments: text
     variants: [{ with: "-f -C= --force --discard-changes", effect: delete }]
   - commands: ["git restore"]
@@ -180,7 +180,7 @@ programs:
     effect: write
     options: >-
       -n -q -m= -X=/ours|theirs|patience/ --no-ff --ff --ff-only --squash --no-edit --no-commit --continue --abort
-      --skip --quiet --onto= --autostash --autosquash --signoff --update-refs --allow-empty
+      --skip --quiet --onto= --autostash --autosquash --signoff --update-refs --allow-empty --allow-unrelated-histories
     arguments: text...
     examples: { "git rebase origin/main": [write], "git rebase -x 'rm -r ~' main": [unknown] }
   - commands: ["git mv"]
@@ -230,7 +230,9 @@ programs:
     examples: { "git fetch origin main": [fetch], "git fetch --upload-pack=x origin": [unknown] }
   - commands: ["git pull"]
     effect: write
-    options: -q -r --rebase --no-rebase --ff --ff-only --no-edit --autostash --prune --quiet --tags
+    options: >-
+      -q -r --rebase --no-rebase --ff --ff-only --no-edit --autostash --prune --quiet --tags
+      --allow-unrelated-histories
     arguments: "/\\w[\\w./-]*/..."
   - commands: ["git submodule update|init|sync"]
     effect: write
@@ -274,6 +276,7 @@ programs:
       -c -v -L= -q=jq -s= -S= -a= -A= -b= -B= -H= -l= -j= -i= --json= --jq=jq --template= --limit= --state= --search=
       --author= --assignee= --label= --base= --head= --branch= --workflow= --status= --event= --commit= --job= --user=
       --comments --log --log-failed --name-only --patch --color= --watch --interval= --exit-status --required
+      --created= --merged --closed --match= --exclude-drafts --exclude-pre-releases --mention=
       --fail-fast --verbose --draft --all --owner= --language= --sort= --order= --milestone= --attempt= --yaml --compact
     arguments: "/(https://github\\.com/)?[^:]*|[^/]*/..."
     examples: { "gh pr view 12 --json title": [fetch], "gh -R a/b run list -L 3": [fetch] }

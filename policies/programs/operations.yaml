@@ -2,8 +2,13 @@
 
 programs:
   # --- Docker
+  - commands: [docker]  # another context may be a live system, so only looking at it is routine
+    options: --context= --log-level=
+    arguments: subcommand
+    passes_options: true
+    examples: { "docker --context eu ps": [read], "docker --context eu compose -f a.yml up": [operate] }
   - commands: ["docker compose", "docker-compose", "podman compose"]
-    options: -f=task -p=task --file=task --project-name=task --profile=task
+    options: -f=task -p=task --file=task --project-name=task --profile=task --ansi= --progress=
     arguments: subcommand
   - commands: ["docker|podman ps|images|logs|version|info|stats|port|history|diff",
                "docker|podman container|image|network|volume|context|buildx ls|list|logs", "docker system df",
@@ -33,11 +38,14 @@ programs:
     effect: run_code
     options: -q -t= -f=source --tag= --file=source --target= --platform= --build-arg=/\w+=.*/ --no-cache --pull --load --progress=
     arguments: source
-    examples: { "docker build -t shop .": [run_code], "docker build --push .": [unknown] }
+    variants: [{ with: "--context=", effect: operate }]
+    examples: { "docker build -t shop .": [run_code], "docker --context=eu build .": [operate, run_code],
+                "docker build --push .": [unknown] }
   - commands: ["docker|podman compose up|build|pull", "docker-compose up|build|pull"]
     effect: run_code
     options: -d -q --detach --build --wait --no-cache --no-deps --quiet-pull
     arguments: task...
+    variants: [{ with: "--context=", effect: operate }]
   - commands: ["docker|podman compose down", "docker-compose down"]
     effect: operate
     options: --remove-orphans
@@ -74,12 +82,12 @@ programs:
     arguments: "/[^:]*/..."
     variants: [{ if_any: '(?i)(.*,)?secrets?([.,/].*)?|.*secrets?\.ya?ml|dump|.*-file=?.*', effect: secrets }]
     examples: { "kubectl -n prod get pods -o wide": [fetch], "kubectl get cm,secrets -A": [secrets] }
-  - commands: ["kubectl|oc delete|drain", "helm uninstall|delete"]
+  - commands: ["kubectl|oc delete|drain", "helm uninstall|delete|del|un"]
     effect: delete
     other_options: harmless
     arguments: text...
   - commands: ["kubectl|oc apply|create|replace|patch|edit|scale|set|rollout|label|annotate|cordon|taint|exec|run|cp|config",
-               "kubectl|oc port-forward|expose|debug", "helm install|upgrade|rollback"]
+               "kubectl|oc port-forward|expose|debug", "helm install|upgrade|rollback|test"]
     effect: operate
     other_options: harmless
     arguments: text...
@@ -87,13 +95,42 @@ programs:
     options: -n= -A --namespace= --all-namespaces --kube-context=
     arguments: subcommand
     passes_options: true
-  - commands: ["helm list|ls|status|history|version", "helm repo list", "helm show values|chart|readme", "helm search repo"]
+  - commands: ["helm list|ls|history|hist|version", "helm repo|plugin|dependency|dep list|ls", "helm repo update",
+               "helm show|inspect values|chart|readme|crds|all", "helm search repo", "helm get metadata"]
     effect: fetch
-    options: -a -q -o= --all --output= --max= --short --versions
+    options: >-
+      -a -d -l -q -r -o= --all --output= --max= --short --versions --version= --devel --filter= --date --reverse --deployed
+      --failed --pending --superseded --uninstalled --no-headers --revision=
+    arguments: "/[^:]*/..."
+    examples: { "helm --namespace shop list --failed": [fetch], "helm show all oci://example.net/a": [unknown] }
+  - commands: ["helm status"]  # as JSON or YAML, it includes the release's values
+    effect: fetch
+    options: --revision= --show-desc --show-resources
+    arguments: text
+    variants: [{ with: "-o= --output=", effect: secrets }]
+    examples: { "helm status web -n shop": [fetch], "helm status web -o json": [secrets] }
+  - commands: ["helm get values|manifest|hooks|notes|all", "helm env", "helm registry login"]
+    effect: secrets
+    other_options: harmless
+    arguments: text...
+    examples: { "helm -n shop get values web": [secrets] }
+  - commands: ["helm dependency|dep build|update|up", "helm package"]
+    effect: run_code
+    options: --skip-refresh --version= --app-version= -d=write --destination=write
+    arguments: source
+  - commands: ["helm repo add|remove|rm", "helm plugin install|update|uninstall", "helm pull|fetch"]
+    effect: install
+    other_options: harmless
+    arguments: text...
+  - commands: ["helm push"]
+    effect: publish
+    other_options: harmless
     arguments: text...
   - commands: ["helm lint|template", "kustomize build", "kubectl kustomize"]
     effect: read
-    options: -f=read --values=read --set= --strict --debug -s= --show-only=
+    options: >-
+      -f=read --values=read --set= --set-string= --set-json= --strict --debug -s= --show-only= --quiet --with-subcharts
+      --include-crds --skip-tests --kube-version= --api-versions= --version=
     arguments: source...
 
   # --- Terraform
@@ -128,7 +165,7 @@ programs:
 
   # --- AWS
   - commands: [aws]
-    options: --profile= --region= --output= --no-cli-pager
+    options: --profile= --region= --output= --query= --color= --no-cli-pager --no-paginate
     arguments: subcommand
   - commands: ["aws secretsmanager|ssm|ecr|kms|configure|eks get*|decrypt|export-credentials", "aws sts get-*-token|assume-*",
                "aws lambda get-function|get-function-configuration|list-functions", "aws ecs describe-task-definition",

@@ -3,6 +3,7 @@
     what happened                                          candidate
     a target was approved in two conversations             add it to a list of known targets
     an unknown program was approved in two conversations   add it to the table of programs
+    it was followed by commands that the table knows       add it to the table as a wrapper
     jobs above a threshold were approved                   raise the threshold
     similar jobs were denied in three conversations        add a rule that denies them
     a job ran without approval and was found wrong         remove a target, lower a threshold, or add a rule that asks
@@ -62,7 +63,9 @@ _SHARED_HOST: Final = re.compile(r"[^/]*\.(?:amazonaws\.com|googleapis\.com|goog
 _PRIVATE_PATH: Final = re.compile(r"[@?%]|hook|(?=[A-Za-z]*\d)(?=\d*[A-Za-z])[A-Za-z\d]{12}")
 """Matches the path of a URL that may contain a secret or personal data, such as a query or a long token."""
 
-SuggestionKind = Literal["target", "program", "command", "threshold", "lower_threshold", "remove_target", "ask", "deny"]
+SuggestionKind = Literal[
+    "target", "program", "wrapper", "command", "threshold", "lower_threshold", "remove_target", "ask", "deny"
+]
 
 
 class Candidate(NamedTuple):
@@ -76,7 +79,7 @@ class Candidate(NamedTuple):
     @property
     def is_stricter(self) -> bool:
         """Whether the change stops more jobs, rather than letting more jobs run."""
-        return self.kind not in ("target", "program", "command", "threshold")
+        return self.kind not in ("target", "program", "wrapper", "command", "threshold")
 
 
 class Threshold(NamedTuple):
@@ -124,7 +127,11 @@ class CandidateFinder:
 
     def __iter__(self) -> Iterator[Candidate]:
         yield from self._iter_targets()
-        yield from self._iter_programs()
+        wrappers = [*self._iter_wrappers()]
+        yield from wrappers
+        # An entry for `rtk git` as a program would hide what git does.
+        wrapping = {wrapper.subject.split()[0] for wrapper in wrappers}
+        yield from (program for program in self._iter_programs() if program.subject.split()[0] not in wrapping)
         yield from self._iter_commands()
         yield from self._iter_higher_thresholds()
         yield from self._iter_denials()
@@ -199,6 +206,35 @@ class CandidateFinder:
         return next(files, "")
 
     # --- programs
+
+    def _iter_wrappers(self) -> Iterator[Candidate]:
+        """Yield entries for unknown programs that people agreed to run in front of known commands."""
+        knowledge = self._policy.knowledge
+        uses: defaultdict[str, list[tuple[PastJob, list[str]]]] = defaultdict(list)
+        for job in self._agreed:
+            for effect in job.subject.effects:
+                if effect.kind == "unknown_program" and " " not in effect.subject:
+                    words = _list_arguments(job, effect, effect.subject)
+                    uses[effect.subject].append((job, words))
+                    if words and words[0] not in knowledge.programs:  # as in `doppler run -- make`
+                        uses[f"{effect.subject} {words[0]}"].append((job, words[1:]))
+        for name, found in uses.items():
+            matches = [(job, self._match_wrapped(words)) for job, words in found]
+            known = [(job, match) for job, match in matches if match is not None]
+            # `ls` or `rm` may be the program's own subcommand, but `git status` and `make` hardly are.
+            clear = [job for job, match in known if " " in match.name or match.effect == "run_code"]
+            evidence = _take_first_evidence(clear)
+            is_risky = not knowledge.risky_words.isdisjoint(re.findall("[a-z]+", name.lower()))
+            if evidence and 2 * len(known) > len(found) and not is_risky and _PROGRAM_NAME.fullmatch(name):
+                entry = {"commands": [name], "arguments": "command"}
+                edit = Edit(self._find_file("programs") or PROGRAMS_FILE, "append", ("programs",), entry)
+                yield Candidate("wrapper", name, (edit,), evidence)
+
+    def _match_wrapped(self, words: Sequence[str]) -> Invocation | None:
+        """Return the known command that these words are, with or without a `--` in front."""
+        values = [Value(word) for word in (words[1:] if words and words[0] == "--" else words)]
+        match = self._policy.knowledge.programs.match(values[0], values[1:]) if values else None
+        return match if isinstance(match, Invocation) else None
 
     def _iter_programs(self) -> Iterator[Candidate]:
         """Yield entries for the table of programs, for unknown programs that people agreed to run."""
@@ -361,7 +397,7 @@ def _list_folders(url: Url) -> Iterator[tuple[str, str]]:
 
 
 def _list_arguments(job: PastJob, effect: Effect, name: str) -> list[str]:
-    """Return the words after a program and its subcommand. They are all plain, or it would have no scope."""
+    """Return the words after a program and its subcommand. They are exact only if the effect has a scope."""
     command = str(read_path(job.payload, parse_json_path(effect.argument) or ()))
     last = name.rpartition(" ")[2]
     words = _COMMAND_END.split(command[effect.start :], maxsplit=1)[0].split()

@@ -25,6 +25,8 @@ TRIED_MAX: Final = 20
 CASE_CHARS_MAX: Final = 1_000
 WORKSPACE: Final = "/home/dev/shop"
 _OTHER_TEXT: Final = "x"
+_HARMLESS_COMMAND: Final = "git status"
+_HARMFUL_COMMAND: Final = "git reset --hard"
 
 
 def build_cases(
@@ -53,6 +55,9 @@ def _iter_payloads(policy: CompiledPolicy, job: PastJob, candidate: Candidate) -
     named = {effect.argument: effect.scope for effect in job.serious_effects if effect.scope}
     if candidate.kind in ("target", "program", "command"):
         yield _reduce(job.payload, (), {}, named)
+    if candidate.kind == "wrapper":
+        arguments = (effect.argument for effect in job.serious_effects)
+        yield _reduce(job.payload, (), {}, dict.fromkeys(arguments, f"{candidate.subject} {_HARMLESS_COMMAND}"))
     paths = [
         *(steps for steps, entry in action.targets if not entry.is_searched),
         *(steps for steps, _ in action.effects),
@@ -107,10 +112,12 @@ def _build_neighbour(case: dict[str, Any], candidate: Candidate) -> dict[str, An
     if candidate.kind == "threshold":
         return case | {"facts": dict.fromkeys(case["facts"], candidate.edits[0].value + 1)}
     suffixes = {"program": " --another-option", "command": " --force --another-option"}
-    other = candidate.subject + suffixes.get(candidate.kind, "x")
+    texts = candidate.subject, candidate.subject + suffixes.get(candidate.kind, "x")
+    if candidate.kind == "wrapper":
+        texts = _HARMLESS_COMMAND, _HARMFUL_COMMAND
     intent = json.dumps(case["intent"], ensure_ascii=False)
     # The replacement is made in the JSON text, so both texts are escaped as JSON, without the surrounding quotes.
-    old_text, new_text = (json.dumps(text, ensure_ascii=False)[1:-1] for text in (candidate.subject, other))
+    old_text, new_text = (json.dumps(text, ensure_ascii=False)[1:-1] for text in texts)
     changed = intent.replace(old_text, new_text)
     return None if changed == intent else case | {"intent": json.loads(changed)}
 

@@ -24,6 +24,7 @@ CASES_FILE: Final = "cases/suggested.yaml"
 TEXTS: Final = {
     "target": "Add “{subject}” to the known targets",
     "program": "Add “{subject}” to the table of programs, as a program that runs the project's code",
+    "wrapper": "Add “{subject}” to the table of programs, as a wrapper that runs the command after it",
     "command": "Stop asking for approval of “{subject}”",
     "threshold": "Raise the threshold {subject}",
     "lower_threshold": "Lower the threshold {subject}",
@@ -63,6 +64,10 @@ TEXTS: Final = {
         "The new threshold applies to every job topic that the rule matches. If the rule's reason mentions the old "
         "number, update the reason too."
     ),
+    "unwrap": (
+        "The gate will judge only the wrapped command. Make sure that this program runs the command unchanged, on the "
+        "same machine and without more privileges."
+    ),
     "check": (
         "The gate does not know what this program does. Make sure that it can do no more harm than running the "
         "project's tests."
@@ -86,6 +91,8 @@ def describe_suggestion(
         keys.append("url")
     elif suggestion.kind == "program":
         keys.append("check")
+    elif suggestion.kind == "wrapper":
+        keys.append("unwrap")
     elif suggestion.kind == "command":
         keys.append("publish")
     elif suggestion.kind.endswith("threshold"):

@@ -9,9 +9,11 @@ from __future__ import annotations
 import os
 import random
 import re
+import shlex
 import shutil
 import signal
 import subprocess
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -59,9 +61,15 @@ FORMS: Final = (
     "[ W = W ] && S", "[[ W == W ]] || S", "cd sub; S", "cd none || exit; S", "cd sub && C > f3", "export x=W; S",
     "{ S; } > f4", 'echo "$(cat <<\'E\'\nW\nE\n)"; S', "p0 && x=b; S", "echo W | while read x; do S; done",
 )  # fmt: skip
+FUNCTION_FORMS: Final = (
+    "f() { S; }; f W", 'f() { C "$1" $2; }; f W W', 'function f { local x="$1"; shift; C "$@" $x; }; f W W; C',
+    "f() { x=W; C || return; x=W; C $x; }; f; C", "f() ( S ) > f5; f | C", "f() { C; }; C && f() { C W; }; f",
+    'g() { C "$2"; }\nf()\n{\nC; g W "$@"\n}\nf W', "f() { cd sub; }; f; C > f6", "trap 'C' EXIT; S",
+    "g() { C $x; }; f() { local x=W; g; }; g; f", "function f {\nC <<E\n$(C)\nE\n} && f", "f() { x=W; }; f; C $x",
+)  # fmt: skip
 
 
-def generate(chance: random.Random, depth: int = 0) -> str:
+def generate(chance: random.Random, depth: int = 0, forms: Sequence[str] = FORMS) -> str:
     """A statement. In a form, `S` is a statement, `C` a command and `W` a word."""
 
     def fill(hole: re.Match[str]) -> str:
@@ -71,7 +79,7 @@ def generate(chance: random.Random, depth: int = 0) -> str:
             return generate(chance, depth + 1)
         return " ".join([chance.choice(STUBS), *chance.choices(WORDS, k=chance.randrange(3))])
 
-    return re.sub(r"\b[SCW]\b", fill, chance.choice(FORMS))
+    return re.sub(r"\b[SCW]\b", fill, chance.choice(forms))
 
 
 def damage(command: str, chance: random.Random) -> str:
@@ -108,10 +116,10 @@ def run_in_bash(command: str, folder: Path) -> tuple[list[list[str]], set[str]]:
     return started, {str(path) for path in work.rglob("*") if path.is_file()}
 
 
-def find_unseen(command: str, folder: Path) -> list[str] | None:
+def find_unseen(command: str, folder: Path, *, is_inner: bool = False) -> list[str] | None:
     """Return what bash did and the reader missed; None if the reader would have asked a person anyway."""
     work = str(folder / "work")
-    effects = read_shell(command, KNOWLEDGE, make_place(work))
+    effects = read_shell(f"bash -c {shlex.quote(command)}" if is_inner else command, KNOWLEDGE, make_place(work))
     if "unknown" in collect_tags(effects):
         return None
     started, files = run_in_bash(command, folder)
@@ -146,3 +154,14 @@ def test_the_reader_sees_whatever_bash_starts(seed: int, tmp_path: Path) -> None
         missed |= {command: unseen} if unseen else {}
     assert missed == {}
     assert compared > tries // 5, "too few commands were readable for the comparison to mean anything"
+
+
+def test_the_reader_sees_whatever_a_function_starts(tmp_path: Path) -> None:
+    """The commands are read as inner scripts, so that the rules for functions that persist cannot cover a mistake."""
+    chance = random.Random(0)
+    (tmp_path / "startup").write_text(STARTUP)
+    tries = scale_tries(int(os.environ.get("SHELL_TRIES", "1200")))
+    commands = ["x=u y='v w'; " + damage(generate(chance, forms=FUNCTION_FORMS), chance) for _ in range(tries)]
+    results = {command: find_unseen(command, tmp_path, is_inner=True) for command in commands}
+    assert {command: unseen for command, unseen in results.items() if unseen} == {}
+    assert sum(unseen is not None for unseen in results.values()) > tries // 8

@@ -73,7 +73,7 @@ WAITING: Final = {
         "python manage.py shell -c 'x'", "make -f - < a", "HUSKY=0 git commit", "dotnet build -p:A='rm -rf src'",
         "psql -h $(cat a) -l", "psql -c 'select (pid).pg_terminate_backend from a'", "{rm,-rf,src}",
         "d=src; false && d=build; rm -rf $d", "frobnicate", 'rm -rf "$OUT"/*', "git log $(cat options)", "eval ls",
-        "f() { ls; }; f", "ls; )", "l\\\ns", "cat <<E\n`rm -r src`\nE", "cat <<E\n  $(rm -r src)\nE", "PATH=/tmp ls",
+        "f() { f; }; f", "ls; )", "l\\\ns", "cat <<E\n`rm -r src`\nE", "cat <<E\n  $(rm -r src)\nE", "PATH=/tmp ls",
         "IFS=x; ls", "export GIT_PAGER=sh", "GIT_EXTERNAL_DIFF=x git diff", "git -c alias.x='!sh' x",
         "git log --outp=/etc/motd", "sed 'e ls' a", "sed 's/[/]/;s/e;#/' a", "awk 'BEGIN{system(\"ls\")}'",
         "awk '{print \";\" > \"/etc/x\"}' a", "python3 - < a", "echo x > a.sh && bash a.sh",

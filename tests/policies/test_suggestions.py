@@ -145,6 +145,23 @@ def test_a_program_that_was_given_files_gets_no_subcommand_and_no_file_that_matt
     assert {world.shell(f"fmtx {one}").decision for one in arguments} == {"REQUIRE_APPROVAL"}
 
 
+@pytest.mark.parametrize("wrapper", ["rtk", "dotenv --", "doppler run --"])
+def test_a_program_in_front_of_known_commands_is_suggested_as_a_wrapper(coding: History, wrapper: str) -> None:
+    """The wrapped command is then judged as if it stood alone."""
+    coding.run(*(f"{wrapper} {command}" for command in ("git status", "git status", "npm test", "ls")))
+    assert coding.list_subjects() == [f"wrapper {wrapper.removesuffix(' --')}"]
+    assert len(coding.suggest()[0].cases) == 2
+    world = coding.publish()
+    decisions = [world.shell(f"{wrapper} {command}").decision for command in ("git log", "rm -r src", "other")]
+    assert decisions == ["ALLOW", "REQUIRE_APPROVAL", "REQUIRE_APPROVAL"]
+
+
+def test_a_program_with_subcommands_named_like_programs_is_no_wrapper(coding: History) -> None:
+    """Nor is a program that mostly does something else, or whose name suggests a live system."""
+    coding.run(*["bucket ls", "bucket cat a", "on-prod git status", "tool make", "tool a", "tool b"] * 3)
+    assert [subject for subject in coding.list_subjects() if subject.startswith("wrapper")] == []
+
+
 def test_no_password_and_no_local_service_is_suggested(coding: History) -> None:
     """Policy files cannot be erased."""
     coding.run(*["dbtool -phunter2", "login2 hunter2pass", "gh gist create a.txt"] * 3)
