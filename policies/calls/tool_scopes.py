@@ -42,6 +42,7 @@ _ALWAYS_ASKING_NAMES: Final = ("code", "to")
 """These count only as a whole name, unlike in `discount_code` and `assigned_to`."""
 _SELECTORS: Final = frozenset("action method mode op operation subcommand tool tool_name verb".split())
 """Arguments whose value chooses what the tool does."""
+_HARMFUL_VALUES: Final = ("prod", "production", "delete", "deleted", "secret", "secrets")
 _ORDINARY_KINDS: Final = frozenset({"write", "write_outside"})
 _ANY_PLACE: Final = make_place("/…")
 
@@ -93,14 +94,13 @@ def _list_value_scopes(name: str, value: Any, knowledge: Knowledge) -> list[tupl
     if normalize_text(value) is None or has_harmful_code(value) or any(find_addresses(value)):
         return None
     scopes = []
-    if "_".join(words) in _SELECTORS:
-        if suggests_harm(value, knowledge.risky_words):
-            return None
-        scopes.append(("choice", f"{name}: {value}"))
-    elif (name == "skill" and suggests_harm(value, knowledge.risky_words)) or (
-        value.isalpha() and value.lower() in ("prod", "production", "delete", "deleted")
+    is_selector = "_".join(words) in _SELECTORS
+    if value.lower() in _HARMFUL_VALUES or (
+        (is_selector or name == "skill") and suggests_harm(value, knowledge.risky_words)
     ):
         return None
+    if is_selector:
+        scopes.append(("choice", f"{name}: {value}"))
     for link, _, _ in islice(find_links(value), VALUES_MAX):
         hosts = find_host_scopes(link)
         if not hosts:

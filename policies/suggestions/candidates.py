@@ -281,7 +281,7 @@ class CandidateFinder:
                 yield Candidate("command", name, (edit,), evidence)
 
     def _iter_pushes(self, name: str, jobs: Sequence[PastJob]) -> Iterator[Candidate]:
-        """Yield an entry that lets `git push` run for one remote and one ordinary branch. Other pushes keep their tags."""
+        """Yield an entry that lets `git push` run for one remote and one ordinary branch, and for nothing else."""
         remote = name.removeprefix("git push ")
         match = self._policy.knowledge.programs.match(Value("git"), [Value("push"), Value(remote), Value("branch")])
         if isinstance(match, Invocation) and (evidence := _take_first_evidence(jobs)):
