@@ -165,6 +165,13 @@ class Withdrawal(Event, kw_only=True):
     context: Context | None = None
 
 
+class Reinstatement(Event, kw_only=True):
+    """An identical call has joined a job that waits for a worker, so an earlier cancellation of it no longer counts."""
+
+    job_id: JobId
+    agent_id: AgentId
+
+
 class Decision(SubmissionEvent, kw_only=True):
     """What policy says about one intent, with everything the decision used."""
 
@@ -335,7 +342,7 @@ class UserRequestRecorded(Journal, kw_only=True):
 
 
 class NotWithdrawn(Journal, kw_only=True):
-    """A withdrawal came too late, or names no job."""
+    """A withdrawal came too late or names no job, or a `Reinstatement` has arrived."""
 
     job_id: JobId
     agent_id: AgentId

@@ -18,6 +18,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Collection, Sequence
+from itertools import pairwise
 from typing import Final
 
 from sluicegate.policies.calls.harmful_words import has_harmful_code, split_words, suggests_harm
@@ -68,6 +69,10 @@ _SELECTS_SYSTEM: Final = re.compile(
     r"-H|--(?:[\w-]*-)?(?:host|hostname|server|url|endpoint|remote|context|cluster|profile|env|environment|stage|account)"
 )
 """Matches an option whose value says on which system a program acts."""
+_LABELLING: Final = re.compile(
+    r"--(?:(?:add|append|set|external)-)?(?:title|description|notes?|message|comment|reason|labels?|metadata|ref)"
+)
+"""Matches an option whose value only describes something, so that `--label release` releases nothing."""
 _ADDRESS: Final = re.compile(
     r"[^@\s]+@[^@\s]*[A-Za-z]{2}[^@\s]*\.\w|[\w.-]+@[\w.-]+:|(?<![\w.])\d+(?:\.\d+){3}\b|\w://"
 )
@@ -106,8 +111,9 @@ def is_word(text: str) -> bool:
 def has_harmful_argument(arguments: Sequence[str], risky_words: Collection[str]) -> bool:
     """Return whether the arguments of an unknown program suggest a dangerous use, or name another machine."""
     positionals = 0
-    for text in arguments:
-        if not is_word(text):
+    for before, text in pairwise(["", *arguments]):
+        is_label = _LABELLING.fullmatch(before) is not None and not text.startswith("-")
+        if is_label or not is_word(text):
             if has_harmful_code(text):
                 return True
             continue

@@ -435,8 +435,9 @@ class InvocationReader:
         def read_paths() -> None:
             for word in arguments:
                 if "://" in word.text:
-                    for kind, _ in classify_url(_OPTION_PREFIX.sub("", word.text), sends=True):
-                        self.add("read" if kind != "operate" else kind, word)
+                    url = parse_url(_OPTION_PREFIX.sub("", word.text))
+                    if url is not None and url.is_loopback and (url.port in _SERVICE_PORTS or url.scheme[:4] != "http"):
+                        self.add("operate", word)
                 elif command_scopes.is_word(word.text) or word.text.startswith(("/", "~", ".")):
                     for part in re.split("[,:=@+]", _OPTION_PREFIX.sub("", word.text)):
                         path = word._replace(text=re.sub(r"\A-+[\w-]*", "", part))

@@ -255,6 +255,8 @@ class AttemptFields(ComparisonFields, kw_only=True, omit_defaults=True):
     grant_route: tuple[str, str] | None = None
     """The Kafka topic and key of the grant, if its withdrawal can follow it there: for a worker's job of the agent
     API."""
+    is_reinstated: bool = False
+    """Whether the workers were told not to start the grant, but a caller wants the job again."""
     by_agent: bool = False
     """Whether the agent runs this attempt itself."""
     granted_at_ms: int = 0
@@ -416,7 +418,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         return
     mark_in_flight(ctx, job)
     job.phase, job.by_agent = "granted", by_agent
-    job.attempt, job.grant_id = attempt, grant_id
+    job.attempt, job.grant_id, job.is_reinstated = attempt, grant_id, False
     job.granted_at_ms = ctx.at_ms
     job.failures_count = action.failures_count
     # The grant goes straight to the submitting call only if the current input is the intent itself. After any wait,

@@ -99,6 +99,7 @@ from sluicegate.schemas.events import (
     PermitCommandForwarded,
     Quarantined,
     Question,
+    Reinstatement,
     Reopened,
     Repeated,
     RequestKind,
@@ -109,7 +110,7 @@ from sluicegate.schemas.events import (
     UserRequest,
     Withdrawal,
 )
-from sluicegate.schemas.ids import CLOSED_BY_REVIEW, UNKNOWN_JOB, WORKFLOW
+from sluicegate.schemas.ids import CLOSED_BY_REVIEW, GRANT_WITHDRAWN_DETAIL, UNKNOWN_JOB, WORKFLOW
 from sluicegate.streams.contract.topics import DECISIONS, GATE_TIMERS, INCIDENTS, INTENTS, RESOLUTIONS, RESULTS
 
 UNREPORTED_REASON: Final = "the agent took the permission and never reported an output, so the effect is unknown"
@@ -232,7 +233,7 @@ def on_withdrawal(ctx: GateContext, event: Withdrawal) -> None:
         detail = UNKNOWN_JOB if job is None else _TOO_LATE_REASONS[job.phase]
         ctx.journal(NotWithdrawn, job_id=event.job_id, agent_id=event.agent_id, reason=detail)
         if job is not None and job.phase == "granted":
-            job.withdrawn_because = "cancelled, so it gets no other attempt"
+            job.withdrawn_because, job.is_reinstated = "cancelled, so it gets no other attempt", False
             withdraw_grant(ctx, intent := decode_intent(ctx, job), job)
             save_job(ctx, intent, job)
         return
@@ -252,6 +253,20 @@ def on_withdrawal(ctx: GateContext, event: Withdrawal) -> None:
     save_job(ctx, intent, job)
     withdraw_request(ctx, job.request_id or "", reason)
     ctx.note("withdrawal", "passed to the desk", event.job_id, event.agent_id)
+
+
+def on_reinstatement(ctx: GateContext, event: Reinstatement) -> None:
+    """Take back the cancellation of a job that has its grant. If a worker refuses that grant, the job gets another."""
+    if refuse_if_bad_sender(ctx, event.job_id, event.agent_id, "reinstatement"):
+        return
+    job = load_job(ctx, event.job_id)
+    reason = UNKNOWN_JOB if job is None else "an identical call waits for it"
+    if job is not None and job.phase == "closed":
+        reason = _TOO_LATE_REASONS["closed"]
+    elif job is not None and job.phase == "granted" and job.withdrawn_because is not None and not job.by_agent:
+        job.withdrawn_because, job.is_reinstated = None, True
+        save_job(ctx, decode_intent(ctx, job), job)
+    ctx.journal(NotWithdrawn, job_id=event.job_id, agent_id=event.agent_id, reason=reason)
 
 
 # --- resolutions, results, incidents and timers
@@ -426,8 +441,7 @@ def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
         return
     intent = decode_intent(ctx, job)
     if event.outcome == "revoked":
-        if not close_if_revoked(ctx, intent, job):
-            close_job(ctx, intent, job, "withdrawn", event.detail or "revoked", "worker")
+        _handle_refused_grant(ctx, intent, job, event)
         return
     # No retry, even if retries are safe: the next attempt would exceed the same limit.
     if event.outcome in ("overran", "exceeded"):
@@ -460,6 +474,16 @@ def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
         )
         ctx.journal(AttemptLost, **get_submission_ids(intent, job), request_id=request_id)
         save_job(ctx, intent, job)
+
+
+def _handle_refused_grant(ctx: GateContext, intent: Intent, job: JobEntry, event: AttemptEnded) -> None:
+    """Handle a job whose grant a worker has not started, because it was revoked or withdrawn."""
+    if close_if_revoked(ctx, intent, job):
+        return
+    if job.is_reinstated and event.detail == GRANT_WITHDRAWN_DETAIL:
+        grant_next_attempt(ctx, intent, job)
+    else:
+        close_job(ctx, intent, job, "withdrawn", event.detail or "revoked", "worker")
 
 
 def _handle_abandoned_attempt(ctx: GateContext, intent: Intent, job: JobEntry, event: AttemptEnded) -> None:
@@ -562,6 +586,7 @@ def finish(ctx: GateContext) -> None:
 HANDLERS: Final[Handlers[GateState]] = {
     (INTENTS, Intent): on_intent,
     (INTENTS, Withdrawal): on_withdrawal,
+    (INTENTS, Reinstatement): on_reinstatement,
     (INTENTS, Answer): on_answer,
     (INTENTS, Confirmation): on_confirmation,
     (INTENTS, Delivery): conversations.on_delivery,

@@ -79,6 +79,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.ConfirmationRecorded: f"the question to the user about {JOB}: {{answer}}; this is no approval",
     # conversations
     ev.GrantWithdrawn: f"the workers are told not to start {JOB}",
+    ev.Reinstatement: "an identical call of {agent_id} joins job {job_id}",
     ev.Delivery: "the agent API reports on the delivery of the result of job {job_id} to {agent_id}",
     ev.DeliveryRecorded: f"the result of {JOB} is delivered: {{is_delivered}}",
     ev.UserRequest: "the agent API reports what the user of {agent_id} has written in {job_id}",

@@ -23,7 +23,7 @@ from sluicegate.processors.outputs.content_review import RELEASE_REDACTED
 from sluicegate.processors.outputs.review import RELEASE
 from sluicegate.processors.verify.proven_records import ProvenRecords
 from sluicegate.schemas import events as ev
-from sluicegate.schemas.ids import AGENT_POOL, BY_KAFKA, BY_USER, CLOSED_BY_REVIEW, derive_id
+from sluicegate.schemas.ids import AGENT_POOL, BY_KAFKA, BY_USER, CLOSED_BY_REVIEW, GRANT_WITHDRAWN_DETAIL, derive_id
 
 GATE_EVENTS: Final = (
     *(ev.Decision, ev.Granted, ev.Held, ev.Compared, ev.AttemptLost),
@@ -161,7 +161,9 @@ class _Submission:
 
     def _accept_attempt_end(self, ended: ev.AttemptEnded, events: Sequence[ev.SubmissionEvent]) -> bool:
         if ended.outcome == "revoked":
-            return self._accept_close(events, "withdrawn")
+            # A retry that joins a cancelled job makes the gate replace the grant that the worker has refused.
+            may_go_on = ended.detail == GRANT_WITHDRAWN_DETAIL
+            return self._accept_close(events, "withdrawn") or (may_go_on and self._accept_progress(events))
         if ended.outcome in ("overran", "exceeded"):
             return self._accept_close(events, "failed", "worker")
         if ended.outcome == "lapsed":

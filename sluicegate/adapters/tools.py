@@ -60,8 +60,15 @@ def name_conversation(framework_id: object) -> dict[str, Any]:
     """Return the option that puts a call into the framework's own conversation, unless the program has named one."""
     if framework_id is None or get_conversation_id({}) is not None:
         return {}
-    # The framework's id may be personal, such as a phone number, and a `correlation_id` is never erased.
-    return {"correlation_id": job_id_of(framework_id).replace("call-", "thread-")}
+    return {"correlation_id": hash_conversation_id(framework_id)}
+
+
+def hash_conversation_id(framework_id: object) -> str:
+    """Return the `correlation_id` for a framework's own id of a conversation.
+
+    That id may be personal, such as a phone number, and a `correlation_id` is never erased.
+    """
+    return job_id_of(str(framework_id)).replace("call-", "thread-")
 
 
 @contextmanager

@@ -52,12 +52,15 @@ from sluicegate.api.status import REDACTED, get_error_type
 from sluicegate.files.names import RESULT_TOOL
 from sluicegate.schemas.session import Session
 from sluicegate.schemas.tool_definitions import KEYS as DEFINITION_KEYS
+from sluicegate.streams.contract import wall_clock
 
 WAIT_SEC: Final = 30.0
 """How long a call waits for its result before it returns a handle. Many clients give up after 60 s."""
 PROGRESS_SEC: Final = 5.0
 LATE_CANCELLATION_SEC: Final = 5.0
 """A cancellation that arrives this soon after the answer has crossed it, so the client has dropped that answer."""
+ORPHAN_MS_MAX: Final = 120_000
+"""For how long after its submission a job can belong to a request that was open when another instance died."""
 ANSWERED_MAX: Final = 500
 NOTIFICATION_BYTES_MAX: Final = 16_384
 CONVERSATION_HEADER: Final = "sluicegate-conversation"
@@ -96,6 +99,9 @@ class _Clients:
         self.cancelled_early = TTLCache[tuple[str, Any], bool](ANSWERED_MAX, LATE_CANCELLATION_SEC)
         """The requests whose cancellation has overtaken them. Each of the two has its own connection."""
         self.patience = Patience()
+        self.served_since_ms = wall_clock.now_ms()
+        self.taken_over = TTLCache[str, bool](ANSWERED_MAX, ORPHAN_MS_MAX / 1000)
+        """The jobs of an earlier instance for which a request has come here since."""
 
 
 _CLIENTS: Final = WeakKeyDictionary[Calls, _Clients]()
@@ -132,8 +138,24 @@ class ToolServer:
             return
         if (answered := self._clients.answered.pop(key, None)) is None:
             self._clients.cancelled_early[key] = True
+            self._ctx.calls.run_in_background(self._cancel_orphans())
         elif answered[0]:
             self._ctx.calls.run_in_background(self._ctx.calls.cancel(*answered))
+
+    async def _cancel_orphans(self) -> None:
+        """Cancel the jobs whose requests may have been open at an instance that has died.
+
+        Only that instance knew which JSON-RPC id belongs to which job. A job that is withdrawn by mistake can be
+        submitted again, while one that runs by mistake cannot be undone.
+        """
+        ctx, clients = self._ctx, self._clients
+        if (oldest_ms := wall_clock.now_ms() - ORPHAN_MS_MAX) > clients.served_since_ms:
+            return
+        await ctx.jobs.wait_for_index()
+        for job in ctx.jobs.list_open(_PREFIX):
+            is_orphan = oldest_ms < job.submitted_at_ms < clients.served_since_ms
+            if is_orphan and job.runner is None and job.job_id not in clients.taken_over:
+                await ctx.calls.cancel(job.job_id, "")
 
     async def _list_tools(self, *_: object) -> mcp_types.ListToolsResult:
         result_tool = RESULT_DEFINITION | {"description": _RESULT_DESCRIPTION}
@@ -238,6 +260,8 @@ class ToolServer:
         """Wait until the job has ended or the time is up, and report each change of its state meanwhile."""
         ctx, count = self._ctx, 0
         job = await ctx.jobs.require_job(request.job_id)
+        if job.submitted_at_ms < self._clients.served_since_ms:
+            self._clients.taken_over[job.job_id] = True
         while not job.has_ended and not ctx.jobs.is_stopping:
             request.waits_for_person = job.state in _WAITS_FOR_PERSON
             wait_sec = self._clients.patience.limit(job.job_id, WAIT_SEC) if request.waits_for_person else WAIT_SEC

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from pydantic import BaseModel
 
+from sluicegate.adapters.tools import hash_conversation_id
 from sluicegate.api.calls.conversations import Conversations
 from sluicegate.api.calls.lifecycle import Calls, Series, is_in_series
 from sluicegate.api.catalogue import Catalogue
@@ -95,7 +96,7 @@ class RequestContext:
         outcome = await self.jobs.join_parts(job, await self.jobs.get_outcome(job))
         status = build_job_status(job, outcome, permission, has_parts=has_parts)
         status.user_question = await self.jobs.describe_question(job) if job.asks_user else None
-        if permission is not None or (status.done and status.has_run is not False):
+        if permission is not None or job.state == "output_held" or (status.done and status.has_run is not False):
             edits = await self.jobs.decrypt_edits(job)
             has_joined = status.done and self.calls.has_joined(job.job_id, claim)
             notices = [JOINED] if has_joined and job.runner != derive_runner_id(claim) else []
@@ -388,7 +389,10 @@ async def cancel_call(ctx: RequestContext, params: Cancellation) -> JobStatus:
     A job that has not started is withdrawn, unless an identical call still waits for it. A job that has started goes
     on, and the next identical call without an id of its own gets its result.
     """
-    return await ctx.build_status(await ctx.calls.cancel(ctx.job_id, params.claim, has_started=params.has_started))
+    job = await ctx.calls.cancel(ctx.job_id, params.claim, has_started=params.has_started)
+    if not job.by_agent and not ctx.calls.is_waited_for(job.job_id):
+        job = await ctx.calls.wait_for_worker(job.job_id)
+    return await ctx.build_status(job)
 
 
 async def end_conversation(ctx: RequestContext, params: ConversationEnd) -> Withdrawn:
@@ -396,7 +400,9 @@ async def end_conversation(ctx: RequestContext, params: ConversationEnd) -> With
 
     Do not call this for a run that you have parked and will resume.
     """
-    job_ids = ctx.jobs.index.list_open_in(ctx.jobs.agent_id, params.correlation_id)
+    # The framework adapters put a hash of the framework's own id into the log.
+    names = params.correlation_id, hash_conversation_id(params.correlation_id)
+    job_ids = [job_id for name in names for job_id in ctx.jobs.index.list_open_in(ctx.jobs.agent_id, name)]
     return Withdrawn(withdrawn=await ctx.calls.withdraw_all(map(ctx.jobs.get_job, job_ids)))
 
 

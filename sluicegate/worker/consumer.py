@@ -24,6 +24,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaExcepti
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.schemas.events import Grant, GrantWithdrawn
+from sluicegate.schemas.ids import WITHDRAWAL_LAG_SEC_MAX
 from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, SESSION_TIMEOUT_MS
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import GRANTS_PREFIX, to_kafka_name
@@ -50,12 +51,14 @@ FULL_SEC_MAX: Final = 0.5
 
 After that it pauses the consumer. It does not pause at once, because a pause discards all prefetched records.
 """
-BACKLOG_AGE_MS: Final = 1_000
-"""If a grant is older than this when it is read, later records may be waiting in its partition."""
 SCANNER_IDLE_SEC_MAX: Final = 30.0
 """How long after its last backlog a worker keeps the scanner, whose start delays jobs by a moment."""
 _LOGGER: Final = logging.getLogger("sluicegate.worker")
 _TRANSIENT_CODES: Final = {KafkaError._PARTITION_EOF, KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN}
+
+
+def _get_age_sec(waiting: WaitingGrant) -> float:
+    return (now_ms() - waiting.record.timestamp_ms) / 1000
 
 
 class GrantConsumer:
@@ -81,7 +84,7 @@ class GrantConsumer:
         self._had_capacity_at = 0.0
         self._paused = self._was_assigned = False
         self._scanner: WithdrawalScanner | None = None
-        self._has_read_old_grant = self._was_reassigned = False
+        self._was_reassigned = False
         self._had_backlog_at = 0.0
         self._consumer.subscribe(
             [self._topic], on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_revoke
@@ -127,7 +130,8 @@ class GrantConsumer:
 
     def may_be_withdrawn(self, waiting: WaitingGrant) -> bool:
         """Return whether a withdrawal of this grant could be in the part of the backlog that nobody has read yet."""
-        return self._scanner is not None and not self._scanner.has_read_all(waiting.record.partition)
+        is_current = self._scanner is not None and self._scanner.is_current(waiting.record.partition)
+        return not is_current and _get_age_sec(waiting) > WITHDRAWAL_LAG_SEC_MAX
 
     def poll(self, timeout_sec: float) -> None:
         """Read more grants if there is room, look for withdrawals in the backlog, and handle rebalances.
@@ -139,12 +143,16 @@ class GrantConsumer:
 
     def _scan_backlog(self) -> None:
         now = time.monotonic()
-        has_backlog = self._has_read_old_grant or len(self.waiting) >= WAITING_MAX
+        waiting = self.waiting
+        # The scanner starts early, so that it is ready when a grant needs it.
+        has_backlog = len(waiting) >= WAITING_MAX or any(
+            _get_age_sec(one) > WITHDRAWAL_LAG_SEC_MAX / 2 for one in waiting
+        )
         if has_backlog:
             self._had_backlog_at = now
         if self._was_reassigned or now - self._had_backlog_at > SCANNER_IDLE_SEC_MAX:
             self._close_scanner()
-        self._has_read_old_grant = self._was_reassigned = False
+        self._was_reassigned = False
         read_to = {partition: state.read_to for partition, state in self._partition_states.items()}
         if has_backlog and self._scanner is None:
             self._scanner = WithdrawalScanner(self._settings, self._user, self._topic, self._codec, read_to)
@@ -204,7 +212,6 @@ class GrantConsumer:
         except Undecodable as error:
             _LOGGER.warning("skipped record %d of %s, which is not a grant: %s", record.offset, self._topic, error)
             event = None
-        self._has_read_old_grant |= now_ms() - record.timestamp_ms > BACKLOG_AGE_MS
         is_misplaced = choose_partition(record.key, self._count_partitions()) != record.partition
         withdraws = event.grant_id if isinstance(event, GrantWithdrawn) else None
         state.add(WaitingGrant(record, event if isinstance(event, Grant) else None, is_misplaced, withdraws))

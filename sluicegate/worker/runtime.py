@@ -42,6 +42,7 @@ from sluicegate.grants.records import WorkerEvents
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, IndeterminateCommit, SluicegateError, StaleControl, Unavailable
 from sluicegate.schemas.events import Grant
+from sluicegate.schemas.ids import AGENT_WITHDREW
 from sluicegate.streams.contract.engine import ABORTING_SEC_MAX, ControlSource, OutputRecord
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import to_kafka_name
@@ -429,7 +430,7 @@ class Worker:
             conversation = self._handlers.get_conversation(waiting.grant)
             has_turn = (conversation is None or conversation not in busy) and not grants.may_be_withdrawn(waiting)
             has_slot = has_turn and len(starts) < free_slots
-            judgement: Judgement | None = Refuse(REVOKED, "the agent withdrew the job")
+            judgement: Judgement | None = Refuse(REVOKED, AGENT_WITHDREW)
             if waiting.grant is None or waiting.grant.grant_id not in withdrawn:
                 judgement = self._judge(waiting, now_ms, seen, control, has_slot=has_slot)
             if isinstance(judgement, Wait):

@@ -176,7 +176,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "agent",
         "agent api workflows",
         "gate keys",
-        "Intent Withdrawal Answer Confirmation Delivery UserRequest",
+        "Intent Withdrawal Reinstatement Answer Confirmation Delivery UserRequest",
     ),
     _define_topic(
         DECISIONS,

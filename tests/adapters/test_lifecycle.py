@@ -24,6 +24,7 @@ from agents.mcp import MCPServerStdio, MCPServerStreamableHttp
 
 from sluicegate.adapters import Client
 from sluicegate.adapters.mcp.callers import Patience
+from sluicegate.adapters.tools import name_conversation
 from sluicegate.admin.policy_folder import write_texts
 from sluicegate.api import status
 from sluicegate.clients.desk.request import Request
@@ -220,6 +221,16 @@ def test_the_model_is_told_what_a_reviewer_has_changed(chat: Chat) -> None:
     assert ("paid" in read, status.EDITED in read, '{"amount": 40}' in read, chat.runs) == (True, True, True, [40])
 
 
+@pytest.mark.parametrize("entry", ["mcp"])
+def test_an_edit_is_told_also_while_the_output_waits_for_review(chat: Chat) -> None:
+    """The model read only that its call had run."""
+    with Client() as client:
+        job = client.submit("job.box.pay", chat.arguments("leak"), wait_sec=0)
+        chat.approve(chat.await_requests(1)[0], edits={"amount": 40})
+        until(lambda: client.wait(job.job_id, wait_sec=0).state == "output_held")
+        assert status.EDITED in (client.wait(job.job_id, wait_sec=0).notice or "")
+
+
 @everywhere
 def test_a_denial_stands_for_the_conversation_and_a_later_reviewer_sees_it(chat: Chat) -> None:
     """Repeating a denied call in the same conversation asks nobody again."""
@@ -340,6 +351,21 @@ def test_another_instance_knows_whether_a_killed_one_has_delivered_a_result(chat
     assert chat.runs == [900, 1, 900]
 
 
+@pytest.mark.parametrize("entry", ["mcp"])
+def test_a_cancellation_counts_although_the_instance_with_its_request_was_killed(chat: Chat) -> None:
+    """The next instance does not know the request's id, so the payment stayed in the reviewer's queue."""
+    with chat.site.other_api("doomed") as (url, process), asyncio.Runner() as runner:
+        cut_off = runner.get_loop().run_in_executor(None, post_tool_call, chat, url, "box_pay")
+        chat.await_requests(1)
+        process.kill()
+        with pytest.raises(httpx2.TransportError):
+            runner.get_loop().run_until_complete(cut_off)
+    cancellation = {"jsonrpc": "2.0", "method": "notifications/cancelled", "params": {"requestId": 1}}
+    with chat.site.other_api("heir") as (url, _), chat.site.client(chat.site.token, url) as http:
+        http.post("/mcp", json=cancellation, headers={"Accept": "application/json, text/event-stream"})
+        chat.await_requests(0)
+
+
 def run_openai_agent(chat: Chat, tool: str, how: str, retries: int) -> str:
     """Let an agent call a tool with the SDK's MCP client, which gives up after five seconds, and here retries."""
     options: dict[str, Any] = {"max_retry_attempts": retries, "retry_backoff_seconds_base": 0, "cache_tools_list": True}
@@ -391,11 +417,45 @@ def test_a_cancelled_job_does_not_run_when_its_worker_comes_later(
     with Client() as client:
         assert {client.submit("job.late.read", {}, job_id=job_id, wait_sec=0).state for job_id in ids} == {"queued"}
         site.http.post(f"/v1/jobs/{ids[0]}/cancel", json={"claim": "mine"})
-        chat.call("read").read()  # the gate has answered the cancellation before this job
         worker = Worker(site.settings, "late", handlers={"*": lambda _: "ran"})
         worker.start()
         try:
             assert [client.wait(job_id, wait_sec=60).state for job_id in ids] == ["withdrawn", "succeeded"]
+        finally:
+            worker.stop()
+
+
+@pytest.mark.parametrize("entry", ["http"])
+def test_a_retry_of_a_cancelled_job_runs_once_when_its_worker_comes(chat: Chat) -> None:
+    """The retry joined the cancelled job, which was still queued, and so it never ran."""
+    call = {
+        "topic": "job.late.read",
+        "payload": chat.arguments(),
+        "correlation_id": chat.conversation_id,
+        "wait_sec": 0,
+    }
+    job_id = chat.site.http.post("/v1/jobs", json=call | {"claim": "first-caller"}).json()["job_id"]
+    chat.site.http.post(f"/v1/jobs/{job_id}/cancel", json={"claim": "first-caller"})
+    assert chat.site.http.post("/v1/jobs", json=call | {"claim": "second-caller"}).json()["job_id"] == job_id
+    worker = Worker(chat.site.settings, "late", handlers={"*": lambda call: pay(**call.payload)})
+    worker.start()
+    try:
+        with Client() as client:
+            assert (client.wait(job_id, wait_sec=60).state, chat.runs) == ("succeeded", [900])
+    finally:
+        worker.stop()
+
+
+@pytest.mark.parametrize("entry", ["http"])
+def test_the_end_of_a_frameworks_conversation_finds_its_queued_jobs(chat: Chat) -> None:
+    """The log has only a hash of the framework's id. The answer used to list no job that waited for a worker."""
+    with Client() as client:
+        job = client.submit("job.late.read", {}, wait_sec=0, **name_conversation(chat.conversation_id))
+        assert client.end_conversation(chat.conversation_id) == [job.job_id]
+        worker = Worker(chat.site.settings, "late", handlers={"*": lambda _: "ran"})
+        worker.start()
+        try:
+            assert client.wait(job.job_id, wait_sec=60).state == "withdrawn"
         finally:
             worker.stop()
 

@@ -44,7 +44,7 @@ READ_LATER = [
     ("policies/snapshot/compile.py", "WebHostEntry", "oidc"),
     ("policies/snapshot/load.py", "ListsDocument", "lists"),
     ("policies/snapshot/semantics.py", "ConstraintTypeEntry", "merge type"),
-    ("policies/snapshot/reasons.py", "PermitDefaults", "budget_usd lasts_sec tags uses_max"),
+    ("policies/snapshot/reasons.py", "PermitDefaults", "ask_once budget_usd conversation_sec lasts_sec tags uses_max"),
     ("processors/gate/audits.py", "PermitDefaults", "audit_rate"),
     ("policies/people/terms.py", "AwayEntry", "begin deputy end"),
     ("policies/people/terms.py", "QueueEntry", "escalates_to members skills"),

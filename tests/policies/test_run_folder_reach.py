@@ -402,8 +402,8 @@ def test_a_bulk_edit_that_can_change_a_workflow_of_ci_waits() -> None:
 
 def test_sources_cannot_be_put_where_a_cleaning_deletes_them() -> None:
     """After each of these calls, a routine call such as `rm -rf dist/` would delete sources."""
-    calls: list[Call] = ["mv src/*.py dist/", "ln -s src .cache", "ln -s src node_modules"]
-    harmless: list[Call] = ["mv a.whl dist/", "mv build/*.whl dist/", "mv src/*.py lib/", "ln -s src lib"]
+    calls: list[Call] = ["mv src/*.py dist/", "ln -s src .cache", "ln -s src node_modules", "mv a.csv dist/"]
+    harmless: list[Call] = ["cp a.whl dist/", "mv build/*.whl dist/", "mv src/*.py lib/", "ln -s src lib"]
     assert list_running(calls + harmless, draft("everyday", "secret: []")) == harmless
 
 

@@ -28,6 +28,7 @@ import json
 import logging
 import re
 import secrets
+import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
@@ -42,6 +43,7 @@ from sluicegate.api.status import has_run
 from sluicegate.grants.outcomes import NOT_RUN
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.events import Delivery
+from sluicegate.schemas.ids import WITHDRAWAL_LAG_SEC_MAX
 from sluicegate.schemas.session import Session
 from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.streams.contract import wall_clock
@@ -55,6 +57,8 @@ OPEN_JOBS_MAX: Final = 16
 """Among how many of the last jobs of a series a call looks for an open one."""
 REMEMBERED_MAX: Final = 500
 """How many of one agent's latest deliveries, submitters and joined calls are kept in memory."""
+_START_SEC_MAX: Final = 1.0
+"""How long it may take until the index shows a start that a worker has just decided on."""
 _SERIES_JOB_ID: Final = re.compile(r"(?P<series>.*(?P<call>[0-9a-f]{16})-[0-9a-f]{16}-)(?P<number>[0-9]{6,})")
 _LOGGER: Final = logging.getLogger("sluicegate.api")
 
@@ -156,9 +160,27 @@ class Calls:
         with ExitStack() as stack:
             async with self._lock(target.name if isinstance(target, Series) else target):
                 job_id = await self.choose_job_id(target) if isinstance(target, Series) else target
+                if await self._reinstate(job_id, claim) and isinstance(target, Series):
+                    job_id = await self.choose_job_id(target)  # a worker may have refused the job just before
                 await self._join_or_submit(job_id, claim, submit)
                 stack.enter_context(self.waiting(job_id, claim))
             yield job_id
+
+    async def _reinstate(self, job_id: str, claim: str) -> bool:
+        """Keep a job alive that a caller joins while it waits for a worker. Return whether it is such a job.
+
+        If its first caller has cancelled it, it has not ended yet: only a worker can say that it has not started.
+        """
+        job = await self._jobs.read_in_turn(job_id)
+        is_new_caller = self._submitters.get(job_id) != claim and not self.has_joined(job_id, claim)
+        is_needed = bool(job.job_hash) and _awaits_worker(job) and is_new_caller and not self.is_waited_for(job_id)
+        if is_needed:
+            await self._jobs.reinstate(job_id)
+        return is_needed
+
+    def is_waited_for(self, job_id: str) -> bool:
+        """Return whether any caller waits for a job at this instance now."""
+        return job_id in self._waiters
 
     async def _join_or_submit(self, job_id: str, claim: str, submit: Submit) -> None:
         job = await self._jobs.read_in_turn(job_id)
@@ -261,16 +283,32 @@ class Calls:
                 self._report_delivery(job, is_delivered=False)
             return job
 
+    async def wait_for_worker(self, job_id: str) -> TrackedJob:
+        """Wait until a worker has refused or started a job that was just cancelled, and return the job.
+
+        If it is still queued at the end, no worker starts it any more, unless an identical call joins it.
+        """
+        deadline = time.monotonic() + WITHDRAWAL_LAG_SEC_MAX + _START_SEC_MAX
+        return await self._jobs.wait_until(job_id, lambda job: not _awaits_worker(job), deadline)
+
     async def withdraw_all(self, jobs: Iterable[TrackedJob]) -> list[str]:
         """Withdraw those of a conversation's jobs that have not started, and return their ids."""
 
-        async def withdraw(job: TrackedJob) -> str | None:
-            with suppress(Declined):  # it has started
-                return job.job_id if (await self._jobs.withdraw(job.job_id)).state == "withdrawn" else None
-            return None
+        async def withdraw(job_id: str) -> str | None:
+            try:
+                await self._jobs.withdraw(job_id)
+            except Declined as declined:
+                if declined.code != "too_late":
+                    return None
+            job = await self.wait_for_worker(job_id)
+            return job_id if job.state == "withdrawn" or _awaits_worker(job) else None
 
-        withdrawn = await asyncio.gather(*(withdraw(job) for job in jobs if _can_withdraw(job)))
+        withdrawn = await asyncio.gather(*(withdraw(job.job_id) for job in jobs if _can_withdraw(job)))
         return [job_id for job_id in withdrawn if job_id is not None]
+
+
+def _awaits_worker(job: TrackedJob) -> bool:
+    return job.state == "queued" and not job.by_agent
 
 
 def _can_withdraw(job: TrackedJob) -> bool:

@@ -65,13 +65,15 @@ from sluicegate.schemas.events import (
     Delivery,
     Event,
     Grant,
+    NotWithdrawn,
     Refused,
+    Reinstatement,
     Sealed,
     StoredPart,
     UserRequest,
     Withdrawal,
 )
-from sluicegate.schemas.ids import AGENT_POOL, derive_id
+from sluicegate.schemas.ids import AGENT_POOL, AGENT_WITHDREW, derive_id
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import SALT_BYTES, matches_output_hash
 from sluicegate.schemas.session import Session
@@ -299,6 +301,8 @@ class AgentJobs:
             return job
         if isinstance(reply := backend.replies.get(position), Refused):
             raise Declined(reply.code, reply.message)
+        if isinstance(reply, NotWithdrawn):  # the job had its grant before the withdrawal arrived
+            return await self._wait_for_step(job_id, condition, "the gate")
         raise Declined("id_reused", f"job id `{job_id}` was used before the agent API was; use a new id")
 
     async def _publish(self, event: Event, record_id: str, extra: Headers = ()) -> tuple[int, int]:
@@ -515,15 +519,33 @@ class AgentJobs:
             elif job.state == "ready":
                 grant, record = _require_grant(job)
                 events = self._create_worker_events(AGENT_POOL)
-                refusal = events.build_refused(grant, REVOKED, "the agent withdrew the job", record)
+                refusal = events.build_refused(grant, REVOKED, AGENT_WITHDREW, record)
                 job = await self._send_to_outputs(job, refusal)
             else:
                 job = await self._wait_for_step(job_id, lambda job: job.state != "queued", "the gate")
         if not job.has_ended:
             if not job.by_agent:  # if this attempt lapses or is lost, no other must follow
-                await self._send_to_gate(job_id, event, record_id, lambda _: True)
+                await self._await_reply(event)
             raise Declined("too_late", "this attempt has its grant and may run, but no other follows; wait for its end")
         return job
+
+    async def reinstate(self, job_id: str) -> TrackedJob:
+        """Take back any cancellation of a job that waits for a worker. The job may have ended meanwhile."""
+        if self._backend.logic_version >= 2:
+            await self._await_reply(Reinstatement(job_id=job_id, agent_id=self.agent_id))
+        return self.get_job(job_id)
+
+    async def _await_reply(self, event: Withdrawal | Reinstatement) -> None:
+        """Write an event about a job that has its grant, and wait until the gate has handled it."""
+        # A job can be cancelled and reinstated several times, so each record has an id of its own.
+        position = await self._publish(event, f"{type(event).__name__.lower()}-{secrets.token_hex(16)}")
+        await self._wait_for_step(
+            event.job_id,
+            lambda job: job.has_ended or job.state == "waiting" or position in self._backend.replies,
+            "the gate",
+        )
+        if isinstance(reply := self._backend.replies.get(position), Refused):
+            raise Declined(reply.code, reply.message)
 
     async def answer(self, job_id: str, answer: Any) -> TrackedJob:
         """Answer a reviewer's open question. Raises Declined if there is none, or RecordTooLarge."""

@@ -30,7 +30,7 @@ from sluicegate.grants.control import require_trusted_gates
 from sluicegate.processors.base.control import load_policy
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.schemas.events import Refused, Repeated
+from sluicegate.schemas.events import NotWithdrawn, Refused, Repeated
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.control.reader import ControlReader
@@ -64,7 +64,7 @@ class Backend:
         credentials = Credentials(settings, self.pool_signer, lambda: control.latest)
         self.placement = Placement(settings, instance, self.copies, credentials)
         self.threads = ThreadPoolExecutor(THREADS, "api")
-        self.replies: OrderedDict[tuple[int, int], Refused | Repeated] = OrderedDict()
+        self.replies: OrderedDict[tuple[int, int], Refused | Repeated | NotWithdrawn] = OrderedDict()
         """The gate's latest replies that belong to no job, by partition and offset of the record replied to."""
         self.fault_at_ms = wall_clock.now_ms()
         """When this agent API started, or last could not reach Kafka. A report may have been lost until then."""

@@ -21,6 +21,7 @@ from sluicegate.schemas.events import (
     DeliveryRecorded,
     Event,
     Grant,
+    NotWithdrawn,
     Refused,
     Repeated,
     SubmissionEvent,
@@ -42,7 +43,7 @@ UPGRADE_MS_MAX: Final = 600_000
 MEASURE_SEC: Final = 1.0
 """How often the size of a changing index is measured, and how often the offsets of other partitions are stored."""
 
-Replies = Mapping[tuple[int, int], Refused | Repeated]
+Replies = Mapping[tuple[int, int], Refused | Repeated | NotWithdrawn]
 
 
 class Host(Protocol):
@@ -133,7 +134,7 @@ class IndexFeed:
             if choose_partition(agent_id.encode(), self._partitions) != self.partition:
                 continue
             changed.add((agent_id, job_id))
-            if isinstance(event, (Refused, Repeated)):
+            if isinstance(event, (Refused, Repeated, NotWithdrawn)):
                 is_undecided = isinstance(event, Repeated) and event.decision is None  # its caller keeps waiting
                 if event.cause.topic == INTENTS and not is_undecided:
                     replies[event.cause.partition, event.cause.offset] = event

@@ -32,7 +32,7 @@ from sluicegate.schemas.events import (
     Result,
     SubmissionEvent,
 )
-from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.ids import AGENT_POOL, GRANT_WITHDRAWN_DETAIL
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.views.jobs import OUTCOMES, JobState, get_runner_at_grant
@@ -63,6 +63,7 @@ class TrackedJob:
         succeeded: What the job's report said. None without a report.
         is_delivered: What the log says about the delivery of the result; None if it says nothing.
         has_lost_attempt: Whether a worker was lost while it ran the job, and a person was asked whether to repeat it.
+        submitted_at_ms: When the first record about the job was written, in ms since the epoch; 0 if there is none.
         ended_at_ms: When the last record about the job's end was written, in ms since the epoch; 0 before.
     """
 
@@ -70,6 +71,7 @@ class TrackedJob:
         self.fold = JobFold(Handle.of_job(agent_id, job_id), keys)
         entries = list(entries)
         self.is_large = any(len(record.value) > LARGE_BYTES for record, _ in entries)
+        self.submitted_at_ms = min((record.timestamp_ms for record, _ in entries), default=0)
         for _, event in entries:
             self.fold.apply(event)
         submission = self.fold.submission
@@ -124,7 +126,10 @@ class TrackedJob:
     @property
     def is_withdrawn_by_agent(self) -> bool:
         """Whether the job was withdrawn at its agent's request."""
-        return self._is_closed_as("withdrawn", "agent/")
+        closed = self.fold.submission.closed
+        return self._is_closed_as("withdrawn", "agent/") or (
+            closed is not None and closed.reason == GRANT_WITHDRAWN_DETAIL
+        )
 
     def _is_closed_as(self, outcome: str, by_prefix: str) -> bool:
         closed = self.fold.submission.closed

@@ -69,6 +69,13 @@ def worker(
         ),
     ] = None,
     keep_state: KeepStateOption = "",
+    instance: Annotated[
+        str,
+        Option(
+            help="A name that no other worker of the pool has. Keep it the same across restarts.",
+            show_default="the enrolled name, or 1",
+        ),
+    ] = "",
     log: Annotated[Path | None, Option(metavar="FILE", help="Write what the server prints to this file.")] = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -103,7 +110,7 @@ def worker(
     pool = pool or to_pool_name(name)
     if settings.enrolment is None and not has_secret(settings, f"pool.{pool}.key"):
         raise BadInput(f"there is no pool `{pool}` here yet; draft with --worker, then run `sluicegate policy publish`")
-    running = Worker(settings, pool, environment=variables, handler_log=log)
+    running = Worker(settings, pool, instance=instance, environment=variables, handler_log=log)
     limits = dict(text.split("=", 1) for text in limit or ())
     running.handles(
         f"job.{name}.*", limits=limits, enforces=enforces or (), keep_state_sec=keep_state_sec, large_outputs=True

@@ -29,7 +29,7 @@ def world(tmp_path: Path) -> PermitWorld:
     return make_permit_world(tmp_path, draft_coding_files())
 
 
-def ask(world: PermitWorld, command: str = "git push") -> bool:
+def ask(world: PermitWorld, command: str = "git push origin fix") -> bool:
     """Submit a command of an agent that can ask its user, and return whether the user is asked."""
     return world.shell(command, user_can_confirm=True).asks_user
 
@@ -58,7 +58,7 @@ def test_a_declined_job_is_denied_and_stays_so(world: PermitWorld) -> None:
 
 def test_where_nobody_can_be_asked_it_goes_to_the_queue(world: PermitWorld) -> None:
     """From then on only a reviewer counts."""
-    assert world.shell("git push").request_id is not None
+    assert world.shell("git push origin fix").request_id is not None
     ask(world)
     world.answer("nobody")
     assert world.get_decision().request_id == world.request("j2").request_id
@@ -117,7 +117,7 @@ def test_another_layer_that_wants_a_reviewer_gets_one(tmp_path: Path) -> None:
 def test_a_later_rule_of_the_same_layer_that_wants_a_reviewer_gets_one(tmp_path: Path) -> None:
     """The rule about deleting matches first, and hides the one about publishing."""
     world = make_permit_world(tmp_path, edit_rules(f'"It publishes"\n{CONFIRMS}', '"It publishes"\n'))
-    assert (ask(world, "rm -rf ~/old"), ask(world, "rm -rf ~/old && git push")) == (True, False)
+    assert (ask(world, "rm -rf ~/old"), ask(world, "rm -rf ~/old && git push origin fix")) == (True, False)
 
 
 def test_a_high_risk_job_is_confirmed_only_if_its_rule_says_so(tmp_path: Path) -> None:
@@ -165,7 +165,7 @@ promotion_criteria: { min_successful_actions: 3, max_error_rate: 0.25, review_pe
         world.complete()
     assert world.events("agent.autonomy", LevelChanged) == []
     for _ in range(3):
-        world.decide(world.shell("git push").job_id, "approve")
+        world.decide(world.shell("git push origin fix").job_id, "approve")
         world.complete()
     assert [event.level for event in world.events("agent.autonomy", LevelChanged)] == [1]
 
@@ -195,7 +195,7 @@ def test_a_reviewer_turns_a_confirmation_into_a_permit(world: PermitWorld) -> No
     )
     assert ask(world)
     world.command_permit("give", offer.permit_id, **terms)
-    assert world.shell("git push", user_can_confirm=True).permit_ids == [offer.permit_id]
+    assert world.shell("git push origin fix", user_can_confirm=True).permit_ids == [offer.permit_id]
     assert world.verify().clean
     world.erase("j1")
     assert world.verify().faults == []

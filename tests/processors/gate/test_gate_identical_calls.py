@@ -22,7 +22,7 @@ def world(tmp_path: Path) -> PermitWorld:
 
 
 def push(world: PermitWorld, conversation: str | None = "chat-1", **options: Any) -> Decision:
-    return world.shell("git push", call_hash=PUSH, correlation_id=conversation, **options)
+    return world.shell("git push origin fix", call_hash=PUSH, correlation_id=conversation, **options)
 
 
 def deny_push(world: PermitWorld, conversation: str | None = "chat-1") -> None:
@@ -40,7 +40,7 @@ def test_a_denied_call_is_denied_again_without_asking_its_user(world: PermitWorl
     again = push(world, user_can_confirm=True)
     assert (again.decision, again.rules, again.asks_user) == ("DENY", [DENIED_BEFORE], False)
     assert push(world, "chat-2", user_can_confirm=True).asks_user
-    assert world.shell("git push", call_hash="1" * 32, correlation_id="chat-1").request_id is not None
+    assert world.shell("git push origin fix", call_hash="1" * 32, correlation_id="chat-1").request_id is not None
     assert (world.events("agent.levels", LevelChanged), world.verify().faults) == ([], [])
     world.erase("j1")
     assert world.verify().faults == []

@@ -6,10 +6,11 @@ from contextlib import closing
 
 import pytest
 
-from sluicegate.schemas.events import Closed
+from sluicegate.schemas.events import Closed, GrantRefused, Reinstatement
+from sluicegate.schemas.ids import AGENT_WITHDREW
 from sluicegate.streams.contract.topics import get_topic_spec
 from tests.support.worlds.tree_world import SignedLog
-from tests.support.worlds.world import World
+from tests.support.worlds.world import World, agent_key, ids
 
 RETENTION_SEC = get_topic_spec("job.grants.default").retention_ms / 1000
 
@@ -87,3 +88,38 @@ def test_the_cancellation_of_an_earlier_job_does_not_end_one_with_the_same_id() 
     world.advance(2 * 3_600)
     advance_past_lease(world)
     assert [grant.attempt for grant in world.grants("j1")] == [1, 1]
+
+
+@pytest.mark.parametrize(
+    ("steps", "message", "grant_count"),
+    [
+        ("cancel join", AGENT_WITHDREW, 2),
+        ("cancel join cancel", AGENT_WITHDREW, 1),
+        ("join cancel", AGENT_WITHDREW, 1),
+        ("cancel join", "the payload was erased", 1),
+    ],
+)
+def test_a_retry_that_joins_a_cancelled_job_gets_it_another_grant(
+    world: World, steps: str, message: str, grant_count: int
+) -> None:
+    """The worker refuses the first grant in any case. The retry used to read that its own call was withdrawn."""
+    (grant,) = world.grants("j1")
+    for step in steps.split():
+        if step == "cancel":
+            world.withdraw("j1")
+        else:
+            event = Reinstatement(job_id="j1", agent_id=grant.agent_id)
+            world.signed(agent_key(grant.agent_id, world.master), "job.intents", grant.agent_id, event)
+            world.run()
+    refusal = GrantRefused(
+        **ids(grant), worker_id="default.1", granted_seq=grant.granted_seq, code="revoked", message=message
+    )
+    world.write_unsigned("job.starts", grant.agent_id, refusal)
+    world.run()
+    assert len(world.grants("j1")) == grant_count
+    if grant_count == 2:
+        world.withdraw("j1")
+        world.lapse(world.grants("j1")[1])
+    assert world.last("job.decisions", Closed).outcome == "withdrawn"
+    with closing(SignedLog(world)) as log:
+        assert (world.verify().faults, log.check("j1").faults) == ([], [])
