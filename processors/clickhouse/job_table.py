@@ -127,7 +127,7 @@ PACKED_FIELDS: Final = {
     "last_decision": {
         "amount_usd": "ifNull(toString(`facts.value`[indexOf(`facts.name`, 'amount_usd')]), '')",
         "exemption": """multiIf(
-            break_glass IS NOT NULL, 'emergency', notEmpty(permit_ids), 'permit', is_confirmed, 'user',
+            break_glass IS NOT NULL, 'emergency', is_confirmed, 'user', notEmpty(permit_ids), 'permit',
             ifNull(toString(observed_decision), 'ALLOW') != 'ALLOW'
                 AND toString(observed_decision) != toString(decision)
                 AND decision != 'REQUIRE_APPROVAL' AND again_after IS NULL, 'observe', ''

@@ -4,7 +4,7 @@ Each job gets one `Opinion`. The first line that applies decides:
 
     wrong        the job had an incident, or a later review such as an audit objected to it
     denied       a reviewer denied the intent, or the agent's user declined it
-    permitted    the job ran under a permit
+    permitted    the job ran under a permit, from a reviewer or from the agent's user
     approved     people saw the full request and approved it unchanged
     confirmed    the agent's user confirmed the job
     none         nobody said anything that counts

@@ -46,7 +46,7 @@ class PermitStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     ``state`` is `offered`, `active`, `expired`, or the reason for an early end. ``permit`` has the limits of a permit,
     or the largest limits that an offer allows. ``job_id`` is the job whose approval or confirmation it comes from.
-    ``given_by`` is empty for a permit that the agent's user has given by confirming a call.
+    If the agent's user has given a permit by confirming a call, ``is_from_user`` is true and ``given_by`` is empty.
     """
 
     permit_id: str
@@ -70,6 +70,7 @@ class PermitStatus(msgspec.Struct, frozen=True, kw_only=True):
     queue: str = ""
     excluded: tuple[str, ...] = ()
     """For an offer: the queue whose reviewers may take it, and the people who may not."""
+    is_from_user: bool = False
 
 
 def read_permit_events(settings: Settings, user: str, now_ms: int) -> list[Event]:
@@ -97,6 +98,7 @@ def list_permits(
             state=state,
             scopes=build_scopes(view.terms.offered_scopes, title) + wide,
             given_by=tuple(view.terms.given_by) if isinstance(view.terms, PermitGiven) else (),
+            is_from_user=isinstance(view.terms, PermitGiven) and view.terms.is_from_user,
             use_count=view.uses[-1].uses if view.uses else 0,
             spent_usd=view.uses[-1].spent_usd if view.uses else 0.0,
             uses=tuple(PermitUse(use.at_ms, use.job_id, use.topic) for use in view.uses),

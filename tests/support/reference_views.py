@@ -57,7 +57,7 @@ FROM (
         SELECT
             {_JOB}, seq, fromUnixTimestamp64Milli(at_ms, 'UTC') AS at, (cause_partition, cause_offset) AS cause,
             'decision' AS kind, multiIf(
-                break_glass IS NOT NULL, 'emergency', notEmpty(permit_ids), 'permit', is_confirmed, 'user',
+                break_glass IS NOT NULL, 'emergency', is_confirmed, 'user', notEmpty(permit_ids), 'permit',
                 ifNull(toString(observed_decision), 'ALLOW') != 'ALLOW'
                     AND toString(observed_decision) != toString(decision)
                     AND decision != 'REQUIRE_APPROVAL' AND again_after IS NULL, 'observe', ''

@@ -113,7 +113,8 @@ def describe_scope(scope: ShownScope, topic: str, translate: Translate = str) ->
     if scope.subject is None:
         subject = translate(TEXTS["unreadable"])
     else:
-        subject = scope.subject.replace("”", '"')  # the agent's text must not close our quotation marks
+        # The agent's text must not close our quotation marks, in English or in German.
+        subject = scope.subject.replace("”", '"').replace("“", '"')
     template = TEXTS.get(f"{scope.kind}/{scope.tag}") or TEXTS.get(scope.kind, "“{subject}”")
     if scope.kind == "program" and (remote := subject.removeprefix("git push ")) != subject:
         template, subject = TEXTS["branches"], remote

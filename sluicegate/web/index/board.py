@@ -55,9 +55,9 @@ _FROM: Final = f"FROM requests WHERE {_NOT_HIDDEN.format('opened_ms')} AND"
 
 def query_held_share(index: Index, from_ms: int) -> float | None:
     """Return the share of jobs since ``from_ms`` that needed approval; None without any."""
-    sql = (
-        "SELECT avg(decision = 'REQUIRE_APPROVAL' AND basis != 'permit') FROM jobs WHERE at_ms >= ? AND decision != ''"
-    )
+    sql = """SELECT avg(decision = 'REQUIRE_APPROVAL' AND basis NOT IN ('permit', 'user_permit'))
+    FROM jobs WHERE at_ms >= ? AND decision != ''
+    """
     share: float | None = index.rows(sql, (from_ms,))[0][0]
     return share
 

@@ -104,8 +104,8 @@ WHERE id = :job"""
 _GRANTED: Final = """
 UPDATE jobs SET attempts = :attempt, granted_ms = coalesce(granted_ms, :at_ms),
     request_id = iif(attempts, request_id, :request_id),
-    basis = CASE WHEN attempts THEN basis WHEN :request_id IS NULL OR way IN ('permit', 'emergency') THEN way
-        ELSE 'request' END
+    basis = CASE WHEN attempts THEN basis
+        WHEN :request_id IS NULL OR way IN ('permit', 'user_permit', 'emergency') THEN way ELSE 'request' END
 WHERE id = :job"""
 _ENDED: Final = "UPDATE jobs SET ended_ms = ?, ended_by = ?, ended_reason = ? WHERE id = ?"
 
@@ -134,7 +134,7 @@ def _classify_basis(event: Decision) -> str:
     if event.break_glass:
         return "emergency"
     if event.permit_ids:
-        return "permit"
+        return "user_permit" if event.is_confirmed else "permit"
     if event.is_confirmed:
         return "confirmed"
     if event.asks_user:

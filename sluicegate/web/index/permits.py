@@ -46,8 +46,8 @@ class QuestionWeek(NamedTuple):
     """The counts of one week in UTC, which begins on Monday at ``from_ms``.
 
     ``counts`` counts calls by their first decision: sent to a `reviewer`, left to the `user`, covered by a `permit`, or
-    `other`. It also counts the permits that were `given` and that `ended`. ``snapshots`` names the policies that judged
-    their first call in this week.
+    `other`. It also counts the permits that were `given` by reviewers, that users have `confirmed`, and that `ended`.
+    ``snapshots`` names the policies that judged their first call in this week.
     """
 
     from_ms: int
@@ -68,8 +68,10 @@ class QuestionWeek(NamedTuple):
 def _on_permit_event(db: Connection, event: PermitEvent) -> None:
     row = (event.permit_id, type(event).__name__, event.at_ms, msgspec.msgpack.encode(event))
     db.execute("INSERT INTO permit_events VALUES (?, ?, ?, ?)", row)
-    if isinstance(event, (PermitGiven, PermitEnded)):
-        db.execute(_COUNT, (event.at_ms // DAY_MS, "given" if isinstance(event, PermitGiven) else "ended", ""))
+    if isinstance(event, PermitGiven):
+        db.execute(_COUNT, (event.at_ms // DAY_MS, "confirmed" if event.is_from_user else "given", ""))
+    elif isinstance(event, PermitEnded):
+        db.execute(_COUNT, (event.at_ms // DAY_MS, "ended", ""))
 
 
 def _on_decision(db: Connection, event: Decision) -> None:

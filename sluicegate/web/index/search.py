@@ -54,8 +54,9 @@ class JobRow(msgspec.Struct, kw_only=True):
     """One job. Times are in ms since the epoch. ``id`` is its row, which only this web UI knows.
 
     ``basis`` is what let it run: `person`, `policy`, `observe`, `permit`, `emergency` or `timeout`; `confirmed` by its
-    user, or `prompted` while nothing shows that they said yes; `request` while the
-    desk's answer is not read yet; empty if it was never permitted. ``request_id`` is the request behind that.
+    user, or `prompted` while nothing shows that they said yes; `user_permit` if their earlier confirmation covered it;
+    `request` while the desk's answer is not read yet; empty if it was never permitted. ``request_id`` is the request
+    or permit behind that.
     """
 
     id: int

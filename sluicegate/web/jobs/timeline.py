@@ -134,13 +134,14 @@ def _describe_hold_and_grant(job: JobRow) -> Iterator[TimelineEntry]:
         else:
             reason = _("Paused: {scope}", scope=job.held_by)
         yield TimelineEntry(job.held_ms, _("On hold"), "wait", reason)
-    if job.granted_ms and job.basis in ("observe", "permit", "emergency", "timeout", "confirmed", "prompted"):
+    has_permit = job.basis in ("permit", "user_permit")
+    if job.granted_ms and (has_permit or job.basis in ("observe", "emergency", "timeout", "confirmed", "prompted")):
         yield TimelineEntry(
             job.granted_ms,
             _(BASIS_LABELS[job.basis]),
             "wait",
             _("No person approved this job."),
-            permit_id=job.request_id if job.basis == "permit" else None,
+            permit_id=job.request_id if has_permit else None,
         )
     elif job.granted_ms:
         yield TimelineEntry(job.granted_ms, _("Allowed to run"), "good")

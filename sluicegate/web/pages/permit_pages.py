@@ -3,8 +3,9 @@
 A *permit* is a remembered approval: later calls of the same kind run without waiting for a reviewer. `/permits` lists
 the permits, and the page of one permit shows each of its uses.
 
-When an agent's user confirms a call, the result can be an *offer*. An offer has no effect until a reviewer turns it
-into a permit here.
+When an agent's user confirms a call, the result can be a permit for that conversation, which is never shown as a
+reviewer's approval. The result can also be an *offer*, which has no effect until a reviewer turns it into a permit
+here.
 """
 
 from __future__ import annotations

@@ -62,14 +62,15 @@ def _render_form_error(ctx: RequestContext, request: Request, message: str) -> R
 
 
 def _submit_decision(ctx: RequestContext, request: Request, action_name: str, body: Any) -> Response:
-    """Validate a decision and put it into the outbox. If it gives a permit, first ask the reviewer to confirm that."""
+    """Validate a decision and put it into the outbox. The reviewer must first confirm a permit that they composed."""
     action, me = ACTIONS[action_name], ctx.me.id
     validate_action(ctx, request, action_name, body)
     if action.approves and ctx.app_state.desk.record(me).rests_until_ms and not request.held_by(me):
         return _render_form_error(ctx, request, _(ui_text.BREAK_NOTICE))
     permit = getattr(body, "permit", None)
-    offer = request_page.get_offer(request)
-    confirmation = None if permit is None else permit_form.build_confirmation(ctx.form, offer, permit)
+    confirmation = None
+    if permit is not None and not permit_form.is_conversation_permit(request, permit):
+        confirmation = permit_form.build_confirmation(ctx.form, request_page.get_offer(request), permit)
     if confirmation is not None:
         values = _collect_form_values(ctx)
         return request_page.render_request_page(ctx, request, form_values=values, confirmation=confirmation)

@@ -26,8 +26,8 @@ from sluicegate.schemas.records import Permit, Severity
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.web.review import request_page
 from sluicegate.web.review.limits import parse_limits
+from sluicegate.web.site import permit_form
 from sluicegate.web.site.language import N_, _
-from sluicegate.web.site.permit_form import parse_permit
 
 if TYPE_CHECKING:
     from sluicegate.clients.desk.request import Request
@@ -41,7 +41,8 @@ EDIT_FIELD_PREFIX: Final = "edit."
 class ApproveBody(msgspec.Struct, forbid_unknown_fields=True):
     """An approval. ``constraints`` may only tighten; ``edits`` maps editable payload paths to new values.
 
-    ``choice`` is the path that a workflow takes, where its step offers several.
+    ``choice`` is the path that a workflow takes, where its step offers several. To approve for the rest of the job's
+    conversation, pass the request's ``conversation_permit`` as ``permit``.
     """
 
     reason: str = ""
@@ -238,6 +239,13 @@ def validate_action(ctx: RequestContext, request: Request, action_name: str, bod
         raise BadInput(
             _("limits can only be tightened; `{name}` is looser than the policy allows, or unknown", name=loosened[0])
         )
+    if permit_form.is_conversation_permit(request, getattr(body, "permit", None)):
+        if body.edits:
+            raise BadInput(
+                _("an edited job cannot be approved for its conversation; remove your edits, or choose “Approve”")
+            )
+        if not permit_form.describe_conversation_permit(request):
+            raise BadInput(_("this request cannot be approved for its conversation; choose “Approve”"))
     if getattr(body, "edits", None):
         if body.permit is not None:
             raise BadInput(_("an edited job cannot be remembered; remove your edits, or clear “Approve and remember”"))
@@ -270,11 +278,16 @@ def parse_action_form(ctx: RequestContext, request: Request, action_name: str) -
         for name, text in fields.items()
         if name.startswith(EDIT_FIELD_PREFIX) and text
     }
+    permit: Permit | None
+    if fields.get("covers") == permit_form.CONVERSATION:
+        permit = permit_form.parse_conversation_permit(ctx.form, request)
+    else:
+        permit = permit_form.parse_permit(ctx.form, request_page.get_offer(request))
     return ApproveBody(
         reason=fields.get("reason", ""),
         constraints=parse_limits(ctx.form, request.constraints, ctx.policy.compiled),
         edits=edits,
-        permit=parse_permit(ctx.form, request_page.get_offer(request)),
+        permit=permit,
         choice=fields.get("choice") or None,
     )
 

@@ -30,7 +30,7 @@ from sluicegate.web.site import ui_text
 from sluicegate.web.site.jobs import list_earlier_calls
 from sluicegate.web.site.language import _
 from sluicegate.web.site.outbox import PENDING_STATES
-from sluicegate.web.site.permit_form import PermitOffer, collect_values
+from sluicegate.web.site.permit_form import PermitOffer, collect_values, describe_conversation_permit
 from sluicegate.web.site.request_context import HttpError, Notice, RequestContext, log
 
 SIMILAR_MAX: Final = 5
@@ -226,6 +226,7 @@ def render_request_page(
         colleagues={person: name for person, name in ctx.policy.names.items() if person != ctx.me.id},
         form_values={**_EMPTY_FORM, **form_values},
         offer=get_offer(request),
+        conversation_sentence="" if too_large else describe_conversation_permit(request, _),
         confirmation=confirmation,
         earlier_calls=[] if ctx.is_partial else list_earlier_calls(ctx.app_state, ctx.me.id, request),
         notice=notice or ctx.notice,

@@ -51,6 +51,7 @@ BASIS_LABELS: Final = {
     "policy": N_("Allowed by policy"),
     "observe": N_("Let through in observe mode"),
     "permit": N_("Covered by a permit"),
+    "user_permit": N_("Covered by an earlier confirmation of the agent's own user"),
     "confirmed": N_("Confirmed by the agent's own user"),
     "prompted": N_("The agent's own user was prompted to confirm"),
     "emergency": N_("Let through by emergency access"),

@@ -4,6 +4,9 @@ The reviewer chooses which calls the permit covers (its *scopes*), how long it l
 and a budget. To prevent a permit that is wider than intended, the form takes two steps. It first comes back with the
 choice written as a sentence (`build_confirmation`). The permit is given only when the form is sent again with the
 digest of that sentence.
+
+The button "Approve for this conversation" takes one step, because the gate has fixed its permit, and its sentence is
+already on the page (`describe_conversation_permit`).
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from typing import Any, Final, NamedTuple
 
 from sluicegate.clients.desk import permits
 from sluicegate.clients.desk.permits import ShownScope
+from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.records import Permit
 from sluicegate.web.site.language import _
@@ -50,6 +54,32 @@ class PermitOffer(NamedTuple):
         shorter = [sec for sec in _SPANS_SEC if sec < longest]
         spans = [(str(sec), permits.format_span(sec, _)) for sec in (*shorter, longest)]
         return [(CONVERSATION, _("this conversation")), *spans] if self.maximum.conversation_only else spans
+
+
+def describe_conversation_permit(request: Request, translate: permits.Translate = str) -> str:
+    """Say what "Approve for this conversation" also covers. Return an empty text if that button must not be offered.
+
+    It is not offered if the reviewer cannot read all of the request, or all that the permit would cover.
+    """
+    scopes, permit = request.conversation_scopes, request.conversation_permit
+    if permit is None or not request.whole or any(scope.subject is None for scope in scopes):
+        return ""
+    return permits.describe_conversation_offer(request.topic, scopes, permit, translate)
+
+
+def is_conversation_permit(request: Request, permit: Permit | None) -> bool:
+    """Check whether a permit takes the request's offer for its conversation, possibly with tighter limits."""
+    offered = request.conversation_permit
+    return permit is not None and offered is not None and {*permit.scopes} == {*offered.scopes}
+
+
+def parse_conversation_permit(form: Mapping[str, Sequence[str]], request: Request) -> Permit:
+    """Return the permit of the button "Approve for this conversation". Raises BadInput."""
+    if request.conversation_permit is None:
+        raise BadInput(_("this request cannot be approved for its conversation; choose “Approve”"))
+    if any(collect_values(form).values()):
+        raise BadInput(_("to approve for this conversation, first clear the fields of “Approve and remember”"))
+    return request.conversation_permit
 
 
 def parse_permit(form: Mapping[str, Sequence[str]], offer: PermitOffer) -> Permit | None:

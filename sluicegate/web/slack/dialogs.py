@@ -22,6 +22,8 @@ CALLBACK: Final = "sluicegate.decide"
 VERDICT: Final = "verdict"
 REASON: Final = "reason"
 """Ids of the dialog, and of its two fields."""
+APPROVE_CONVERSATION: Final = "approve_conversation"
+"""The answer that approves a request for the rest of its conversation."""
 TEXT_CHARS_MAX: Final = 2_900
 """Slack takes 3,000 characters in a block."""
 BLOCKS_MAX: Final = 40
@@ -75,9 +77,21 @@ def list_content(request: Request, earlier_calls: Sequence[str]) -> list[Block] 
     return blocks if request.whole and len(blocks) <= BLOCKS_MAX else None
 
 
-def build_form(request_id: str, content: list[Block] | None) -> Block:
-    """Return the dialog in which a person decides. Nothing is preselected, and without content they can only deny."""
-    answers = {"deny": "Deny"} if content is None else {"approve": "Approve", "deny": "Deny"}
+def build_form(request_id: str, content: list[Block] | None, conversation_sentence: str = "") -> Block:
+    """Return the dialog in which a person decides. Nothing is preselected, and without content they can only deny.
+
+    ``conversation_sentence`` says, as safe text, what an approval for the conversation also covers. That answer is
+    offered only if the whole sentence fits into a block.
+    """
+    answers = {} if content is None else {"approve": "Approve"}
+    offer: list[Block] = []
+    if content is not None and 0 < len(conversation_sentence) <= TEXT_CHARS_MAX:
+        answers[APPROVE_CONVERSATION] = "Approve for this conversation"
+        offer = [
+            {"type": "context", "elements": [_to_text("If you approve for this conversation")]},
+            {"type": "section", "text": _to_text(conversation_sentence)},
+        ]
+    answers["deny"] = "Deny"
     options = [{"value": value, "text": _to_text(label)} for value, label in answers.items()]
     hidden = _to_section("This request cannot be shown here in full. To approve it, open it in the web UI.")
     fields = [
@@ -102,5 +116,5 @@ def build_form(request_id: str, content: list[Block] | None) -> Block:
         "title": _to_text("Approval needed"),
         "submit": _to_text("Send"),
         "close": _to_text("Cancel"),
-        "blocks": [*(content or [hidden]), *fields],
+        "blocks": [*(content or [hidden]), *offer, *fields],
     }

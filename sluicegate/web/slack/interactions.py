@@ -21,6 +21,7 @@ from slack_sdk.errors import SlackClientError
 
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.streams.process.slack import REVIEW
+from sluicegate.web.site.permit_form import describe_conversation_permit
 from sluicegate.web.slack import dialogs
 from sluicegate.web.slack.dialogs import Block
 
@@ -85,13 +86,13 @@ class SlackInteractions:
         view_id = str(view["id"])
         request_id = str(view["private_metadata"])
         selected = fields[dialogs.VERDICT][dialogs.VERDICT]["selected_option"]["value"]
-        approves = {"approve": True, "deny": False}[selected]
+        approves = {"approve": True, dialogs.APPROVE_CONVERSATION: True, "deny": False}[selected]
         reason = str(fields[dialogs.REASON][dialogs.REASON].get("value") or "").strip()[: dialogs.REASON_CHARS_MAX]
         if not (approves or reason):
             return {"response_action": "errors", "errors": {dialogs.REASON: "A denial needs a reason."}}, None
 
         def decide() -> None:
-            self._update(view_id, lambda: self._send_verdict(user, request_id, reason, approves=approves))
+            self._update(view_id, lambda: self._send_verdict(user, request_id, reason, selected))
 
         return _to_update("Sending…"), decide
 
@@ -139,15 +140,21 @@ class SlackInteractions:
         content = dialogs.list_content(request, self._list_earlier_calls(reviewer.person_id, request))
         if content is not None:
             reviewer.record_access(request_id, whole=True)
-        return dialogs.build_form(request_id, content)
+        return dialogs.build_form(request_id, content, describe_conversation_permit(request))
 
-    def _send_verdict(self, user: str, request_id: str, reason: str, *, approves: bool) -> Block:
+    def _send_verdict(self, user: str, request_id: str, reason: str, selected: str) -> Block:
         reviewer = self._find_reviewer(user)
-        if approves:
-            answer = reviewer.approve(request_id, reason or None, timeout_sec=DESK_TIMEOUT_SEC, in_chat=True)
-        else:
+        if selected == "deny":
             answer = reviewer.deny(request_id, reason, DESK_TIMEOUT_SEC, in_chat=True)
-        return dialogs.build_notice(_describe_answer("approval" if approves else "denial", answer))
+            return dialogs.build_notice(_describe_answer("denial", answer))
+        permit, verdict_name = None, "approval"
+        if selected == dialogs.APPROVE_CONVERSATION:
+            permit = reviewer.show(request_id, texts=False).conversation_permit
+            verdict_name = "approval for this conversation"
+            if permit is None:
+                raise BadInput("this request cannot be approved for its conversation; open it again")
+        answer = reviewer.approve(request_id, reason or None, timeout_sec=DESK_TIMEOUT_SEC, permit=permit, in_chat=True)
+        return dialogs.build_notice(_describe_answer(verdict_name, answer))
 
 
 def _to_update(text: str) -> Block:

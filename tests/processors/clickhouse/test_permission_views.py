@@ -13,6 +13,7 @@ from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.web.pages.control_pages import _ACTIVE_GRANTS_SQL
 from tests.support.fixtures.clickhouse import project, rows
+from tests.support.worlds.permit_world import run_under_users_permit
 from tests.support.worlds.world import CODEC, World, ids, policy_files
 
 UNPERMITTED: Final = "SELECT job_id, attempt, worker_id, log_topic, why FROM executions_without_grant"
@@ -121,6 +122,12 @@ def test_a_call_that_starts_with_its_grant_has_run_with_permission(audit_store: 
     world.finish(world.grants("j", AGENT_POOL)[-1], worker=runner_id)
     assert query_rows(audit_store, world, UNPERMITTED) == []
     assert rows(audit_store, f"SELECT job_id FROM {STARTS_THAT_RAN.format(db=audit_store.raw_database)}") == [["j"]]
+
+
+def test_a_job_under_a_users_permit_is_allowed_by_the_user(audit_store: AuditStore) -> None:
+    """The value `permit` would say that a reviewer has approved an earlier job."""
+    sql = "SELECT job_id, allowed_by, approvers FROM jobs ORDER BY job_id"
+    assert query_rows(audit_store, run_under_users_permit(), sql) == [["j1", "user", []], ["j2", "user", []]]
 
 
 def test_the_preview_of_a_pause_keeps_the_jobs_of_two_agents_apart(audit_store: AuditStore) -> None:

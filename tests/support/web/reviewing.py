@@ -7,7 +7,7 @@ import struct
 import zlib
 from typing import Any
 
-from sluicegate.schemas.events import Fact
+from sluicegate.schemas.events import ConversationOffer, ConversationScope, Fact, Permit
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import Title, TitlePart, seal_title
 from tests.support.web.web_world import WebUi
@@ -41,6 +41,15 @@ def refund(web_ui: WebUi, number: int, payload: Any = None, *, customer: str = "
     }
     return web_ui.desk.ask(
         f"r{number}", payload or {"order": f"A-{number}", "total_usd": amount}, **{**usual, **overrides}
+    )
+
+
+def offer_conversation(program: str | None = "shopctl") -> ConversationOffer:
+    """An offer to cover a program for the rest of a conversation. None stands for a name that cannot be decrypted."""
+    return ConversationOffer(
+        permit=Permit(uses_max=20, lasts_sec=3_600, scopes=[3], conversation_only=True),
+        scopes=[ConversationScope(tag="unknown", kind="whole_program", digests="d", rules="r")],
+        subjects=None if program is None else seal_title(Title((TitlePart(program, True),)), NoKeyring(), ""),
     )
 
 

@@ -139,6 +139,15 @@ class PermitWorld(ErasureWorld):
         return [event.end for event in self.events("agent.permits", PermitEnded)]
 
 
+def run_under_users_permit() -> PermitWorld:
+    """Return a world in which the user has confirmed `j1`, and `j2` has run under the resulting permit."""
+    world = PermitWorld(draft_coding_files())
+    assert world.shell("shopctl orders", user_can_confirm=True, correlation_id="chat").asks_user
+    world.answer("confirmed")
+    assert world.shell("shopctl stock", user_can_confirm=True, correlation_id="chat").permit_ids
+    return world
+
+
 def make_permit_world(folder: Path, files: dict[str, str]) -> PermitWorld:
     """Return a world that seals, with its key store in a folder."""
 

@@ -13,7 +13,7 @@ from playwright.sync_api import Locator, Page, Route, expect
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.web.review.delivery import UNDO_MS
 from tests.support.web.browsing import LogIn, address, find_accessibility_faults, logged_in
-from tests.support.web.reviewing import advance, refund, rich, verdicts
+from tests.support.web.reviewing import advance, offer_conversation, refund, rich, verdicts
 from tests.support.web.web_world import WebUi as World
 
 UNCOVERED = """it => {
@@ -79,6 +79,21 @@ def test_decisions_flow_by_keys_and_the_last_is_undone(world: World, log_in_offl
     advance(world, 1)
     says(other, "Approved. Refund order A-1")
     assert verdicts(world) == [("approve", "r1", None)]
+
+
+def test_keys_approve_for_a_conversation(world: World, log_in_offline: LogIn) -> None:
+    """The script sends which button was pressed, also after an error, and the typed reason survives that error."""
+    offer = offer_conversation()
+    page = at(log_in_offline("ken"), f"/requests/{refund(world, 4, conversation_offer=offer, editable=['order'])}")
+    page.get_by_text("Edit before you approve").click()
+    page.locator("[name='edit.order']").fill("A-5")
+    keys(page, "Escape r o k Escape v Enter")
+    expect(page.get_by_text("An edited job cannot be approved for its conversation")).to_be_visible()
+    page.locator("[name='edit.order']").fill("")
+    keys(page, "Escape v Enter")
+    button(page, "Send now").click()
+    says(page, "Approved")
+    assert [(item[3], item[7]["permit"]) for item in world.done if item[1] == "approve"] == [("ok", offer.permit)]
 
 
 def test_keys_search_go_to_pages_and_can_be_turned_off(world: World, log_in_offline: LogIn) -> None:
