@@ -228,7 +228,10 @@ def test_an_edit_is_told_also_while_the_output_waits_for_review(chat: Chat) -> N
         job = client.submit("job.box.pay", chat.arguments("leak"), wait_sec=0)
         chat.approve(chat.await_requests(1)[0], edits={"amount": 40})
         until(lambda: client.wait(job.job_id, wait_sec=0).state == "output_held")
-        assert status.EDITED in (client.wait(job.job_id, wait_sec=0).notice or "")
+        notice = client.wait(job.job_id, wait_sec=0).notice
+    (held,) = until(lambda: [request for request in chat.site.ken.requests() if request.kind == "output"])
+    chat.site.ken.destroy(held.request_id, "a key")
+    assert status.EDITED in (notice or "")
 
 
 @everywhere

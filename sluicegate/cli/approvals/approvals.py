@@ -11,6 +11,7 @@ A command only sends a signed verdict. The desk decides whether the verdict coun
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import msgspec
@@ -25,7 +26,7 @@ from sluicegate.cli.approvals.request import print_block, print_request
 from sluicegate.cli.options import AsPerson, JsonOption, ReasonOption
 from sluicegate.cli.output import Columns, Output, format_time_left
 from sluicegate.schemas.errors import BadInput, SluicegateError
-from sluicegate.schemas.records import RiskTier, Severity
+from sluicegate.schemas.records import Permit, RiskTier, Severity
 from sluicegate.streams.contract import wall_clock
 from sluicegate.text.safe_text import escape_line
 
@@ -245,10 +246,7 @@ def approve(
             permitted = None
             if remembers:
                 request = reviewer.show(requests[0])
-                offer = request.agent_id, request.topic, request.offered_scopes, request.permit
-                if conversation_only and not remember and (wide := request.conversation_permit) is not None:
-                    offer, remember = (request.agent_id, request.topic, request.conversation_scopes, wide), wide.scopes
-                permitted = choose_permit(out, offer, remember or (), limits, conversation_only=conversation_only)
+                permitted = _choose_permit(out, request, remember or (), limits, conversation_only=conversation_only)
             answers = [
                 reviewer.approve(
                     requests[0], reason or None, constraints, edits=edits, permit=permitted, choice=choice or None
@@ -257,6 +255,16 @@ def approve(
         if not choice and not as_json:
             answers = [_explain_missing_choice(reviewer, answer) for answer in answers]
     report_answers(out, answers, f"recorded `{escape_line(choice)}` for" if choice else "approved")
+
+
+def _choose_permit(
+    out: Output, request: Request, remember: Sequence[int], limits: str, *, conversation_only: bool
+) -> Permit:
+    """Return the permit that the options describe. Without --remember, it is the request's offer for its conversation."""
+    offer = request.agent_id, request.topic, request.offered_scopes, request.permit
+    if conversation_only and not remember and (wide := request.conversation_permit) is not None:
+        offer, remember = (request.agent_id, request.topic, request.conversation_scopes, wide), wide.scopes
+    return choose_permit(out, offer, remember, limits, conversation_only=conversation_only)
 
 
 def _explain_missing_choice(reviewer: Reviewer, answer: VerdictAnswer) -> VerdictAnswer:

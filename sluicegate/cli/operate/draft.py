@@ -12,6 +12,7 @@ from __future__ import annotations
 import json
 import shutil
 import sys
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
@@ -107,23 +108,15 @@ def draft(
         raise BadInput("give the server's command or URL after `--`, or --tools and --name, or --claude-code")
     folder = resolve_editable_folder(settings, policies)
     name = to_topic_segment(name or guess_server_name(server or ()))
+    is_strict = profile == "strict"
     with out.show_status("asking the server for its tools"):
         definitions = (
-            list_claude_code_tools(is_strict=profile == "strict")
+            list_claude_code_tools(is_strict=is_strict)
             if claude_code
             else _load_tools(server or [], header or [], tools, by_worker=by_worker)
         )
-    hosts, run_folders = trust_host or (), settings.list_run_dir_spellings()
-    drafted = write_draft(
-        folder,
-        name,
-        definitions,
-        agent,
-        hosts,
-        by_worker=by_worker,
-        run_folders=run_folders,
-        asks_once=profile != "strict",
-    )
+    write = partial(write_draft, run_folders=settings.list_run_dir_spellings(), asks_once=not is_strict)
+    drafted = write(folder, name, definitions, agent, trust_host or (), by_worker=by_worker)
     _print_draft(out, folder, name, drafted, is_enforced=by_worker)
     if profile is not None and not drafted.new_rules:
         out.note(f"warning: --profile has no effect, because {name}.yaml exists; edit `risk_tags_only` there")
