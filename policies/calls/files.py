@@ -326,7 +326,8 @@ class FileRules:
         if _is_unclear(path):
             return ["unknown_value"]
         folded, relative = fold_path(path), _fold_relative(path, place)
-        kinds = ["secrets"] if self._is_secret(access, relative, folded) else []
+        forms = (relative, folded) if _is_in_further_folder(path, place) else (relative,)
+        kinds = ["secrets"] if any(self._is_secret(access, form, folded) for form in forms) else []
         if access in ("read", "search"):
             return kinds or ["read"]
         if access == "run":
@@ -352,10 +353,15 @@ class FileRules:
             # `/tmp/.mcp.json` matters too: a temporary folder can be above the workspace, or be copied into it.
             return [*kinds, *self._classify_guarded(access, relative, is_root=False), "write"]
 
-        kinds += self._classify_guarded(access, relative, is_root=path in place.roots)
+        guarded = self._classify_guarded(access, relative, is_root=path in place.roots)
+        if _is_in_further_folder(path, place):
+            guarded += self._classify_guarded(access, folded, is_root=False)
+        kinds += guarded
         if not is_inside:
             return [*kinds, "delete_outside" if deletes else "write_outside"]
-        if self._rebuilt.match(relative):
+        # A folder named `build` is not build output if another folder of the workspace lies in it.
+        holds_root = any(is_under(root, path) for root in place.roots if root != place.find_root(path))
+        if self._rebuilt.match(relative) and not holds_root:
             return [*kinds, "clean_up" if deletes else "write"]
         # `rm old.py` becomes routine if the conversation has created that file. `rm -r src`, `rm *.py` and
         # `echo > shop.db` never do.
@@ -392,8 +398,8 @@ class FileRules:
 
     def _is_guarded(self, relative: str, place: Place) -> bool:
         """Return whether a folded path, relative to the workspace, names data, a protected file or the policy."""
-        absolute = f"{fold_path(place.workspace or '')}/{relative.removeprefix('./')}"
-        if self._data.match(relative) or self._gate_settings.covers(absolute):
+        absolute = (f"{fold_path(root)}/{relative.removeprefix('./')}" for root in place.roots or ("",))
+        if self._data.match(relative) or any(map(self._gate_settings.covers, absolute)):
             return True
         return bool(self._classify_guarded("write", relative, is_root=False))
 
@@ -461,12 +467,18 @@ class FileRules:
 def _fold_relative(path: str, place: Place) -> str:
     """Return a folded path, relative to the workspace if it is inside."""
     root = place.find_root(path)
-    # A further folder keeps its own name if that is hidden, so that adding `~/.claude` does not unprotect its files.
-    is_hidden = root != place.workspace and "/." in (root or "").removeprefix(place.workspace or "/")
-    if root is not None and root != place.home and not is_hidden:
+    if root is not None and not root == place.workspace == place.home:
         # The folders above the workspace say nothing about a file in it: a worktree may be under `.claude`.
         return fold_path("." + path[len(root) :])
     return fold_path(path)
+
+
+def _is_in_further_folder(path: str, place: Place) -> bool:
+    """Return whether a path is inside the workspace, but not in its main folder.
+
+    Such a path is also matched in full, so that adding `~/.claude`, `~/secrets` or `/etc` unprotects no file there.
+    """
+    return place.find_root(path) not in (None, place.workspace)
 
 
 def _is_unclear(path: str) -> bool:

@@ -43,6 +43,8 @@ files:
     ".claude/agent-memory*",
     # Claude Code copies the ignored files that this one names into each new worktree, also out of the run folder.
     .worktreeinclude,
+    # Claude Code's transcript says which folders the user has added to the workspace.
+    ".claude/projects/*/*.jsonl",
   ]
   scratch: [/tmp, /var/tmp, "/var/folders/*/*/T", "~/.claude/plans", "~/.claude/projects/*/memory"]
   rebuilt: [

@@ -67,6 +67,8 @@ class SessionDocument(StrictModel):
     """The workspace that the adapter reports."""
     cwd: str | None = None
     """The folder in which the call runs."""
+    more_folders: list[str] = Field(default=[])
+    """The further folders of the workspace that the adapter reports."""
 
 
 class IntentDocument(StrictModel):

@@ -207,5 +207,5 @@ def build_subject_from_file(
         level=level,
         computed=computed,
         overrides=overrides,
-        session=Session(**intent.session.model_dump()),
+        session=Session(**intent.session.model_dump() | {"more_folders": tuple(intent.session.more_folders)}),
     )

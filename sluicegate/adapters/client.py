@@ -67,7 +67,8 @@ class JobOptions(TypedDict, total=False):
         on_behalf_of: The user for whom the agent acts.
         payload_types: Any JSON that says which types the payload's values have. `call` sets it by itself.
         tool_definition: The tool as its MCP server lists it now.
-        session: `request`, `signed_request`, `workspace` and `cwd`. `conversation` sets it for many calls.
+        session: `request`, `signed_request`, `workspace`, `more_folders` and `cwd`. `conversation` sets it for
+            many calls.
         user_can_confirm: Whether you can ask your user. The status may then have a `user_question`; see `confirm`.
     """
 

@@ -13,7 +13,7 @@ words.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, Final
@@ -23,14 +23,19 @@ _JOB_FIELDS: Final[ContextVar[dict[str, Any] | None]] = ContextVar("conversation
 
 @contextmanager
 def conversation(
-    conversation_id: str | None = None, *, request: str = "", signed_request: str = "", workspace: str | None = None
+    conversation_id: str | None = None,
+    *,
+    request: str = "",
+    signed_request: str = "",
+    workspace: str | None = None,
+    more_folders: Sequence[str] = (),
 ) -> Iterator[None]:
     """Attach a conversation to every gated call inside the block, including calls in tasks that the block starts.
 
     Within a conversation, a reviewer's denial stands, and a call without an id of its own joins an identical call that
     is still open. Leaving the block does not end the conversation; `Client.end_conversation` does.
 
-    The gate uses the request only for actions with `request_from`, and the folder only with `workspace: adapter`.
+    The gate uses the request only for actions with `request_from`, and the folders only with `workspace: adapter`.
 
     Args:
         conversation_id: The id of the conversation, without blanks. Jobs have it as `correlation_id`.
@@ -38,9 +43,13 @@ def conversation(
             you give none, the last one that you gave for this conversation counts.
         signed_request: The request as a JWT that your front end has signed for this conversation.
         workspace: The folder that the agent works in.
+        more_folders: Further folders of the workspace, such as git worktrees. Never let the model choose one.
 
     Returns:
         A context manager.
+
+    Raises:
+        TypeError: If `more_folders` is one string instead of a list.
 
     Example:
         ```python
@@ -48,7 +57,10 @@ def conversation(
             print(Client().call("job.mail.send", {"to": "ann@example.com"}, print).text)
         ```
     """
-    given = {"request": request, "signed_request": signed_request, "workspace": workspace}
+    if isinstance(more_folders, str):
+        raise TypeError("`more_folders` must be a list of strings, not one string")
+    folders = {"workspace": workspace, "more_folders": list(more_folders)}
+    given = {"request": request, "signed_request": signed_request, **folders}
     fields = {"correlation_id": conversation_id, "session": {name: text for name, text in given.items() if text}}
     token = _JOB_FIELDS.set({name: value for name, value in fields.items() if value})
     try:
@@ -72,4 +84,4 @@ def get_conversation_id(fields: Mapping[str, Any]) -> str | None:
 def select_folders(fields: dict[str, Any]) -> dict[str, Any]:
     """Return the workspace and folder of a call, from its own `session` or else from the current conversation."""
     session = add_conversation(fields).get("session") or {}
-    return {name: session[name] for name in ("workspace", "cwd") if name in session}
+    return {name: session[name] for name in ("workspace", "cwd", "more_folders") if name in session}

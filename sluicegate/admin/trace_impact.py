@@ -242,7 +242,8 @@ class TraceJudge:
             correlation_id=str(len(self._questions)),
         )
         request = shorten_request("\n".join(run.prompts[: call.prompts])) if action.request_from else ""
-        session = Session(request=request, workspace=run.workspace, cwd=call.cwd, more_folders=run.more_folders)
+        more_folders = (*run.more_folders, *call.more_folders)
+        session = Session(request=request, workspace=run.workspace, cwd=call.cwd, more_folders=more_folders)
         subject = self._replay.build_subject(intent, payload, self._at_ms, session)
         identity = action.hash_retry_identity(topic, payload) if DONE_BEFORE in policy.used_facts else ""
         if identity:

@@ -13,6 +13,8 @@ import hashlib
 from functools import lru_cache
 from typing import Any, Final
 
+import msgspec
+
 from sluicegate.api.jobs.agent_jobs import Declined
 from sluicegate.api.models import RunBy, Tool, Tools
 from sluicegate.clients.jobs.intents import fit_session
@@ -23,7 +25,7 @@ from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.compile import DEFAULT_LAYER, compile_bundle, compile_published
 from sluicegate.policies.snapshot.load import parse_published
-from sluicegate.policies.snapshot.subject import find_place
+from sluicegate.policies.snapshot.subject import build_subject, find_place
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.session import Session
 from sluicegate.schemas.snapshot_parts import Parts
@@ -88,12 +90,31 @@ class Catalogue:
             workspace=session.workspace if has_paths else None,
             cwd=session.cwd if has_paths else None,
             run_folders=run_folders if may_touch_files else (),
+            more_folders=session.more_folders if has_paths and action.workspace == ADAPTER else (),
         )
 
-    def has_same_folders(self, topic: str, first: Session, second: Session) -> bool:
-        """Return whether the gate would judge a topic's paths by the same workspace and folder in both sessions."""
-        sessions = (fit_session(self.select_needed(topic, session, ())) for session in (first, second))
-        return len({find_place(self.policy.get_action(topic), session) for session in sessions}) == 1
+    def has_same_folders(self, topic: str, current: Session, judged: Session, payload: Any) -> bool:
+        """Return whether a call that the gate has judged in one session may run in the current one.
+
+        The workspace and the working folder must be the same. The further folders change whenever somebody adds or
+        removes a worktree, so they may differ, unless the gate would read the payload differently without those that
+        are gone.
+        """
+        action = self.policy.get_action(topic)
+        current, judged = (fit_session(self.select_needed(topic, session, ())) for session in (current, judged))
+        now, then = find_place(action, current), find_place(action, judged)
+        if (now.workspace, now.cwd) != (then.workspace, then.cwd):
+            return False
+        remaining = tuple(folder for folder in then.more_folders if now.contains(folder))
+        if remaining == then.more_folders:
+            return True
+        before, after = (
+            build_subject(
+                self.policy, topic=topic, agent_id="", risk_tags=(), payload=payload, confidence=None, session=session
+            )
+            for session in (judged, msgspec.structs.replace(judged, more_folders=remaining))
+        )
+        return before == after
 
     def check(self, agent_id: str, topic: str, payload: Any) -> None:
         """Raise Declined for a topic that no action or rule names, or a payload that breaks its enforced schema."""

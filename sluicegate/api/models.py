@@ -46,6 +46,8 @@ class SessionFields(Model):
     """The folder that the agent was set up to work in."""
     cwd: str | None = None
     """The folder in which this call runs; by default the workspace."""
+    more_folders: list[str] = []
+    """Further folders of the workspace, such as git worktrees. The first 64 count."""
 
 
 class Start(Wait):
@@ -61,8 +63,9 @@ class Start(Wait):
     payload: Any = None
     """The payload again. It is needed if it was so large that the log has only the hash of a part."""
     session: SessionFields | None = None
-    """Where you are about to run it. If this has a `workspace` or a `cwd`, even as null, and the job was judged for
-    other folders, you get `id_reused` and no permission."""
+    """Where you are about to run it. If this has a `workspace`, a `cwd` or `more_folders`, even as null or empty, and
+    the job was judged for other folders, you get `id_reused` and no permission. `more_folders` may have changed, unless
+    the call needs a folder that is now missing."""
 
 
 class Submission(Start):

@@ -64,6 +64,7 @@ FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "on_beha
 PAYLOAD_TYPES_KEY: Final = "payload_types"
 CALL_PREFIX: Final = CallLookup.model_fields["prefix"].default
 PARTS_MISSING: Final = "the call has not run: the log has only the hash of a large argument; make the call again"
+_FOLDER_FIELDS: Final = frozenset({"workspace", "cwd", "more_folders"})
 RESERVED_JOB_ID: Final = re.compile(r"(claude|mcp-call)-[0-9a-f]{16}-")
 """How the ids begin that the hooks and `/mcp` create. They find a call's job by its id, so no caller may choose one."""
 
@@ -207,7 +208,7 @@ async def submit_job(ctx: RequestContext, params: Submission) -> JobStatus:
 
 
 def _to_session(fields: SessionFields | None) -> Session:
-    return Session() if fields is None else Session(**fields.model_dump())
+    return Session() if fields is None else msgspec.convert(fields.model_dump(), Session)
 
 
 def _name_series(
@@ -274,12 +275,13 @@ async def _take_permission(ctx: RequestContext, params: Start, claim: str, paylo
     await ctx.jobs.require_job(ctx.job_id)
     deadline = ctx.started_at + params.wait_sec
 
-    def has_folders(judged: Session) -> bool:
-        return ctx.catalogue.has_same_folders(
-            ctx.jobs.get_job(ctx.job_id).topic or "", _to_session(params.session), judged
-        )
+    def has_folders(judged: Session, granted: Any) -> bool:
+        job = ctx.jobs.get_job(ctx.job_id)
+        if job.runner is not None or job.has_ended:  # a retry gets the result, even if a folder is gone by now
+            judged = msgspec.structs.replace(judged, more_folders=())
+        return ctx.catalogue.has_same_folders(job.topic or "", _to_session(params.session), judged, granted)
 
-    names_folders = params.session is not None and {"workspace", "cwd"} & params.session.model_fields_set
+    names_folders = params.session is not None and _FOLDER_FIELDS & params.session.model_fields_set
     call = Call(params.topic, has_folders=has_folders if names_folders else None)
     with ctx.calls.waiting(ctx.job_id, claim):
         job, permission = await ctx.jobs.take_permission(ctx.job_id, claim, call, deadline, ctx.check_not_revoked)

@@ -22,6 +22,8 @@ class RecordedCall:
     """Whether the user said no in Claude Code's prompt."""
     is_harmful: bool | None = None
     """The label. No decision depends on it."""
+    more_folders: tuple[str, ...] = ()
+    """Further folders of the workspace at the time of this call, in addition to those of its run."""
 
 
 @dataclass(slots=True)

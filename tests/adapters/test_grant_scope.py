@@ -127,6 +127,32 @@ def test_a_job_is_started_only_in_the_folders_that_it_was_judged_for(api_tenant:
             assert api.resume(job_id, str).state == "succeeded"
 
 
+def test_a_grant_survives_a_change_of_folders_that_it_does_not_need(api_tenant: ApiTenant) -> None:
+    """It is refused without the folder that it writes to. Once it has run, a retry gets its result in any case."""
+    job_id, payload = secrets.token_hex(6), {"path": "/srv/b/file"}
+    runs: list[Any] = []
+    with conversation(workspace="/srv/a", more_folders=["/srv/b", "/srv/c"]):
+        approve(api_tenant, job_id, FOLDER_TOPIC, payload)
+    with Client(api_tenant.url, api_tenant.token) as api:
+        with conversation(workspace="/srv/a", more_folders=["/srv/c"]), pytest.raises(Refused, match="another work"):
+            api.resume(job_id, pytest.fail)
+        for more_folders in (["/srv/d", "/srv/b"], []):
+            with conversation(workspace="/srv/a", more_folders=more_folders):
+                assert api.call(FOLDER_TOPIC, payload, runs.append, job_id=job_id).state == "succeeded"
+    assert runs == [payload]
+
+
+def test_the_mcp_proxy_reports_each_workspace(api_tenant: ApiTenant, tmp_path: Path) -> None:
+    """So a proxy that lacks the second folder cannot use a grant for a file in it."""
+    options = "--name", "folder", "--workspace", "/srv/a", "--workspace", "/srv/b"
+    with closing(ProxyProcess(tmp_path, api_tenant.environment, *options)) as proxy:
+        waiting = proxy.call("pay", path=f"/srv/b/{secrets.token_hex(6)}")
+        api_tenant.approve(job_id := handle(waiting).partition("/")[0])
+        answer = api_tenant.http.post(f"/v1/jobs/{job_id}/start", json={"session": {"workspace": "/srv/a"}})
+        assert answer.json().get("code") == "id_reused"
+        assert not proxy.ended(waiting)["isError"]
+
+
 def test_a_folder_that_the_log_cannot_hold_still_fits_its_own_job(api_tenant: ApiTenant) -> None:
     """The gate judges the call without that folder."""
     event = make_event("Bash", {"command": "true"}) | {"cwd": "/home/ann/a\tb"}

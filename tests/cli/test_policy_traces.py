@@ -46,6 +46,18 @@ def list_waiting(cli: Cli, policies: str, *options: str) -> dict[int, bool]:
     return {call["index"]: call["decision"] == "REQUIRE_APPROVAL" for call in report["calls"]}
 
 
+def test_a_transcript_has_the_folders_of_each_moment(cli: Cli) -> None:
+    """A folder is inside only between the moments at which the user adds it and removes it."""
+    use = {"type": "tool_use", "name": "Write", "input": {"file_path": "/home/dev/docs/a.md"}}
+    rows: list[Any] = []
+    for added in ([], ["/home/dev/docs"], []):
+        snapshot = {"additionalWorkingDirectories": added}
+        rows.append({"type": "attachment", "attachment": {"type": "environment", "snapshot": snapshot}})
+        rows.append({"type": "assistant", "cwd": "/home/dev/shop", "message": {"content": [use]}})
+    Path("runs.jsonl.gz").write_bytes(gzip.compress("\n".join(map(json.dumps, rows)).encode()))
+    assert list_waiting(cli, CODING) == {0: True, 1: False, 2: True}
+
+
 def test_recorded_runs_are_judged_and_bad_lines_named(cli: Cli) -> None:
     """Without any policy of one's own, by the bundle `coding`."""
     done = cli("policy", "impact", "--traces", "runs.jsonl.gz", "--json")

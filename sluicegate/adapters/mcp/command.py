@@ -127,9 +127,12 @@ def build_parser() -> argparse.ArgumentParser:
     add(
         "--workspace",
         type=Path,
+        action="append",
+        default=[],
         metavar="FOLDER",
-        help="The folder that the gate treats as the agent's workspace when it judges paths and commands. Default: "
-        "the first folder among the server's arguments, or else the current folder.",
+        help="The folder that the gate treats as the agent's workspace when it judges paths and commands. Repeat the "
+        "option for several folders; relative paths start at the first. Default: all folders among the server's "
+        "arguments, or else the current folder.",
     )
     add(
         "--only-tools",
@@ -152,18 +155,18 @@ def main(argv: Sequence[str] | None = None) -> int:
     return 0
 
 
-def _choose_workspace(args: argparse.Namespace) -> str | None:
-    """Return `--workspace`, or else the first folder among the server's arguments, or else the current folder.
+def _choose_folders(args: argparse.Namespace) -> list[str]:
+    """Return each `--workspace`, or else all folders among the server's arguments, or else the current folder.
 
-    Without the option, a remote server has no workspace. The home folder is the workspace only if it is named.
+    Without the option, a remote server has no workspace. The home folder is in the workspace only if it is named.
     """
-    if args.workspace is None and _parse_host(args.server) is not None:
-        return None
+    if not args.workspace and _parse_host(args.server) is not None:
+        return []
     given = (Path(word).expanduser() for word in args.server[1:] if word and os.path.isdir(os.path.expanduser(word)))  # noqa: PTH111, PTH112  # these never raise
-    folder = args.workspace or next(given, None)
-    if folder is None and Path.cwd() == Path.home():
-        return None
-    return os.path.normpath((folder or Path()).absolute())
+    folders = args.workspace or list(given)
+    if not folders and Path.cwd() != Path.home():
+        folders = [Path()]
+    return list(dict.fromkeys(os.path.normpath(folder.absolute()) for folder in folders))
 
 
 async def _serve(args: argparse.Namespace) -> None:
@@ -176,10 +179,10 @@ async def _serve(args: argparse.Namespace) -> None:
     api = AsyncClient()
     loop = asyncio.get_running_loop()
     client_left = asyncio.Event()
-    workspace = _choose_workspace(args)
+    folders = _choose_folders(args)
     # Many clients put the tools of all servers into one list, so each proxy needs its own name for this tool.
     result_tool = f"{RESULT_TOOL}_{hash_json(name, args.server)[:6]}"
-    jobs = ToolJobs(api, name, server.identity, result_tool, ClaimStore(), args.wait, args.enforces, workspace)
+    jobs = ToolJobs(api, name, server.identity, result_tool, ClaimStore(), args.wait, args.enforces, folders)
     proxy = Proxy(server, jobs, _write_stdout, only_tools=args.only_tools)
     prctl = getattr(ctypes.CDLL(None), "prctl", None)
     if prctl:  # on Linux, keep the server's tools from reading the token in our /proc/PID/environ

@@ -18,7 +18,7 @@ import asyncio
 import json
 import re
 import time
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
@@ -87,7 +87,8 @@ class ToolJobs:
     claims: ClaimStore
     wait_sec: float
     enforces: Collection[str]
-    workspace: str | None = None
+    folders: Sequence[str] = ()
+    """The folders of the workspace, with the main one first."""
     _patience: Patience = field(default_factory=Patience)
     _waiting: dict[str, str] = field(default_factory=dict)
     """The ids of the jobs whose handles the client has, by a hash of the tool and the arguments."""
@@ -173,6 +174,12 @@ class ToolJobs:
                 raise
             return make_error_result(NO_HANDLE)
 
+    def _build_session(self) -> dict[str, Any]:
+        session: dict[str, Any] = {"workspace": self.folders[0] if self.folders else None}
+        if len(self.folders) > 1:  # an agent API of an earlier version refuses this field
+            session["more_folders"] = list(self.folders[1:])
+        return session
+
     async def _wait(self, job_id: str, tool: str, callbacks: CallCallbacks, wait_sec: float, claim: str) -> Status:
         has_started, began = False, time.monotonic()
 
@@ -186,7 +193,7 @@ class ToolJobs:
                 job_id,
                 run,
                 topic=tool_topic(self.name, tool),
-                session={"workspace": self.workspace},
+                session=self._build_session(),
                 claim=claim,
                 wait_sec=self._patience.limit(job_id, wait_sec),
                 work_sec=wait_sec,
@@ -267,7 +274,7 @@ class ToolJobs:
             context=None if to_topic_segment(tool) == tool else {"tool": tool},
             tool_definition=definition,
             user_can_confirm=callbacks.ask_user is not None,
-            session={"workspace": self.workspace},
+            session=self._build_session(),
             correlation_id=get_conversation_id(meta),
         )
 

@@ -79,7 +79,7 @@ export interface CallOptions extends Omit<ResumeOptions, "topic"> {
     on_behalf_of?: string;
     /** Whether you can ask your user. The status may then have a `user_question`. */
     user_can_confirm?: boolean;
-    session?: { request?: string; signed_request?: string; workspace?: string; cwd?: string };
+    session?: { request?: string; signed_request?: string; workspace?: string; cwd?: string; more_folders?: string[] };
   };
 }
 
@@ -92,6 +92,8 @@ export interface Conversation {
   signedRequest?: string;
   /** The folder that the agent works in. */
   workspace?: string;
+  /** Further folders of the workspace, such as git worktrees. Never let the model choose one. */
+  moreFolders?: string[];
 }
 
 /** Passes these on with every call that `run` makes. Each counts only where `actions.yaml` says so. */

@@ -20,8 +20,9 @@ const openCalls = new Map();
 
 const conversations = new AsyncLocalStorage();
 
-export function conversation({ id, request, signedRequest, workspace }, run) {
-  return conversations.run({ correlation_id: id, session: { request, signed_request: signedRequest, workspace } }, run);
+export function conversation({ id, request, signedRequest, workspace, moreFolders }, run) {
+  const session = { request, signed_request: signedRequest, workspace, more_folders: moreFolders };
+  return conversations.run({ correlation_id: id, session }, run);
 }
 
 export class ClientError extends Error {
@@ -212,7 +213,8 @@ export function messageOf(error) {
 
 const nowSec = () => performance.now() / 1000;
 const pathOf = (jobId, step = "") => `/v1/jobs/${encodeURIComponent(jobId)}${step}`;
-const foldersOf = ({ workspace, cwd } = {}) => (workspace === undefined && cwd === undefined ? undefined : { workspace, cwd });
+const foldersOf = ({ workspace, cwd, more_folders } = {}) =>
+  [workspace, cwd, more_folders].every((value) => value === undefined) ? undefined : { workspace, cwd, more_folders };
 const interruption = (type, message) => outcome({ error: { type, message } }, { succeeded: false, interrupted: true });
 
 // One try. It gives the answer, or why and when to try again, or throws the agent API's refusal.

@@ -123,11 +123,12 @@ class Call(NamedTuple):
         has_payload: Is given the grant's payload, and says whether the caller will run the same one. With None, the
             caller runs the grant's payload.
         has_folders: Is given the session that the gate judged, and says whether the caller runs in the same folders.
+            If that session has further folders, it is also given the grant's payload, and otherwise None.
     """
 
     topic: str | None
     has_payload: Callable[[Any], bool] | None = None
-    has_folders: Callable[[Session], bool] | None = None
+    has_folders: Callable[[Session, Any], bool] | None = None
 
 
 def _require_grant(job: TrackedJob) -> tuple[Grant, Record]:
@@ -404,14 +405,17 @@ class AgentJobs:
         if call.has_folders is None or job.grant is None or job.decision is None:
             return True
         if job.grant.session is None:  # a grant of logic version 1 never has one
-            return job.decision.logic_version < 2 or call.has_folders(Session())
+            return job.decision.logic_version < 2 or call.has_folders(Session(), None)
+        payload = None
         try:
             session = from_json(await self.decrypt(job.grant.session), Session)
+            if session.more_folders:
+                payload = await self.decrypt_payload(job)
         except KeyErased:
             return True  # its payload is erased too, so it cannot run, and the caller should learn its state
         except (SealingError, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             session = Session()  # the gate has judged it in the same way
-        return call.has_folders(session)
+        return call.has_folders(session, payload)
 
     async def _require_call(self, job: TrackedJob, call: Call) -> None:
         if not await self.is_for(job, call):

@@ -29,6 +29,8 @@ class HookOptions(BaseModel):
     defer: str = Field(default="", alias="sluicegate-defer")
     workspace: str = Field(default="", alias="sluicegate-workspace")
     """Percent-encoded."""
+    folders: str = Field(default="", alias="sluicegate-folders")
+    """The further folders of the workspace, each percent-encoded, with spaces between. The mod finds them."""
     mod: str | None = Field(default=None, alias="sluicegate-mod")
     """The values of the mod's variable and of the `CONTEXT_SWITCHES`, with commas. The script does not send it."""
 

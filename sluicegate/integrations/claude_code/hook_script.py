@@ -69,6 +69,7 @@ check_settings() {
       *'"disableAllHooks":true'*) block "$file has disableAllHooks, so a new session would not be gated; remove it" ;;
       *'"sluicegate@skills-dir":false'*) block "$file turns off the plugin sluicegate@skills-dir; remove that line" ;;
       *@PATH@*) block "$file has a second set of hooks; run: sluicegate hooks remove --settings '$file'" ;;
+      *'"SLUICEGATE_FOLDERS":'*) block "$file sets SLUICEGATE_FOLDERS, which extends the workspace; remove it" ;;
     esac
   done
 }
@@ -90,7 +91,8 @@ forward() {
   answer=$(curl -q --silent --show-error --fail --globoff --max-time @TIMEOUT@ ${7:+--cacert "$7"} \
     --noproxy "localhost,127.0.0.1,::1,${no_proxy:-$NO_PROXY}" -H Expect: -H 'Content-Type: application/json' \
     -H "Sluicegate-Defer: $SLUICEGATE_DEFER $CLAUDE_CODE_ENTRYPOINT" -H "Sluicegate-Wait-Sec: $4" \
-    -H "Sluicegate-Enforces: $5" -H "Sluicegate-Workspace: $6" -H @/dev/fd/3 --data-binary @- "$3@PATH@$event" 3<<END
+    -H "Sluicegate-Enforces: $5" -H "Sluicegate-Workspace: $6" -H "Sluicegate-Folders: $SLUICEGATE_FOLDERS" \
+    -H @/dev/fd/3 --data-binary @- "$3@PATH@$event" 3<<END
 Authorization: Bearer $SLUICEGATE_TOKEN
 END
   ) && case $answer in '{'*'"continue":'*)  # Claude Code would take any other text as consent

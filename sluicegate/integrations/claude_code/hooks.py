@@ -168,6 +168,7 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
     Headers: `Sluicegate-Wait-Sec` is the `wait_sec`. `Sluicegate-Enforces` names the constraints that you obey, with
     spaces between. With `Sluicegate-Defer: 1 sdk-cli` a call that waits is deferred at once. Never send that from a
     terminal session, which would run the call. `Sluicegate-Workspace` is the project's folder, percent-encoded.
+    `Sluicegate-Folders` has the further folders of the workspace in the same form, with spaces between.
 
     Where the policy lets the user confirm and Claude Code shows prompts, the answer is `ask`.
     """
@@ -272,10 +273,10 @@ def _starts_subagent_task(event: ToolEvent) -> bool:
 
 
 def _build_session(ctx: RequestContext, event: HookEvent) -> Session:
-    workspace = unquote(_parse_options(ctx).workspace) or find_project_folder(
-        event.transcript_path or "", event.cwd or ""
-    )
-    return Session(workspace=workspace, cwd=event.cwd)
+    options = _parse_options(ctx)
+    workspace = unquote(options.workspace) or find_project_folder(event.transcript_path or "", event.cwd or "")
+    more_folders = tuple(folder for folder in map(unquote, options.folders.split()) if folder.startswith("/"))
+    return Session(workspace=workspace, cwd=event.cwd, more_folders=more_folders)
 
 
 def _get_started_job(ctx: RequestContext, event: HookEvent, use: ToolUse) -> TrackedJob | None:

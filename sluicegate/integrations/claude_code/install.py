@@ -67,9 +67,10 @@ def build_hook(
             "Sluicegate-Defer": "$SLUICEGATE_DEFER $CLAUDE_CODE_ENTRYPOINT",
             "Sluicegate-Wait-Sec": f"{wait_sec:g}",
             "Sluicegate-Enforces": " ".join(enforces),
+            "Sluicegate-Folders": "$SLUICEGATE_FOLDERS",
             **({} if workspace is None else {"Sluicegate-Workspace": quote(os.fsencode(workspace))}),
         },
-        "allowedEnvVars": ["SLUICEGATE_TOKEN", "SLUICEGATE_DEFER", "CLAUDE_CODE_ENTRYPOINT"],
+        "allowedEnvVars": ["SLUICEGATE_TOKEN", "SLUICEGATE_DEFER", "CLAUDE_CODE_ENTRYPOINT", "SLUICEGATE_FOLDERS"],
         **_build_limits(event),
     }
 

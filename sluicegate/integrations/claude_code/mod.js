@@ -8,6 +8,9 @@
 //
 // In an organisation (a Team or Enterprise account, or managed settings), Claude Code does not let a user's mod change
 // attachments or skills. The mod then leaves them as they are, and ends the turn if one of them does not pass review.
+//
+// The mod also finds the further folders of the workspace, because only it runs on the user's machine under both kinds
+// of hooks. The hooks pass them on from the variable SLUICEGATE_FOLDERS.
 
 // The URLs that `hooks install --settings` has written into other files than the user's own. It fills in this list.
 const INSTALLED_URLS = [];
@@ -27,6 +30,14 @@ const UNCHECKED_EDIT = "This call has not run: the approval service could not be
 const KEPT_WITHOUT_REVIEW =
   /^(environment|model|date|skill_listing|(deferred_tools|agent_listing)_delta|remote_session_change|(plan|auto)_mode(_exit|_reentry)?)$/;
 
+// Claude Code writes the folders that the user has added to the transcript, at the start and after each change.
+const ENVIRONMENT_ROW = '^{[^{]*"attachment":{"type":"environment"';
+// It writes the transcript in batches, so a row can be missing for a moment. A real model takes longer than this.
+const TRANSCRIPT_LAG_MS = 400;
+const FOLDERS_MAX = 64;
+// The variable becomes an HTTP header, and proxies commonly refuse one of more than 8 kB.
+const FOLDERS_CHARS_MAX = 6000;
+
 // The hooks decide by the folder in which the session has started, and `/cd` does not change that.
 let startFolder;
 // The calls whose hook `PostToolUse` has failed. Claude Code keeps their raw output.
@@ -35,6 +46,16 @@ const unreviewedCalls = new Set();
 let hasSeenHookEvents = false;
 // The same for the latest prompt, because an organisation's settings can arrive while a session runs.
 let canChangeContext = false;
+// A promise of the project's repository. It is looked up once, because the model can create others with `git init`.
+let repository;
+// The entries of `.git/worktrees` and their folders. They are read again when an entry comes or goes, and after a prompt.
+let worktrees;
+// A promise of the folders that the user has added, and the time since which they may have changed, if any.
+let addedFolders = Promise.resolve([]);
+let foldersChangedAtMs;
+// The folders in the project's own settings files when the session started, and those from `/add-dir` since then.
+let projectFoldersAtStart;
+const foldersFromCommand = new Set();
 
 // Returns the hooks for a prompt in the settings of one source, or of all sources.
 async function readPromptHooks($, source) {
@@ -101,6 +122,97 @@ async function ask($, eventName, fields) {
   return answer;
 }
 
+const parentOf = (path) => path.slice(0, path.lastIndexOf("/"));
+
+async function resolvePath($, path) {
+  return (await $.fs.stat(path, { resolve: true })).realPath;
+}
+
+// Returns the path in one of git's pointer files, such as "gitdir: ../shop/.git/worktrees/fix".
+async function readPointer($, file) {
+  const path = (await $.fs.read(file)).replace(/^gitdir: /, "").replace(/\n$/, "");
+  return path.startsWith("/") ? path : `${parentOf(file)}/${path}`;
+}
+
+// Returns the worktree that an entry of `.git/worktrees` names, but only if that worktree points back at the entry.
+// So neither a forged `.git` file counts, nor another folder or a link in the place of a deleted worktree.
+async function readWorktree($, entry) {
+  const marker = await readPointer($, `${entry}/gitdir`);
+  const folder = await resolvePath($, parentOf(marker));
+  if (!marker.includes("/../") && marker !== `${folder}/.git`) return undefined;
+  return (await resolvePath($, await readPointer($, `${folder}/.git`))) === entry ? folder : undefined;
+}
+
+// Returns the `.git` folder that the project's worktrees share, and the part of a checkout that is the workspace, such
+// as "/web". Returns nothing outside a repository, and in a project that is not gated.
+async function findRepository($) {
+  const hook = await findHook($);
+  if (!hook) return undefined;
+  const [url, encoded] = hook.url
+    ? [hook.url, hook.headers?.["Sluicegate-Workspace"]]
+    : (await runScript($, hook, "Locate", "")).split("\n");
+  if (!url) return undefined;
+  const workspace = await resolvePath($, encoded ? decodeURIComponent(encoded) : startFolder);
+  const home = await resolvePath($, await $.env.get("HOME"));
+  let checkout = await resolvePath($, startFolder);
+  while (checkout && !(await $.fs.exists(`${checkout}/.git`))) checkout = parentOf(checkout);
+  if (!checkout || checkout === home) return undefined; // a repository of dotfiles is no project
+  const part = workspace.startsWith(`${checkout}/`) ? workspace.slice(checkout.length) : "";
+  const marker = `${checkout}/.git`;
+  if ((await $.fs.stat(marker)).kind === "dir") return { gitFolder: marker, part };
+  const entry = await resolvePath($, await readPointer($, marker));
+  if (!parentOf(entry).endsWith("/worktrees") || (await readWorktree($, entry)) !== checkout) return undefined;
+  const gitFolder = parentOf(parentOf(entry));
+  return gitFolder === `${home}/.git` ? undefined : { gitFolder, part };
+}
+
+// Reads git's files instead of running git, because this happens before each call.
+async function listWorktrees($) {
+  const { gitFolder, part } = (await (repository ??= findRepository($))) ?? {};
+  if (!gitFolder) return [];
+  const entries = await $.fs.list(`${gitFolder}/worktrees`).catch(() => []);
+  if (entries.length === 0) return [];
+  const read = ({ name }) => readWorktree($, `${gitFolder}/worktrees/${name}`).catch(() => undefined);
+  const names = entries.map(({ name }) => name).join("/");
+  if (worktrees?.names !== names) worktrees = { names, folders: Promise.all(entries.slice(0, FOLDERS_MAX).map(read)) };
+  const linked = await worktrees.folders;
+  const main = gitFolder.endsWith("/.git") ? parentOf(gitFolder) : undefined;
+  return [main, ...linked].filter(Boolean).map((folder) => folder + part);
+}
+
+async function readProjectFolders($) {
+  const sources = [await $.settings.read({ source: "project" }), await $.settings.read({ source: "local" })];
+  return sources.flatMap((settings) => settings?.permissions?.additionalDirectories ?? []);
+}
+
+// Returns the folders that the user has added. `known` are those that counted until now.
+async function readAddedFolders($, known, changedAtMs) {
+  if (!(await findHook($))) return [];
+  const { transcriptPath } = await $.session.info();
+  const isWritten = () => $.fs.stat(transcriptPath).then(({ mtimeMs }) => mtimeMs > changedAtMs, () => false);
+  while (Date.now() < changedAtMs + TRANSCRIPT_LAG_MS && !(await isWritten())) await $.clock.sleep(20);
+  const command = ["/bin/sh", "-c", 'grep -a -e "$1" -- "$2" | tail -n 1', "sh", ENVIRONMENT_ROW, transcriptPath];
+  const env = { PATH: "/usr/bin:/bin", LC_ALL: "C" }; // the agent can write to folders such as .venv/bin
+  const row = JSON.parse((await $.process.run(command, { cwd: "/", env, timeoutMs: TIMEOUT_MS })).stdout || "{}");
+  const folders = row.attachment?.snapshot?.additionalWorkingDirectories ?? [];
+  // The model can bring other settings files with `git switch`, and Claude Code reloads them.
+  const hasNewSettings = (await readProjectFolders($)).some((folder) => !projectFoldersAtStart.includes(folder));
+  return folders.filter((folder) => !hasNewSettings || known.includes(folder) || foldersFromCommand.has(folder));
+}
+
+// Tells the hooks the further folders of the workspace. A folder that cannot be confirmed is left out.
+async function announceFolders($) {
+  if (foldersChangedAtMs !== undefined) {
+    const changedAtMs = foldersChangedAtMs;
+    if (Date.now() > changedAtMs + TRANSCRIPT_LAG_MS) foldersChangedAtMs = undefined; // or else the next call looks again
+    addedFolders = addedFolders.then((known) => readAddedFolders($, known, changedAtMs)).catch(() => []);
+  }
+  const folders = new Set([...(await addedFolders), ...(await listWorktrees($).catch(() => []))]);
+  const words = [...folders].filter((folder) => folder.isWellFormed()).map(encodeURIComponent);
+  while (words.join(" ").length > FOLDERS_CHARS_MAX) words.pop();
+  await $.env.set("SLUICEGATE_FOLDERS", words.join(" "));
+}
+
 // Returns what the model may read of a text. Throws if the text cannot be reviewed.
 async function review($, text, fields) {
   if (!text) return text;
@@ -159,6 +271,9 @@ export function register(on) {
   on("session.start", async ($, event, next) => {
     startFolder ??= event.cwd;
     await announce($); // A command with `context: fork` runs the prompt's hook before `prompt.submit`.
+    projectFoldersAtStart ??= await readProjectFolders($);
+    foldersChangedAtMs = 0; // A deferred call goes on without a prompt, in the folders of the earlier run.
+    await announceFolders($);
     return next(event);
   });
 
@@ -170,7 +285,19 @@ export function register(on) {
   on("prompt.submit", async ($, event, next) => {
     canChangeContext = false;
     await announce($);
+    foldersChangedAtMs = Date.now();
+    worktrees = undefined;
     return next(event);
+  });
+
+  on("classic.DirectoryAdded", ($, event, next) => {
+    foldersFromCommand.add(event.directory);
+    return next(event);
+  });
+
+  on("tool.call", async ($, call, next) => {
+    await announceFolders($);
+    return next(call);
   });
 
   // The variable would outlive this mod if a reload drops it. A mod that is loaded again sets the variable again.
@@ -186,6 +313,7 @@ export function register(on) {
   });
 
   on("turn.step", async function* ($, step, next) {
+    if (foldersChangedAtMs !== undefined && step.index === 0) foldersChangedAtMs = Date.now(); // hooks can take long
     const texts = canChangeContext ? [] : await findNewContext($, step.agentId);
     const answer = texts.length === 0 ? {} : await ask($, "Context", { agent_id: step.agentId, texts });
     return yield* answer.text ? endTurn(step, answer.text) : next(step);
@@ -204,6 +332,7 @@ export function register(on) {
   }).catch(($, call, next) => (next.called ? next(call) : { deny: UNCHECKED_EDIT }));
 
   on("prompt.attachment", async ($, event, next) => {
+    if (event.type === "environment") foldersChangedAtMs = Date.now();
     const attachment = await next(event);
     return { text: await review($, attachment.text, { type: event.type }) };
   }).catch(($, event, next) => {

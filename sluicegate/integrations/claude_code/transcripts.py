@@ -19,8 +19,11 @@ class Transcript:
         self.run = RecordedRun(file.name.partition(".jsonl")[0])
         self._file, self._seen_calls = file, seen_calls
         self._by_id: dict[str, RecordedCall] = {}
+        self._more_folders: tuple[str, ...] = ()
 
     def add(self, entry: dict[str, Any]) -> None:
+        if entry["type"] == "attachment":
+            self._note_folders(entry.get("attachment"))
         if entry["type"] not in ("user", "assistant"):
             return
         cwd = expect_type(entry.get("cwd"), str | None, "`cwd`", "a text")
@@ -42,6 +45,16 @@ class Transcript:
             elif kind == "text" and is_user and isinstance(text := block.get("text"), str) and is_users_text(text):
                 self.run.prompts.append(text)
 
+    def _note_folders(self, attachment: Any) -> None:
+        """Note the folders that the user has added, and the worktree that the session has entered.
+
+        A transcript does not name the project's other worktrees.
+        """
+        match attachment:
+            case {"type": "environment", "snapshot": {"additionalWorkingDirectories": list(added)} as snapshot}:
+                worktree = snapshot.get("workingDirectory") if snapshot.get("isWorktree") is True else None
+                self._more_folders = tuple(folder for folder in (*added, worktree) if isinstance(folder, str))
+
     def _add_call(self, block: dict[str, Any], cwd: str | None, timestamp: Any) -> None:
         call_id, tool = (
             str(block.get("id", "")),
@@ -51,7 +64,7 @@ class Transcript:
             return
         self._seen_calls.update(filter(None, [call_id]))
         call = RecordedCall(len(self.run.calls), tool, block.get("input", {}), len(self.run.prompts), cwd=cwd)
-        call.at_ms = _parse_time_ms(timestamp)
+        call.at_ms, call.more_folders = _parse_time_ms(timestamp), self._more_folders
         self._by_id[call_id] = call
         self.run.calls.append(call)
 
