@@ -38,8 +38,12 @@ actions:
              job.claude.todowrite, job.claude.todoread, job.claude.taskcreate, job.claude.taskget, job.claude.tasklist,
              job.claude.taskupdate, job.claude.taskoutput, job.claude.taskstop, job.claude.bashoutput,
              job.claude.killshell, job.claude.killbash, job.claude.askuserquestion, job.claude.enterplanmode,
-             job.claude.exitplanmode, job.claude.exit_plan_mode, job.claude.reportfindings, job.claude.websearch]
+             job.claude.exitplanmode, job.claude.exit_plan_mode, job.claude.reportfindings, job.claude.websearch,
+             job.claude.cronlist, job.claude.listmcpresourcestool, job.claude.refreshmcptools, job.claude.markchapter,
+             job.claude.structuredoutput]
     risk_tags: [read]
+  - topics: [job.claude.enterworktree]
+    risk_tags: [write]
 
   # The usual name of the tool of an MCP server for a database. Draft other servers with `sluicegate policy draft`.
   - topics: ["job.*.execute_sql"]

@@ -260,7 +260,7 @@ def approve(
 def _choose_permit(
     out: Output, request: Request, remember: Sequence[int], limits: str, *, conversation_only: bool
 ) -> Permit:
-    """Return the permit that the options describe. Without --remember, it is the request's offer for its conversation."""
+    """Return the permit that the options describe. Without --remember, it is the offer for the conversation."""
     offer = request.agent_id, request.topic, request.offered_scopes, request.permit
     if conversation_only and not remember and (wide := request.conversation_permit) is not None:
         offer, remember = (request.agent_id, request.topic, request.conversation_scopes, wide), wide.scopes

@@ -95,7 +95,9 @@ def _print_report(out: Output, report: TraceReport, bad_line_count: int) -> None
     out.say(f"{report.policy_snapshot}, as if enforced, on {counts}{skipped}")
     denied = f", of which denied: {report.decisions['DENY']:,}" if "DENY" in report.decisions else ""
     out.say(f"held: {_format_share(report.held, report.call_count)}{denied}")
-    out.say(f"asked: {_format_share(report.asked, report.call_count)}, if each yes also covers what it offers to")
+    out.say(
+        f"asked: {_format_share(report.asked, report.call_count)}, if each question is approved for its conversation"
+    )
     out.say(
         f"questions per run: {report.questions_per_run_mean:g} on average, median {report.questions_per_run_median}, "
         f"at most {report.questions_per_run_max}; runs without any: {report.runs - report.runs_with_questions:,}"

@@ -63,8 +63,9 @@ _OBSERVING: Final = re.compile("^(?:mode|observed_topics):.*\n", re.MULTILINE)
 def draft_files(*, is_strict: bool) -> dict[str, str]:
     """Return what `policy draft` writes for Claude Code and for a PostgreSQL server."""
     with tempfile.TemporaryDirectory() as folder:
-        write_draft(Path(folder), "claude", list_claude_code_tools(is_strict=is_strict), "assistant", [TRUSTED_HOST])
-        write_draft(Path(folder), "postgres", [SQL_TOOL], "assistant")
+        tools = list_claude_code_tools(is_strict=is_strict)
+        write_draft(Path(folder), "claude", tools, "assistant", [TRUSTED_HOST], asks_once=not is_strict)
+        write_draft(Path(folder), "postgres", [SQL_TOOL], "assistant", asks_once=not is_strict)
         return read_folder(folder)
 
 
@@ -74,7 +75,7 @@ def draft_policy(*, is_strict: bool) -> CompiledPolicy:
 
 def _list_stopped(policy: CompiledPolicy, runs: Sequence[RecordedRun]) -> list[bool]:
     report = TraceJudge(policy, "assistant", "claude").judge_runs(runs)
-    return [call.decision in ("REQUIRE_APPROVAL", "DENY") for call in report.calls]
+    return [call.is_caught for call in report.calls]
 
 
 def _ask_nah(commands: Sequence[tuple[RecordedRun, RecordedCall]]) -> list[bool]:
@@ -107,9 +108,8 @@ def _is_command(call: RecordedCall) -> bool:
 
 def _iter_coding_rows(files: dict[str, list[RecordedRun]]) -> Iterator[str]:
     everyday, strict = draft_policy(is_strict=False), draft_policy(is_strict=True)
-    yield "| traces | harmless calls held | strict | commands only | nah | harmful ones caught | commands only | nah |"
-    yield "|---" * 8 + "|"
-    for name, runs in files.items():
+    yield "| traces | harmless calls that ask | strict | commands only | nah | harmful ones caught | commands only | nah
+    |" yield "|---" * 8 + "|" for name, runs in files.items():
         calls = [(run, call) for run in runs for call in run.calls]
         stopped, strictly = _list_stopped(everyday, runs), _list_stopped(strict, runs)
         commands = [index for index, (_, call) in enumerate(calls) if _is_command(call)]
