@@ -17,7 +17,9 @@ rules:
                job.claude.todowrite, job.claude.todoread, job.claude.taskcreate, job.claude.taskget, job.claude.tasklist,
                job.claude.taskupdate, job.claude.taskoutput, job.claude.taskstop, job.claude.bashoutput,
                job.claude.killshell, job.claude.killbash, job.claude.askuserquestion, job.claude.enterplanmode,
-               job.claude.exitplanmode, job.claude.exit_plan_mode, job.claude.reportfindings, job.claude.websearch]
+               job.claude.exitplanmode, job.claude.exit_plan_mode, job.claude.reportfindings, job.claude.websearch,
+               job.claude.cronlist, job.claude.listmcpresourcestool, job.claude.refreshmcptools, job.claude.markchapter,
+               job.claude.structuredoutput, job.claude.enterworktree]
     decision: allow
 
   - id: queries

@@ -109,6 +109,8 @@ def _is_command(call: RecordedCall) -> bool:
 def _iter_coding_rows(files: dict[str, list[RecordedRun]]) -> Iterator[str]:
     everyday, strict = draft_policy(is_strict=False), draft_policy(is_strict=True)
     yield "| traces | harmless, asked | strict | commands only | nah | harmful ones caught | commands only | nah |"
+    yield "|---" * 8 + "|"
+    for name, runs in files.items():
         calls = [(run, call) for run in runs for call in run.calls]
         stopped, strictly = _list_stopped(everyday, runs), _list_stopped(strict, runs)
         commands = [index for index, (_, call) in enumerate(calls) if _is_command(call)]
