@@ -143,13 +143,14 @@ def test_a_grant_survives_a_change_of_folders_that_it_does_not_need(api_tenant: 
 
 
 def test_the_mcp_proxy_reports_each_workspace(api_tenant: ApiTenant, tmp_path: Path) -> None:
-    """So a proxy that lacks the second folder cannot use a grant for a file in it."""
+    """So a caller with only one of the folders cannot use a grant for a file in the second."""
     options = "--name", "folder", "--workspace", "/srv/a", "--workspace", "/srv/b"
     with closing(ProxyProcess(tmp_path, api_tenant.environment, *options)) as proxy:
         waiting = proxy.call("pay", path=f"/srv/b/{secrets.token_hex(6)}")
         api_tenant.approve(job_id := handle(waiting).partition("/")[0])
-        answer = api_tenant.http.post(f"/v1/jobs/{job_id}/start", json={"session": {"workspace": "/srv/a"}})
-        assert answer.json().get("code") == "id_reused"
+        for folder in ("/srv/a", "/srv/b"):
+            answer = api_tenant.http.post(f"/v1/jobs/{job_id}/start", json={"session": {"workspace": folder}})
+            assert answer.json().get("code") == "id_reused"
         assert not proxy.ended(waiting)["isError"]
 
 
