@@ -18,7 +18,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Collection, Sequence
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import Final
 
 from sluicegate.policies.calls.harmful_words import has_harmful_code, split_words, suggests_harm
@@ -58,8 +58,11 @@ NEVER_COVERED: Final = frozenset(
 )
 _SUBCOMMANDS_MAX: Final = 3
 _DRY_RUN: Final = re.compile(
-    r"--?(?:dry(?:-?run)?|no-?op|simulate|what-?if|pretend|no-act|preview|check)(?:=.*)?", re.IGNORECASE
+    r"--?(?:dry(?:[-_]?run)?|n|plan|no-?op|simulate|what-?if|pretend|no-act|preview|check)(?:=.*)?", re.IGNORECASE
 )
+_OFF: Final = re.compile(r"(?i)false|no|none|off|\d+")
+"""Matches a value that makes an option no dry run, as in `--dry-run false` and `-n 20`."""
+_PHRASE: Final = re.compile(r"\s*[a-z][\w:-]*(?:\s+\S+){0,3}\s*")
 _DECISIVE: Final = re.compile(
     r"-[A-Za-z]?[fryR][A-Za-z]?|--(?:.*-)?(?:yes|all|recursive|admin|global|unsafe|insecure|exec|eval|command)(?:[-=].*)?"
     r"|--no-(?:dry|confirm|verify|sandbox).*|--dangerous.*|exec|execute|eval|shell|console|repl|sql"
@@ -81,6 +84,7 @@ SHARED_BRANCH: Final = (
     r"(?:main|master|trunk|default|dev|devel|develop|development|next|canary|beta|stable|lts|live|prod|production"
     r"|staging|gh-pages)|(?:release|rel|hotfix|deploy|stable|prod|production|maint|support)s?(?:[/_.-].*|\d.*)?"
     r"|v?\d+(?:\.[\dx]+)*(?:[/_+-](?:stable|rc|alpha|beta|lts|maint).*)?|.*[/@_-]v?\d+\.[\dx].*|(?:refs|tags|heads)/.*"
+    r"|[v\d][\dx._-]*[/_-](?:stable|release|lts|maint|maintenance)"
 )
 """A pattern for the usual names of default branches, release branches and tags, in lower case."""
 _BRANCH_NAME: Final = re.compile(r"\w[\w./-]*")
@@ -100,7 +104,9 @@ def guess_language(interpreter: str, script: str) -> str:
     """Return the language of a script. ``interpreter`` is empty if the script is run as a program."""
     if interpreter in LANGUAGES:
         return LANGUAGES[interpreter]
-    return _LANGUAGES_BY_SUFFIX.get(script.rpartition(".")[2], SHELL) if interpreter in ("", "go") else SHELL
+    if interpreter:
+        return "Go" if interpreter == "go" else SHELL
+    return _LANGUAGES_BY_SUFFIX.get(script.rpartition(".")[2], SHELL)
 
 
 def is_word(text: str) -> bool:
@@ -114,7 +120,9 @@ def has_harmful_argument(arguments: Sequence[str], risky_words: Collection[str])
     for before, text in pairwise(["", *arguments]):
         is_label = _LABELLING.fullmatch(before) is not None and not text.startswith("-")
         if is_label or not is_word(text):
-            if has_harmful_code(text):
+            # A short phrase in the place of a subcommand, such as "purge all", may be split by the program.
+            is_phrase = not is_label and positionals < _SUBCOMMANDS_MAX and _PHRASE.fullmatch(text)
+            if has_harmful_code(text) or (is_phrase and suggests_harm(text, risky_words)):
                 return True
             continue
         url = parse_url(text.partition("=")[2] if text.startswith("-") else text) if "://" in text else None
@@ -133,16 +141,23 @@ def has_harmful_argument(arguments: Sequence[str], risky_words: Collection[str])
     return False
 
 
-def list_program_scopes(name: str, arguments: Sequence[str], risky_words: Collection[str]) -> WideScopes:
-    """Return the scopes of an unknown program, or none if its arguments suggest a dangerous use."""
+def list_program_scopes(
+    name: str, arguments: Sequence[str], risky_words: Collection[str], variables: Sequence[str] = ()
+) -> WideScopes:
+    """Return the scopes of an unknown program, or none if its arguments suggest a dangerous use.
+
+    ``variables`` are the assignments that the program gets, such as `DRY_RUN=1`.
+    """
     if has_harmful_argument(arguments, risky_words):
         return ()
     # A dry run has a scope of its own, so that its approval covers nothing real.
-    dry_runs = [text for text in arguments if _DRY_RUN.fullmatch(text)]
+    options = [*takewhile(lambda text: text != "--", arguments), ""]
+    dry_runs = [text for text, value in pairwise(options) if _DRY_RUN.fullmatch(text) and not _OFF.fullmatch(value)]
+    dry_runs += [text for text in variables if _DRY_RUN.fullmatch(f"--{text}")]
     scopes = [("usage", f"{name} {' '.join(dry_runs)}") if dry_runs else ("whole_program", name)]
     for text, following in zip(arguments, [*arguments[1:], ""], strict=False):
         option, equals, _ = text.partition("=")
-        if _SELECTS_SYSTEM.fullmatch(option):
+        if _SELECTS_SYSTEM.fullmatch(option) or (text == "-h" and following[:1].isalnum()):
             scopes.append(("usage", f"{name} {text}" if equals else f"{name} {text} {following}"))
         elif is_word(text) and _DECISIVE.fullmatch(text):
             scopes.append(("usage", f"{name} {option}"))

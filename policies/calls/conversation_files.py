@@ -25,9 +25,17 @@ HasMark = Callable[[str], bool]
 """Says whether an earlier call of the conversation has left a mark."""
 WRITTEN: Final = "written "
 """How the marks begin that make a call stricter. If the gate has lost count, it assumes that all of these exist."""
+CREATED: Final = "created "
+"""How the marks begin that make a call less strict. They count only once their call has succeeded."""
 _ANY_FILE: Final = f"{WRITTEN}*"
 _TEST_FILE: Final = re.compile(r"test_\w+\.py|\w+_(?:test|spec)\.(?:py|rb|go)|[\w.-]+\.(?:test|spec)\.[cm]?[jt]sx?")
 """Matches the names by which test runners find tests. A test runner would run such a file without a question too."""
+_IMPLIED_ENDINGS: Final = {
+    "JavaScript": (".js", ".ts", ".mjs", ".cjs", ".tsx", "/index.js", "/index.ts"),
+    "Python": ("/__main__.py",),
+    "Go": ("/main.go",),
+}
+"""What an interpreter appends to a path, so that `node tool` runs `tool.js`."""
 _PROGRAM_FOLDERS: Final = ("bin", ".bin")
 
 
@@ -37,7 +45,7 @@ def list_marks(effects: Iterable[Effect]) -> list[str]:
 
 
 def _iter_own_marks(effect: Effect) -> Iterator[str]:
-    if effect.file_use not in ("create", "edit"):
+    if effect.file_use not in ("create", "edit", "move"):
         return
     path = fold_path(effect.file)
     yield _ANY_FILE
@@ -45,15 +53,23 @@ def _iter_own_marks(effect: Effect) -> Iterator[str]:
     before_wildcard = re.split(r"[*?\[{]", path)[0]
     yield WRITTEN + (path if before_wildcard == path else before_wildcard.rpartition("/")[0])
     if effect.file_use == "create":
-        yield f"created {effect.file}"
+        yield CREATED + effect.file
+    if effect.file_use == "move":  # it now has the content of a file that may be the user's
+        yield f"{WRITTEN}moved {path}"
     *_, folder, name = f"/{path}".split("/")
     if folder in _PROGRAM_FOLDERS:  # the program of this name may now be another one
         yield f"{WRITTEN}program {name}"
 
 
-def _is_written(file: str, has_mark: HasMark) -> bool:
-    """Return whether the conversation has written a file, or a folder that contains it."""
-    path = fold_path(file)
+def _is_own(file: str, has_mark: HasMark) -> bool:
+    return has_mark(CREATED + file) and not has_mark(f"{WRITTEN}moved {fold_path(file)}")
+
+
+def _is_written(effect: Effect, has_mark: HasMark) -> bool:
+    """Return whether the conversation has written a script, or a folder that contains it."""
+    path = fold_path(effect.file)
+    if any(has_mark(WRITTEN + path + ending) for ending in _IMPLIED_ENDINGS.get(effect.language, ())):
+        return True
     if re.search(r"[*?\[{]", path):
         return has_mark(_ANY_FILE)
     names = path.split("/")
@@ -76,11 +92,11 @@ def apply_marks(effects: Iterable[Effect], had_mark: HasMark) -> tuple[Effect, .
     for effect in effects:
         own_marks.update(_iter_own_marks(effect))
         result.append(effect)
-        if effect.file_use == "delete" and has_mark(f"created {effect.file}"):
+        if effect.file_use == "delete" and _is_own(effect.file, has_mark):
             result[-1] = replace(effect, kind="clean_up")
         elif effect.file_use == "program" and has_mark(f"{WRITTEN}program {fold_path(effect.file)}"):
             result[-1] = replace(effect, scope_kind=None, scope="", wide_scopes=())
-        elif effect.file_use == "run" and not _is_test(effect) and _is_written(effect.file, has_mark):
+        elif effect.file_use == "run" and not _is_test(effect) and _is_written(effect, has_mark):
             where = effect.subject, effect.argument, effect.start, effect.end
             result.append(Effect("own_script", *where, wide_scopes=list_code_scopes(effect.language)))
     return tuple(result)

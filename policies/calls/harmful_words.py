@@ -18,12 +18,12 @@ from typing import Final
 
 _HARMFUL_WORDS: Final = frozenset(
     # deleting and stopping
-    "abort ban clean cleanup del disable discard down drain evict expire flush force gc halt hard obliterate reboot "
+    "abort ban clean cleanup del disable discard down drain evict expire force gc halt hard obliterate reboot "
     "restart rm rmdir rmi rmrf rmtree scrub shutdown stop trash unset zap "
     # sending
     "email forward mail notify post reply sms submit tweet "
     # paying
-    "buy charge money sell trade "
+    "buy charge money sell trade wire "
     # secrets and rights
     "auth chmod chown grant key keys login ssh sudo token tokens vault "
     # live systems
@@ -31,8 +31,9 @@ _HARMFUL_WORDS: Final = frozenset(
 )
 _HARMFUL_STEM: Final = re.compile(
     r"delet|remov|destr[ou]|purg|prune|wipe|erase|nuke|uninstall|truncat|terminat|shred|unlink|teardown|revok|cancel"
+    r"|expung|decommis|deprovis|failover"
     r"|overwrit|deploy|publish|upload|transfer|refund|checkout|purchas|withdraw|passw|secret|credential"
-    r"|\A(?:drop(?!down)|kill|send|invite|share(?!d)|reset|merge|push|pay(?!load)|clear)"
+    r"|\A(?:drop(?!down)|flush|kill|send|invite|share(?!d)|reset|merge|push|pay(?!load)|clear)"
 )
 """Finds the stems that also count inside a longer word, because a job topic has `deleteRepo` as `deleterepo`."""
 LIVE_SYSTEMS: Final = frozenset(
@@ -43,7 +44,8 @@ LIVE_SYSTEMS: Final = frozenset(
 )
 """Programs and servers that exist to operate a live system, a database or payments."""
 _HARMFUL_TEXT: Final = re.compile(
-    r"(?:[;&|(]|\$\()\s*(?:rm|sudo|sh|bash|curl|wget|dd|mv|shred)\s"
+    r"\A\s*(?:rm|sudo|curl|wget|dd|shred)\s|\bDETACH\s+DELETE\b|\A\s*mutation\b[^{\n]*\{"
+    r"|(?:[;&|(]|\$\()\s*(?:rm|sudo|sh|bash|curl|wget|dd|mv|shred)\s"
     r"|(?i:\b(?:drop|truncate|alter)\s+(?:table|database|schema)\b|\bdelete\s+from\b|\bupdate\s+\S+\s+set\b)"
 )
 

@@ -122,6 +122,8 @@ _RECOVERABLE_DELETIONS: Final = ("git rm", "rmdir")
 """These remove only what git has, or empty folders."""
 _INERT_KINDS: Final = ("unknown_program", "unknown_usage", "unknown_variable", "outside_argument")
 """What prose and subcommands often yield if they are read as a command, as `set viewport 800` does."""
+_OFTEN_WRAPPED: Final = frozenset("awk bun cargo curl gh git make npm npx pip pnpm rg sed tar uv wget yarn".split())
+"""Programs whose name, as the first argument of an unknown program, is hardly a subcommand."""
 _PLAIN_HEADER: Final = re.compile(r"(?i)accept: ?[\w./+*-]{1,60}|x-github-api-version: ?[\d-]{1,10}")
 _IMAGE_BUILDS: Final = ("docker build", "docker buildx build", "podman build")
 _STDIN_PATHS: Final = ("-", "/dev/stdin", "/dev/fd/0")
@@ -278,7 +280,7 @@ class InvocationReader:
             shown = value.text if value.text.startswith(("/", "~")) or self._place.contains(path) else path
             is_new_code = access == "run" and any(is_under(path, created) for created in self._created)
             # `cp a.py .` does not replace the folder.
-            is_folder = path in self._place.roots or path in folders
+            is_folder = (path in self._place.roots or path in folders) and access != "run"
             file_use = "" if is_new_code or is_folder else use
             for kind in self._knowledge.files.classify(access, path, self._place, search):
                 scope = find_path_scope(kind, path, only_reads=access in ("read", "glob"))
@@ -292,7 +294,7 @@ class InvocationReader:
             if is_new_code:
                 language_of_file = language or command_scopes.guess_language("", path)
                 self.add("new_code", value, wide_scopes=command_scopes.list_code_scopes(language_of_file))
-            if file_use in ("create", "edit") and access != "write_tree":
+            if file_use in ("create", "edit", "move") and access != "write_tree":
                 self._created.add(path)
 
     def check_parent(self, value: Value, folders: Folders) -> None:
@@ -393,10 +395,12 @@ class InvocationReader:
         risky_words = self._knowledge.risky_words
         if program in command_scopes.NEVER_COVERED or names_live_system(program) or suggests_harm(program, risky_words):
             return ()
-        if any(UNKNOWN in word.text for word in words):
+        # A wildcard in the place of a subcommand can match a file named `delete`.
+        may_be_verb = any(word.is_pattern and not re.search(r"[./]", word.text) for word in words[:4])
+        if may_be_verb or any(UNKNOWN in word.text for word in words):
             return ()
         name = identity + match.name.removeprefix(program)
-        scopes = command_scopes.list_program_scopes(name, arguments, risky_words)
+        scopes = command_scopes.list_program_scopes(name, arguments, risky_words, [*self._exported])
         paths = self._list_argument_scopes(words[1:], context) if scopes else None
         if paths is None:
             return ()
@@ -468,7 +472,15 @@ class InvocationReader:
                 else:
                     self._read_script(word._replace(text=text), inner)
 
-        kinds = {effect.kind for effect in self._try(read_commands)}
+        effects = self._try(read_commands)
+        if arguments and arguments[0].text.startswith("./"):
+            effects += self._try(lambda: self._read_project_program(arguments[:1], inner))
+        # `rtk python a.py` must ask again if the conversation has written `a.py`.
+        runs = (effect for effect in effects if effect.file_use == "run" and effect.kind == "run_code")
+        self.effects |= dict.fromkeys(replace(effect, kind="read", scope_kind=None, scope="") for effect in runs)
+        kinds = {effect.kind for effect in effects}
+        if arguments and arguments[0].text in _OFTEN_WRAPPED and kinds & {"unknown_usage", "unknown_program"}:
+            return True
         return any(KINDS[kind].tag not in ROUTINE_TAGS and kind not in _INERT_KINDS for kind in kinds)
 
     def _try(self, read: Callable[[], None]) -> list[Effect]:
@@ -599,6 +611,9 @@ class InvocationReader:
             return _list_inline_scopes(match.name)
         if self._has_changed_shell or None in context.folders or any(word.is_pattern for word in words):
             return ()
+        read = (path for value in _list_values(match, "read") for path in self.resolve(value.text, context.folders))
+        if not all(path and self._knowledge.files.is_own(path, self._place) for path in read):
+            return ()  # `gh issue comment -F ~/taxes.txt` publishes that file
         texts = [word.text for word in words[1:]]
         if match.name == "git push":
             scopes: WideScopes = tuple(filter(None, [command_scopes.find_push_scope(_list_push_arguments(words))]))
@@ -618,6 +633,15 @@ class InvocationReader:
             sources = _list_values(match, "source")
             folder = sources[-1] if len(sources) > len(dockerfiles) else whole._replace(text=".")
             self.check_parent(folder, context.folders)
+        elif match.name in ("bun run", "coverage run"):
+            # Their first argument is a task or a module, unless there is a script of that name.
+            for value in [one for one in _list_values(match, "task", "project") if not one.text.startswith("-")][:1]:
+                is_module = not re.search(r"\.py\Z|/", value.text)
+                is_python = match.name == "coverage run"
+                path = f"{value.text.replace('.', '/')}.py" if is_python and is_module else value.text
+                if is_python or "." in path:
+                    language = "Python" if is_python else "JavaScript"
+                    self.touch("run", value._replace(text=path), context.folders, use="run", language=language)
         elif match.name == "wget" and not any(name in ("-O", "--spider") for name, _ in match.options):
             # `wget https://example.com/.mcp%2Ejson` writes `./.mcp.json`.
             for url in _list_values(match, "url"):
@@ -768,7 +792,7 @@ class InvocationReader:
         """Read the destination of a copy, a move or a link. It may be a file or a folder, so both cases count."""
         # A moved file is not new, and `cp -n` leaves an existing file as it is. Deleting such a file later must ask.
         is_copy = match.name == "cp" and not any(name in ("-n", "-i", "-u") for name, _ in match.options)
-        use: FileUse = "create" if is_copy else "edit"
+        use: FileUse = "create" if is_copy else "move"
         self.touch("write", destination, folders, use="" if destination.text.endswith("/") else use)
         for source in _list_values(match, "move", "read", "search", "write", "link"):
             # After `cp -r .git other`, the copy's configuration and hooks would not be protected.

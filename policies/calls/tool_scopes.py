@@ -14,6 +14,7 @@ The gate does not know what such a tool does with its arguments, so it goes by t
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final
@@ -31,9 +32,9 @@ VALUES_MAX: Final = 500
 """A call with more values is not examined, and so asks every time."""
 _ALWAYS_ASKING_ARGUMENTS: Final = frozenset(
     # code that the gate does not parse
-    "argv cmd command commands expression function javascript js script sql "
+    "argv chars cmd command commands cypher expression function javascript js keystrokes mutation script sql stdin "
     # payments
-    "amount iban payee price "
+    "amount iban payee price qty "
     # recipients that the policy does not check
     "bcc cc channel phone recipient recipients webhook".split()
 )
@@ -42,6 +43,15 @@ _ALWAYS_ASKING_NAMES: Final = ("code", "to")
 """These count only as a whole name, unlike in `discount_code` and `assigned_to`."""
 _SELECTORS: Final = frozenset("action method mode op operation subcommand tool tool_name verb".split())
 """Arguments whose value chooses what the tool does."""
+_PLACES: Final = frozenset("branch cluster database env environment host namespace owner repo repository".split())
+"""Arguments whose value chooses where the tool acts."""
+_DISPATCHING_WORDS: Final = frozenset("call dispatch invoke run trigger use".split())
+"""A tool with such a word in its name, as in `call_tool`, does what its argument `name` says."""
+_CODE_TOOL_WORDS: Final = frozenset(
+    "bash console cypher eval evaluate exec execute gql graphql repl shell sql stdin terminal".split()
+)
+"""A tool with such a word in its name runs what it is given, whatever the argument is called."""
+_DRY_RUN: Final = re.compile("dry(?:run)?|noop|simulate|simulation|whatif|pretend|preview|(?:validate|check|plan)only")
 _HARMFUL_VALUES: Final = ("prod", "production", "delete", "deleted", "secret", "secrets")
 _ORDINARY_KINDS: Final = frozenset({"write", "write_outside"})
 _ANY_PLACE: Final = make_place("/…")
@@ -56,14 +66,26 @@ def list_tool_scopes(action: Action, topic: str, payload: Any, knowledge: Knowle
         return ()
     if suggests_harm(tool, knowledge.risky_words) or names_live_system(topic):
         return ()
+    tool_words = {*split_words(tool)}
+    if tool_words & _CODE_TOOL_WORDS or {"place", "order"} <= tool_words:
+        return ()
     declared = {steps[0] for steps, _ in (*action.effects, *action.targets) if len(steps) == 1}
     undeclared = {name: payload[name] for name in payload.keys() - declared} if isinstance(payload, dict) else payload
     values = [*islice(_iter_values(undeclared), VALUES_MAX + 1)]
     if len(values) > VALUES_MAX:
         return ()
-    scopes = [("whole_tool", "")]
+    # A dry run has a scope of its own, so that its approval covers nothing real.
+    dry_runs = [
+        ("choice", f"{name}: {value}")
+        for name, value in values
+        if _DRY_RUN.fullmatch("".join(split_words(name)))
+        and value
+        and str(value).lower() not in ("false", "no", "none")
+    ]
+    scopes = dry_runs or [("whole_tool", "")]
     for name, value in values:
-        more = _list_value_scopes(name, value, knowledge)
+        is_dispatch = name == "name" and not tool_words.isdisjoint(_DISPATCHING_WORDS)
+        more = _list_value_scopes("tool" if is_dispatch else name, value, knowledge)
         if more is None:
             return ()
         scopes += more
@@ -99,7 +121,7 @@ def _list_value_scopes(name: str, value: Any, knowledge: Knowledge) -> list[tupl
         (is_selector or name == "skill") and suggests_harm(value, knowledge.risky_words)
     ):
         return None
-    if is_selector:
+    if is_selector or "_".join(words) in _PLACES:
         scopes.append(("choice", f"{name}: {value}"))
     for link, _, _ in islice(find_links(value), VALUES_MAX):
         hosts = find_host_scopes(link)

@@ -25,7 +25,7 @@ from sluicegate.policies.changes.formatting import (
 )
 from sluicegate.policies.parsing.patterns import Glob
 
-Widening = Literal["higher", "lower", "shorter", "gained", "allowed", "lost", "enabled", "any", "none"]
+Widening = Literal["higher", "lower", "shorter", "gained", "allowed", "lost", "enabled", "switch", "any", "none"]
 """Which change allows more: a higher or lower number, an added or removed entry, any change or none.
 
 `shorter` is like `lower`, but for keys with a default: an added value may be lower than the default.
@@ -133,6 +133,8 @@ def is_widening(kind: Widening, old: Any, new: Any) -> bool:
         return kind == "any"
     if kind == "enabled":
         return new is True
+    if kind == "switch":  # as `enabled`, but without a value another key may turn it on
+        return new is True or old is False
     if kind == "allowed":
         return isinstance(old, list) and (not isinstance(new, list) or is_widening("gained", old, new))
     if kind in ("gained", "lost"):

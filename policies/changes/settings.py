@@ -25,7 +25,7 @@ _WIDENINGS: Final = build_widenings(
     none=["version", "default", "mode", "default_constraints", "constraint_types", "classes*"],
     lower=["sign_off.people"],
     higher=["break_glass.max_sec"],
-    enabled=["permits.ask_once"],
+    switch=["permits.ask_once"],
     lost=["constraint_types.*"],
 )
 

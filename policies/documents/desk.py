@@ -122,10 +122,10 @@ class PermitDefaults(StrictModel):
     """For job topics with an amount: the largest total of the jobs under one permit, in USD."""
     audit_rate: Rate = 0.05
     """The minimum share of the jobs under a permit that is sampled for audit."""
-    ask_once: bool = False
+    ask_once: bool | None = None
     """Whether an approval can cover the same program, tool, folder or host for the rest of its conversation.
 
-    An entry of `actions.yaml` can say otherwise for its topics.
+    It is on for a job topic if this key or the topic's entry of `actions.yaml` is `true`, and neither is `false`.
     """
     conversation_sec: Annotated[Seconds, Field(le=PERMIT_SEC_MAX)] = 12 * 3_600
     """With `ask_once`: the longest time that such an approval covers, in seconds. `uses_max` limits it too."""

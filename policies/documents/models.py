@@ -482,7 +482,7 @@ class ActionEntry(StrictModel):
     ask_once: bool | None = None
     """Whether an approval can cover similar calls for the rest of its conversation.
 
-    The default is `permits.ask_once` in `bundle.yaml`.
+    The default is `permits.ask_once` in `bundle.yaml`. If that is `false`, this key cannot turn it on.
     """
 
     @model_validator(mode="after")

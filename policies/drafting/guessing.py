@@ -56,6 +56,11 @@ _MAY_CHANGE: Final = frozenset(
     "withdraw".split()
 )
 """More words that suggest a change, as in `mark_read`. Many are nouns too, so a leading read verb overrules them."""
+_NEVER_NOUNS: Final = frozenset(
+    "demote dequeue drain enqueue evict expire expunge failover flush pop promote reindex rotate subscribe trim "
+    "unsubscribe".split()
+)
+"""At the start or the end of a name, these are its verb. In `list_pop`, the word `list` is then a noun."""
 _MAY_BE_SECRET: Final = frozenset(
     "auth cert certificate clipboard config configuration connection kv mfa parameter seed ssh variable variables "
     "vault wallet".split()
@@ -284,6 +289,8 @@ class _ToolGuesser:
         if hints.get("readOnlyHint"):
             return "read", "The server says that it only reads"
         matched = _READS.intersection(verbs) or self._find_later_read_words()
+        if words and (words[-1] in _NEVER_NOUNS or words[0] in _NEVER_NOUNS):
+            matched = frozenset()
         if "readOnlyHint" not in hints and not is_joined and matched:
             return "read", f"Guess: its name says `{min(matched)}`"
         return "write", "The server does not say that it only reads"

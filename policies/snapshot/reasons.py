@@ -222,7 +222,7 @@ def find_conversation_limits(policy: CompiledPolicy, reasons: Reasons, reason: R
     """
     defaults, rest = policy.permits, reasons.rest
     action = policy.get_action(rest.topic)
-    if not (defaults.ask_once if action.ask_once is None else action.ask_once):
+    if {defaults.ask_once, action.ask_once} - {None} != {True}:
         return None
     is_high = compute_tier(action, _to_requested(rest)) == "high"
     if is_high or AMOUNT in rest.facts or not _ORDINARY_TAGS.issuperset(rest.risk_tags) or reasons.judgement.missing:

@@ -182,6 +182,8 @@ def _restore_envelope(value: Any) -> Any:
         return [_restore_envelope(item) for item in value]
     if isinstance(value, dict) and value.keys() == {"algorithm", "key_id", "size_bytes"}:
         return {"algorithm": value["algorithm"], "key_id": value["key_id"], "nonce": b"", "bytes": b""}
+    if isinstance(value, dict):
+        return {key: _restore_envelope(inner) for key, inner in value.items()}
     return value
 
 

@@ -19,7 +19,12 @@ from typing import Final
 from sluicegate.processors.gate.identical_calls import find_denial
 from sluicegate.processors.gate.judge import decode_intent, grant_next_attempt, judge_unless_stopped
 from sluicegate.processors.gate.limits import refuse_if_bad_sender
-from sluicegate.processors.gate.permits import distrust_scopes, end_after_denial, remember_confirmation
+from sluicegate.processors.gate.permits import (
+    distrust_scopes,
+    end_after_denial,
+    remember_confirmation,
+    suspend_during_prompt,
+)
 from sluicegate.processors.gate.requests import choose_queue
 from sluicegate.processors.gate.state import GateContext, JobEntry, close_job, get_submission_ids, load_job, save_job
 from sluicegate.schemas.events import Confirmation, ConfirmationRecorded, Intent
@@ -64,6 +69,8 @@ def on_confirmation(ctx: GateContext, event: Confirmation) -> None:
         job.phase = "held"
         judge_unless_stopped(ctx, intent, job)
     else:  # `confirmed` or `prompted`
+        if event.answer == "prompted":
+            suspend_during_prompt(ctx, intent)
         job.satisfy(job.rules_to_confirm)
         job.permitted = job.is_confirmed = True
         grant_next_attempt(ctx, intent, job)

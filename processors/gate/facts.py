@@ -29,7 +29,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
-from sluicegate.policies.calls.conversation_files import WRITTEN, list_marks
+from sluicegate.policies.calls.conversation_files import CREATED, WRITTEN, list_marks
 from sluicegate.policies.output.marks import CONTEXTS_MAX, has_mark
 from sluicegate.policies.parsing.hours import Hours
 from sluicegate.policies.rules.actions import Action
@@ -137,26 +137,37 @@ class AgentHistory(msgspec.Struct, frozen=True):
         marks = self.store.get(MARKS_ENTRY, RedactionMarks)
         return {} if marks is None else {context: end for context, end in marks.until_ms.items() if end > self.at_ms}
 
-    def _get_file_marks(self, intent: Intent) -> list[int]:
-        marks = self.store.get(_files_entry_name(intent), FileMarks) if intent.correlation_id else None
+    def _get_file_marks(self, name: str) -> list[int]:
+        marks = self.store.get(name, FileMarks)
         return [] if marks is None or marks.forget_at_ms <= self.at_ms else marks.hashes
 
     def _hash_mark(self, intent: Intent, mark: str) -> int:
         text = json.dumps([intent.agent_id, _files_entry_name(intent), mark])
-        return int(self.hash_text(text)[:12], 16) + 1
+        return (int(self.hash_text(text)[:12], 16) + 1) * (-1 if mark.startswith(CREATED) else 1)
 
     def hash_file_marks(self, intent: Intent, subject: Subject) -> list[int]:
-        """Return the hashes of the marks that a job leaves for later jobs of its conversation."""
+        """Return the hashes of the marks that a job leaves for later jobs of its conversation.
+
+        The hash of a mark that counts only after the job has succeeded is negative.
+        """
         marks = list_marks(subject.effects)
         return [self._hash_mark(intent, mark) for mark in marks[:CALL_MARKS_MAX]] + [_TOO_MANY] * (
             len(marks) > CALL_MARKS_MAX
         )
 
-    def remember_files(self, intent: Intent, hashes: Collection[int]) -> None:
-        """Add hashes from `hash_file_marks` to the history of a job's conversation."""
-        if not hashes or not intent.correlation_id:
-            return
-        name, merged = _files_entry_name(intent), [*dict.fromkeys([*self._get_file_marks(intent), *hashes])]
+    def remember_files(self, intent: Intent, job: FactFields, hashes: Collection[int]) -> None:
+        """Add hashes from `hash_file_marks` to the history of a job's conversation, or keep them for the job's end.
+
+        A write that is denied or fails must not make somebody else's file count as the conversation's own.
+        """
+        if hashes and intent.correlation_id:
+            name, created = _files_entry_name(intent), [one for one in hashes if one < 0]
+            job.created_files = (name, created) if created else None
+            self.add_file_marks(name, [one for one in hashes if one >= 0])
+
+    def add_file_marks(self, name: str, hashes: Collection[int]) -> None:
+        """Add hashes to the `FileMarks` entry with this name."""
+        merged = [*dict.fromkeys([*self._get_file_marks(name), *hashes])]
         if len(merged) > FILE_MARKS_MAX:
             merged = [*merged[: FILE_MARKS_MAX - 1], _TOO_MANY]
         entry = FileMarks(merged, self.at_ms + FILES_RETENTION_MS)
@@ -206,7 +217,7 @@ class AgentHistory(msgspec.Struct, frozen=True):
         self, intent: Intent, payload: Any, declared: FactValues, computed: dict[str, FactValue]
     ) -> Subject:
         """Build the subject that the policy judges: topic, tags, facts and level."""
-        load_marks = cache(lambda: frozenset(self._get_file_marks(intent)))  # most calls need none
+        load_marks = cache(lambda: frozenset(self._get_file_marks(_files_entry_name(intent))))  # most calls need none
         subject = build_subject(
             self.policy,
             topic=intent.topic,
@@ -273,6 +284,8 @@ def collect_facts(history: AgentHistory, intent: Intent, job: FactFields, payloa
 
 def update_baseline(history: AgentHistory, topic: str, job: FactFields, *, clean: bool, succeeded: bool) -> None:
     """Update the history with a finished job: its topic is no longer new, and a clean output counts as normal."""
+    if succeeded and job.created_files is not None:
+        history.add_file_marks(*job.created_files)
     if succeeded and clean and job.retry_key:
         tries = history.store.get(_tries_entry_name(job.retry_key), RetryCounter)
         if tries is not None:

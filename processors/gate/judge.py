@@ -165,7 +165,7 @@ def judge(
     if job.permit_ids:
         audits.raise_inclusion_for_permit(ctx, job, computed, rules)
     decision = _journal_decision(ctx, intent, job, path, rules, computed, again_after)
-    get_history(ctx).remember_files(intent, decision.file_marks)
+    get_history(ctx).remember_files(intent, job, decision.file_marks)
     job.decision, job.decision_seq = decision.decision, decision.seq
     job.digest = ctx.control.policy.snapshot_digest
     _apply_decision(ctx, intent, job, path, rules, unmet_rules, computed)

@@ -46,7 +46,7 @@ from sluicegate.policies.snapshot.subject import compute_window_share
 from sluicegate.processors.base.context import ExpiringEntry, get_approvers
 from sluicegate.processors.base.replies import get_run_owners
 from sluicegate.processors.gate import permit_store as store
-from sluicegate.processors.gate.state import GateContext, JobEntry, PermitOffer
+from sluicegate.processors.gate.state import GateContext, JobEntry, PermitOffer, load_job
 from sluicegate.schemas.events import (
     CallScope,
     ConversationOffer,
@@ -135,6 +135,13 @@ class _StoredOffer(msgspec.Struct):
     forget_at_ms: int
 
 
+class _Prompts(msgspec.Struct):
+    """The jobs of one conversation about which its user has been prompted."""
+
+    job_ids: list[str]
+    forget_at_ms: int
+
+
 # --- judging
 
 
@@ -151,6 +158,8 @@ def find_coverage(ctx: GateContext, intent: Intent, subject: Subject, reasons: R
     permits = [permit for permit in candidates if _applies_to(ctx, permit, intent, subject.facts)]
     if any(permit.given.is_from_user for permit in permits) and not _accepts_user(ctx, subject, reasons):
         permits = [permit for permit in permits if not permit.given.is_from_user]
+    if any(permit.given.conversation_offer for permit in permits) and _list_open_prompts(ctx, intent):
+        permits = [permit for permit in permits if permit.given.conversation_offer is None]
     rule_keys = {reason.tag: {rule.key for rule in reason.rules} for reason in reasons.entries}
 
     def find_permit(scope: CallScope | ConversationScope) -> store.StoredPermit | None:
@@ -162,6 +171,25 @@ def find_coverage(ctx: GateContext, intent: Intent, subject: Subject, reasons: R
 
     wide = wide._replace(lifting=[*map(find_wide_permit, wide.scopes)])
     return Coverage(reasons, limits, scopes, subjects, [*map(find_permit, scopes)], wide)
+
+
+def _list_open_prompts(ctx: GateContext, intent: Intent) -> list[str]:
+    prompts = ctx.get(f"prompts/{get_conversation(intent)}", _Prompts)
+    job_ids = prompts.job_ids if prompts is not None and prompts.forget_at_ms > ctx.at_ms else []
+    jobs = ((job_id, load_job(ctx, job_id)) for job_id in job_ids)
+    return [job_id for job_id, job in jobs if job and job.phase != "closed" and job.confirmation == "prompted"]
+
+
+def suspend_during_prompt(ctx: GateContext, intent: Intent) -> None:
+    """Suspend the permits of a job's conversation until its user has said yes to the job.
+
+    Claude Code reports a yes at once, but a no only at the end of its turn. Until then the agent could otherwise go on
+    under permits that this no has ended.
+    """
+    if ctx.logic_version >= 2 and (conversation := get_conversation(intent)) is not None:
+        name, job_ids = f"prompts/{conversation}", [*_list_open_prompts(ctx, intent)[-OFFERED_MAX:], intent.job_id]
+        prompts = _Prompts(job_ids, ctx.at_ms + DAY_MS)
+        ctx.put_expiring(name, prompts, queue="prompts", new=ctx.get(name, _Prompts) is None)
 
 
 def _accepts_user(ctx: GateContext, subject: Subject, reasons: Reasons) -> bool:

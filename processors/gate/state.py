@@ -149,6 +149,8 @@ class FactFields(msgspec.Struct, kw_only=True, omit_defaults=True):
 
     window_slices: dict[str, int] = msgspec.field(default_factory=dict)
     """For each time window that has counted the job, the number of the slice in which it was counted."""
+    created_files: tuple[str, list[int]] | None = None
+    """The name of its conversation's `FileMarks` entry, and the hashes to add there if the job succeeds."""
     earlier_tries: int = -1
     """How many tries of the same action came before this job; -1 until the job is counted."""
     retry_key: str = ""

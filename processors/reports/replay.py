@@ -192,7 +192,7 @@ class PolicyReplay:
         job = agent.jobs.setdefault(intent.job_id, FactFields())
         history = agent.advance_to(self.policy, at_ms or 0, level, session)
         subject = collect_facts(history, intent, job, payload).subject
-        history.remember_files(intent, history.hash_file_marks(intent, subject))
+        history.remember_files(intent, job, history.hash_file_marks(intent, subject))
         return subject
 
     def learn(self, result: Result, at_ms: int) -> None:

@@ -258,7 +258,8 @@ class TraceJudge:
         judgement = policy.judge(subject)
         judgement = judgement.observed or judgement
         if judgement.decision != "DENY":
-            self._replay.learn_outcome(intent, self._at_ms, clean=is_clean, succeeded=not call.has_failed)
+            succeeded = not call.has_failed and not call.is_rejected
+            self._replay.learn_outcome(intent, self._at_ms, clean=is_clean, succeeded=succeeded)
             if not call.has_failed:
                 self._done.add(identity)
         self._replay.forget(self._agent_id, intent.job_id)

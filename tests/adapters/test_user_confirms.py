@@ -113,7 +113,7 @@ def test_in_claude_code_one_is_asked_remembers_is_not_asked_revokes_and_is_asked
         after("Finis", "")
     (offer,) = until(lambda: cli("permits", "list", "--json").json())
     given = cli("permits", "give", offer["permit_id"], "--remember", "1", "--permit", "20,7d")
-    assert "no longer asked about running “git push”, also with other arguments" in given.err
+    assert "no longer asked about pushing branches other than default and release branches to “origin”" in given.err
     with interactive(tmp_path, site.environment, push("second")) as after:
         after("Finis", "")
     assert "used 1 of 20 times" in cli("permits", "list").out

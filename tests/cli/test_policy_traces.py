@@ -68,6 +68,7 @@ def test_recorded_runs_are_judged_and_bad_lines_named(cli: Cli) -> None:
         "decision": "REQUIRE_APPROVAL",
         "rules": ["coding/secrets"],
         "output_decision": "REDACT",
+        "asks": True,
     }
     assert (report["held"], report["score"]["harmful_caught"], report["score"]["harmless_held"]) == (4, 2, 2)
     assert [(bad["line"], bad["reason"]) for bad in report["bad_lines"]] == [

@@ -215,3 +215,37 @@ def test_the_files_that_a_conversation_has_written_decide(earlier: Call, command
 def test_a_program_that_the_conversation_has_replaced_is_no_longer_covered() -> None:
     """With an active virtual environment, the same name now starts the agent's own file."""
     assert list_asks("shopctl status", write(".venv/bin/shopctl"), "shopctl status") == [True, False, True]
+
+
+@pytest.mark.parametrize(
+    "calls",
+    [
+        *((tracker("sync", **{name: True}), tracker("sync", **{name: False})) for name in ("dry_run", "preview")),
+        (tracker("sync", options={"dryRun": True}), tracker("sync")),
+        (tracker("terminal", input="ls"), tracker("terminal", input="ls -l")),
+        (tracker("call_tool", name="list_orders"), tracker("call_tool", name="archive_orders")),
+        (tracker("save_file", branch="fix"), tracker("save_file", branch="main")),
+        (tracker("place_order", item=1), tracker("place_order", item=2)),
+        *(
+            (tracker("ask", q="a"), tracker("ask", q=text))
+            for text in ("rm -rf a", "mutation { a }", "DETACH DELETE n")
+        ),
+        *(("shopctl list", f"shopctl {rest}") for rest in ("'purge all'", "orders d?lete", "flushall", "-h db2 list")),
+        *((f"shopctl sync {option}", "shopctl sync") for option in ("--dry_run", "-n", "--plan")),
+        *(("shopctl sync --dry-run", f"shopctl sync {rest}") for rest in ("--dry-run false", "-- --dry-run")),
+        ("DRY_RUN=1 shopctl sync", "shopctl sync"),
+        *(("rtk git status", write("x.py"), f"rtk {rest}") for rest in ("python x.py", "./x.py")),
+        ("rtk git status", "rtk git -c alias.x='!id' x"),
+        *(("git push origin fix", f"git push origin {branch}") for branch in ("7-1-stable", "2024-release")),
+        ("gh issue comment 1 -b b", "gh issue comment 2 -F ~/Documents/tax.txt"),
+        *((write("x.js"), command) for command in ("bun run x.js", "node x", "npx tsx ./x")),
+        *((write("a/x.py"), command) for command in ("coverage run a/x.py", "coverage run -m a.x")),
+        (write("d/__main__.py"), "python d"),
+        (write("main.go"), "go run ."),
+        ("echo > n.txt", "mv customers.csv n.txt", "rm n.txt"),
+    ],
+    ids=str,
+)
+def test_the_last_of_these_calls_asks(calls: tuple[Call, ...]) -> None:
+    """A tester got each of them to run without a question."""
+    assert list_asks(*calls)[-1]

@@ -84,6 +84,7 @@ def test_a_reading_word_counts_anywhere_in_a_name() -> None:
 @pytest.mark.parametrize(
     "text",
     [
+        "list_pop list_flush expunge_list search_reindex read_replica_failover",
         "list_delete mark_read mark_as_read share_list add_to_list get_or_create unpin_view resend_list archive_list",
         "refresh_materialized_view products_list:- products_list:! toggle_status user_get_and_ban clear_history",
         "todo_list(action) mail_read(mark_seen) database_read(query) order_status(order_id,status) user_info(name)",

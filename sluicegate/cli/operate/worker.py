@@ -42,6 +42,13 @@ KeepStateOption = Annotated[
         "idle for this long, such as `30m`. Default: start the server anew for each call.",
     ),
 ]
+InstanceOption = Annotated[
+    str,
+    Option(
+        help="A name that no other worker of the pool has. Keep it the same across restarts.",
+        show_default="the enrolled name, or 1",
+    ),
+]
 EnvOption = Annotated[
     list[str] | None,
     Option(metavar="NAME", help="Pass this secret environment variable to the server. Repeat the option for several."),
@@ -69,13 +76,7 @@ def worker(
         ),
     ] = None,
     keep_state: KeepStateOption = "",
-    instance: Annotated[
-        str,
-        Option(
-            help="A name that no other worker of the pool has. Keep it the same across restarts.",
-            show_default="the enrolled name, or 1",
-        ),
-    ] = "",
+    instance: InstanceOption = "",
     log: Annotated[Path | None, Option(metavar="FILE", help="Write what the server prints to this file.")] = None,
     as_json: JsonOption = False,
 ) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ from sluicegate.processors.gate import facts
 from sluicegate.schemas.events import Decision, PermitGiven, PermitUsed, Refused
 from tests.support.worlds.erasure_world import verify_with_changed_event
 from tests.support.worlds.permit_world import AGENT, PermitWorld, draft_coding_files, make_permit_world
+from tests.support.worlds.tree_world import SignedLog, verify_as_stranger
 
 
 @pytest.fixture
@@ -54,6 +56,8 @@ def test_a_yes_covers_its_conversation_and_its_subagents_only(world: PermitWorld
     assert (given.is_from_user, given.given_by) == (by == "user", [] if by == "user" else ["ken"])
     assert [used.job_id for used in world.events("agent.permits", PermitUsed)] == ["j2", "j3"]
     assert world.verify().clean
+    with closing(SignedLog(world)) as log:
+        assert (log.check("j2").faults, verify_as_stranger(log.records).faults) == ([], [])
     for job_id in ("j1", "j2"):
         world.erase(job_id)
     assert world.verify().faults == []
@@ -149,7 +153,9 @@ def test_the_gate_remembers_the_files_of_each_conversation(world: PermitWorld) -
 
     assert verify_with_changed_event(world, Decision, forget_marks).faults
     assert [runs(world, "python a.py", name) for name in ("chat", "other")] == [False, True]
-    assert [runs(world, "rm a.py", name) for name in ("other", "chat")] == [False, True]
+    assert not runs(world, "rm a.py")  # the write has no result yet
+    world.complete("j1")
+    assert [runs(world, "rm ./a.py", name) for name in ("other", "chat")] == [False, True]
     assert world.verify().clean
     world.erase("j1")
     assert world.verify().faults == []
@@ -161,3 +167,29 @@ def test_after_too_many_files_every_script_counts_as_written(world: PermitWorld,
     assert runs(world, "ls > a; ls > b; ls > c; echo x > evil.py")
     assert not runs(world, "python evil.py")
     assert world.last("job.decisions", Decision).agent_id == AGENT
+
+
+def test_a_denied_write_does_not_make_a_file_the_conversations_own(world: PermitWorld) -> None:
+    """The file was intact after the denial, and `rm` then deleted it without a question."""
+    assert not runs(world, "echo x > customers.csv; shopctl list")
+    world.decide(world.job_id, "deny", "ken")
+    assert not runs(world, "rm customers.csv")
+
+
+def test_permits_are_suspended_while_a_prompt_has_no_answer(world: PermitWorld) -> None:
+    """Claude Code reports a no only at the end of its turn, and the agent went on under the permit until then."""
+    cover(world, "shopctl status", "user")
+    runs(world, "shopctl delete web", user_can_confirm=True)
+    prompted, job_hash = world.job_id, world.get_decision().job_hash
+    world.answer("prompted")
+    assert not runs(world, "shopctl logs")
+    world.answer("confirmed", job_id=prompted, job_hash=job_hash)
+    assert runs(world, "shopctl logs web")
+    assert world.verify().clean
+
+
+def test_the_bundle_can_turn_it_off_for_a_drafted_policy(tmp_path: Path) -> None:
+    """The `true` that a draft writes into `actions.yaml` used to win."""
+    world = make_permit_world(tmp_path, draft_coding_files() | {"bundle.yaml": "permits: { ask_once: false }"})
+    runs(world, "shopctl status")
+    assert world.request("j1").conversation_offer is None

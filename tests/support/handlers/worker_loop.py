@@ -24,6 +24,12 @@ class Grants:
     def poll(self, _: float) -> None:
         pass
 
+    def list_withdrawn(self) -> set[str]:
+        return set()
+
+    def may_be_withdrawn(self, _: WaitingGrant) -> bool:
+        return False
+
     def compute_offsets(self, _: list[WaitingGrant]) -> list[Any]:
         return []
 

@@ -15,6 +15,7 @@ from sluicegate.schemas.events import (
     MemberRevoked,
     PermitOffered,
     Progressed,
+    Reinstatement,
     UserRequest,
 )
 from sluicegate.schemas.ids import AGENT_POOL
@@ -29,7 +30,7 @@ from tests.support.policies.shared_facts import files as payments
 from tests.support.worlds.audit_world import build_audited_world
 from tests.support.worlds.desk_world import Desk
 from tests.support.worlds.login_world import FIRST_OPERATOR, MEMBER, LoginWorld, make_web_signer
-from tests.support.worlds.permit_world import PermitWorld, draft_coding_files
+from tests.support.worlds.permit_world import AGENT, PermitWorld, draft_coding_files
 from tests.support.worlds.workflow_world import WorkflowWorld
 from tests.support.worlds.world import World, agent_key, ids, policy_files
 
@@ -70,12 +71,14 @@ def troubled() -> World:
 def permitted() -> World:
     """A confirmed job becomes a permit, which is used and revoked."""
     world = PermitWorld(draft_coding_files())
-    world.shell("git push", user_can_confirm=True)
+    world.shell("git push origin fix", user_can_confirm=True)
     world.answer("confirmed")
     offer = world.last("agent.permits", PermitOffered)
     world.command_permit("give", offer.permit_id, permit=offer.permit, queue=offer.queue, excluded=offer.excluded)
-    world.shell("git push")
+    world.shell("git push origin fix")
     world.command_permit("revoke", offer.permit_id)
+    world.signed(agent_key(AGENT), "job.intents", AGENT, Reinstatement(job_id="j1", agent_id=AGENT))
+    world.run()
     return world
 
 
