@@ -31,7 +31,9 @@ def draft(*, is_strict: bool = False) -> CompiledPolicy:
 def list_asks(*calls: Call, is_strict: bool = False) -> list[bool]:
     """Return for each call of one conversation whether it asks. A text is a shell command."""
     pairs = [("Bash", {"command": call}) if isinstance(call, str) else call for call in calls]
-    run = RecordedRun("a", WORKSPACE, calls=[RecordedCall(index, *pair, 0) for index, pair in enumerate(pairs)])
+    run = RecordedRun(
+        "a", WORKSPACE, calls=[RecordedCall(index, tool, arguments, 0) for index, (tool, arguments) in enumerate(pairs)]
+    )
     report = TraceJudge(draft(is_strict=is_strict), "coder", "claude").judge_runs([run])
     assert report.asked == sum(call.asks for call in report.calls)
     return [call.asks for call in report.calls]
