@@ -63,6 +63,7 @@ _DRY_RUN: Final = re.compile(
 _OFF: Final = re.compile(r"(?i)false|no|none|off|\d+")
 """Matches a value that makes an option no dry run, as in `--dry-run false` and `-n 20`."""
 _PHRASE: Final = re.compile(r"\s*[a-z][\w:-]*(?:\s+\S+){0,3}\s*")
+_LONG_NAME: Final = re.compile(r"[a-z0-9]+(?:-[a-z0-9]+){3,}")
 _DECISIVE: Final = re.compile(
     r"-[A-Za-z]?[fryR][A-Za-z]?|--(?:.*-)?(?:yes|all|recursive|admin|global|unsafe|insecure|exec|eval|command)(?:[-=].*)?"
     r"|--no-(?:dry|confirm|verify|sandbox).*|--dangerous.*|exec|execute|eval|shell|console|repl|sql"
@@ -149,7 +150,11 @@ def list_program_scopes(
     ``variables`` are the assignments that the program gets, such as `DRY_RUN=1`.
     """
     if has_harmful_argument(arguments, risky_words):
-        return ()
+        # In `status remove-the-old-cart`, the long word is probably a branch or a task. It may also be a subcommand, so
+        # an approval covers only exactly these words.
+        is_plain = len(arguments) == 2 and not has_harmful_argument(arguments[:1], risky_words)
+        is_name = is_plain and arguments[0].isalpha() and _LONG_NAME.fullmatch(arguments[1])
+        return (("command", f"{name} {' '.join(arguments)}"),) if is_name else ()
     # A dry run has a scope of its own, so that its approval covers nothing real.
     options = [*takewhile(lambda text: text != "--", arguments), ""]
     dry_runs = [text for text, value in pairwise(options) if _DRY_RUN.fullmatch(text) and not _OFF.fullmatch(value)]

@@ -111,7 +111,7 @@ def test_in_claude_code_one_is_asked_remembers_is_not_asked_revokes_and_is_asked
         assert list_branches() == []
         after("", "\r")
         after("Finis", "")
-    (offer,) = until(lambda: cli("permits", "list", "--json").json())
+    (offer,) = until(lambda: [one for one in cli("permits", "list", "--json").json() if one["state"] == "offered"])
     given = cli("permits", "give", offer["permit_id"], "--remember", "1", "--permit", "20,7d")
     assert "no longer asked about pushing branches other than default and release branches to “origin”" in given.err
     with interactive(tmp_path, site.environment, push("second")) as after:
