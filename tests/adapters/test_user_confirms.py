@@ -121,7 +121,8 @@ def test_in_claude_code_one_is_asked_remembers_is_not_asked_revokes_and_is_asked
     with interactive(tmp_path, site.environment, push("third")) as after:
         after("publishes", "\x1b")
     assert list_branches() == ["first", "second"]
-    assert cli("permits", "list", "--json").json() == [], "a prompt that was not confirmed offers nothing"
+    remaining = cli("permits", "list", "--json").json()
+    assert [one["is_from_user"] for one in remaining] == [True], "only the first prompt was confirmed"
     assert site.ken.requests() == []
     assert cli("verify").code == 0
 
@@ -225,6 +226,23 @@ def test_a_framework_asks_in_its_own_approval_step(
         site.approve(payee)
     go_on(gate.resume(parked, confirmed={} if answer is None else {job_id: answer}))
     assert paid == ([] if answer is False else [payee])
+
+
+def test_the_question_says_what_a_yes_also_covers(site: ApiTenant) -> None:
+    """Every client shows this `user_question`."""
+
+    def submit(command: str) -> dict[str, Any]:
+        call = {"topic": "job.claude.bash", "payload": {"command": command}, "session": {"workspace": "/home/dev/shop"}}
+        options = {"correlation_id": "asked-once", "user_can_confirm": True, "wait_sec": 0}
+        return dict(site.http.post("/v1/jobs", json=call | options).json())
+
+    first = submit("shopctl status")
+    assert "A yes also covers “shopctl” with any subcommand" in first["user_question"]
+    site.http.post(f"/v1/jobs/{first['job_id']}/confirm", json={"answer": "confirmed"}).raise_for_status()
+    assert submit("shopctl logs").get("user_question") is None
+    last = submit("shopctl delete web")
+    assert "also covers" not in last["user_question"]
+    site.http.post(f"/v1/jobs/{last['job_id']}/confirm", json={"answer": "declined"}).raise_for_status()
 
 
 def test_a_typescript_program_asks_its_user(site: ApiTenant) -> None:
