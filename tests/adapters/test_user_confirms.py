@@ -44,6 +44,7 @@ pytestmark = pytest.mark.kafka
 ParkedRun = tuple[Any, Any, Callable[[Any], Any]]
 """The gate, the parked run, and a function that continues it."""
 OWN_FILES = {
+    "bundle.yaml": "permits: { audit_rate: 0 }",  # otherwise a random audit sometimes appears among the requests
     "agents.yaml": "agents: [{ id: bot, owner: no-owner-yet, version: '1', key: { kind: hmac } }]",
     "reviewers.yaml": "people: [{ id: ken, name: Ken, roles: [approver, lead] }]",
     "shop.yaml": """rules: [{ id: pay, match: { topics: [job.shop.pay] }, decision: require_approval,
