@@ -401,7 +401,8 @@ class InvocationReader:
             return ()
         name = identity + match.name.removeprefix(program)
         scopes = command_scopes.list_program_scopes(name, arguments, risky_words, [*self._exported])
-        paths = self._list_argument_scopes(words[1:], context) if scopes else None
+        may_wrap = match.kind == "unknown_program"
+        paths = self._list_argument_scopes(words[1:], context, may_wrap=may_wrap) if scopes else None
         if paths is None:
             return ()
         if program in command_scopes.LANGUAGES:
@@ -430,7 +431,9 @@ class InvocationReader:
                 scopes += found
         return tuple(scopes)
 
-    def _list_argument_scopes(self, arguments: Sequence[Value], context: Context) -> WideScopes | None:
+    def _list_argument_scopes(
+        self, arguments: Sequence[Value], context: Context, *, may_wrap: bool
+    ) -> WideScopes | None:
         """Return the scopes of the outside paths among the arguments of an unknown program.
 
         Return None if an argument makes the command ask every time, such as a secret file or a dangerous command.
@@ -455,10 +458,13 @@ class InvocationReader:
                 scopes += [("paths", folder) for _, folder in effect.wide_scopes]
             elif effect.kind not in ("read", "write"):
                 return None
-        return None if self._hides_harm(arguments, context) else tuple(dict.fromkeys(scopes))
+        return None if self._hides_harm(arguments, context, may_wrap=may_wrap) else tuple(dict.fromkeys(scopes))
 
-    def _hides_harm(self, arguments: Sequence[Value], context: Context) -> bool:
-        """Return whether arguments would be a command that waits, if the unknown program were a wrapper for them."""
+    def _hides_harm(self, arguments: Sequence[Value], context: Context, *, may_wrap: bool = True) -> bool:
+        """Return whether arguments would be a command that waits, if the unknown program were a wrapper for them.
+
+        With ``may_wrap``, the scripts that such a command would run are recorded as files that the call reads.
+        """
         inner = context._replace(stdin=None, launcher="")
 
         def read_commands() -> None:
@@ -476,7 +482,7 @@ class InvocationReader:
         if arguments and arguments[0].text.startswith("./"):
             effects += self._try(lambda: self._read_project_program(arguments[:1], inner))
         # `rtk python a.py` must ask again if the conversation has written `a.py`.
-        runs = (effect for effect in effects if effect.file_use == "run" and effect.kind == "run_code")
+        runs = (effect for effect in effects if may_wrap and effect.file_use == "run" and effect.kind == "run_code")
         self.effects |= dict.fromkeys(replace(effect, kind="read", scope_kind=None, scope="") for effect in runs)
         kinds = {effect.kind for effect in effects}
         if arguments and arguments[0].text in _OFTEN_WRAPPED and kinds & {"unknown_usage", "unknown_program"}:
