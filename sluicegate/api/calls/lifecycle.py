@@ -140,7 +140,7 @@ class Calls:
         if series.own_ids:
             if job.has_ended:
                 return job.state == "expired" and series.own_ids == "resumed"
-            return job.runner is None and job.job_id not in self._waiters
+            return job.runner is None and not self.is_waited_for(job.job_id)
         if not job.has_ended:
             return True
         is_recent = job.has_waited_for_person or wall_clock.now_ms() - job.ended_at_ms < JOIN_MS_MAX
@@ -172,7 +172,7 @@ class Calls:
         If its first caller has cancelled it, it has not ended yet: only a worker can say that it has not started.
         """
         job = await self._jobs.read_in_turn(job_id)
-        is_new_caller = self._submitters.get(job_id) != claim and not self.has_joined(job_id, claim)
+        is_new_caller = self._is_new_caller(job_id, claim)
         is_needed = bool(job.job_hash) and _awaits_worker(job) and is_new_caller and not self.is_waited_for(job_id)
         if is_needed:
             await self._jobs.reinstate(job_id)
@@ -187,10 +187,13 @@ class Calls:
         if not job.job_hash:
             self._submitters[job_id] = claim
             await submit(job_id)
-        elif self._submitters.get(job_id) != claim and not self.has_joined(job_id, claim):
+        elif self._is_new_caller(job_id, claim):
             if job.is_withdrawn_by_agent:
                 raise Declined("id_reused", f"job `{job_id}` was cancelled; ask `/v1/calls` for a new id")
             self._joined[job_id, claim] = True
+
+    def _is_new_caller(self, job_id: str, claim: str) -> bool:
+        return self._submitters.get(job_id) != claim and not self.has_joined(job_id, claim)
 
     def has_joined(self, job_id: str, claim: str) -> bool:
         """Return whether a caller has joined a job that another caller submitted, as far as this instance knows."""
@@ -270,7 +273,7 @@ class Calls:
         async with self._lock(job_id):
             self._stop_waiting(job_id, claim)  # its request may not have noticed yet that nobody listens
             job = await jobs.require_job(job_id)
-            is_wanted = job_id in self._waiters
+            is_wanted = self.is_waited_for(job_id)
             if _can_withdraw(job) and not is_wanted:
                 with suppress(Declined):  # it has started
                     return await jobs.withdraw(job_id)

@@ -533,11 +533,10 @@ class AgentJobs:
             raise Declined("too_late", "this attempt has its grant and may run, but no other follows; wait for its end")
         return job
 
-    async def reinstate(self, job_id: str) -> TrackedJob:
+    async def reinstate(self, job_id: str) -> None:
         """Take back any cancellation of a job that waits for a worker. The job may have ended meanwhile."""
         if self._backend.logic_version >= 2:
             await self._await_reply(Reinstatement(job_id=job_id, agent_id=self.agent_id))
-        return self.get_job(job_id)
 
     async def _await_reply(self, event: Withdrawal | Reinstatement) -> None:
         """Write an event about a job that has its grant, and wait until the gate has handled it."""
