@@ -13,7 +13,7 @@ from sluicegate.schemas.records import ScopeKind
 
 WideScopes = tuple[tuple[str, str], ...]
 """The kind and subject of each thing that a conversation's approvals must cover, such as `("host", "a.example")`."""
-FileUse = Literal["", "create", "edit", "move", "delete", "run", "program"]
+FileUse = Literal["", "create", "edit", "move", "delete", "run", "program", "tag", "push"]
 
 
 class Effect(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -26,8 +26,8 @@ class Effect(msgspec.Struct, frozen=True, omit_defaults=True):
 
     The remaining fields are for the gate, and reviewers do not get them. A permit for one conversation covers the
     effect if it names all ``wide_scopes``. ``file`` is the normal form of a path that the conversation's history is
-    about, and ``file_use`` says what the call does with it. For `program`, it is only a name. ``language`` is that of a
-    script.
+    about, and ``file_use`` says what the call does with it. For `program` and `tag`, it is only a name, and for `push`
+    the words of `git push`. ``language`` is that of a script.
     """
 
     kind: str

@@ -9,6 +9,7 @@ Steps use no random ids. The same cause always gives the same id, so a replay wr
 from __future__ import annotations
 
 import hashlib
+import re
 from typing import Final
 
 from sluicegate.schemas.payload import join_framed
@@ -66,6 +67,15 @@ TOKEN_ID_CHARS: Final = 12
 def token_sha256(token: str) -> str:
     """Return the SHA-256 in hex of a person's or agent's token, which is what gets stored."""
     return hashlib.sha256(token.encode()).hexdigest()
+
+
+def is_token_conversation(conversation: str | None) -> bool:
+    """Return whether the agent API has named this conversation, for all calls with one token that name none.
+
+    >>> is_token_conversation("token-3f9a1c07be52-000004"), is_token_conversation("chat-7")
+    (True, False)
+    """
+    return re.fullmatch(r"token-[0-9a-f]+-[0-9]{6,}", conversation or "") is not None
 
 
 def is_in_conversation(correlation_id: str | None, conversation: str | None) -> bool:

@@ -156,6 +156,13 @@ class UserRequest(Event, kw_only=True):
     request: UserWords
 
 
+class ConversationEnded(Event, kw_only=True):
+    """The agent has ended a conversation, so the approvals that were given for the rest of it cover nothing more."""
+
+    agent_id: AgentId
+    conversation: CorrelationId
+
+
 class Withdrawal(Event, kw_only=True):
     """The agent no longer wants a job to run."""
 

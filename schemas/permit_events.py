@@ -88,7 +88,7 @@ class PermitEnded(PermitEvent, kw_only=True):
     """A permit ends before its time."""
 
     end: PermitEnd
-    by: Annotated[str | None, "key id of the person who ended it, if one did"] = None
+    by: Annotated[str | None, "key id of the person or the agent who ended it, if one did"] = None
     job_id: JobId | None = None
     reason: Reason | None = None
 

@@ -88,7 +88,7 @@ SHARED_BRANCH: Final = (
     r"|[v\d][\dx._-]*[/_-](?:stable|release|lts|maint|maintenance)"
 )
 """A pattern for the usual names of default branches, release branches and tags, in lower case."""
-_BRANCH_NAME: Final = re.compile(r"\w[\w./-]*")
+BRANCH_NAME: Final = re.compile(r"\w[\w./-]*")
 _PLAIN_PUSH_OPTIONS: Final = frozenset("-u -q -v --set-upstream --quiet".split())
 _DISCUSSION: Final = re.compile(r"gh (?:pr|issue) (?:create|comment|edit|review|ready|close|reopen)")
 _DISCUSSION_ENDPOINT: Final = re.compile(
@@ -159,14 +159,16 @@ def list_program_scopes(
     options = [*takewhile(lambda text: text != "--", arguments), ""]
     dry_runs = [text for text, value in pairwise(options) if _DRY_RUN.fullmatch(text) and not _OFF.fullmatch(value)]
     dry_runs += [text for text in variables if _DRY_RUN.fullmatch(f"--{text}")]
-    scopes = [("usage", f"{name} {' '.join(dry_runs)}") if dry_runs else ("whole_program", name)]
-    for text, following in zip(arguments, [*arguments[1:], ""], strict=False):
+    systems, scopes = [], []
+    for text, following in pairwise([*arguments, ""]):
         option, equals, _ = text.partition("=")
         if _SELECTS_SYSTEM.fullmatch(option) or (text == "-h" and following[:1].isalnum()):
-            scopes.append(("usage", f"{name} {text}" if equals else f"{name} {text} {following}"))
+            systems.append(text if equals else f"{text} {following}")
         elif is_word(text) and _DECISIVE.fullmatch(text):
             scopes.append(("usage", f"{name} {option}"))
-    return tuple(dict.fromkeys(scopes))
+    # Likewise, a yes to `--env staging` says nothing about the system that the program uses without that option.
+    limits = " ".join([*dry_runs, *systems])
+    return tuple(dict.fromkeys([("usage", f"{name} {limits}") if limits else ("whole_program", name), *scopes]))
 
 
 def find_push_scope(arguments: Sequence[str]) -> tuple[str, str] | None:
@@ -182,7 +184,7 @@ def find_push_scope(arguments: Sequence[str]) -> tuple[str, str] | None:
     remote, *refspecs = [text for text in arguments if not text.startswith("-")] or [""]
     branches = [refspec.rpartition(":")[2].removeprefix("refs/heads/") for refspec in refspecs]
     if not branches or not all(
-        _BRANCH_NAME.fullmatch(branch) and "HEAD" not in branch.upper().split("/")[-1:] for branch in branches
+        BRANCH_NAME.fullmatch(branch) and "HEAD" not in branch.upper().split("/")[-1:] for branch in branches
     ):
         return None
     is_plain = _PLAIN_PUSH_OPTIONS.issuperset(text for text in arguments if text.startswith("-"))

@@ -45,6 +45,8 @@ def list_marks(effects: Iterable[Effect]) -> list[str]:
 
 
 def _iter_own_marks(effect: Effect) -> Iterator[str]:
+    if effect.file_use == "tag":
+        yield f"{WRITTEN}tag {effect.file}"
     if effect.file_use not in ("create", "edit", "move"):
         return
     path = fold_path(effect.file)
@@ -81,6 +83,13 @@ def _is_test(effect: Effect) -> bool:
     return effect.language != SHELL and _TEST_FILE.fullmatch(effect.file.rpartition("/")[2]) is not None
 
 
+def _has_other_meaning(effect: Effect, has_mark: HasMark) -> bool:
+    """Return whether the conversation has replaced a program, or has made a tag of what looks like a branch."""
+    if effect.file_use == "push":
+        return any(has_mark(f"{WRITTEN}tag {name}") for name in re.split("[ :]", effect.file))
+    return effect.file_use == "program" and has_mark(f"{WRITTEN}program {fold_path(effect.file)}")
+
+
 def apply_marks(effects: Iterable[Effect], had_mark: HasMark) -> tuple[Effect, ...]:
     """Return the effects of a call, given the files that its conversation and its own earlier parts have written."""
     own_marks: set[str] = set()
@@ -94,7 +103,7 @@ def apply_marks(effects: Iterable[Effect], had_mark: HasMark) -> tuple[Effect, .
         result.append(effect)
         if effect.file_use == "delete" and _is_own(effect.file, has_mark):
             result[-1] = replace(effect, kind="clean_up")
-        elif effect.file_use == "program" and has_mark(f"{WRITTEN}program {fold_path(effect.file)}"):
+        elif _has_other_meaning(effect, has_mark):
             result[-1] = replace(effect, scope_kind=None, scope="", wide_scopes=())
         elif effect.file_use == "run" and not _is_test(effect) and _is_written(effect, has_mark):
             where = effect.subject, effect.argument, effect.start, effect.end

@@ -126,6 +126,8 @@ _OFTEN_WRAPPED: Final = frozenset("awk bun cargo curl gh git make npm npx pip pn
 """Programs whose name, as the first argument of an unknown program, is hardly a subcommand."""
 _PLAIN_HEADER: Final = re.compile(r"(?i)accept: ?[\w./+*-]{1,60}|x-github-api-version: ?[\d-]{1,10}")
 _IMAGE_BUILDS: Final = ("docker build", "docker buildx build", "podman build")
+_TASK_FILES: Final = {"make": "Makefile", "just": "justfile", "task": "Taskfile.yml", "rake": "Rakefile"}
+"""The file from which each task runner takes its commands."""
 _STDIN_PATHS: Final = ("-", "/dev/stdin", "/dev/fd/0")
 _JQ_BEYOND_INPUT: Final = re.compile(r'(?<![\w."])env\b|\$\s*ENV|\A\s*(?:import|include)\s')
 """Finds where a jq filter reads more than its input: `env`, `$ENV`, `import` and `include`."""
@@ -585,7 +587,14 @@ class InvocationReader:
             self._touch_cwd("run", whole, match.name, context.folders)
         elif match.effect != "none":
             scope = _find_command_scope(match, words) if self._is_described_by_words(context) else NO_SCOPE
-            self.add(match.effect, whole, match.name, scope, wide_scopes=self._list_known_scopes(match, words, context))
+            wide_scopes = self._list_known_scopes(match, words, context)
+            is_branch_push = any(kind == "branches" for kind, _ in wide_scopes)
+            pushed = {"file_use": "push", "file": " ".join(_list_push_arguments(words))} if is_branch_push else {}
+            self.add(match.effect, whole, match.name, scope, wide_scopes=wide_scopes, **pushed)
+        if match.name == "git tag" and match.effect != "read":  # a later `git push` cannot tell it from a branch
+            for word in words[2:]:
+                if command_scopes.BRANCH_NAME.fullmatch(word.text):
+                    self.add("write", whole, match.name, file_use="tag", file=word.text)
 
         if match.searches_cwd:
             # `rg x` searches the working folder. `grep x` reads its input, unless a wildcard supplies `-r`.
@@ -648,6 +657,8 @@ class InvocationReader:
                 if is_python or "." in path:
                     language = "Python" if is_python else "JavaScript"
                     self.touch("run", value._replace(text=path), context.folders, use="run", language=language)
+        elif match.name in _TASK_FILES:
+            self._read_task_file(match, whole, context)
         elif match.name == "wget" and not any(name in ("-O", "--spider") for name, _ in match.options):
             # `wget https://example.com/.mcp%2Ejson` writes `./.mcp.json`.
             for url in _list_values(match, "url"):
@@ -655,6 +666,16 @@ class InvocationReader:
                 escaped_name = without_query.rpartition("/")[2]
                 name = re.sub("%([0-9A-Fa-f]{2})", lambda escape: chr(int(escape[1], 16)), escaped_name)
                 self._read_created(url._replace(text=f"./{name}"), context)
+
+    def _read_task_file(self, match: Invocation, whole: Value, context: Context) -> None:
+        """Read a file such as `Makefile` as a script, unless the command only runs checks such as `make test`."""
+        tasks = [split_words(value.text) for value in _list_values(match, "task") if "=" not in value.text]
+        if tasks and all(words and words[0] in _CHECKING_WORDS for words in tasks):
+            return
+        for name in [value.text for value in _list_values(match, "source")] or [_TASK_FILES[match.name]]:
+            for path in self._resolve_known(name, context.folders):
+                script = {"file_use": "run", "file": path, "language": command_scopes.SHELL}
+                self.add("run_code", whole, name, ("program", match.name), **script)
 
     def _is_described_by_words(self, context: Context) -> bool:
         """Return whether a command runs in the workspace and gets nothing but its words."""

@@ -48,7 +48,7 @@ The name of a branch or tag does not belong here, because an agent can choose it
 _PRINTS_ONE_TOKEN: Final = re.compile(
     # Other fields of a date can be blank or start with a blank, as `%n` and `%e` do.
     r"date(?: -u)? \+(?:%(?:-?[YymdHMSsFTjuVbBaA]|\d?N)[\w:.-]*)+(?:%[zZ])?|"
-    r"nproc|whoami|id -[ug]|uname(?: -[smr])?|uuidgen|wc -[lcw]"
+    r"nproc|whoami|hostname|id -[ug]|uname(?: -[smr])?|uuidgen|wc -[lcw]"
 )
 """Matches commands that always print exactly one harmless word: `date +%Y-%m-%d`, `nproc`, `wc -l`."""
 _KEEPS_LINES: Final = re.compile(

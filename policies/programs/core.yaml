@@ -51,7 +51,7 @@ files:
     node_modules, dist, build, out, target, coverage, htmlcov, __pycache__, .venv, venv, .tox, .nox, .next, .nuxt,
     .turbo, .svelte-kit, .gradle, ".*cache", "*.egg-info", "*.pyc", "*.o", "*.class", "*.tsbuildinfo", "*.log", "*.tmp",
     "*.orig", "*.rej", ".coverage*", .DS_Store, test-results, playwright-report, _build, obj,
-    .terraform, staticfiles, storybook-static,
+    .terraform, staticfiles, storybook-static, tmp,
   ]
   data: ["*.db", "*.sqlite", "*.sqlite3", "*.dump", "*.rdb", "*.sql.gz", "*backup*.sql"]
 

@@ -151,10 +151,11 @@ programs:
   - commands: ["bun *.ts|*.tsx|*.mts|*.cts|*.js|*.jsx|*.mjs|*.cjs"]
     arguments: script
     examples: { "bun --watch src/cli.ts -e x": [run_code], "bun ~/x.ts": [unknown], "bun deploy.ts": [operate, run_code] }
-  - commands: ["bun *:*"]  # a name without a colon may be a program in `node_modules`
+  - commands: ["bun|pnpm|yarn *:*"]  # a name without a colon may be a program in `node_modules`
     effect: run_code
     arguments: task project...
-    examples: { "bun --filter web docs:build": [run_code], "bun db:reset": [operate, run_code] }
+    examples: { "bun --filter web docs:build": [run_code], "bun db:reset": [operate, run_code],
+                "pnpm api:generate": [run_code], "yarn docs:deploy": [operate, run_code] }
   - commands: ["npm|yarn"]
     options: >-
       -s -r -w= -F= -C=folder --silent --recursive --filter= --workspace= --workspaces --prefix=folder --dir=folder

@@ -275,7 +275,7 @@ programs:
     options: >-
       -c -v -L= -q=jq -s= -S= -a= -A= -b= -B= -H= -l= -j= -i= --json= --jq=jq --template= --limit= --state= --search=
       --author= --assignee= --label= --base= --head= --branch= --workflow= --status= --event= --commit= --job= --user=
-      --comments --log --log-failed --name-only --patch --color= --watch --interval= --exit-status --required
+      --comments --log --log-failed --name-only --patch --color= --watch? --interval= --exit-status --required
       --created= --merged --closed --match= --exclude-drafts --exclude-pre-releases --mention=
       --fail-fast --verbose --draft --all --owner= --language= --sort= --order= --milestone= --attempt= --yaml --compact
     arguments: "/(https://github\\.com/)?[^:]*|[^/]*/..."

@@ -215,6 +215,11 @@ def find_permit_limits(policy: CompiledPolicy, reasons: Reasons, reason: Reason)
     return merge_permits(map(get_limits, reason.rules))
 
 
+def asks_once(policy: CompiledPolicy, topic: str) -> bool:
+    """Return whether `ask_once` is on for a job topic. A `false` in the bundle or in the action wins."""
+    return {policy.permits.ask_once, policy.get_action(topic).ask_once} - {None} == {True}
+
+
 def find_conversation_limits(policy: CompiledPolicy, reasons: Reasons, reason: Reason) -> Permit | None:
     """Return how long and how often one approval may lift a reason in its conversation; None if each call must ask.
 
@@ -222,7 +227,7 @@ def find_conversation_limits(policy: CompiledPolicy, reasons: Reasons, reason: R
     """
     defaults, rest = policy.permits, reasons.rest
     action = policy.get_action(rest.topic)
-    if {defaults.ask_once, action.ask_once} - {None} != {True}:
+    if not asks_once(policy, rest.topic):
         return None
     is_high = compute_tier(action, _to_requested(rest)) == "high"
     if is_high or AMOUNT in rest.facts or not _ORDINARY_TAGS.issuperset(rest.risk_tags) or reasons.judgement.missing:

@@ -1,10 +1,12 @@
 """Record what the agent API must remember about a conversation beyond one process. Pure.
 
-The gate decides nothing by these events. It only checks their sender and copies them into its journal, which every
-instance of the agent API reads:
+The gate decides nothing by two of these events. It only checks their sender and copies them into its journal, which
+every instance of the agent API reads:
 
     Delivery       the result of a call has reached its caller, or has failed to
     UserRequest    what the user has written in a conversation so far
+
+The third, `ConversationEnded`, ends the permits that were given for the rest of that conversation.
 """
 
 from __future__ import annotations
@@ -13,8 +15,9 @@ from typing import Final
 
 from sluicegate.policies.rules.intents import NAME_CHARS_MAX
 from sluicegate.processors.gate.limits import check_envelope, refuse_if_bad_sender
+from sluicegate.processors.gate.permit_store import end_permits, list_conversation_permits
 from sluicegate.processors.gate.state import GateContext, load_job
-from sluicegate.schemas.events import Delivery, DeliveryRecorded, UserRequest, UserRequestRecorded
+from sluicegate.schemas.events import ConversationEnded, Delivery, DeliveryRecorded, UserRequest, UserRequestRecorded
 
 REQUEST_BYTES_MAX: Final = 20_000
 """The largest envelope of a user's request. The agent API keeps the last 16 kB of the text."""
@@ -57,3 +60,11 @@ def on_user_request(ctx: GateContext, event: UserRequest) -> None:
         )
         return
     ctx.journal(UserRequestRecorded, job_id=job_id, agent_id=event.agent_id, request=event.request)
+
+
+def on_conversation_ended(ctx: GateContext, event: ConversationEnded) -> None:
+    """End the permits that cover the rest of a conversation, so that a later one with the same id starts afresh."""
+    if not refuse_if_bad_sender(ctx, "", event.agent_id, "conversation"):
+        ctx.note("conversation", f"{event.conversation[:NAME_CHARS_MAX]} has ended", None, event.agent_id)
+        permit_ids = list_conversation_permits(ctx, event.conversation)
+        end_permits(ctx, permit_ids, "revoked", by=f"agent/{event.agent_id}", reason="its conversation has ended")

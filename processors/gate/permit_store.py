@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from sluicegate.policies.rules.windows import from_millionths, to_millionths
+from sluicegate.policies.snapshot.reasons import asks_once
 from sluicegate.processors.gate.state import GateContext
 from sluicegate.schemas.events import (
     ConversationScope,
@@ -85,13 +86,12 @@ def _hash_conversation(conversation: str) -> str:
     return "/" + hashlib.sha256(conversation.encode()).hexdigest()
 
 
-def end_conversation_permits(ctx: GateContext, conversation: str, by: str | None, job_id: str) -> None:
-    """End all permits that cover the rest of a conversation, because somebody has denied one of its calls."""
+def list_conversation_permits(ctx: GateContext, conversation: str) -> list[str]:
+    """Return the ids of the permits that cover the rest of a conversation."""
     stored = (
         ctx.get(_entry_name(name), StoredPermit) for name in list_permit_ids(ctx, [_hash_conversation(conversation)])
     )
-    own = [permit.given.permit_id for permit in stored if permit and permit.given.conversation == conversation]
-    end_permits(ctx, own, "denied", by=by, job_id=job_id)
+    return [permit.given.permit_id for permit in stored if permit and permit.given.conversation == conversation]
 
 
 def find_outside_end(terms: PermitTerms, policy: CompiledPolicy, control: ControlState) -> PermitEnd | None:
@@ -107,6 +107,8 @@ def find_outside_end(terms: PermitTerms, policy: CompiledPolicy, control: Contro
         return "agent_changed"
     if isinstance(terms, PermitGiven) and not all(map(policy.get_reviewer, terms.listed_givers)):
         return "reviewer_removed"
+    if isinstance(terms, PermitGiven) and terms.conversation_offer is not None and not asks_once(policy, terms.topic):
+        return "rule_changed"
     has_rules = (policy.rule_keys.issuperset(scope.rules.split()) for scope in list_chosen_scopes(terms))
     return None if any(has_rules) else "rule_changed"
 

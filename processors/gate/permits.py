@@ -472,7 +472,9 @@ def end_after_denial(ctx: GateContext, intent: Intent, by: str | None) -> None:
     The gate cannot tell which part of a call a person objected to, so all of these permits end.
     """
     if ctx.logic_version >= 2 and (conversation := get_conversation(intent)) is not None:
-        store.end_conversation_permits(ctx, conversation, by, intent.job_id)
+        store.end_permits(
+            ctx, store.list_conversation_permits(ctx, conversation), "denied", by=by, job_id=intent.job_id
+        )
 
 
 def on_permit_command(ctx: GateContext, event: PermitCommandForwarded) -> None:

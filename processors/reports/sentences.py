@@ -84,6 +84,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.DeliveryRecorded: f"the result of {JOB} is delivered: {{is_delivered}}",
     ev.UserRequest: "the agent API reports what the user of {agent_id} has written in {job_id}",
     ev.UserRequestRecorded: "the user of {agent_id} has written in {job_id}",
+    ev.ConversationEnded: "{agent_id} ends the conversation {conversation}",
     # approvals
     ev.ApprovalRequest: f"{REQUEST} goes to queue {{queue}} until {{expires_at_ms}}{{reason:: @}}",
     ev.RequestErased: "the key service reports that the payload of request {request_id} is erased",

@@ -466,7 +466,7 @@ class Client(_Operations[Status, Any]):
         return self._send(_TOOLS_REQUEST)
 
     def end_conversation(self, conversation_id: str) -> list[str]:
-        """End a conversation that will not be resumed: withdraw its jobs that have not started.
+        """End a conversation that will not be resumed: withdraw its jobs that have not started, and end its permits.
 
         Args:
             conversation_id: The id that you gave to `conversation`, or as `correlation_id`.

@@ -55,7 +55,8 @@ from sluicegate.policies.output.loggable import (
     restore,
 )
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.schemas.ids import TOKEN_ID_CHARS, token_sha256
+from sluicegate.schemas.events import ConversationEnded
+from sluicegate.schemas.ids import TOKEN_ID_CHARS, derive_id, token_sha256
 from sluicegate.schemas.session import Session
 from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.schemas.tool_definitions import definition_hash, definition_text, describe_changes
@@ -398,12 +399,15 @@ async def cancel_call(ctx: RequestContext, params: Cancellation) -> JobStatus:
 
 
 async def end_conversation(ctx: RequestContext, params: ConversationEnd) -> Withdrawn:
-    """End a conversation: withdraw all its jobs that have not started.
+    """End a conversation: withdraw all its jobs that have not started, and end the permits that were given for it.
 
     Do not call this for a run that you have parked and will resume.
     """
     # The framework adapters put a hash of the framework's own id into the log.
     names = params.correlation_id, hash_conversation_id(params.correlation_id)
+    for name in names:
+        event = ConversationEnded(agent_id=ctx.jobs.agent_id, conversation=name)
+        await ctx.jobs.notify_gate(event, derive_id("conversation-ended", name, secrets.token_hex()))
     job_ids = [job_id for name in names for job_id in ctx.jobs.index.list_open_in(ctx.jobs.agent_id, name)]
     return Withdrawn(withdrawn=await ctx.calls.withdraw_all(map(ctx.jobs.get_job, job_ids)))
 

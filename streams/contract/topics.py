@@ -176,7 +176,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "agent",
         "agent api workflows",
         "gate keys",
-        "Intent Withdrawal Reinstatement Answer Confirmation Delivery UserRequest",
+        "Intent Withdrawal Reinstatement Answer Confirmation Delivery UserRequest ConversationEnded",
     ),
     _define_topic(
         DECISIONS,

@@ -243,6 +243,9 @@ def test_the_question_says_what_a_yes_also_covers(site: ApiTenant) -> None:
     assert submit("shopctl logs").get("user_question") is None
     last = submit("shopctl delete web")
     assert "also covers" not in last["user_question"]
+    site.http.post("/v1/conversations/end", json={"correlation_id": "asked-once"}).raise_for_status()
+    last = submit("shopctl logs web")
+    assert "also covers" in last["user_question"]  # the end of the conversation has ended its permit
     site.http.post(f"/v1/jobs/{last['job_id']}/confirm", json={"answer": "declined"}).raise_for_status()
 
 

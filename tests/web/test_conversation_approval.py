@@ -106,6 +106,12 @@ def test_what_cannot_be_read_is_not_offered(web_ui: WebUi, overrides: dict[str, 
     assert list_sent(web_ui) == []
 
 
+def test_the_offer_says_so_if_all_chats_of_a_token_share_it(web_ui: WebUi) -> None:
+    """It used to say "only in this conversation", although the gate cannot tell those chats apart."""
+    ask(web_ui, correlation_id="token-3f9a1c07be52-000004")
+    assert "in every chat with this token until it is idle for 30 min" in read(web_ui, "/requests/r1")
+
+
 def test_a_batch_has_no_such_button(web_ui: WebUi) -> None:
     """Only the page of one request offers it."""
     ask(web_ui)

@@ -62,6 +62,7 @@ from sluicegate.schemas.events import (
     ApiReview,
     Confirmation,
     ConfirmationAnswer,
+    ConversationEnded,
     Delivery,
     Event,
     Grant,
@@ -315,8 +316,8 @@ class AgentJobs:
         )
         return (await self.run_in_thread(self._backend.publisher.publish, INTENTS, key, value, headers))[:2]
 
-    async def notify_gate(self, event: Delivery | UserRequest, record_id: str) -> int | None:
-        """Write an event that the gate only records, without waiting for the gate. Return the record's offset.
+    async def notify_gate(self, event: Delivery | UserRequest | ConversationEnded, record_id: str) -> int | None:
+        """Write an event that needs no answer, without waiting for the gate. Return the record's offset.
 
         Before logic version 2 a gate may not know the event. Nothing is written then, and the result is None.
         """
@@ -588,7 +589,9 @@ class AgentJobs:
         if (offer := job.decision.conversation_offer) is not None:
             (subjects,) = await self.run_in_thread(open_subjects, [offer.subjects], KeyringTitleReader(self._keys))
             scopes = build_conversation_scopes(offer, subjects)
-            lines.append(describe_conversation_offer(job.decision.topic, scopes, offer.permit))
+            lines.append(
+                describe_conversation_offer(job.decision.topic, job.decision.correlation_id, scopes, offer.permit)
+            )
         return "\n".join(lines)
 
     async def get_outcome(self, job: TrackedJob) -> Outcome | None:

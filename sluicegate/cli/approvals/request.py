@@ -78,7 +78,9 @@ def print_request(out: Output, request: Request, next_queue: str | None = None) 
     if request.conversation_permit is not None and request.outcome is None:
         from sluicegate.clients.desk.permits import describe_conversation_offer
 
-        sentence = describe_conversation_offer(request.topic, request.conversation_scopes, request.conversation_permit)
+        sentence = describe_conversation_offer(
+            request.topic, request.conversation, request.conversation_scopes, request.conversation_permit
+        )
         print_block(out, "if you approve with --this-conversation", sentence)
     if request.permit is not None and request.outcome is None:
         _print_permit_scopes(out, request, request.permit)

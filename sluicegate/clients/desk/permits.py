@@ -21,6 +21,7 @@ import msgspec
 from sluicegate.policies.people.requests import check_permit
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.events import ConversationOffer, ConversationScope, Permit, PermitScope, Sealed
+from sluicegate.schemas.ids import is_token_conversation
 from sluicegate.schemas.titles import Title, TitleReader
 from sluicegate.text.safe_text import escape_line
 
@@ -59,6 +60,7 @@ TEXTS: Final = {
     "sentence": "{agent} is no longer asked about {scopes}. This holds {limits}.",
     "and": ", nor about ",
     "conversation": "only in this conversation, at most {uses} times within {time}",
+    "token": "in every chat with this token until it is idle for 30 min, at most {uses} times within {time}",
     "time": "in all conversations, at most {uses} times within {time}",
     "budget": "{limits}, for amounts of up to {amount} USD in all",
     "sec": "{count} s",
@@ -144,11 +146,14 @@ def describe_permit(
 
 
 def describe_conversation_offer(
-    topic: str, scopes: Sequence[ShownScope], permit: Permit, translate: Translate = str
+    topic: str, conversation: str | None, scopes: Sequence[ShownScope], permit: Permit, translate: Translate = str
 ) -> str:
-    """Say in one sentence what an approval also covers, if it is given for the rest of the conversation."""
+    """Say in one sentence what an approval also covers, if it is given for the rest of the conversation.
+
+    The gate cannot tell apart the chats of a client that names no conversation, and the sentence says so.
+    """
     covered = translate(TEXTS["also"]).join(describe_scope(scope, topic, translate) for scope in scopes)
-    limits = translate(TEXTS["conversation"]).format(
+    limits = translate(TEXTS["token" if is_token_conversation(conversation) else "conversation"]).format(
         uses=permit.uses_max, time=format_span(permit.lasts_sec, translate)
     )
     return translate(TEXTS["offer"]).format(scopes=covered, limits=limits)

@@ -64,7 +64,7 @@ def describe_conversation_permit(request: Request, translate: permits.Translate 
     scopes, permit = request.conversation_scopes, request.conversation_permit
     if permit is None or not request.whole or any(scope.subject is None for scope in scopes):
         return ""
-    return permits.describe_conversation_offer(request.topic, scopes, permit, translate)
+    return permits.describe_conversation_offer(request.topic, request.conversation, scopes, permit, translate)
 
 
 def is_conversation_permit(request: Request, permit: Permit | None) -> bool:

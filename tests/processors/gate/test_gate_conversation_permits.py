@@ -9,11 +9,16 @@ from typing import Any
 import msgspec
 import pytest
 
+from sluicegate.policies.snapshot.compile import compile_bundle
+from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.processors.gate import facts
-from sluicegate.schemas.events import Decision, PermitGiven, PermitUsed, Refused
+from sluicegate.processors.gate.permit_store import find_outside_end
+from sluicegate.schemas.events import ConversationEnded, Decision, PermitEnded, PermitGiven, PermitUsed, Refused
+from sluicegate.streams.control.state import ControlState
 from tests.support.worlds.erasure_world import verify_with_changed_event
 from tests.support.worlds.permit_world import AGENT, PermitWorld, draft_coding_files, make_permit_world
 from tests.support.worlds.tree_world import SignedLog, verify_as_stranger
+from tests.support.worlds.world import agent_key
 
 
 @pytest.fixture
@@ -193,3 +198,26 @@ def test_the_bundle_can_turn_it_off_for_a_drafted_policy(tmp_path: Path) -> None
     world = make_permit_world(tmp_path, draft_coding_files() | {"bundle.yaml": "permits: { ask_once: false }"})
     runs(world, "shopctl status")
     assert world.request("j1").conversation_offer is None
+
+
+@by_either
+def test_the_end_of_a_conversation_ends_its_permits(world: PermitWorld, by: str) -> None:
+    """A program that uses the same id again, such as one for each customer, used to inherit the approvals."""
+    cover(world, "shopctl status", by)
+    for sender, conversation, is_covered in ((AGENT, "other", True), ("nobody", "chat", True), (AGENT, "chat", False)):
+        event = ConversationEnded(agent_id=AGENT, conversation=conversation)
+        world.signed(agent_key(sender), "job.intents", AGENT, event)
+        world.run()
+        assert runs(world, "shopctl logs") == is_covered
+    ended = world.last("agent.permits", PermitEnded)
+    assert (ended.end, ended.by, ended.reason) == ("revoked", f"agent/{AGENT}", "its conversation has ended")
+    assert world.verify().faults == []
+
+
+def test_a_permit_has_ended_once_the_policy_no_longer_asks_once(world: PermitWorld) -> None:
+    """`permits list` used to show it as active, although it no longer covered anything."""
+    cover(world, "shopctl status", "user")
+    given = world.last("agent.permits", PermitGiven)
+    policies = [draft_coding_files() | {"bundle.yaml": f"permits: {{ ask_once: {on} }}"} for on in ("true", "false")]
+    ends = [find_outside_end(given, compile_bundle(parse_bundle(files)), ControlState()) for files in policies]
+    assert ends == [None, "rule_changed"]

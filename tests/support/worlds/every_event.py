@@ -11,6 +11,7 @@ from sluicegate.schemas.events import (
     ApprovalRequest,
     Ask,
     Breached,
+    ConversationEnded,
     Delivery,
     MemberRevoked,
     PermitOffered,
@@ -112,6 +113,7 @@ def cancelled() -> World:
     for event in (
         Delivery(job_id="j1", agent_id="deployer", is_delivered=False),
         UserRequest(job_id="conversation:chat-1", agent_id="deployer", request=words),
+        ConversationEnded(agent_id="deployer", conversation="chat-1"),
     ):
         world.signed(agent_key("deployer"), "job.intents", "deployer", event)
     world.run()
