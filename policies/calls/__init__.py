@@ -24,8 +24,8 @@ Here is one command on its way through the package:
   words `rm`, `-rf`, `build` and `../mail`.
 - `programs` looks these words up in the table of programs, which `knowledge` has loaded from
   `policies/programs/*.yaml`. The entry for `rm` says that with `-r` each argument has the *role* `delete_tree`.
-- `invocations` turns each word and its role into effects. For a path, it asks `reach` to resolve the path and `files`
-  to classify it.
+- `invocations` follows the program, and `word_effects` turns each word and its role into effects. For a path, it asks
+  `reach` to resolve the path and `files` to classify it.
 - `files` finds that `build` is build output, and that `/home/dev/mail` is outside the workspace. It also asks `reach`
   whether a path can lead to the gate's own keys.
 - `scopes` adds what a *permit* could name for each effect. A permit is a reviewer's approval of similar calls in the

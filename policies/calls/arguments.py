@@ -27,7 +27,6 @@ import msgspec
 
 from sluicegate.policies.calls.effects import SUBJECT_CHARS_MAX
 from sluicegate.policies.calls.files import Access, Place
-from sluicegate.policies.calls.invocations import classify_url
 from sluicegate.policies.calls.knowledge import Knowledge
 from sluicegate.policies.calls.reach import READS_ALL, Search, describe_search_tool, resolve_path
 from sluicegate.policies.calls.scopes import (
@@ -40,6 +39,7 @@ from sluicegate.policies.calls.scopes import (
 from sluicegate.policies.calls.shell import read_shell
 from sluicegate.policies.calls.sql import read_sql
 from sluicegate.policies.calls.targets import KnownTargets, find_addresses, find_links
+from sluicegate.policies.calls.word_effects import classify_url
 from sluicegate.policies.documents.calls import EffectEntry, TargetEntry, TargetKind
 from sluicegate.policies.parsing.json_paths import format_json_path, iter_strings
 from sluicegate.policies.parsing.normal_forms import normalize_text, parse_url

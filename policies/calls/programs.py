@@ -38,7 +38,7 @@ ROLES: Final = frozenset(
     "text read file search glob link write write_tree create delete delete_tree move destination run folder url "
     "send_url data host repository revision source task project shell sql sed awk jq".split()
 )
-"""The roles that one word can have. `invocations.py` turns each of them into effects."""
+"""The roles that one word can have. `word_effects.py` turns each of them into effects."""
 REST_ROLES: Final = frozenset("subcommand command dev_tool env xargs find script".split())
 """The roles that take all remaining words. In `timeout 5 rm -r src`, the `-r` is not an option of `timeout`."""
 _READING_ROLES: Final = ("read", "file", "search")

@@ -33,10 +33,11 @@ from typing import Final, NamedTuple
 
 from sluicegate.policies.calls import shell_syntax as syntax
 from sluicegate.policies.calls.files import Place
-from sluicegate.policies.calls.invocations import Context, Folders, InvocationReader, TooLong
+from sluicegate.policies.calls.invocations import InvocationReader
 from sluicegate.policies.calls.knowledge import Knowledge
 from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Value
 from sluicegate.policies.calls.shell_outputs import SEPARATOR, Stream
+from sluicegate.policies.calls.word_effects import Context, Folders, TooLong
 from sluicegate.schemas.effects import Effect
 
 FOLDERS_MAX: Final = 8
