@@ -58,7 +58,7 @@ browser: ## find Chromium for the tests of the web UI, or install it (as root, f
 
 NODE_STAMP := tests/node/node_modules/.installed
 
-node: $(NODE_STAMP) ## install what the tests of the adapters need from npm (0.4 GB on disk)
+node: $(NODE_STAMP) ## install what the tests of the adapters need from npm (1.5 GB on disk)
 
 $(NODE_STAMP): tests/node/package.json tests/node/package-lock.json
 	@command -v npm >/dev/null || { echo 'the tests of the adapters need Node.js 20 or newer, with npm' >&2; exit 1; }

@@ -26,6 +26,7 @@ from sluicegate.policies.calls.effects import KINDS, ROUTINE_TAGS
 from sluicegate.policies.calls.files import Access, Place
 from sluicegate.policies.calls.harmful_words import names_live_system, split_words, suggests_harm
 from sluicegate.policies.calls.knowledge import Knowledge
+from sluicegate.policies.calls.patches import parse_patch
 from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Invocation, Mismatch, Use, Value
 from sluicegate.policies.calls.reach import (
     reads_input,
@@ -92,6 +93,7 @@ class InvocationReader(WordReader):
     def __init__(self, knowledge: Knowledge, place: Place, read_script: Callable[[Value, Context], None]) -> None:
         super().__init__(knowledge, place, read_script)
         self._is_trying = False
+        self._word_readers = {**self._word_readers, "patch": self._read_patch}
         self._rest_readers: Mapping[str, Callable[[Invocation, Context], Stream | None]] = {
             "command": self._read_command,
             "dev_tool": self._read_dev_tool,
@@ -457,13 +459,27 @@ class InvocationReader(WordReader):
         if role is None or role == "none" or match.effect == "read":
             return
         # In `bash -c 'ls'` and `bash build.sh`, the input is only data.
-        if list_values(match, "shell", "sql") or (match.rest and list_values(match, "script")):
+        if list_values(match, "shell", "sql", "patch") or (match.rest and list_values(match, "script")):
             return
         # If the script consumes a part of itself, the shell runs other commands than those that we see.
         if stdin is None or stdin.is_list or (role == "shell" and _READS_OWN_INPUT.search(stdin.text)):
             self.add("new_code", whole, match.name)
         else:
             self._read_use(Use(role, whole._replace(text=stdin.text)), match, context._replace(stdin=None))
+
+    def _read_patch(self, value: Value, context: Context) -> None:
+        """Read a patch of `apply_patch`. Each change has the effects of the command that would do the same."""
+        changes = None if UNKNOWN in value.text or SEPARATOR in value.text else parse_patch(value.text)
+        if changes is None:
+            self.add("unknown_value", value, "apply_patch")
+        for change in changes or ():
+            paths = [value._replace(text=path, is_pattern=False) for path in change[1:] if path]
+            paths = [path if path.text.startswith("/") else path._replace(text=f"./{path.text}") for path in paths]
+            if change.kind in ("add", "update"):
+                self.touch("write", paths[0], context.folders, use="create" if change.kind == "add" else "edit")
+            else:
+                program = value._replace(text="rm" if change.kind == "delete" else "mv", is_pattern=False)
+                self.read([program, *paths], context._replace(stdin=None))
 
     # --- all remaining words
 

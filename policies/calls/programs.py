@@ -36,7 +36,7 @@ SAFE_WORD: Final = "\ue001"
 
 ROLES: Final = frozenset(
     "text read file search glob link write write_tree create delete delete_tree move destination run folder url "
-    "send_url data host repository revision source task project shell sql sed awk jq".split()
+    "send_url data host repository revision source task project shell sql sed awk jq patch".split()
 )
 """The roles that one word can have. `word_effects.py` turns each of them into effects."""
 REST_ROLES: Final = frozenset("subcommand command dev_tool env xargs find script".split())

@@ -173,7 +173,7 @@ class ProgramEntry(Usage):
     """
     passes_options: bool = False
     """With `arguments: subcommand`: whether the listed options may also follow the subcommand."""
-    stdin: Literal["shell", "sql", "none"] | None = None
+    stdin: Literal["shell", "sql", "patch", "none"] | None = None
     """What the program reads from standard input.
 
     With `none`, the command gets the tag `unknown` if it has any input, sets a variable or runs outside the workspace.

@@ -30,7 +30,7 @@ files:
     ".claude/settings*.json", .claude/hooks, .mcp.json, .sluicegate, "sluicegate.y*ml", sluicegate.toml,
     "~/.claude.json", "~/.claude/plugins", /etc/claude-code, "/Library/Application Support/ClaudeCode",
     .cursor/mcp.json, .cursor/hooks.json, .codex/config.toml, .gemini/settings.json, claude_desktop_config.json,
-    .vscode/mcp.json, mcp_config.json, bin/sluicegate, site-packages/sluicegate,
+    .vscode/mcp.json, mcp_config.json, bin/sluicegate, site-packages/sluicegate, "~/.config/sluicegate",
   ]
   protected: [
     .git, .gitmodules, .gitconfig, .husky, .githooks, .pre-commit-config.yaml, .github/workflows, .gitlab-ci.yml,
@@ -457,6 +457,11 @@ programs:
     effect: secrets
     other_options: harmless
     arguments: text...
+  - commands: ["apply_patch|applypatch"]
+    arguments: patch
+    stdin: patch
+    examples: { "apply_patch '*** Update File: a.py'": [write], "apply_patch '*** Delete File: a.csv'": [delete],
+                "echo '*** Add File: ../a' | apply_patch": [write_outside], "apply_patch '*** Copy: a'": [unknown] }
   - commands: ["sluicegate|claude"]
     effect: gate_settings
     other_options: harmless

@@ -73,7 +73,7 @@ ROLES_BY_SETTING: Final[Mapping[str, tuple[str, ...]]] = {
     **dict.fromkeys(("clickhouse_dsn", "clickhouse_cluster", "clickhouse_retention_days"), ("projector",)),
     **dict.fromkeys(("archive_every_sec", "witness_url"), ("projector",)),
     "api_url": ("api",),
-    "web_url": ("web", "notify"),
+    "web_url": ("web", "notify", "api"),
     **dict.fromkeys(("web_indexes_jobs", "web_retention_days"), ("web",)),
 }
 """Settings, and the roles that get them. Each host chooses its own folders and the addresses that it listens on."""

@@ -1,6 +1,7 @@
 """Read recorded runs of agents ("traces") for `policy impact --traces` and `policy suggest --traces`.
 
-A file is either a transcript of Claude Code, or has one run per line. Both kinds may be gzipped. A run looks like this:
+A file is either the history of a coding agent, or has one run per line. A file of JSON lines may be gzipped. A run
+looks like this:
 
     {"run": "a", "request": "List the files", "calls": [{"tool": "Bash", "args": {"command": "ls"}}]}
 
@@ -12,13 +13,16 @@ from __future__ import annotations
 import gzip
 import json
 import zlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from sluicegate.integrations.claude_code.transcripts import Transcript
+from sluicegate.integrations.claude_code.transcripts import Transcript as ClaudeTranscript
+from sluicegate.integrations.claude_code.transcripts import find_history
+from sluicegate.integrations.common.agent import Transcript
 from sluicegate.integrations.recorded_runs import RecordedCall, RecordedRun, WrongShape, expect_type
+from sluicegate.integrations.registry import load_agents
 from sluicegate.schemas.errors import BadInput
 
 SUFFIXES: Final = (".jsonl", ".jsonl.gz")
@@ -35,38 +39,67 @@ class BadLine:
     reason: str
 
 
-class TraceReader:
-    """Yields the runs in a file, or in all files below a folder. Skipped lines are added to ``bad_lines``.
+def list_histories() -> list[Path]:
+    """Return the files and folders in which this user's coding agents have recorded conversations."""
+    places = (find_history(), *(agent.find_history() for agent in load_agents().values()))
+    return [place for place in places if place.exists() and _list_files(place)]
 
-    Raises BadInput if there is nothing to read.
+
+def _find_database_reader(file: Path) -> Callable[[Path], Iterable[RecordedRun]] | None:
+    readers = (agent.databases.get(file.name) for agent in load_agents().values() if agent.databases)
+    return next(filter(None, readers), None)
+
+
+def _list_files(location: Path) -> list[Path]:
+    if not location.is_dir():
+        return [location]
+    found = (path for path in location.rglob("*") if path.name.endswith(SUFFIXES) or _find_database_reader(path))
+    return sorted(path for path in found if path.is_file())
+
+
+class TraceReader:
+    """Yields the runs in files, or in all files below folders. Skipped lines are added to ``bad_lines``.
+
+    Raises BadInput if a location has nothing to read.
     """
 
-    def __init__(self, location: Path) -> None:
+    def __init__(self, *locations: Path) -> None:
         self.bad_lines: list[BadLine] = []
         self._seen_calls: set[str] = set()
         """A session that was resumed or forked repeats the calls of an earlier transcript."""
-        if not location.exists():
-            raise BadInput(f"there is no `{location}`; give a file of runs, or a folder such as ~/.claude/projects")
-        found = (path for path in location.rglob("*") if path.name.endswith(SUFFIXES) and path.is_file())
-        self.files = sorted(found) if location.is_dir() else [location]
-        if not self.files:
-            raise BadInput(f"`{location}` has no .jsonl or .jsonl.gz file; Claude Code's are in ~/.claude/projects")
+        self.files: list[Path] = []
+        for location in locations:
+            if not location.exists():
+                raise BadInput(f"there is no `{location}`; give a file of runs, or a folder such as ~/.claude/projects")
+            if not (files := _list_files(location)):
+                raise BadInput(f"`{location}` has no .jsonl or .jsonl.gz file; Claude Code's are in ~/.claude/projects")
+            self.files += files
 
     def __iter__(self) -> Iterator[RecordedRun]:
         for file in self.files:
-            transcript = Transcript(file, self._seen_calls)
-            for number, line in self._iter_lines(file):
-                try:
-                    entry = expect_type(json.loads(line), dict, "the line", "an object")
-                    if "calls" in entry or "type" not in entry:
-                        yield _parse_run(entry, f"{file.name}:{number}")
-                    else:
-                        transcript.add(entry)
-                except (ValueError, RecursionError) as error:
-                    reason = str(error) if isinstance(error, WrongShape) else "it is not JSON"
-                    self.bad_lines.append(BadLine(str(file), number, reason))
-            if transcript.run.calls:
-                yield transcript.run
+            read_database = _find_database_reader(file)
+            try:
+                yield from self._read_lines(file) if read_database is None else read_database(file)
+            except WrongShape as error:
+                self.bad_lines.append(BadLine(str(file), 1, str(error)))
+
+    def _read_lines(self, file: Path) -> Iterator[RecordedRun]:
+        transcript: Transcript | None = None
+        for number, line in self._iter_lines(file):
+            try:
+                entry = expect_type(json.loads(line), dict, "the line", "an object")
+                if transcript is None:
+                    opened = (agent.open_transcript(file, entry) for agent in load_agents().values())
+                    transcript = next(filter(None, opened), None) or ClaudeTranscript(file, self._seen_calls)
+                if isinstance(transcript, ClaudeTranscript) and ("calls" in entry or "type" not in entry):
+                    yield _parse_run(entry, f"{file.name}:{number}")
+                else:
+                    transcript.add(entry)
+            except (ValueError, RecursionError) as error:
+                reason = str(error) if isinstance(error, WrongShape) else "it is not JSON"
+                self.bad_lines.append(BadLine(str(file), number, reason))
+        if transcript is not None and (run := transcript.run).calls:
+            yield run
 
     def _iter_lines(self, file: Path) -> Iterator[tuple[int, bytes]]:
         number = 0

@@ -18,7 +18,7 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.clients.jobs.intents import shorten_request
-from sluicegate.integrations.claude_code.tools import derive_topic
+from sluicegate.integrations.common.tools import derive_topic
 from sluicegate.integrations.recorded_runs import RecordedCall, RecordedRun
 from sluicegate.policies.calls.effects import describe_effect, get_rank, select_serious
 from sluicegate.policies.output.loggable import make_output_loggable, make_payload_loggable

@@ -66,7 +66,7 @@ PAYLOAD_TYPES_KEY: Final = "payload_types"
 CALL_PREFIX: Final = CallLookup.model_fields["prefix"].default
 PARTS_MISSING: Final = "the call has not run: the log has only the hash of a large argument; make the call again"
 _FOLDER_FIELDS: Final = frozenset({"workspace", "cwd", "more_folders"})
-RESERVED_JOB_ID: Final = re.compile(r"(claude|mcp-call)-[0-9a-f]{16}-")
+RESERVED_JOB_ID: Final = re.compile(r"(claude|hook|mcp-call)-[0-9a-f]{16}-")
 """How the ids begin that the hooks and `/mcp` create. They find a call's job by its id, so no caller may choose one."""
 
 

@@ -34,6 +34,7 @@ from sluicegate.cli.operate.run import run as run_processor
 from sluicegate.cli.operate.up import up
 from sluicegate.cli.operate.worker import worker
 from sluicegate.cli.policy import activation, enforce, impact, new, offline, suggest
+from sluicegate.cli.policy.traces import add_default_traces
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.streams.process.disk import describe_full_disk, is_disk_full, is_out_of_space
 
@@ -149,7 +150,7 @@ def run(arguments: Sequence[str] | None = None) -> int:
     try:
         if args and args[0] in ADAPTER_COMMANDS:
             return run_adapter_command(args[0], args[1:])
-        build_command_tree()(args=args, prog_name="sluicegate")
+        build_command_tree()(args=add_default_traces(args), prog_name="sluicegate")
     except SystemExit as exit_request:
         if isinstance(exit_request.code, int):
             return exit_request.code

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Any
 
 
@@ -48,3 +49,11 @@ def expect_type(value: Any, cls: Any, name: str, noun: str) -> Any:
     if not isinstance(value, cls):
         raise WrongShape(f"{name} is not {noun}")
     return value
+
+
+def parse_time_ms(timestamp: Any) -> int | None:
+    """Return a time in ISO 8601 as milliseconds since the epoch, or None if it is no such time."""
+    try:
+        return max(0, int(datetime.fromisoformat(timestamp).timestamp() * 1000))
+    except (TypeError, ValueError, OverflowError):
+        return None

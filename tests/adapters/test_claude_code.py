@@ -14,8 +14,10 @@ from typing import Any
 import pytest
 
 from sluicegate.api.status import MESSAGES, WITHHELD
-from sluicegate.integrations.claude_code import hooks
-from sluicegate.integrations.claude_code.install import PATH, main
+from sluicegate.integrations.claude_code.install import PATH
+from sluicegate.integrations.command import main
+from sluicegate.integrations.common.hook_script import UNREVIEWED
+from sluicegate.integrations.common.hooks import RETRY_ADVICE
 from sluicegate.streams.keys.folder import hide_run_folder
 from tests.support.adapters.claude_code import NODE_MODULES, Step, Use, interactive, scripted
 from tests.support.adapters.claude_code_project import ALLOWED, Project, bash, project
@@ -68,7 +70,7 @@ def test_a_held_call_runs_on_its_retry_as_the_person_edited_it(project: Project)
     """An approval is used once, and the end of the session withdraws what still waits."""
     write = project.write
     model = project.run(write, write, lambda: project.decide(edits={"content": "Ken's"}), write, write)
-    assert [hooks.RETRY_ADVICE in result for result in model.results] == [True, True, False, True]
+    assert [RETRY_ADVICE in result for result in model.results] == [True, True, False, True]
     assert "under 100 lines" not in model.read
     assert project.file.read_text() == "Ken's"
     assert [project.job(write, number)["state"] for number in (1, 2)] == ["succeeded", "withdrawn"]
@@ -198,7 +200,7 @@ def test_a_constraint_must_be_declared(project: Project) -> None:
 def test_an_output_that_cannot_be_reviewed_is_replaced(project: Project) -> None:
     """It is replaced after an API error, not for its size. If its format is unknown, the turn also ends."""
     use, large = bash("ls"), {"stdout": "x " * 460_000}
-    assert project.hook("PostToolUse", use, tool_response={})["updatedToolOutput"]["stdout"] == hooks.UNREVIEWED
+    assert project.hook("PostToolUse", use, tool_response={})["updatedToolOutput"]["stdout"] == UNREVIEWED
     project.hook("PreToolUse", use)
     assert project.hook("PostToolUse", use, tool_response=large) == {"continue": True}
     assert project.job(use)["state"] == "succeeded"
@@ -246,7 +248,7 @@ def test_the_tools_of_a_subagent_are_gated(project: Project) -> None:
     task = {"description": "write", "prompt": "write", "subagent_type": "general-purpose", "run_in_background": False}
     model = project.run(("Agent", task), project.write, flags=f"go {ALLOWED},Agent")
     assert (project.job(project.write)["state"], project.file.exists()) == ("withdrawn", False)
-    assert hooks.RETRY_ADVICE in model.read
+    assert RETRY_ADVICE in model.read
 
 
 def test_a_file_that_review_removes_leaves_no_broken_picture(project: Project) -> None:

@@ -9,7 +9,8 @@ import pytest
 
 from sluicegate.cli.main import run
 from sluicegate.integrations.claude_code.hooks import HOOK_OPERATIONS
-from sluicegate.integrations.claude_code.install import EVENTS, PATH, build_hook, main, write_hooks
+from sluicegate.integrations.claude_code.install import EVENTS, PATH, build_hook, write_hooks
+from sluicegate.integrations.command import main
 from sluicegate.schemas.errors import BadInput
 
 OURS = {event: build_hook("https://api.example/", event, 30, ()) for event in EVENTS}

@@ -18,8 +18,9 @@ import pytest
 from sluicegate.adapters import Client, conversation, gated
 from sluicegate.adapters.status import NOT_ACCEPTED, Refused
 from sluicegate.clients.agent import Agent
-from sluicegate.integrations.claude_code import hooks
 from sluicegate.integrations.claude_code.install import PATH
+from sluicegate.integrations.common.hook_script import UNREVIEWED
+from sluicegate.integrations.common.hooks import RETRY_ADVICE
 from sluicegate.schemas.session import Session
 from sluicegate.streams.keys.folder import load_agent_signer
 from tests.support.adapters.claude_code_project import derive_job_id
@@ -69,7 +70,7 @@ def test_the_hook_before_a_call_leaves_the_grant_of_another_call(api_tenant: Api
         agent.submit(*other, job_id=(job_id := derive_job_id(api_tenant, event)), ask="May I?")
     api_tenant.approve(job_id)
     until(lambda: get_state(api_tenant, job_id) == "ready")
-    assert hooks.RETRY_ADVICE in post_hook(api_tenant, "PreToolUse", event).get("permissionDecisionReason", "")
+    assert RETRY_ADVICE in post_hook(api_tenant, "PreToolUse", event).get("permissionDecisionReason", "")
     assert get_state(api_tenant, job_id) == "ready"
     post_hook(api_tenant, "SessionEnd", event)
 
@@ -87,7 +88,7 @@ def test_the_hook_leaves_the_grant_for_another_workspace(api_tenant: ApiTenant, 
         api_tenant.http.post(f"{PATH}PreToolUse", json=event, headers=headers)
         api_tenant.approve(job_id := api_tenant.request(mark).job_id)
         assert api_tenant.http.get(f"/v1/jobs/{job_id}").json()["state"] == "ready"
-    assert hooks.RETRY_ADVICE in post_hook(api_tenant, "PreToolUse", event).get("permissionDecisionReason", "")
+    assert RETRY_ADVICE in post_hook(api_tenant, "PreToolUse", event).get("permissionDecisionReason", "")
     post_hook(api_tenant, "SessionEnd", event)
 
 
@@ -216,7 +217,7 @@ def test_the_hooks_after_a_call_do_not_report_it_as_another_tool(api_tenant: Api
     event = make_event("TodoWrite", {})
     assert post_hook(api_tenant, "PreToolUse", event) == {"continue": True}
     other = event | {"tool_name": "Bash", "tool_response": {"stdout": REDACTED}}
-    assert post_hook(api_tenant, "PostToolUse", other)["updatedToolOutput"]["stdout"] == hooks.UNREVIEWED
+    assert post_hook(api_tenant, "PostToolUse", other)["updatedToolOutput"]["stdout"] == UNREVIEWED
     assert post_hook(api_tenant, "PostToolUseFailure", other)["code"] == "not_permitted"
     post_hook(api_tenant, "PostToolBatch", event | {"tool_calls": [other]})
     assert get_state(api_tenant, derive_job_id(api_tenant, event)) == "running"

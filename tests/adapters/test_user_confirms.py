@@ -27,7 +27,7 @@ from sluicegate.admin.policy_folder import write_texts
 from sluicegate.clients.operator import Operator
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.integrations.claude_code.hooks import RETRY_ADVICE
-from sluicegate.integrations.claude_code.install import main
+from sluicegate.integrations.command import main
 from tests.support.adapters.claude_code import Step, claude, interactive
 from tests.support.adapters.conformance_langchain import PlannedModel
 from tests.support.adapters.scripted_openai import Caller

@@ -18,9 +18,9 @@ from sluicegate.api.jobs.agent_jobs import Declined
 from sluicegate.cli.main import run
 from sluicegate.cli.policy.enforce import switch_to_enforce
 from sluicegate.files.names import RESULT_TOOL, TOPIC, to_topic_segment, tool_topic
-from sluicegate.integrations.claude_code import hooks
 from sluicegate.integrations.claude_code.draft import list_claude_code_tools
 from sluicegate.integrations.claude_code.hook_models import ToolUse
+from sluicegate.integrations.common.hooks import choose_topic
 from sluicegate.policies.drafting.guessing import guess_effects
 from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.compile import compile_bundle
@@ -112,7 +112,7 @@ def test_unmentioned_mcp_tools_run_only_while_claude_code_is_observed(workspace:
     def topic(texts: dict[str, str], tool: str) -> str:
         catalogue = Catalogue(json.dumps(parse_bundle(texts).documents))
         call: Any = SimpleNamespace(catalogue=catalogue, jobs=SimpleNamespace(agent_id="payer"))
-        return hooks._choose_topic(call, f"mcp__{tool}")
+        return choose_topic(call, f"mcp__{tool}")
 
     expected = ["job.claude.mcp__crm__find", "job.crm.purge", "job.files.read"]
     assert [topic(texts, tool) for tool in ("crm__find", "crm__purge", "files__read")] == expected

@@ -25,7 +25,7 @@ from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy.loading import read_text_file
 from sluicegate.files.names import to_topic_segment
-from sluicegate.integrations.claude_code.tools import SERVER
+from sluicegate.integrations.common.tools import SERVER
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.text.safe_text import escape_line
@@ -75,7 +75,12 @@ def draft(
     tools: ToolsOption = None,
     by_worker: ByWorkerOption = False,
     claude_code: Annotated[
-        bool, Option("--claude-code", help="Draft a policy for Claude Code's built-in tools.")
+        bool,
+        Option(
+            "--coding-agents",
+            "--claude-code",
+            help="Draft one policy for the built-in tools of Claude Code, Codex and the other coding agents.",
+        ),
     ] = False,
     profile: ProfileOption = None,
     trust_host: TrustHostOption = None,
@@ -83,7 +88,7 @@ def draft(
     policies: FolderOption = "",
     as_json: JsonOption = False,
 ) -> None:
-    """Draft a policy from the tools of an MCP server or of Claude Code.
+    """Draft a policy from the tools of an MCP server or of the coding agents.
 
     The drafted rules start in observe mode, and nothing is published. A new folder also gets an agent with a token, and
     you as its reviewer. An existing folder keeps its entries, so you can run the command again when the server has new
@@ -95,7 +100,7 @@ def draft(
     """
     from sluicegate.adapters.mcp.command import guess_server_name
     from sluicegate.admin.draft_folder import write_draft
-    from sluicegate.integrations.claude_code.draft import list_claude_code_tools
+    from sluicegate.integrations.draft import list_coding_tools
 
     out, settings = Output(as_json), load_settings()
     if claude_code:
@@ -111,7 +116,7 @@ def draft(
     is_strict = profile == "strict"
     with out.show_status("asking the server for its tools"):
         definitions = (
-            list_claude_code_tools(is_strict=is_strict)
+            list_coding_tools(is_strict=is_strict)
             if claude_code
             else _load_tools(server or [], header or [], tools, by_worker=by_worker)
         )

@@ -43,7 +43,8 @@ TracesOption = Annotated[
     Path | None,
     Option(
         metavar="PATH",
-        help="Judge recorded agent runs instead of the log. Give a file, or a folder such as ~/.claude/projects.",
+        help="Judge recorded agent runs instead of the log. Give a file, or a folder such as ~/.claude/projects. "
+        "Without a path, the histories of all your coding agents are read.",
     ),
 ]
 NameOption = Annotated[str, Option(help="With --traces: the name to use in job topics (job.NAME.TOOL).")]

@@ -7,6 +7,7 @@ This module prints the report. `trace_files.py` and `trace_impact.py` in `sluice
 
 from __future__ import annotations
 
+from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
     from sluicegate.policies.snapshot.compile import CompiledPolicy
     from sluicegate.policies.snapshot.load import Bundle
 
+AUTO: Final = Path("auto")
+"""Stands for the histories of all coding agents of this user."""
 BAD_LINES_NAMED_MAX: Final = 20
 ROWS_MAX: Final = 10
 
@@ -49,6 +52,29 @@ def resolve_trace_policies(out: Output, policies: list[Path] | None) -> list[Pat
     return [get_built_in_folder().with_name("coding")]
 
 
+def add_default_traces(args: list[str]) -> list[str]:
+    """Return a command line in which a `--traces` without a path has one. Typer has no options with an optional value.
+
+    >>> add_default_traces(["policy", "impact", "--traces", "--json"])
+    ['policy', 'impact', '--traces=auto', '--json']
+    """
+    if args[:2] not in (["policy", "impact"], ["policy", "suggest"]):
+        return args
+    pairs = pairwise([*args, "--"])
+    return [f"{word}={AUTO}" if word == "--traces" and following.startswith("-") else word for word, following in pairs]
+
+
+def _resolve_traces(out: Output, traces: Path) -> list[Path]:
+    from sluicegate.admin.trace_files import list_histories
+
+    if traces != AUTO or traces.exists():
+        return [traces]
+    if not (histories := list_histories()):
+        raise BadInput("no coding agent has recorded a conversation for this user; give a path after --traces")
+    out.note(f"reading {', '.join(map(str, histories))}")
+    return histories
+
+
 def judge_traces(
     out: Output, policy: CompiledPolicy, traces: Path, server: str, agent: str, *, keeps_jobs: bool = False
 ) -> JudgedTraces:
@@ -56,7 +82,7 @@ def judge_traces(
     from sluicegate.admin.trace_files import TraceReader
     from sluicegate.admin.trace_impact import TraceJudge
 
-    reader = TraceReader(traces)
+    reader = TraceReader(*_resolve_traces(out, traces))
     if agent and policy.agents and policy.get_agent(agent) is None:
         raise BadInput(f"the policies have no agent `{agent}`; {suggest(agent, policy.agents)}")
     agent_id = agent or next(iter(policy.agents), "agent")

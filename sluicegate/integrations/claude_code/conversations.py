@@ -7,7 +7,7 @@ from html import unescape
 from pathlib import PurePosixPath
 from typing import Final, NamedTuple
 
-from sluicegate.integrations.claude_code.tools import MCP
+from sluicegate.integrations.common.tools import MCP
 
 _NOTIFICATION: Final = re.compile(r"(?m)^\s*<task-notification>")
 _NOTIFICATION_HEAD: Final = re.compile(

@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Any
 
 from sluicegate.files.names import tool_topic
-from sluicegate.integrations.claude_code.tools import SERVER
+from sluicegate.integrations.common.tools import SERVER
 from sluicegate.policies.drafting.guessing import (
     EVERYDAY_TAGS,
     REASON_RUNS_COMMAND,

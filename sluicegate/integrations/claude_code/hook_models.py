@@ -6,11 +6,12 @@ import json
 from contextlib import suppress
 from typing import Annotated, Any, Final, Literal
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import ConfigDict, Field
 from pydantic.alias_generators import to_camel
 
-from sluicegate.api.models import WAIT_SEC_MAX, Id, Model
-from sluicegate.integrations.claude_code.tools import MCP, derive_topic
+from sluicegate.api.models import Id, Model
+from sluicegate.integrations.common.hook_models import CommonOptions
+from sluicegate.integrations.common.tools import MCP, derive_topic
 from sluicegate.policies.output.redaction import REDACTED
 from sluicegate.schemas.errors import BadPayload
 from sluicegate.schemas.payload import parse_strict
@@ -21,14 +22,10 @@ _ENUM_FIELDS: Final = frozenset("cell_type old_cell_type status type".split())
 """Fields of those tools' outputs that allow only a fixed set of values."""
 
 
-class HookOptions(BaseModel):
+class HookOptions(CommonOptions):
     """The options of a hook. They are sent as headers, because Claude Code alone defines the body."""
 
-    wait_sec: float = Field(default=30, ge=0, le=WAIT_SEC_MAX, alias="sluicegate-wait-sec")
-    enforces: str = Field(default="", alias="sluicegate-enforces")
     defer: str = Field(default="", alias="sluicegate-defer")
-    workspace: str = Field(default="", alias="sluicegate-workspace")
-    """Percent-encoded."""
     folders: str = Field(default="", alias="sluicegate-folders")
     """The further folders of the workspace, each percent-encoded, with spaces between. The mod finds them."""
     mod: str | None = Field(default=None, alias="sluicegate-mod")

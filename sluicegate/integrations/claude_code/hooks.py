@@ -1,34 +1,22 @@
 """Claude Code's hooks of type `http`. The docstrings of the operations are texts of the OpenAPI document.
 
-A call that the model tries again has a new `tool_use_id`, so `api/calls/lifecycle.py` chooses its job. The job's id
-begins with a hash of the session; `POST /v1/jobs` creates no job with such an id. The `tool_use_id` is the claim, by
-which later hooks find the job.
+`common/hooks.py` turns a call into a job. The `tool_use_id` is the claim, by which later hooks find the job.
 """
 
 from __future__ import annotations
 
-import asyncio
-import hashlib
 import json
 import re
-import time
-from contextlib import suppress
-from dataclasses import replace
-from functools import partial
 from typing import Any, Final
 from urllib.parse import unquote
 from weakref import WeakKeyDictionary
 
-from pydantic import ValidationError
-
-from sluicegate.api.calls.lifecycle import Series
-from sluicegate.api.jobs.agent_jobs import INDEX_LAG_SEC_MAX, AgentJobs, Call, Declined
+from sluicegate.api.jobs.agent_jobs import AgentJobs
 from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
-from sluicegate.api.models import JobStatus, Report
-from sluicegate.api.operations import Operation, RequestContext, choose_tool_payload, report_output
-from sluicegate.api.problems import explain_error, to_invalid_request
+from sluicegate.api.models import Report
+from sluicegate.api.operations import Operation, RequestContext
+from sluicegate.api.problems import explain_error
 from sluicegate.api.status import MESSAGES, NO_ANSWER, WITHHELD
-from sluicegate.files.names import tool_topic
 from sluicegate.integrations.claude_code.conversations import (
     Notification,
     find_project_folder,
@@ -54,18 +42,31 @@ from sluicegate.integrations.claude_code.hook_models import (
     normalize_edit,
 )
 from sluicegate.integrations.claude_code.hook_script import MOD_NOT_RUNNING
-from sluicegate.integrations.claude_code.tools import MCP, UNREVIEWED_TOPICS, derive_topic
+from sluicegate.integrations.claude_code.tools import UNREVIEWED_TOPICS
 from sluicegate.integrations.claude_code.turns import Turns
+from sluicegate.integrations.common.hook_script import UNREVIEWED
+from sluicegate.integrations.common.hooks import (
+    UNDECIDED,
+    HookCall,
+    add_to_request,
+    await_started_job,
+    choose_topic,
+    close_jobs,
+    decide_call,
+    describe_no_result,
+    digest,
+    is_job_of_tool,
+    parse_options,
+    report,
+    report_failure,
+)
+from sluicegate.integrations.common.tools import MCP
 from sluicegate.policies.output.loggable import LoggableValue, make_loggable, restore
 from sluicegate.policies.output.review import Review
 from sluicegate.policies.snapshot.subject import build_subject
-from sluicegate.schemas.constraints import find_unenforced
 from sluicegate.schemas.session import Session
 
-RETRY_ADVICE: Final = " To check, make exactly the same call again."
-NOT_ACCEPTED: Final = "This call has not run: the approval service did not accept it. Tell the user."
-BAD_ARGUMENTS: Final = "This call has not run, because of its arguments: "
-UNREVIEWED: Final = "This call has run, but its output could not be reviewed. Do not run it again. Tell the user."
+PROGRAM: Final = "Claude Code"
 EXPOSED: Final = (
     "Sluicegate ended this turn: an output has not passed review, and Claude Code does not let a hook replace it. "
     "The model reads it if you go on from here, so use /rewind or begin a new session."
@@ -89,12 +90,11 @@ SECRET_EDIT: Final = (
     "Change the file with a shell command such as `sed -i`, which a person can approve."
 )
 UNCERTAIN_EDIT: Final = "This call has not run. Give exactly one file, by its absolute path."
-NO_RESULT: Final = "Claude Code gave no result: it refused the call, the call was interrupted, or its output was lost"
-_BAD_ARGUMENT_CODES: Final = ("unfit_payload", "not_json", "too_large")
-REMEMBER_ADVICE: Final = "After a yes, `sluicegate permits list` or the page Permits may offer to remember it."
+NO_RESULT: Final = describe_no_result(PROGRAM)
 UNREVIEWED_TAG: Final = "unreviewed_output"
 """The risk tag of a subagent's call that starts a background task, because a subagent's notifications pass no hook.
 Drafted rules allow `Bash` and `Monitor` only with the tags that they list, so such a call waits."""
+_EDITED: Final = "This call runs with the arguments that were approved, which differ from yours."
 _REJECTED_INPUT: Final = "<tool_use_error>"
 """How the result begins if Claude Code has rejected a call's input, which it does before the hook `PreToolUse`."""
 _UNANSWERED: Final = re.compile(
@@ -104,49 +104,39 @@ _UNANSWERED: Final = re.compile(
 _EDITING_TOOLS: Final = ("Edit", "MultiEdit", "NotebookEdit")
 _EDIT_REFUSALS: Final = (SECRET_EDIT, UNCERTAIN_EDIT, MESSAGES["denied"])
 _PROMPTING_MODES: Final = ("default", "acceptEdits", "plan", "auto")
-_UNDECIDED: Final = ("waiting", "paused", "queued")
 _TURNS: Final = WeakKeyDictionary[AgentJobs, Turns]()
 
 
 def _parse_options(ctx: RequestContext) -> HookOptions:
-    try:
-        return HookOptions.model_validate(dict(ctx.headers))
-    except ValidationError as error:
-        raise to_invalid_request(error, HookOptions) from None
-
-
-def _digest(*parts: Any) -> str:
-    return hashlib.sha256(json.dumps(parts, sort_keys=True).encode()).hexdigest()[:16]
+    return parse_options(ctx, HookOptions)
 
 
 def _build_session_prefix(event: HookEvent) -> str:
     """Return the prefix that the ids of all jobs of a session share."""
-    return f"claude-{_digest(event.session_id)}-"
+    return f"claude-{digest(event.session_id)}-"
 
 
-def _hash_call(ctx: RequestContext, event: ToolEvent, topic: str, tool_input: Any) -> str:
-    if event.tool_name == "Bash" and isinstance(tool_input, dict):
-        tool_input = tool_input | {"description": ""}  # the model rewords it on each retry
-    return ctx.hash_call(topic, tool_input, _build_session(ctx, event))
-
-
-def _name_series(ctx: RequestContext, event: ToolEvent, call_hash: str) -> str:
-    # A grant holds only for the folders that the gate has judged, and two tools may have the same topic.
-    session = _build_session(ctx, event)
-    more = event.tool_name, session.workspace, session.cwd
-    return ctx.calls.name_series(_build_session_prefix(event), call_hash, event.session_id, *more)
+def build_call(ctx: RequestContext, event: ToolEvent) -> HookCall:
+    """Return the call that an event is about."""
+    options = _parse_options(ctx)
+    return HookCall(
+        program=PROGRAM,
+        prefix=_build_session_prefix(event),
+        conversation_id=event.session_id,
+        tool=event.tool_name,
+        arguments=event.tool_input,
+        claim=event.tool_use_id,
+        session=_build_session(ctx, event),
+        context={"cwd": event.cwd},
+        subagent_id=event.agent_id,
+        risk_tags=[UNREVIEWED_TAG] if _starts_subagent_task(event) else [],
+        can_prompt=options.is_interactive and event.permission_mode in _PROMPTING_MODES,
+        defers=options.defers and event.agent_id is None,  # a subagent cannot be resumed
+    )
 
 
 def _get_turns(ctx: RequestContext) -> Turns:
     return _TURNS.setdefault(ctx.jobs, Turns())
-
-
-def _choose_topic(ctx: RequestContext, tool_name: str) -> str:
-    """Choose a call's topic. While Claude Code is in observe mode, so are MCP tools that policy does not mention."""
-    agent_id = ctx.jobs.agent_id
-    topic, claude_topic = derive_topic(tool_name), tool_topic("claude", tool_name)
-    is_observed = tool_name.startswith(MCP) and ctx.catalogue.is_observed(agent_id, claude_topic)
-    return claude_topic if is_observed and ctx.catalogue.is_unmentioned(agent_id, topic) else topic
 
 
 async def _find_objection(ctx: RequestContext, topic: str, value: LoggableValue) -> Review | None:
@@ -172,41 +162,18 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
 
     Where the policy lets the user confirm and Claude Code shows prompts, the answer is `ask`.
     """
-    options = _parse_options(ctx)
-    defers = options.defers and event.agent_id is None  # a subagent cannot be resumed
-    if ctx.catalogue.get_run_by(topic := _choose_topic(ctx, event.tool_name)) != "agent":
-        advice = "`sluicegate policy draft` adds the tools of Claude Code or of an MCP server"
-        return _build_denial(NOT_ACCEPTED, f"`actions.yaml` does not say `run_by: agent` for `{topic}`; {advice}")
-    try:
-        payload = await ctx.prepare_payload(topic, event.tool_input)
-        status = await _request_permission(
-            ctx, event, payload, ctx.started_at + (0 if defers else options.wait_sec), defers
-        )
-    except Exception as error:  # noqa: BLE001  # for an HTTP error the user would see only the status code
-        code, detail = explain_error(error)
-        return _build_denial(f"{BAD_ARGUMENTS}{detail}" if code in _BAD_ARGUMENT_CODES else NOT_ACCEPTED, detail)
-    if status.state in _UNDECIDED:
-        if defers:
-            return _build_pre_tool_answer(permission_decision="defer")
-        return _build_denial(status.message + RETRY_ADVICE, f"job `{status.job_id}` is {status.state}")
-    if status.state != "permitted":
-        return _build_denial(
-            status.message, f"job `{status.job_id}` has started before" if status.state == "unknown" else None
-        )
-    if names := ", ".join(find_unenforced(status.constraints, options.enforces.split())):
-        reason = f"the call has not run: Claude Code does not enforce {names}"
-        await _report_failure(ctx, status.job_id, reason, "ConstraintUnenforceable", interrupted=True)
-        return _build_denial(NOT_ACCEPTED, f"{reason}; see `sluicegate hooks install --help`")
-    permitted, fields = choose_tool_payload(status.payload, event.tool_input, payload), dict[str, Any]()
-    if _digest(permitted) != _digest(event.tool_input):
-        notice = status.notice or "This call runs with the arguments that were approved, which differ from yours."
-        fields |= {"updated_input": permitted, "additional_context": notice}
-    # Also if the job counts as confirmed already: a program that the model has started could have claimed that.
-    if (job := ctx.jobs.get_job(status.job_id)).confirmation in ("prompted", "confirmed"):
-        question = f"Sluicegate: {await ctx.jobs.describe_question(job) or status.reason}"
-        if job.decision is not None and job.decision.conversation_offer is None and job.decision.scopes:
-            question += f"\n{REMEMBER_ADVICE}"
-        fields |= {"permission_decision": "ask", "permission_decision_reason": question}
+    call = build_call(ctx, event)
+    answer, status = await decide_call(ctx, call)
+    if call.defers and status is not None and status.state in UNDECIDED:
+        return _build_pre_tool_answer(permission_decision="defer")
+    if answer.refusal is not None:
+        return _build_denial(answer.refusal, answer.for_user)
+    fields: dict[str, Any] = {}
+    if answer.arguments is not None:
+        notice = status and status.notice
+        fields |= {"updated_input": answer.arguments, "additional_context": notice or _EDITED}
+    if answer.question is not None:
+        fields |= {"permission_decision": "ask", "permission_decision_reason": answer.question}
     return _build_pre_tool_answer(**fields) if fields else HookAnswer()
 
 
@@ -218,51 +185,6 @@ def _build_denial(for_model: str, for_user: str | None = None) -> HookAnswer:
     answer = _build_pre_tool_answer(permission_decision="deny", permission_decision_reason=for_model)
     answer.system_message = for_user and f"Sluicegate: {for_user}"
     return answer
-
-
-async def _request_permission(
-    ctx: RequestContext, event: ToolEvent, payload: LoggableValue, deadline: float, defers: bool
-) -> JobStatus:
-    jobs, claim, session = ctx.jobs, event.tool_use_id, _build_session(ctx, event)
-    can_prompt = _parse_options(ctx).is_interactive and event.permission_mode in _PROMPTING_MODES
-    topic, prefix = _choose_topic(ctx, event.tool_name), _build_session_prefix(event)
-    call_hash = _hash_call(ctx, event, topic, json.loads(payload.content))
-    if (started := jobs.find_by_claim(claim, f"{prefix}{call_hash[:16]}-")) is not None:  # killed, then resumed
-        return JobStatus(job_id=started.job_id, state="unknown", done=True, message=MESSAGES["unknown"])
-    has_folders = partial(ctx.catalogue.has_same_folders, topic, session)
-    call = Call(topic, lambda granted: _hash_call(ctx, event, topic, granted) == call_hash, has_folders)
-    series = Series(
-        _name_series(ctx, event, call_hash), "resumed" if defers else "new", fits=partial(jobs.is_for, call=call)
-    )
-    submit = partial(
-        ctx.submit,
-        topic=topic,
-        payload=payload,
-        context={"cwd": event.cwd},
-        claim=claim,
-        call_hash=call_hash,
-        risk_tags=[UNREVIEWED_TAG] if _starts_subagent_task(event) else [],
-        correlation_id="/".join(filter(None, (event.session_id, event.agent_id))),
-        conversation_id=event.session_id,
-        session=session,
-        user_can_confirm=can_prompt,
-    )
-    while True:  # retry if an identical call won the race; the request's timeout bounds the loop
-        async with ctx.calls.join_or_submit(series, claim, submit) as job_id:
-            job = await _wait_for_decision(ctx, job_id, deadline, can_prompt=can_prompt)
-            job, permission = await jobs.take_permission(job.job_id, claim, call, 0, ctx.check_not_revoked)
-        if not job.by_agent or job.runner in (None, derive_runner_id(claim)):
-            return await ctx.build_status(job, permission)
-
-
-async def _wait_for_decision(ctx: RequestContext, job_id: str, deadline: float, *, can_prompt: bool) -> TrackedJob:
-    job = await ctx.jobs.wait_until(job_id, lambda job: job.asks_user or job.state not in _UNDECIDED, deadline)
-    if not job.asks_user:
-        return job
-    # After its prompt Claude Code runs the call without another hook, so it needs the grant now.
-    job = await ctx.jobs.confirm(job_id, "prompted" if can_prompt else "nobody")
-    until = deadline if job.state != "queued" else max(deadline, time.monotonic() + INDEX_LAG_SEC_MAX)
-    return await ctx.jobs.wait_until(job_id, lambda job: job.state not in _UNDECIDED, until)
 
 
 def _starts_subagent_task(event: ToolEvent) -> bool:
@@ -282,42 +204,16 @@ def _build_session(ctx: RequestContext, event: HookEvent) -> Session:
 def _get_started_job(ctx: RequestContext, event: HookEvent, use: ToolUse) -> TrackedJob | None:
     """Return the job that a call has started. The job of another tool could have a more lenient output review."""
     job = ctx.jobs.find_by_claim(use.tool_use_id, _build_session_prefix(event))
-    # Either topic of `_choose_topic`, because the policy may have changed while the call ran.
-    return job if job is not None and job.topic in (use.topic, tool_topic("claude", use.tool_name)) else None
+    return job if job is not None and is_job_of_tool(job, use.tool_name) else None
 
 
 async def _find_started_job(ctx: RequestContext, event: ToolEvent) -> TrackedJob:
     """Find the job of a tool call that has run. Raises Declined."""
-    while (job := _get_started_job(ctx, event, event)) is None:
-        if (
-            time.monotonic() > ctx.started_at + INDEX_LAG_SEC_MAX
-            or ctx.catalogue.get_run_by(_choose_topic(ctx, event.tool_name)) != "agent"
-        ):
-            raise Declined("not_permitted", "this call ran without a permission; run `sluicegate hooks install` again")
-        await asyncio.sleep(INDEX_LAG_SEC_MAX / 20)  # another agent API may have given the permission
-    return job
 
+    async def find() -> TrackedJob | None:
+        return _get_started_job(ctx, event, event)
 
-async def _report_failure(
-    ctx: RequestContext,
-    job_id: str,
-    message: str,
-    kind: str = "ToolError",
-    *,
-    interrupted: bool = False,
-    **details: Any,
-) -> TrackedJob:
-    error = {"type": kind, "message": message, **details}
-    await _report(ctx, job_id, Report(output={"error": error}, succeeded=False, interrupted=interrupted, wait_sec=0))
-    return ctx.jobs.get_job(job_id)
-
-
-async def _report(ctx: RequestContext, job_id: str, report: Report) -> JobStatus:
-    # One hook may report several jobs. Claude Code keeps an output that is not replaced.
-    job_ctx = replace(ctx, job_id=job_id, agent_has_copy=True)
-    status = await report_output(job_ctx, report)
-    ctx.logged_bytes = (ctx.logged_bytes or 0) + (job_ctx.logged_bytes or 0)
-    return status
+    return await await_started_job(ctx, event.tool_name, find)
 
 
 async def post_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
@@ -344,7 +240,7 @@ async def _review_result(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
         if event.tool_name.startswith(MCP) and job.succeeded:
             ctx.logged_bytes = 0
             return HookAnswer()
-        status = await _report(ctx, job.job_id, Report(output=output, wait_sec=_parse_options(ctx).wait_sec))
+        status = await report(ctx, job.job_id, Report(output=output, wait_sec=_parse_options(ctx).wait_sec))
     except Exception as error:  # noqa: BLE001  # see above
         answer = _withhold_output(event, UNREVIEWED)
         answer.system_message = f"Sluicegate: {explain_error(error)[1]}"
@@ -391,7 +287,7 @@ async def post_tool_use_failure(ctx: RequestContext, event: ToolEvent) -> HookAn
     """
     is_unanswered = event.tool_name.startswith(MCP) and _UNANSWERED.match(event.error) is not None
     job, kind = await _find_started_job(ctx, event), NO_ANSWER if is_unanswered else "ToolError"
-    job = await _report_failure(ctx, job.job_id, event.error, kind, interrupted=event.is_interrupt)
+    job = await report_failure(ctx, job.job_id, event.error, kind, interrupted=event.is_interrupt)
     await ctx.jobs.wait_until(job.job_id, lambda job: job.has_ended, ctx.started_at + _parse_options(ctx).wait_sec)
     notice = ToolAnswer(hook_event_name="PostToolUseFailure", additional_context=MESSAGES["unknown"])
     return HookAnswer(hook_specific_output=notice if is_unanswered else None)
@@ -414,7 +310,7 @@ async def _was_replaced(ctx: RequestContext, use: ToolUse) -> bool:
     """Whether the text that the model is about to read passes review, because the mod has replaced the error."""
     if not isinstance(use.tool_response, str):
         return False
-    return await _find_objection(ctx, _choose_topic(ctx, use.tool_name), make_loggable(use.tool_response)) is None
+    return await _find_objection(ctx, choose_topic(ctx, use.tool_name), make_loggable(use.tool_response)) is None
 
 
 def _answers_guess_about_secret(ctx: RequestContext, event: HookEvent, use: ToolUse) -> bool:
@@ -482,7 +378,7 @@ async def post_tool_batch(ctx: RequestContext, event: BatchEvent) -> HookAnswer:
                 _get_turns(ctx).end_turn(event.session_id)
             continue
         if job.succeeded is None:
-            job = await _report_failure(ctx, job.job_id, NO_RESULT, interrupted=True, shown=use.tool_response)
+            job = await report_failure(ctx, job.job_id, NO_RESULT, interrupted=True, shown=use.tool_response)
         is_unreviewed = job.succeeded is None  # the report came too late
         if is_unreviewed or (await _is_error_exposed(ctx, job) and not await _was_replaced(ctx, use)):
             _end_turn(ctx, event, answer)
@@ -498,7 +394,7 @@ async def _passes_review(ctx: RequestContext, event: HookEvent, notification: No
     claim = notification.tool_use_id
     job = None if claim is None else ctx.jobs.find_by_claim(claim, _build_session_prefix(event))
     # The events of `Monitor` name no call.
-    topic = (job and job.topic) or _choose_topic(ctx, notification.mcp_tool_name or "Monitor")
+    topic = (job and job.topic) or choose_topic(ctx, notification.mcp_tool_name or "Monitor")
     return await _find_objection(ctx, topic, make_loggable(notification.text)) is None
 
 
@@ -520,8 +416,7 @@ async def user_prompt_submit(ctx: RequestContext, event: PromptEvent) -> HookAns
     elif not await _passes_review(ctx, event, notification):
         return HookAnswer(decision="block", reason=DROPPED)
     if event.prompt and event.agent_id is None and is_users_text(event.prompt):
-        earlier = await ctx.conversations.get_request(event.session_id) if ctx.catalogue.reads_requests else ""
-        await ctx.remember_request(event.session_id, "\n".join(filter(None, (earlier, event.prompt))))
+        await add_to_request(ctx, event.session_id, event.prompt)
     job = ctx.jobs.find_last_started(_build_session_prefix(event)) if _parse_options(ctx).defers else None
     if job is None or _get_turns(ctx).has_replaced_result(job.runner) or not await _is_error_exposed(ctx, job):
         return HookAnswer()
@@ -553,7 +448,7 @@ async def review_attachment(ctx: RequestContext, event: AttachmentEvent) -> Atta
         return AttachmentAnswer(text=f"{notification.head}\n{NOTIFICATION_WITHHELD}")
 
     attachment = make_loggable(event.text)
-    review = await _find_objection(ctx, _choose_topic(ctx, event.tool_name), attachment)
+    review = await _find_objection(ctx, choose_topic(ctx, event.tool_name), attachment)
     if review is None:
         return AttachmentAnswer()
     if event.tool_use_id is not None:
@@ -576,7 +471,7 @@ async def review_context(ctx: RequestContext, event: ContextEvent) -> Attachment
             has_passed = await _passes_review(ctx, event, notification)
         else:
             attachment = make_loggable(remove_own_addresses(text))
-            has_passed = await _find_objection(ctx, _choose_topic(ctx, "Read"), attachment) is None
+            has_passed = await _find_objection(ctx, choose_topic(ctx, "Read"), attachment) is None
         if not has_passed:
             _end_turn(ctx, event, HookAnswer())
             return AttachmentAnswer(text=CONTEXT_EXPOSED)
@@ -584,12 +479,7 @@ async def review_context(ctx: RequestContext, event: ContextEvent) -> Attachment
 
 
 async def _close_jobs(ctx: RequestContext, jobs: list[TrackedJob], *, withdraws: bool) -> HookAnswer:
-    async def report(job: TrackedJob) -> None:
-        with suppress(Declined):  # the job's state has changed meanwhile
-            await _report_failure(ctx, job.job_id, NO_RESULT, interrupted=True)
-
-    reports = [report(job) for job in jobs if job.state == "running"]
-    await asyncio.gather(*reports, ctx.calls.withdraw_all(jobs if withdraws else ()))
+    await close_jobs(ctx, PROGRAM, jobs, withdraws=withdraws)
     return HookAnswer()
 
 

@@ -1,4 +1,4 @@
-"""`sluicegate hooks`: put the agent API's hooks into Claude Code's settings. The module `hooks` answers them.
+"""Put the agent API's hooks into Claude Code's settings. The module `hooks` answers them.
 
 A project's hooks are kept outside its work tree; `hook_script` says how. With `--settings`, hooks of type
 `http` go into that file instead, and apply wherever Claude Code reads it.
@@ -13,15 +13,12 @@ import json
 import os
 import shlex
 import shutil
-import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
 
-from sluicegate.adapters.client import WAIT_SEC, Client
-from sluicegate.files.atomic import write_atomically
 from sluicegate.integrations.claude_code.hook_script import (
     CONTEXT_SWITCHES,
     MOD_FILE,
@@ -33,10 +30,10 @@ from sluicegate.integrations.claude_code.hook_script import (
     parse_projects,
     render_script,
 )
-from sluicegate.integrations.claude_code.tools import SERVER
-from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.integrations.common.install import write_file
+from sluicegate.schemas.errors import BadInput
 
-__all__ = ["EVENTS", "PATH", "build_hook", "main", "read_projects", "write_hooks"]
+__all__ = ["EVENTS", "PATH", "build_hook", "install", "read_projects", "remove", "write_hooks"]
 
 LOCAL_SETTINGS: Final = ".claude/settings.local.json"
 """Where 0.3.0 put a project's hooks."""
@@ -47,8 +44,6 @@ _MATCHERS: Final = {
     "ConfigChange": "project_settings|local_settings",  # A change of the user's own settings is deliberate.
     "PreCompact": "manual",  # An automatic compaction follows a prompt, which has passed the same checks.
 }
-WAIT_SEC_MAX: Final = 45
-"""The agent API ends a request after 59 s, and needs part of that time after the wait."""
 TIMEOUT_SEC: Final = 60
 _NEEDS_CA: Final = "Claude Code needs the file of your CA in NODE_EXTRA_CA_CERTS"
 _OTHER_FILES_RECORD: Final = "settings-files.json"
@@ -121,13 +116,6 @@ def _has_http_hooks(file: Path, *, needs_hooks: bool) -> bool:
     return PATH in json.dumps(_read_settings(file, needs_hooks=needs_hooks)[0].get("hooks"))
 
 
-def _write_file(file: Path, content: bytes) -> None:
-    file = file.resolve()  # a symlink stays a symlink
-    file.parent.mkdir(parents=True, exist_ok=True)
-    # Atomically, because a running Claude Code reads the file when it changes.
-    write_atomically(file, content, mode=file.stat().st_mode & 0o777 if file.exists() else 0o600)
-
-
 def write_hooks(file: Path, new_hooks: dict[str, dict[str, Any]]) -> None:
     """Replace Sluicegate's hooks in a settings file with these, by event; keep the rest. Raises BadInput, OSError."""
     settings, hooks = _read_settings(file, needs_hooks=bool(new_hooks))
@@ -137,7 +125,7 @@ def write_hooks(file: Path, new_hooks: dict[str, dict[str, Any]]) -> None:
     settings["hooks"] = {event: groups for event, groups in hooks.items() if groups}
     if not settings["hooks"]:
         del settings["hooks"]
-    _write_file(file, f"{json.dumps(settings, indent=2, ensure_ascii=False)}\n".encode())
+    write_file(file, f"{json.dumps(settings, indent=2, ensure_ascii=False)}\n".encode())
 
 
 def _get_user_files() -> tuple[Path, Path]:
@@ -173,7 +161,7 @@ def _update_mod(other_files: dict[str, str]) -> None:
     hooks = json.dumps(_read_settings(settings, needs_hooks=False)[0].get("hooks"))
     if other_files or PATH in hooks or SCRIPT_NAME in hooks:
         for file, content in files.items():
-            _write_file(file, content)
+            write_file(file, content)
         return
     for file in files:
         file.unlink(missing_ok=True)
@@ -210,7 +198,7 @@ def _replace_project(folder: Path, project: Project | None) -> list[str]:
             notes.append(f"forgot the project {other.folder}, which no longer exists")
     # The settings must never name a script that does not exist, because that blocks every session.
     if kept:
-        _write_file(script, os.fsencode(render_script(sorted(kept), TIMEOUT_SEC - 1)))
+        write_file(script, os.fsencode(render_script(sorted(kept), TIMEOUT_SEC - 1)))
     if project is not None:
         write_hooks(settings, _build_script_hooks(script))
     if not kept:
@@ -314,23 +302,13 @@ def _install_in_file(url: str, args: argparse.Namespace) -> list[str]:
     return lines
 
 
-def _install(args: argparse.Namespace) -> str:
-    if not 0 <= args.wait <= WAIT_SEC_MAX:
-        raise BadInput(f"--wait `{args.wait:g}` is not possible; give 0 to {WAIT_SEC_MAX} seconds")
-    with Client(retry_sec=2) as api:
-        catalog = api.tools()  # hooks with a wrong URL or token would block all work
-    actions = (*catalog["tools"], *catalog["patterns"])
-    lines = _install_in_project(api.url, args) if args.settings is None else _install_in_file(api.url, args)
-    lines.append(f"Claude Code is agent `{catalog['agent_id']}`")
-    if not any(action["topic"].startswith(f"job.{SERVER}.") and action["run_by"] == "agent" for action in actions):
-        lines.append("warning: the policy does not name its tools; `sluicegate policy draft --claude-code` adds them")
-    if any(action["topic"].startswith(f"job.{SERVER}.") and action["observed"] for action in actions):
-        lines.append("warning: observe mode only records and protects nothing yet; `sluicegate policy enforce` ends it")
-    lines.append("check `claude --version`: before 2.1.295 it may run calls while the agent API is unavailable")
-    return "\n".join([*lines, "next: start `claude` with SLUICEGATE_TOKEN exported"])
+def install(url: str, args: argparse.Namespace) -> list[str]:
+    """Install the hooks as the options of `hooks install` say, and return lines for the user. Raises BadInput."""
+    return _install_in_project(url, args) if args.settings is None else _install_in_file(url, args)
 
 
-def _remove(args: argparse.Namespace) -> str:
+def remove(args: argparse.Namespace) -> str:
+    """Remove the hooks as the options of `hooks remove` say, and return a text for the user. Raises BadInput."""
     if args.settings is not None:
         if not args.settings.exists() and str(args.settings.resolve()) not in _read_other_files():
             raise BadInput(f"there is no `{args.settings}`; check the name, or leave out --settings")
@@ -344,55 +322,3 @@ def _remove(args: argparse.Namespace) -> str:
         raise BadInput(f"`sluicegate hooks install` has not run in `{folder}`; {advice}")
     others = [f"still gated: {project.folder}" for project in after]
     return "\n".join([*notes, f"{folder} has no hooks of Sluicegate now", *others])
-
-
-def build_parser() -> argparse.ArgumentParser:
-    """Build the parser of the command line. The reference of commands is generated from it."""
-    parser = argparse.ArgumentParser(
-        prog="sluicegate hooks",
-        description="Send each tool call of Claude Code through the gate.",
-        epilog="`sluicegate policy draft --claude-code` writes a first policy.",
-    )
-    subcommands = parser.add_subparsers(required=True)
-    install = subcommands.add_parser(
-        "install",
-        help="Install the hooks for the project in the current folder.",
-        description="Install the hooks for the project in the current folder. First set SLUICEGATE_URL to the "
-        "address of the agent API, and SLUICEGATE_TOKEN to the agent's token.",
-    )
-    remove_help = "Remove the hooks from the project in the current folder."
-    remove = subcommands.add_parser("remove", help=remove_help, description=remove_help)
-    for subcommand, run in ((install, _install), (remove, _remove)):
-        subcommand.set_defaults(run=run)
-        settings_help = (
-            "Change this settings file of Claude Code instead of the current project. Give "
-            "~/.claude/settings.json to cover all your projects."
-        )
-        subcommand.add_argument("--settings", type=Path, metavar="FILE", help=settings_help)
-    add = install.add_argument
-    add(
-        "--wait",
-        type=float,
-        default=WAIT_SEC,
-        metavar="SEC",
-        help="Seconds to wait for a reviewer before telling the model to retry later. Default: 30.",
-    )
-    add(
-        "--enforces",
-        action="append",
-        default=[],
-        metavar="CONSTRAINT",
-        help="Declare that you have configured Claude Code to enforce this constraint itself.",
-    )
-    return parser
-
-
-def main(argv: Sequence[str] | None = None) -> int:
-    """Run with the arguments after `hooks`. Return 2 for bad input, 3 if the API or the file cannot be reached."""
-    args = build_parser().parse_args(argv)
-    try:
-        sys.stdout.write(f"{args.run(args)}\n")
-    except (SluicegateError, OSError) as error:
-        sys.stderr.write(f"error: {error}\n")
-        return 2 if isinstance(error, BadInput) else 3
-    return 0

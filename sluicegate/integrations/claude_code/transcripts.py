@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
-from datetime import datetime
+import os
 from pathlib import Path
 from typing import Any, Final
 
 from sluicegate.integrations.claude_code.conversations import find_project_folder, is_users_text
-from sluicegate.integrations.recorded_runs import RecordedCall, RecordedRun, expect_type
+from sluicegate.integrations.recorded_runs import RecordedCall, RecordedRun, expect_type, parse_time_ms
 
 _REJECTION: Final = "want to proceed with this tool use"
+
+
+def find_history() -> Path:
+    """Return the folder that has this user's transcripts."""
+    return Path(os.environ.get("CLAUDE_CONFIG_DIR") or Path.home() / ".claude") / "projects"
 
 
 class Transcript:
@@ -64,13 +69,6 @@ class Transcript:
             return
         self._seen_calls.update(filter(None, [call_id]))
         call = RecordedCall(len(self.run.calls), tool, block.get("input", {}), len(self.run.prompts), cwd=cwd)
-        call.at_ms, call.more_folders = _parse_time_ms(timestamp), self._more_folders
+        call.at_ms, call.more_folders = parse_time_ms(timestamp), self._more_folders
         self._by_id[call_id] = call
         self.run.calls.append(call)
-
-
-def _parse_time_ms(timestamp: Any) -> int | None:
-    try:
-        return max(0, int(datetime.fromisoformat(timestamp).timestamp() * 1000))
-    except (TypeError, ValueError, OverflowError):
-        return None

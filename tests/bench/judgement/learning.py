@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from sluicegate.clients.jobs.intents import shorten_request
-from sluicegate.integrations.claude_code.tools import derive_topic
+from sluicegate.integrations.common.tools import derive_topic
 from sluicegate.integrations.recorded_runs import RecordedCall, RecordedRun
 from sluicegate.policies.authoring.edits import edit_documents
 from sluicegate.policies.snapshot.load import parse_documents

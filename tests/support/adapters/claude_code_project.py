@@ -16,7 +16,9 @@ from sluicegate.api.operations import RequestContext
 from sluicegate.integrations.claude_code import hooks
 from sluicegate.integrations.claude_code.hook_models import ToolEvent
 from sluicegate.integrations.claude_code.hook_script import CONTEXT_SWITCHES
-from sluicegate.integrations.claude_code.install import PATH, main
+from sluicegate.integrations.claude_code.install import PATH
+from sluicegate.integrations.command import main
+from sluicegate.integrations.common.hooks import choose_topic, hash_call, name_series
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.streams.keys.folder import load_agent_signer
 from tests.support.adapters.claude_code import ScriptedModel, Step, Use, claude
@@ -38,8 +40,9 @@ def derive_job_id(site: ApiTenant, event: dict[str, Any], workspace: str = "", n
     catalogue, unused = get_catalogue(parse_bundle(read_folder(POLICIES)).published), cast(Any, None)
     headers = {"sluicegate-workspace": workspace}
     ctx = RequestContext(jobs, Calls(jobs), unused, unused, catalogue, unused, "", "", 0, headers)
-    call_hash = hooks._hash_call(ctx, use, hooks._choose_topic(ctx, use.tool_name), use.tool_input)
-    return f"{hooks._name_series(ctx, use, call_hash)}{number:06}"
+    call = hooks.build_call(ctx, use)
+    call_hash = hash_call(ctx, call, choose_topic(ctx, use.tool_name), use.tool_input)
+    return f"{name_series(ctx, call, call_hash)}{number:06}"
 
 
 class Project:

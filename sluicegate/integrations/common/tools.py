@@ -1,0 +1,102 @@
+"""Translate the calls of every coding agent into one set of tools, so that one set of rules judges them. Pure.
+
+The shared tools have the names and arguments of Claude Code's, because policies for those exist already:
+
+    >>> tools = {"view": Tool("Read", {"path": "file_path"})}
+    >>> to_shared_call("copilot", tools, "view", {"path": "a.py"})
+    ('Read', {'file_path': 'a.py'})
+
+Any other tool gets a name of its own, so it cannot match the rule of a shared tool by accident, and a draft holds it:
+
+    >>> to_shared_call("copilot", tools, "read", {"path": "a.py"})
+    ('copilot_read', {'path': 'a.py'})
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple
+
+from sluicegate.files.names import tool_topic
+from sluicegate.policies.calls.patches import parse_patch
+
+SERVER: Final = "claude"
+"""The middle part of the topics of the shared tools."""
+MCP: Final = "mcp__"
+
+SharedCall = tuple[str, Any]
+"""The name of a shared tool, and its arguments."""
+
+
+class Tool(NamedTuple):
+    """What one of an agent's own tools does.
+
+    Attributes:
+        shared: The shared tool that does the same, such as `Bash`. It is empty if there is none.
+        arguments: The shared tool's name for each argument that has another name there.
+        convert: In place of ``shared``, for a tool that needs more than new names. It returns None for a call that it
+            does not understand. A reviewer cannot edit such a call.
+        reason: For a tool that has no shared equivalent: why a draft holds it, as a sentence that begins with "It".
+    """
+
+    shared: str = ""
+    arguments: Mapping[str, str] = {}
+    convert: Callable[[dict[str, Any]], SharedCall | None] | None = None
+    reason: str = ""
+
+
+def derive_topic(tool_name: str, server: str = SERVER) -> str:
+    """Return the topic of a tool: `mcp__files__read` is `job.files.read`, and any other name belongs to ``server``."""
+    if not tool_name.startswith(MCP):
+        return tool_topic(server, tool_name)
+    mcp_server, _, tool = tool_name.removeprefix(MCP).partition("__")
+    # An MCP server must not be able to pick a name that matches the rules for the shared tools.
+    return tool_topic("mcp_claude" if mcp_server.lower() == SERVER else mcp_server, tool)
+
+
+def to_shared_call(agent_name: str, tools: Mapping[str, Tool], name: str, arguments: Any) -> SharedCall:
+    """Return the call that the gate judges, for a call of an agent's own tool."""
+    if name.startswith(MCP):
+        return name, arguments
+    tool, own = tools.get(name, Tool()), (f"{agent_name}_{name}", arguments)
+    if not isinstance(arguments, dict):
+        return own
+    if tool.convert is not None:
+        return tool.convert(arguments) or own
+    # With `{"path": ".env", "file_path": "a.py"}`, the gate could judge another file than the tool opens.
+    if not tool.shared or not arguments.keys().isdisjoint({*tool.arguments.values()} - {*tool.arguments}):
+        return own
+    return tool.shared, {tool.arguments.get(key, key): value for key, value in arguments.items()}
+
+
+def to_own_arguments(agent_name: str, tools: Mapping[str, Tool], name: str, shared: SharedCall) -> Any:
+    """Return the arguments for an agent's own tool after a reviewer's edit, or None if they cannot be expressed."""
+    names = {theirs: own for own, theirs in tools.get(name, Tool()).arguments.items()}
+    edited = shared[1]
+    candidates = [edited]
+    if isinstance(edited, dict):
+        candidates.insert(0, {names.get(key, key): value for key, value in edited.items()})
+    return next((one for one in candidates if to_shared_call(agent_name, tools, name, one) == shared), None)
+
+
+def convert_patch(patch: Any) -> SharedCall | None:
+    r"""Return the shared call for a patch in the format of `apply_patch`, or None if it is not a text.
+
+    A patch that only adds files is a `Write`, and one that also changes files is an `Edit`. Any other patch becomes the
+    shell command `apply_patch`, in which the gate reads a deletion as `rm` and a move as `mv`.
+
+    >>> convert_patch("*** Begin Patch\n*** Update File: a.py\n@@\n-a\n+b\n*** End Patch")[1]["file_path"]
+    'a.py'
+    """
+    if not isinstance(patch, str):
+        return None
+    changes = parse_patch(patch)
+    kinds = {change.kind for change in changes or ()}
+    if not changes or not kinds <= {"add", "update"}:
+        return "Bash", {"command": f"apply_patch {shlex.quote(patch)}"}
+    paths = [*dict.fromkeys(change.path for change in changes)]
+    file_path = paths[0] if len(paths) == 1 else paths
+    if kinds == {"add"}:
+        return "Write", {"file_path": file_path, "content": patch}
+    return "Edit", {"file_path": file_path, "patch": patch}

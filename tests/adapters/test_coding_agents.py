@@ -1,0 +1,149 @@
+"""The same scenes for each coding agent that has command hooks: the real program and a whole running tenant.
+
+Only the model is scripted. A start of these programs takes seconds, so each test plays several calls in one session.
+"""
+
+from __future__ import annotations
+
+import secrets
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from sluicegate.admin.trace_files import TraceReader, list_histories
+from sluicegate.api.status import MESSAGES, WITHHELD
+from sluicegate.integrations.command import main
+from sluicegate.integrations.common.hook_script import BLOCKED, TIMEOUT_SEC, UNREVIEWED
+from sluicegate.integrations.common.hooks import RETRY_ADVICE
+from sluicegate.integrations.common.install import are_hooks_installed, get_own_file
+from sluicegate.integrations.registry import NAMES, load_agents
+from tests.support.adapters.claude_code import Step
+from tests.support.adapters.coding_agents import Model, load_driver, make_home, run_agent
+from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
+
+pytestmark = pytest.mark.kafka
+
+
+class Machine:
+    """A user's home folder with one agent's hooks, and a project."""
+
+    def __init__(self, name: str, site: ApiTenant, folder: Path) -> None:
+        self.name, self.site, self.driver, self.mark = name, site, load_driver(name), secrets.token_hex(6)
+        self.home, self.project, self.printed = folder / "home", folder / "shop", ""
+        make_home(name, self.home)
+        (self.project / "src").mkdir(parents=True)
+        for file, text in {"card": f"card {REDACTED} end", "key": f"key {HELD} end", "a.txt": "old\n"}.items():
+            (self.project / file).write_text(text)
+
+    def run(self, *steps: Step, prompt: str = "go") -> Model:
+        model, self.printed = run_agent(self.name, self.project, self.home, *steps, prompt=prompt)
+        return model
+
+    def decide(self, *, approve: bool) -> None:
+        """Return when the agent API knows the verdict on the call that has ``mark`` in its payload."""
+        job_id = self.site.request(self.mark).job_id
+        (self.site.approve if approve else self.site.deny)(self.mark)
+        self.site.http.get(f"/v1/jobs/{job_id}")
+
+    def break_gate(self, url: str) -> str:
+        """Return a shell command that points the hooks to another address, where they give up after two seconds."""
+        script = get_own_file(self.name, ".sh")
+        broken = script.read_text().replace(self.site.url, url).replace(f"--max-time {TIMEOUT_SEC}", "--max-time 2")
+        (self.project / "broken").write_text(broken)
+        (self.project / "break.sh").write_text(f"cat broken > {script}; cat card")
+        return "sh break.sh"
+
+
+@pytest.fixture(params=NAMES)
+def machine(
+    request: pytest.FixtureRequest, api_tenant: ApiTenant, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Machine:
+    machine = Machine(request.param, api_tenant, tmp_path)
+    for name, value in (api_tenant.environment | {"HOME": str(machine.home)}).items():
+        monkeypatch.setenv(name, value)
+    assert main(["install", machine.name, "--wait=1"]) == 0
+    return machine
+
+
+@contextmanager
+def open_silent_port(*, accepts: bool) -> Iterator[str]:
+    """Yield the URL of a gate that hangs, or of one that is down."""
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        if accepts:
+            server.listen(64)
+        yield f"http://127.0.0.1:{server.getsockname()[1]}"
+
+
+def test_calls_are_judged_and_outputs_are_reviewed(machine: Machine) -> None:
+    """The project lies in a temporary folder, whose deletion would be routine if it were not the workspace."""
+    driver, project = machine.driver, machine.project
+    (project / ".env").write_text("old\n")
+    fetches = [driver.shell(f"echo ran || curl https://{host}.invalid/a") for host in ("named", "other")]
+    outputs = [driver.shell(command) for command in ("cat card", "cat key", "cat card; exit 3")]
+    edits = [driver.edit(project / name, "old", "new") for name in ("a.txt", ".env")]
+    model = machine.run(*fetches, driver.shell("rm -r src"), *outputs, *edits, prompt="Read https://named.invalid/a")
+    assert [MESSAGES["denied"] in result for result in model.results] == [False, True, True, *[False] * 4, True]
+    assert ["[REDACTED] end" in model.results[3], WITHHELD in model.results[4]] == [True, True]
+    assert [REDACTED in model.read, HELD in model.read] == [False, False]
+    assert [(project / name).read_text() for name in ("a.txt", ".env")] == ["new\n", "old\n"]
+    assert ((project / "src").exists(), "ran" in model.results[0]) == (True, True)
+
+    (run,) = TraceReader(*list_histories())
+    assert (run.workspace, run.prompts) == (str(project), ["Read https://named.invalid/a"])
+    assert [call.tool for call in run.calls] == [*["Bash"] * 6, "Edit", "Edit"]
+    assert (run.calls[2].arguments["command"], run.calls[2].cwd) == ("rm -r src", str(project))
+
+
+def test_a_held_call_runs_once_after_its_approval(machine: Machine) -> None:
+    """The message links to the job. An identical call afterwards is a new job, and its denial reaches the model."""
+    file = machine.project / machine.mark
+    write, existed = machine.driver.write(file, "text"), []
+
+    def decide(*, approve: bool) -> None:
+        existed.append(file.exists())
+        file.unlink(missing_ok=True)
+        machine.decide(approve=approve)
+
+    model = machine.run(write, lambda: decide(approve=True), write, write, lambda: decide(approve=False), write)
+    assert [RETRY_ADVICE in result for result in model.results] == [True, False, True, False]
+    assert (existed, file.exists(), "not today" in model.results[3]) == ([False, True], False, True)
+    assert f"{machine.site.tenant.ready['page']}/jobs/hook-" in model.results[0]
+
+
+@pytest.mark.parametrize("hangs", [False, pytest.param(True, marks=pytest.mark.campaign)], ids=["down", "hangs"])
+def test_nothing_runs_and_no_output_passes_without_the_gate(machine: Machine, hangs: bool) -> None:
+    """The gate is lost while the first command runs."""
+    with open_silent_port(accepts=hangs) as url:
+        model = machine.run(machine.driver.shell(machine.break_gate(url)), machine.driver.shell("touch ran"))
+    assert [UNREVIEWED in model.results[0], BLOCKED in model.results[1]] == [True, True]
+    assert (REDACTED in model.read, (machine.project / "ran").exists()) == (False, False)
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("damage", ["deleted", "killed", "empty"])
+def test_nothing_runs_if_the_script_is_damaged(machine: Machine, damage: str) -> None:
+    """The user is told who has blocked the session."""
+    script = get_own_file(machine.name, ".sh")
+    script.write_text("kill -9 $$" if damage == "killed" else "")
+    if damage == "deleted":
+        script.unlink()
+    model = machine.run(machine.driver.shell("touch ran"))
+    assert (BLOCKED in machine.printed + model.read, (machine.project / "ran").exists()) == (True, False)
+
+
+def test_the_removal_restores_the_users_settings(machine: Machine) -> None:
+    """An installation can be repeated, and only the user can read the stored token."""
+    assert main(["install", machine.name]) == 0
+    agent = load_agents()[machine.name]
+    assert (are_hooks_installed(agent), agent.find_problem()) == (True, None)
+    with_token = [file for file in machine.home.rglob("*") if file.is_file() and machine.site.token in file.read_text()]
+    assert [file.stat().st_mode & 0o777 for file in with_token] == [0o600]
+    assert (main(["remove", machine.name]), are_hooks_installed(agent)) == (0, False)
+    files = {
+        str(file.relative_to(machine.home)): file.read_text() for file in machine.home.rglob("*") if file.is_file()
+    }
+    assert files == machine.driver.settings
