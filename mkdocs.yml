@@ -37,7 +37,12 @@ nav:
       - OpenAI Agents SDK: docs/integrations/openai-agents.md
       - Pydantic AI: docs/integrations/pydantic-ai.md
       - MCP: docs/integrations/mcp.md
+      - Coding agents: docs/integrations/coding-agents.md
       - Claude Code: docs/integrations/claude-code.md
+      - Codex: docs/integrations/codex.md
+      - Gemini CLI: docs/integrations/gemini.md
+      - Copilot CLI: docs/integrations/copilot.md
+      - opencode: docs/integrations/opencode.md
       - TypeScript: docs/integrations/typescript.md
       - Slack: docs/integrations/slack.md
       - Webhooks and mail: docs/integrations/webhooks.md

@@ -13,7 +13,7 @@ from sluicegate.schemas.records import ScopeKind
 
 WideScopes = tuple[tuple[str, str], ...]
 """The kind and subject of each thing that a conversation's approvals must cover, such as `("host", "a.example")`."""
-FileUse = Literal["", "create", "edit", "move", "delete", "run", "program", "tag", "push"]
+FileUse = Literal["", "create", "edit", "move", "delete", "run", "program", "tag", "push", "publish"]
 
 
 class Effect(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -183,7 +183,7 @@ def _read_path(
     effects = []
     for kind in knowledge.files.classify(access, path, place, search):
         scope = find_path_scope(kind, permitted_path, only_reads=entry.kind == "read_path")
-        wide_scopes = find_folder_scopes(kind, path, place) if permitted_path else ()
+        wide_scopes = find_folder_scopes(kind, path, place, is_file=use == "create") if permitted_path else ()
         effects.append(Effect(kind, path, "", 0, len(text), *scope, wide_scopes, use, path if use else ""))
     return effects
 

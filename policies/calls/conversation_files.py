@@ -84,7 +84,13 @@ def _is_test(effect: Effect) -> bool:
 
 
 def _has_other_meaning(effect: Effect, has_mark: HasMark) -> bool:
-    """Return whether the conversation has replaced a program, or has made a tag of what looks like a branch."""
+    """Return whether a call is not what its scopes assume, so that no permit may cover it.
+
+    The conversation may have replaced the program, or have made a tag of what looks like a branch. A file that is the
+    text of a comment may be the user's, and not one that the conversation has written for that purpose.
+    """
+    if effect.file_use == "publish":
+        return not _is_own(effect.file, has_mark)
     if effect.file_use == "push":
         return any(has_mark(f"{WRITTEN}tag {name}") for name in re.split("[ :]", effect.file))
     return effect.file_use == "program" and has_mark(f"{WRITTEN}program {fold_path(effect.file)}")

@@ -19,7 +19,7 @@ from typing import Final
 _HARMFUL_WORDS: Final = frozenset(
     # deleting and stopping
     "abort ban clean cleanup del disable discard down drain evict expire force gc halt hard obliterate reboot "
-    "restart rm rmdir rmi rmrf rmtree scrub sdel shutdown stop trash unset zap "
+    "restart rm rmall rmdir rmi rmrf rmtree scrub sdel shutdown stop suspend trash unset void zap "
     # sending
     "email forward mail notify post reply sms submit tweet "
     # paying

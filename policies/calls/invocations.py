@@ -16,7 +16,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import Final
 
 from msgspec.structs import replace
@@ -125,10 +125,21 @@ class InvocationReader(WordReader):
         is_from_registry = isinstance(match, Invocation) and match.entry.dev_tool == registry
         if registry is not None and not is_from_registry:
             self.add("install", program, wide_scopes=(("package", f"{program.text} ({registry})"),))
+        known_before, output = len(self.effects), None
         if isinstance(match, Mismatch):
             self._read_mismatch(match, words[0].text, [program, *arguments], context)
-            return None
-        return self._read_invocation(match, [program, *arguments], whole, context._replace(depth=context.depth + 1))
+        else:
+            output = self._read_invocation(
+                match, [program, *arguments], whole, context._replace(depth=context.depth + 1)
+            )
+        folder = words[0].text.rpartition("/")[0]
+        is_installed = not folder or _SYSTEM_FOLDER.fullmatch(folder) or _TOOL_FOLDER.fullmatch(folder)
+        if program.text in command_scopes.LANGUAGES and not is_installed:
+            # A yes to Python code does not cover another file that is named `python`.
+            for effect in [effect for effect in islice(self.effects, known_before, None) if effect.wide_scopes]:
+                del self.effects[effect]
+                self.effects[replace(effect, wide_scopes=(*effect.wide_scopes, ("path", words[0].text)))] = None
+        return output
 
     def _read_mismatch(self, match: Mismatch, written: str, words: Sequence[Value], context: Context) -> None:
         """Record a command that the table does not know. ``written`` is its program as the command spells it."""
@@ -142,6 +153,10 @@ class InvocationReader(WordReader):
         kind, scope = NO_SCOPE
         if match.kind == "unknown_program":
             kind, scope = self._find_unknown_scope(match.name, words, context)
+        if program in ("curl", "wget"):  # with an option such as `-O`, the file is named after the URL
+            for word in words[1:]:
+                if "://" in word.text:
+                    self._read_download(word, context)
         narrow = kind, (kind and identity + scope.removeprefix(program)) or ""
         wide_scopes = self._list_wide_scopes(match, identity, words, context)
         self.add(match.kind, match.value, match.name, narrow, wide_scopes=wide_scopes, file_use="program", file=program)
@@ -343,9 +358,12 @@ class InvocationReader(WordReader):
         elif match.effect != "none":
             scope = _find_command_scope(match, words) if self._is_described_by_words(context) else NO_SCOPE
             wide_scopes = self._list_known_scopes(match, words, context)
-            is_branch_push = any(kind == "branches" for kind, _ in wide_scopes)
-            pushed = {"file_use": "push", "file": " ".join(_list_push_arguments(words))} if is_branch_push else {}
-            self.add(match.effect, whole, match.name, scope, wide_scopes=wide_scopes, **pushed)
+            file = {}
+            if any(kind == "branches" for kind, _ in wide_scopes):
+                file = {"file_use": "push", "file": " ".join(_list_push_arguments(words))}
+            elif wide_scopes and match.effect == "publish" and (paths := self._list_published_files(match, context)):
+                file = {"file_use": "publish", "file": paths[0]}
+            self.add(match.effect, whole, match.name, scope, wide_scopes=wide_scopes, **file)
         if match.name == "git tag" and match.effect != "read":  # a later `git push` cannot tell it from a branch
             for word in words[2:]:
                 if command_scopes.BRANCH_NAME.fullmatch(word.text):
@@ -381,9 +399,8 @@ class InvocationReader(WordReader):
             return _list_inline_scopes(match.name)
         if self._has_changed_shell or None in context.folders or any(word.is_pattern for word in words):
             return ()
-        read = (path for value in list_values(match, "read") for path in self.resolve(value.text, context.folders))
-        if not all(path and self._knowledge.files.is_own(path, self._place) for path in read):
-            return ()  # `gh issue comment -F ~/taxes.txt` publishes that file
+        if len(self._list_published_files(match, context)) > 1:
+            return ()
         texts = [word.text for word in words[1:]]
         if match.name == "git push":
             scopes: WideScopes = tuple(filter(None, [command_scopes.find_push_scope(_list_push_arguments(words))]))
@@ -393,6 +410,12 @@ class InvocationReader(WordReader):
         folders = sorted(filter(None, context.folders - {self._place.workspace}))
         place = f" (in {', '.join(folders)})" if folders else ""
         return tuple((kind, subject + place) for kind, subject in scopes)
+
+    def _list_published_files(self, match: Invocation, context: Context) -> list[str]:
+        """Return the files that a command such as `gh issue comment -F a.md` publishes. An unknown one is `?`."""
+        has_visible_input = context.stdin is not None and UNKNOWN not in context.stdin.text
+        names = [value.text for value in list_values(match, "read") if value.text != "-" or not has_visible_input]
+        return [path or "?" for name in names for path in self.resolve(name, context.folders)]
 
     def _read_implied_paths(self, match: Invocation, whole: Value, context: Context) -> None:
         """Read the paths that a command uses without naming them, which the table's notation cannot express."""
@@ -415,12 +438,15 @@ class InvocationReader(WordReader):
         elif match.name in _TASK_FILES:
             self._read_task_file(match, whole, context)
         elif match.name == "wget" and not any(name in ("-O", "--spider") for name, _ in match.options):
-            # `wget https://example.com/.mcp%2Ejson` writes `./.mcp.json`.
             for url in list_values(match, "url"):
-                without_query = url.text.partition("#")[0].partition("?")[0]
-                escaped_name = without_query.rpartition("/")[2]
-                name = re.sub("%([0-9A-Fa-f]{2})", lambda escape: chr(int(escape[1], 16)), escaped_name)
-                self._read_created(url._replace(text=f"./{name}"), context)
+                self._read_download(url, context)
+
+    def _read_download(self, url: Value, context: Context) -> None:
+        """Read a file that is named after its URL: `wget https://example.com/.mcp%2Ejson` writes `./.mcp.json`."""
+        escaped_name = url.text.partition("#")[0].partition("?")[0].rpartition("/")[2]
+        name = re.sub("%([0-9A-Fa-f]{2})", lambda escape: chr(int(escape[1], 16)), escaped_name)
+        # `wget` keeps a file that has the name already, so deleting that file later must ask.
+        self.touch("write", url._replace(text=f"./{name}"), context.folders, use="edit")
 
     def _read_task_file(self, match: Invocation, whole: Value, context: Context) -> None:
         """Read a file such as `Makefile` as a script, unless the command only runs checks such as `make test`."""

@@ -163,7 +163,7 @@ def find_fetch_scopes(text: str) -> WideScopes:
     return find_host_scopes(text) or ((("page", url),) if kind and not re.search(r"[{\[]", text) else ())
 
 
-def find_folder_scopes(effect_kind: str, path: str, place: Place) -> WideScopes:
+def find_folder_scopes(effect_kind: str, path: str, place: Place, *, is_file: bool = False) -> WideScopes:
     """Return the wide scope of an effect on a path outside the workspace, or none for other effects.
 
     A path beside the workspace gets the scope of the whole neighbouring project, and any other path that of its folder:
@@ -179,7 +179,7 @@ def find_folder_scopes(effect_kind: str, path: str, place: Place) -> WideScopes:
     if kind is None:
         return ()
     # We cannot look at the disk, so a last name without a dot counts as a folder.
-    is_folder = "." not in path.rpartition("/")[2] or path.endswith("/")
+    is_folder = not is_file and ("." not in path.rpartition("/")[2] or path.endswith("/"))
     folders = _list_folders(f"{path.rstrip('/')}/_" if is_folder else path, count_max=None)
     beside = _list_folders(place.workspace or "", count_max=None)
     projects = [

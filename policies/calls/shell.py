@@ -37,8 +37,8 @@ from sluicegate.policies.calls.invocations import InvocationReader
 from sluicegate.policies.calls.knowledge import Knowledge
 from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Value
 from sluicegate.policies.calls.shell_outputs import SEPARATOR, Stream
-from sluicegate.policies.calls.word_effects import Context, Folders, TooLong
-from sluicegate.schemas.effects import Effect
+from sluicegate.policies.calls.word_effects import Certainty, Context, Folders, TooLong
+from sluicegate.schemas.effects import Effect, FileUse
 
 FOLDERS_MAX: Final = 8
 """With more possible working folders, the folder counts as unknown."""
@@ -212,6 +212,8 @@ class _ShellReader:
         self._leftovers = _Leftovers()
         self._running: list[syntax.Function] = []
         """The functions whose bodies are being followed."""
+        self._certainties: dict[int, Certainty] = {}
+        """What the success of the call proves about each pipeline, by its `id`. Any other may not have run."""
 
     def read(self, text: str) -> list[Effect]:
         try:
@@ -267,6 +269,8 @@ class _ShellReader:
             self._programs.add("unreadable", self._locate(excerpt, error.position, error.position + len(excerpt)))
         else:
             outer, self._leftovers = self._leftovers, _Leftovers()
+            if self._outer is None:
+                self._certainties = _find_certainties(block)
             self._run_block(block, _State(folders, {}), None)
             self._read_leftovers()
             self._leftovers = outer
@@ -350,7 +354,8 @@ class _ShellReader:
     def _run_pipeline(self, pipeline: syntax.Pipeline, state: _State, stdin: Stream | None) -> _Outcome:
         """Follow commands that are joined by `|`. Each gets the predicted output of the one before."""
         outcome = _Outcome(state, state, stdin)
-        had_input = self._programs.has_input
+        had_input, certainty = self._programs.has_input, self._programs.certainty
+        self._programs.certainty = self._certainties.get(id(pipeline), "may_run")
         for index, command in enumerate(pipeline.commands):
             if isinstance(command, syntax.Function):
                 outcome = self._define(command, state)
@@ -361,7 +366,9 @@ class _ShellReader:
                 outcome = self._run_simple(command, state, outcome.output)
             else:
                 outcome = self._run_compound(command, state, outcome.output)
-        self._programs.has_input = had_input
+        self._programs.has_input, self._programs.certainty = had_input, certainty
+        if outcome.succeeded is None and outcome.failed is None:  # after an `exit`, no later command need have run
+            self._certainties = {}
         if len(pipeline.commands) > 1:
             # `ls | cd /tmp` changes the folder in zsh, which runs the last command itself, but not in bash.
             either = _merge(state, outcome.succeeded, outcome.failed)
@@ -732,7 +739,8 @@ class _ShellReader:
         # For programs, `-` means the standard input or output, but `> -` writes a file of that name.
         path = target._replace(text="./-") if target.text == "-" else target
         if operator != "<":
-            self._programs.touch("write", path, folders, use="edit" if operator in (">>", "&>>", "<>") else "create")
+            use: FileUse = "edit" if operator in (">>", "&>>", "<>") else "create"
+            self._programs.touch("write", path, folders, use=use, is_redirection=True)
             return
         self._programs.touch("read", path, folders)
         if path.text:  # `grep -r x /dev/stdin < .` searches the folder that is opened
@@ -849,6 +857,19 @@ class _ShellReader:
             return SAFE_WORD
         folders = {"HOME": self._place.home, "TMPDIR": "/tmp"}  # noqa: S108
         return folders.get(name, UNKNOWN)
+
+
+def _find_certainties(block: syntax.Block) -> dict[int, Certainty]:
+    """Return what the success of a script proves about its pipelines, by their `id`.
+
+    The first pipeline of each statement has started. If only `&&` joins those of the last one, they have succeeded.
+    """
+    certainties: dict[int, Certainty] = {id(one.pipelines[0]): "has_started" for one in block if not one.is_background}
+    if block and not block[-1].is_background and all(one.operator != "||" for one in block[-1].pipelines):
+        for pipeline in block[-1].pipelines:
+            is_plain = len(pipeline.commands) == 1 and not pipeline.is_negated
+            certainties[id(pipeline)] = "has_succeeded" if is_plain else "has_started"
+    return certainties
 
 
 def _get_only_folder(state: _State) -> str | None:

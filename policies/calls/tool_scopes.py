@@ -7,7 +7,7 @@ The gate does not know what such a tool does with its arguments, so it goes by t
     >>> list_scopes("create_issue", title="Slow search")
     (('whole_tool', ''),)
     >>> list_scopes("manage_issue", action="comment", body="See https://example.com/a")
-    (('whole_tool', ''), ('choice', 'action: comment'), ('link', 'example.com'))
+    (('usage', 'manage_issue with a chosen action'), ('choice', 'action: comment'), ('link', 'example.com'))
     >>> list_scopes("manage_issue", action="delete"), list_scopes("delete_issue")
     ((), ())
 """
@@ -34,7 +34,9 @@ _ALWAYS_ASKING_ARGUMENTS: Final = frozenset(
     # code that the gate does not parse
     "argv chars cmd command commands cypher expression function javascript js keystrokes mutation script sql stdin "
     # payments
-    "amount iban payee price qty "
+    "amount iban payee price qty quantity "
+    # rights, and the rows of a database
+    "admin permission permissions role roles table "
     # recipients that the policy does not check
     "bcc cc channel phone recipient recipients webhook".split()
 )
@@ -51,6 +53,8 @@ _CODE_TOOL_WORDS: Final = frozenset(
     "bash console cypher eval evaluate exec execute gql graphql repl shell sql stdin terminal".split()
 )
 """A tool with such a word in its name runs what it is given, whatever the argument is called."""
+_PRESSING_WORDS: Final = frozenset("click press tap".split())
+"""A tool with such a word in its name does what the button says, as in `click(element="Pay now")`."""
 _DRY_RUN: Final = re.compile("dry(?:run)?|noop|simulate|simulation|whatif|pretend|preview|(?:validate|check|plan)only")
 _HARMFUL_VALUES: Final = ("prod", "production", "delete", "deleted", "secret", "secrets")
 _ORDINARY_KINDS: Final = frozenset({"write", "write_outside"})
@@ -74,6 +78,9 @@ def list_tool_scopes(action: Action, topic: str, payload: Any, knowledge: Knowle
     values = [*islice(_iter_values(undeclared), VALUES_MAX + 1)]
     if len(values) > VALUES_MAX:
         return ()
+    texts = (value for _, value in values if isinstance(value, str))
+    if tool_words & _PRESSING_WORDS and any(suggests_harm(text, knowledge.risky_words) for text in texts):
+        return ()
     # A dry run has a scope of its own, so that its approval covers nothing real.
     dry_runs = [
         ("choice", f"{name}: {value}")
@@ -82,7 +89,11 @@ def list_tool_scopes(action: Action, topic: str, payload: Any, knowledge: Knowle
         and value
         and str(value).lower() not in ("false", "no", "none")
     ]
-    scopes = dry_runs or [("whole_tool", "")]
+    # Likewise, a yes to `action: list` says nothing about what the tool does without an action.
+    has_selector = any(
+        "_".join(split_words(name)) in _SELECTORS and value and isinstance(value, str) for name, value in values
+    )
+    scopes = dry_runs or ([("usage", f"{tool} with a chosen action")] if has_selector else [("whole_tool", "")])
     for name, value in values:
         is_dispatch = name == "name" and not tool_words.isdisjoint(_DISPATCHING_WORDS)
         more = _list_value_scopes("tool" if is_dispatch else name, value, knowledge)

@@ -17,7 +17,7 @@ import posixpath
 import re
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from itertools import islice
-from typing import Any, Final, NamedTuple, cast, get_args
+from typing import Any, Final, Literal, NamedTuple, cast, get_args
 
 from msgspec.structs import replace
 
@@ -53,6 +53,7 @@ WORK_UNITS_MAX: Final = 4_000
 The gate judges inside a Kafka transaction. A call that took many seconds would make the transaction time out, and would
 do so again after each restart.
 """
+Certainty = Literal["may_run", "has_started", "has_succeeded"]
 Folders = frozenset[str | None]
 """The folders in which a command may run, since a `cd` can fail. None is an unknown one."""
 
@@ -137,6 +138,8 @@ class WordReader:
         """Whether the call splits the name of a file at spaces, as an unquoted variable and `xargs` do."""
         self.splits_names = False
         """Whether such names are assumed to contain a space in the current reading of the call."""
+        self.certainty: Certainty = "may_run"
+        """What is known about the present command if the whole call succeeds."""
         self._has_changed_shell = False
         """Whether programs now get a variable that is not known to be harmless, or the input of an `exec <`."""
         self._exported: dict[str, None] = {}
@@ -219,6 +222,7 @@ class WordReader:
         use: FileUse = "",
         search: Search = READS_ALL,
         language: str = "",
+        is_redirection: bool = False,
     ) -> None:
         """Record an access to a path.
 
@@ -228,6 +232,9 @@ class WordReader:
         # `-` is the standard input or output, except in `rm -`.
         if not value.text or (value.text == "-" and not access.startswith("delete")):
             return
+        # After `test -f a.csv || echo id > a.csv`, or a `cp` that has failed, the file may still be the user's.
+        is_certain = self.certainty == "has_succeeded" or (is_redirection and self.certainty == "has_started")
+        use = "edit" if use == "create" and not is_certain else use
         for path in sorted(self.resolve(value.text, folders), key=str):
             if path is None:
                 self.add("unknown_value", value)
@@ -242,7 +249,8 @@ class WordReader:
                 scope = find_path_scope(kind, path, only_reads=access in ("read", "glob"))
                 own_use = "delete" if kind == "delete_file" else file_use
                 file = {"file_use": own_use, "file": path, "language": language} if own_use else {}
-                self.add(kind, value, shown, scope, wide_scopes=find_folder_scopes(kind, path, self._place), **file)
+                wide_scopes = find_folder_scopes(kind, path, self._place, is_file=is_redirection)
+                self.add(kind, value, shown, scope, wide_scopes=wide_scopes, **file)
             # `sed -i d *.md` also edits `CLAUDE.md`.
             if access == "write" and value.is_pattern and may_be_instructions(path):
                 self.add("protected", value, shown)
@@ -344,15 +352,19 @@ class WordReader:
         elif role != "folder":  # `_read_invocation` has already applied a folder
             self._word_readers[role](value, context)
 
-    def _read_recoverable_deletion(self, value: Value, folders: Folders) -> None:
+    def _collect(self, read: Callable[[], object]) -> list[Effect]:
+        """Return the effects that ``read`` finds, so that the caller can change them before it records them."""
         effects, self.effects = self.effects, {}
         try:
-            self.touch("delete", value, folders)
+            read()
+            return [*self.effects]
         finally:
-            for effect in self.effects:
-                is_routine = effect.kind == "delete_file"
-                effects[replace(effect, kind="clean_up", file_use="", file="") if is_routine else effect] = None
             self.effects = effects
+
+    def _read_recoverable_deletion(self, value: Value, folders: Folders) -> None:
+        for effect in self._collect(lambda: self.touch("delete", value, folders)):
+            is_routine = effect.kind == "delete_file"
+            self.effects[replace(effect, kind="clean_up", file_use="", file="") if is_routine else effect] = None
 
     def _read_repository(self, value: Value, match: Invocation) -> None:
         """Read the `owner/name` of a repository, as in `gh pr view -R owner/name`."""
@@ -401,7 +413,9 @@ class WordReader:
         else:
             access = "delete_tree"
         # `mv *.md docs` changes the content of no file, so its wildcard does not count as editing `CLAUDE.md`.
-        self.touch(access, source._replace(is_pattern=False), folders)
+        effects = self._collect(lambda: self.touch(access, source._replace(is_pattern=False), folders))
+        # The source disappears, and a yes to writing in its folder does not cover that.
+        self.effects |= dict.fromkeys(replace(effect, wide_scopes=()) for effect in effects)
         # After a parent of the run folder is moved, nobody would know where the run folder is.
         self._check_replaced_folder(source, folders)
 
@@ -481,6 +495,7 @@ class WordReader:
         # A header can carry data, as a body does.
         headers = (text for name, text in match.options if name in ("-H", "--header", "-A", "--user-agent"))
         is_plain = all(map(_PLAIN_HEADER.fullmatch, headers)) and not self._has_changed_shell
+        is_plain &= match.name != "git clone"  # a yes to a host's pages is no yes to a stranger's project from there
         for kind, subject in classify_url(value.text, sends=False):
             is_covered = is_plain and kind == "unknown_target"
             self.add(kind, value, subject, wide_scopes=find_fetch_scopes(subject) if is_covered else ())

@@ -29,8 +29,8 @@ STRICT_TAGS: Final = ("read", "write", "fetch")
 
 # The words to look for in the names of tools and their arguments, in lower case.
 _DELETES: Final = frozenset(
-    "clean clear del delete destroy drop erase kill prune purge remove reset revoke rm rmdir terminate truncate unlink "
-    "wipe".split()
+    "clean clear del delete destroy drop erase kill nuke prune purge remove reset revoke rm rmdir terminate truncate "
+    "unlink wipe".split()
 )
 _WRITES: Final = frozenset(
     "add append apply approve bash buy cancel charge checkout close copy create deploy disable edit enable eval exec "
@@ -57,8 +57,8 @@ _MAY_CHANGE: Final = frozenset(
 )
 """More words that suggest a change, as in `mark_read`. Many are nouns too, so a leading read verb overrules them."""
 _NEVER_NOUNS: Final = frozenset(
-    "demote dequeue drain enqueue evict expire expunge failover flush pop promote reindex rotate subscribe trim "
-    "unsubscribe".split()
+    "demote dequeue drain enqueue evict expire expunge failover flush pop promote rebuild reindex rotate subscribe "
+    "trim unsubscribe".split()
 )
 """At the start or the end of a name, these are its verb. In `list_pop`, the word `list` is then a noun."""
 _MAY_BE_SECRET: Final = frozenset(

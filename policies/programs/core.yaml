@@ -12,7 +12,7 @@ files:
     "service_account*.json", application_default_credentials.json, "*adminsdk*.json", "*.p8", ".env-*", ".env_*",
     ".env~", credentials.yml, credentials.yaml, "secrets/*.txt", "secrets/*.y*ml", "secrets/*.json", "secrets/*pass*",
     .npmrc, ".vault_pass*", "*.kubeconfig", "kubeconfig.y*ml", "*.tfvars.json", "*.tfstate.*", "*accesskeys.csv",
-    "*passwords*.csv", "keys/*.master*", keystore.db, "~/.local/share/*/auth*",
+    "*passwords*.csv", "keys/*.master*", keystore.db, "~/.local/share/*/auth*", "~/.local/share/opencode/mcp-auth.json",
     "~/.config/*", "~/.*/config*", "~/.*/auth*", "~/.*/*cred*", "~/.*/*token*", "~/.*cfg",
     "~/.ssh", "~/.aws", "~/.gnupg", "~/.kube", "~/.azure", "~/.docker", "~/.npmrc", "~/.yarnrc.yml", "~/.oci",
     "~/.config/gh", "~/.config/gcloud", "~/.config/op", "~/.config/rclone", "~/.config/sops", "~/.config/hub",
@@ -30,7 +30,13 @@ files:
     ".claude/settings*.json", .claude/hooks, .mcp.json, .sluicegate, "sluicegate.y*ml", sluicegate.toml,
     "~/.claude.json", "~/.claude/plugins", /etc/claude-code, "/Library/Application Support/ClaudeCode",
     .cursor/mcp.json, .cursor/hooks.json, .codex/config.toml, .gemini/settings.json, claude_desktop_config.json,
-    .vscode/mcp.json, mcp_config.json, bin/sluicegate, site-packages/sluicegate, "~/.config/sluicegate",
+    .vscode/mcp.json, mcp_config.json, bin/sluicegate, site-packages/sluicegate, "~/.config/sluicegate", /etc/sluicegate,
+    # These can turn off the hooks of Codex, Gemini CLI, Copilot CLI or opencode, or add a hook that changes a call.
+    ".codex/*.config.toml", .codex/hooks.json, .codex/plugins, /etc/codex,
+    .gemini/extensions, .gemini/.env, ".gemini/trusted*.json", /etc/gemini-cli, "/Library/Application Support/GeminiCli",
+    .copilot/hooks, ".copilot/*.json", "~/.cache/copilot", .github/hooks, .github/copilot, .github/extensions, /etc/github-copilot,
+    "opencode.json*", ".opencode/plugin*", ".opencode/tool*", .opencode/package.json, "~/.config/opencode", "~/.cache/opencode",
+    /etc/opencode, "/Library/Application Support/opencode",
   ]
   protected: [
     .git, .gitmodules, .gitconfig, .husky, .githooks, .pre-commit-config.yaml, .github/workflows, .gitlab-ci.yml,
@@ -39,6 +45,11 @@ files:
     .claude/agents, .claude/commands, .claude/skills, "~/.*rc", "~/.*profile", "~/.zshenv", "~/.config", "~/.local/bin",
     # Claude Code reads these, and each file that they name with `@`, without any tool call.
     CLAUDE.md, CLAUDE.local.md, AGENTS.md, .claude/rules,
+    # The instructions, skills, commands and permissions of the other coding agents.
+    AGENTS.override.md, GEMINI.md, .github/copilot-instructions.md, .github/instructions, .github/agents, .github/skills,
+    .agents/skills, .codex/rules, .codex/skills, .codex/agents, .codex/prompts, "~/.codex/shell_snapshots", "~/.copilot/skills",
+    .gemini/policies, .gemini/agents, .gemini/commands, .gemini/skills, .gemini/system.md, ".gemini/sandbox*", "~/.gemini/tmp/bin",
+    ".opencode/agent*", ".opencode/command*", ".opencode/skill*",
     # A subagent's memory becomes a part of its system prompt, which passes no review.
     ".claude/agent-memory*",
     # Claude Code copies the ignored files that this one names into each new worktree, also out of the run folder.
@@ -46,7 +57,8 @@ files:
     # Claude Code's transcript says which folders the user has added to the workspace.
     ".claude/projects/*/*.jsonl",
   ]
-  scratch: [/tmp, /var/tmp, "/var/folders/*/*/T", "~/.claude/plans", "~/.claude/projects/*/memory"]
+  scratch: [/tmp, /var/tmp, "/var/folders/*/*/T", "~/.claude/plans", "~/.claude/projects/*/memory",
+            "~/.gemini/tmp/*/plans", "~/.gemini/tmp/*/*/plans"]
   rebuilt: [
     node_modules, dist, build, out, target, coverage, htmlcov, __pycache__, .venv, venv, .tox, .nox, .next, .nuxt,
     .turbo, .svelte-kit, .gradle, ".*cache", "*.egg-info", "*.pyc", "*.o", "*.class", "*.tsbuildinfo", "*.log", "*.tmp",
@@ -462,7 +474,7 @@ programs:
     stdin: patch
     examples: { "apply_patch '*** Update File: a.py'": [write], "apply_patch '*** Delete File: a.csv'": [delete],
                 "echo '*** Add File: ../a' | apply_patch": [write_outside], "apply_patch '*** Copy: a'": [unknown] }
-  - commands: ["sluicegate|claude"]
+  - commands: ["sluicegate|claude|codex|gemini|copilot|opencode"]
     effect: gate_settings
     other_options: harmless
     arguments: text...

@@ -107,8 +107,11 @@ def find_outside_end(terms: PermitTerms, policy: CompiledPolicy, control: Contro
         return "agent_changed"
     if isinstance(terms, PermitGiven) and not all(map(policy.get_reviewer, terms.listed_givers)):
         return "reviewer_removed"
-    if isinstance(terms, PermitGiven) and terms.conversation_offer is not None and not asks_once(policy, terms.topic):
-        return "rule_changed"
+    if isinstance(terms, PermitGiven) and terms.conversation_offer is not None:
+        permit, limits = terms.permit, policy.permits
+        is_within_limits = permit.uses_max <= limits.uses_max and permit.lasts_sec <= limits.conversation_sec
+        if not is_within_limits or not asks_once(policy, terms.topic):
+            return "rule_changed"
     has_rules = (policy.rule_keys.issuperset(scope.rules.split()) for scope in list_chosen_scopes(terms))
     return None if any(has_rules) else "rule_changed"
 

@@ -447,6 +447,8 @@ def _give(ctx: GateContext, permit_id: str, terms: Mapping[str, Any], permit: Pe
     # Somebody may have denied one of the scopes since it was offered.
     if any(_was_denied(ctx, scope.digest) for scope in store.list_chosen_scopes(given)):
         store.end_permits(ctx, [permit_id], "denied")
+    elif given.conversation_offer and (end := store.find_outside_end(given, ctx.control.policy, ctx.control.state)):
+        store.end_permits(ctx, [permit_id], end)  # the policy has changed while the question was open
 
 
 def give_approved_permit(ctx: GateContext, intent: Intent, job: JobEntry, event: Resolution) -> None:

@@ -72,6 +72,15 @@ class PermitStatus(msgspec.Struct, frozen=True, kw_only=True):
     """For an offer: the queue whose reviewers may take it, and the people who may not."""
     is_from_user: bool = False
 
+    @property
+    def may_apply(self) -> bool:
+        """Whether the permit is active, or would be again if a change of the policy were undone now.
+
+        The gate records that a new policy has ended a permit only when a call would have used that permit.
+        """
+        is_suspended = self.state in ("rule_changed", "agent_changed", "reviewer_removed") and self.ended_at_ms is None
+        return self.state == "active" or (is_suspended and bool(self.given_by or self.is_from_user))
+
 
 def read_permit_events(settings: Settings, user: str, now_ms: int) -> list[Event]:
     """Read the events of all permits that may still hold. Raises LoginRefused, NotPermitted or Unavailable."""

@@ -81,15 +81,15 @@ def open_silent_port(*, accepts: bool) -> Iterator[str]:
 def test_calls_are_judged_and_outputs_are_reviewed(machine: Machine) -> None:
     """The project lies in a temporary folder, whose deletion would be routine if it were not the workspace."""
     driver, project = machine.driver, machine.project
-    (project / ".env").write_text("old\n")
+    (project / "secrets.json").write_text("old\n")
     fetches = [driver.shell(f"echo ran || curl https://{host}.invalid/a") for host in ("named", "other")]
     outputs = [driver.shell(command) for command in ("cat card", "cat key", "cat card; exit 3")]
-    edits = [driver.edit(project / name, "old", "new") for name in ("a.txt", ".env")]
+    edits = [driver.edit(project / name, "old", "new") for name in ("a.txt", "secrets.json")]
     model = machine.run(*fetches, driver.shell("rm -r src"), *outputs, *edits, prompt="Read https://named.invalid/a")
     assert [MESSAGES["denied"] in result for result in model.results] == [False, True, True, *[False] * 4, True]
     assert ["[REDACTED] end" in model.results[3], WITHHELD in model.results[4]] == [True, True]
     assert [REDACTED in model.read, HELD in model.read] == [False, False]
-    assert [(project / name).read_text() for name in ("a.txt", ".env")] == ["new\n", "old\n"]
+    assert [(project / name).read_text() for name in ("a.txt", "secrets.json")] == ["new\n", "old\n"]
     assert ((project / "src").exists(), "ran" in model.results[0]) == (True, True)
 
     (run,) = TraceReader(*list_histories())
@@ -132,7 +132,9 @@ def test_nothing_runs_if_the_script_is_damaged(machine: Machine, damage: str) ->
     if damage == "deleted":
         script.unlink()
     model = machine.run(machine.driver.shell("touch ran"))
-    assert (BLOCKED in machine.printed + model.read, (machine.project / "ran").exists()) == (True, False)
+    # Codex shows a hook's reason only in its terminal interface, and not in `codex exec`.
+    told = "hook: UserPromptSubmit Blocked" if machine.name == "codex" else BLOCKED
+    assert (told in machine.printed + model.read, (machine.project / "ran").exists()) == (True, False)
 
 
 def test_the_removal_restores_the_users_settings(machine: Machine) -> None:

@@ -12,6 +12,7 @@ import random
 import re
 import secrets
 import statistics
+import subprocess
 import sysconfig
 import tempfile
 import time
@@ -21,6 +22,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from sluicegate.admin.trace_files import TraceReader
+from sluicegate.integrations.common.hook_script import Connection, build_command, render_headers, render_script
 from sluicegate.integrations.recorded_runs import RecordedCall
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.streams.kafka.client import Tail
@@ -104,6 +106,46 @@ class Hooks:
         if response.status != http.client.OK:
             raise InvariantBroken(f"`{hook}` failed, so nothing is measured: {answer!r}")
         return time.perf_counter() - began, json.loads(answer)
+
+
+class CommandHooks(Hooks):
+    """Sends the calls as Codex does: it starts a shell for each hook, which runs the installed script."""
+
+    def _post_call(self, call: RecordedCall) -> float | None:
+        script = self._folder / "codex.sh"
+        connection = Connection(f"http://{self._address}", self._headers["Authorization"].removeprefix("Bearer "))
+        script.write_text(render_script("codex", "Codex", connection))
+        script.with_suffix(".headers").write_text(render_headers(connection))
+        event = {"session_id": "bench", "cwd": WORKSPACE, "tool_name": call.tool, "tool_input": call.arguments}
+        event |= {"tool_use_id": f"call_{secrets.token_hex(8)}", "tool_response": call.output}
+        added_sec = 0.0
+        for name, on_failure in (("PreToolUse", None), ("PostToolUse", {"failed": True})):
+            command, began = ["/bin/sh", "-c", build_command(script, name, on_failure, WORKSPACE)], time.perf_counter()
+            body = json.dumps(event | {"hook_event_name": name}).encode()
+            answer = subprocess.run(command, input=body, capture_output=True, check=True, timeout=60).stdout
+            added_sec += time.perf_counter() - began
+            if json.loads(answer):
+                return None
+            time.sleep(TOOL_SEC)
+        return added_sec
+
+
+def measure_command_hooks(bench_results: BenchResults, *, rounds: int, count: int) -> None:
+    """Compare the time that a command hook adds to a shell command with that of Claude Code's hooks of type `http`."""
+    checkout, output = Checkout(str(ROOT)), "README.md\nsrc\n" * 40
+    with tempfile.TemporaryDirectory(prefix="sluicegate-bench-") as name:
+        folder, series = Path(name), []
+        access = checkout.run_command(folder, "policy", "draft", "--coding-agents")
+        with checkout.running(folder, "sluicegate", "up", "--json") as up:
+            checkout.run_command(folder, "policy", "enforce")
+            both = [kind(folder, access, build_reader_settings(folder, up)) for kind in (CommandHooks, Hooks)]
+            for number in range(rounds + 1):
+                commands = [f"ls src/{number}-{index}" for index in range(count)]
+                calls = [RecordedCall(0, "Bash", {"command": command}, 0, output) for command in commands]
+                series.append([hooks.run_series(calls).added_ms for hooks in both])
+    values, baseline = zip(*series[1:], strict=True)  # the first round warms Java and Python
+    label = "time that a command hook adds to a call, p50"
+    bench_results.figures.append(build_figure(label, "ms", values, "hooks of type `http`", baseline, 3))
 
 
 def load_calls(traces: Path | None, count: int) -> list[RecordedCall]:

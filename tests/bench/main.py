@@ -100,6 +100,9 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     "hooks": lambda _, results, size: hooks.measure(
         results, size.against, size.traces, rounds=size.rounds, count=size.jobs // 8
     ),
+    "command-hooks": lambda _, results, size: hooks.measure_command_hooks(
+        results, rounds=size.rounds, count=size.jobs // 32 + 1
+    ),
     "temporal": lambda _, results, size: peer.measure(
         results, rounds=size.rounds, count=size.jobs, idle_sec=size.idle_sec / 2
     ),

@@ -208,6 +208,14 @@ def test_a_users_permit_says_who_gave_it_and_can_be_revoked(
     assert web_ui.done[-1][:4] == ("ken", "revoke_permit", "deployer", users_permit)
 
 
+def test_a_permit_that_a_policy_change_has_suspended_can_be_revoked(
+    web_ui: WebUi, users_permit: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It used to count as ended, and then applied again when the change was undone."""
+    monkeypatch.setattr("sluicegate.admin.permits.find_outside_end", lambda *_: "rule_changed")
+    assert 'id="revoke"' in read(web_ui, f"/permits/{users_permit}")
+
+
 def test_a_job_under_a_users_permit_is_not_approved(web_ui: WebUi, users_permit: str) -> None:
     """Its timeline names the user and links to the permit, and the search finds it among the unapproved jobs."""
     page = read(web_ui, "/jobs/j2?agent=deployer")

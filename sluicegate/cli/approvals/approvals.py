@@ -264,6 +264,8 @@ def _choose_permit(
     offer = request.agent_id, request.topic, request.offered_scopes, request.permit
     if conversation_only and not remember and (wide := request.conversation_permit) is not None:
         offer, remember = (request.agent_id, request.topic, request.conversation_scopes, wide), wide.scopes
+    if any(threshold.approve > 1 for threshold in request.thresholds):
+        out.note("if this request needs several approvals, the following holds only if all reviewers choose it")
     return choose_permit(out, offer, remember, limits, conversation_only=conversation_only)
 
 

@@ -120,6 +120,8 @@ def _print_permit(out: Output, status: PermitStatus) -> None:
     from sluicegate.clients.desk.permits import describe_permit, describe_scope
 
     state = status.state.replace("_", " ")
+    if status.may_apply and status.state != "active":
+        state = f"suspended ({state}); it applies again if that change is undone, unless you revoke it"
     if status.ended_by:
         state += f" by {status.ended_by.removeprefix('person/')}"
     out.say(f"{status.permit_id}  {escape_line(state)}")
@@ -149,7 +151,9 @@ def list_(
     out = Output(as_json)
     with open_reviewer(person) as reviewer:
         statuses = _load_permits(reviewer)[::-1]
-    listed = [one for one in statuses if agent in ("", one.agent_id) and (ended or one.state in ("active", "offered"))]
+    listed = [
+        one for one in statuses if agent in ("", one.agent_id) and (ended or one.may_apply or one.state == "offered")
+    ]
     out.print_json(listed)
     for status in listed:
         _print_permit(out, status)
@@ -184,7 +188,7 @@ def revoke(
     out = Output(as_json)
     with open_reviewer(person) as reviewer:
         status = _find_permit(reviewer, permit)
-        if status.state != "active":
+        if not status.may_apply:
             raise BadInput(f"`{permit}` is not an active permit ({status.state}), so there is nothing to revoke")
         answer = _await_gate(reviewer, status, reviewer.revoke_permit(status.agent_id, permit, reason or None))
     report_answers(out, [answer], "revoked")

@@ -1,4 +1,23 @@
-"""Placeholder, to be replaced."""
-from pathlib import Path
+"""The integration of OpenAI's Codex. `docs/integrations/codex.md` describes it, and lists what its hooks cannot see."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sluicegate.integrations.codex.events import build_answer, parse_event
+from sluicegate.integrations.codex.install import find_problem, list_edits
+from sluicegate.integrations.codex.tools import TOOLS
+from sluicegate.integrations.codex.transcripts import find_history, open_transcript
 from sluicegate.integrations.common.agent import CodingAgent
-AGENT = CodingAgent(name="codex", title="codex", tools={}, parse_event=None, build_answer=None, list_edits=lambda s: [], find_problem=lambda: None, find_history=lambda: Path("/nonexistent"))
+
+AGENT: Final = CodingAgent(
+    name="codex",
+    title="Codex",
+    tools=TOOLS,
+    parse_event=parse_event,
+    build_answer=build_answer,
+    list_edits=list_edits,
+    find_problem=find_problem,
+    find_history=find_history,
+    open_transcript=open_transcript,
+)

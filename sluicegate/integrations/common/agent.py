@@ -29,6 +29,7 @@ class ToolCall(NamedTuple):
         cwd: The folder against which the tool resolves a relative path; None if that is unknown.
         call_id: The id that the event after the call has too. Without one, the arguments identify the call.
         can_prompt: Whether the agent is certain to ask its user if the answer has a `question`.
+        risk_tags: What the arguments do not show to the gate, such as `unreviewed_output`.
     """
 
     session_id: str
@@ -38,6 +39,7 @@ class ToolCall(NamedTuple):
     cwd: str | None
     call_id: str | None = None
     can_prompt: bool = False
+    risk_tags: Sequence[str] = ()
 
 
 class ToolResult(NamedTuple):

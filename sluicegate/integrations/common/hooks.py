@@ -281,6 +281,7 @@ def _to_hook_call(agent: CodingAgent, call: ToolCall) -> HookCall:
         session=Session(workspace=call.workspace, cwd=call.cwd),
         context={"program": agent.title, "tool": call.tool, "cwd": call.cwd},
         can_prompt=call.can_prompt,
+        risk_tags=call.risk_tags,
     )
 
 

@@ -1,4 +1,20 @@
-"""Placeholder, to be replaced."""
-from pathlib import Path
+"""Gate GitHub Copilot CLI through its command hooks. The guide is `docs/integrations/copilot.md`."""
+
+from __future__ import annotations
+
+from typing import Final
+
 from sluicegate.integrations.common.agent import CodingAgent
-AGENT = CodingAgent(name="copilot", title="copilot", tools={}, parse_event=None, build_answer=None, list_edits=lambda s: [], find_problem=lambda: None, find_history=lambda: Path("/nonexistent"))
+from sluicegate.integrations.copilot import events, install, tools, transcripts
+
+AGENT: Final = CodingAgent(
+    name=tools.NAME,
+    title="Copilot CLI",
+    tools=tools.TOOLS,
+    parse_event=events.parse_event,
+    build_answer=events.build_answer,
+    list_edits=install.list_edits,
+    find_problem=install.find_problem,
+    find_history=transcripts.find_history,
+    open_transcript=transcripts.open_transcript,
+)

@@ -78,9 +78,9 @@ def show_permits(ctx: RequestContext) -> Response:
     statuses = _load_permits(ctx)
     return ctx.render(
         "permits.html",
-        active=[status for status in statuses if status.state == "active"],
+        active=[status for status in statuses if status.may_apply],
         offered=[status for status in statuses if status.state == "offered"],
-        ended=[status for status in statuses if status.state not in ("active", "offered")][:ENDED_SHOWN_MAX],
+        ended=[status for status in statuses if not status.may_apply and status.state != "offered"][:ENDED_SHOWN_MAX],
         to_offer=_to_offer,
         states=STATES,
         progress=ctx.app_state.index.progress,
@@ -103,7 +103,7 @@ def show_permit(ctx: RequestContext, status_code: int = 200, **context: Any) -> 
 
 
 def _revoke(ctx: RequestContext, status: PermitStatus, reason: str) -> VerdictAnswer:
-    if status.state != "active":
+    if not status.may_apply:
         raise BadInput(_("this permit has ended already"))
     reviewer = ctx.app_state.reviewer_for(ctx.me.id)
     return reviewer.revoke_permit(status.agent_id, status.permit_id, reason or None, DESK_TIMEOUT_SEC)

@@ -221,3 +221,10 @@ def test_a_permit_has_ended_once_the_policy_no_longer_asks_once(world: PermitWor
     policies = [draft_coding_files() | {"bundle.yaml": f"permits: {{ ask_once: {on} }}"} for on in ("true", "false")]
     ends = [find_outside_end(given, compile_bundle(parse_bundle(files)), ControlState()) for files in policies]
     assert ends == [None, "rule_changed"]
+
+
+def test_a_permit_does_not_outlast_lower_limits(world: PermitWorld) -> None:
+    """It used to keep the 500 uses that it was given."""
+    cover(world, "shopctl status", "user")
+    policy = compile_bundle(parse_bundle(draft_coding_files() | {"bundle.yaml": "permits: { uses_max: 3 }"}))
+    assert find_outside_end(world.last("agent.permits", PermitGiven), policy, ControlState()) == "rule_changed"

@@ -1,0 +1,90 @@
+"""Translate the events of Codex's hooks, and the gate's answers to them. Pure."""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Final
+
+from sluicegate.integrations.codex.tools import choose_name
+from sluicegate.integrations.common.agent import CallAnswer, End, Event, Prompt, ResultAnswer, ToolCall, ToolResult
+
+HAS_RUN: Final = "This call has run."
+_MEDIA: Final = ("image", "audio", "input_image", "input_audio")
+
+
+def parse_event(name: str, body: dict[str, Any], folder: str | None) -> Event:
+    """Translate an event. ``folder`` is where Codex runs the hook, which is the session's folder for every call.
+
+    Raises KeyError, TypeError or ValueError if the event is unknown or has another shape than expected.
+    """
+    if body["hook_event_name"] != name:
+        raise ValueError(f"the body is not that of `{name}`")
+    session_id = _get_text(body, "session_id")  # a subagent has the id of the session that started it
+    match name:
+        case "UserPromptSubmit":
+            return Prompt(session_id, "" if "agent_id" in body else _get_text(body, "prompt"))
+        case "PreToolUse":
+            return _parse_call(session_id, body, folder)
+        case "PostToolUse":
+            # Codex reports no exit code, and sends this event for no other kind of failure.
+            return ToolResult(_parse_call(session_id, body, folder), body["tool_response"])
+        case "SessionEnd":
+            return End(session_id, is_session_end=True)
+    raise ValueError(f"`{name}` is unknown")
+
+
+def _get_text(body: dict[str, Any], key: str) -> str:
+    if not isinstance(value := body[key], str):
+        raise TypeError(f"`{key}` is not a text")
+    return value
+
+
+def _parse_call(session_id: str, body: dict[str, Any], folder: str | None) -> ToolCall:
+    arguments = body["tool_input"]
+    return ToolCall(
+        session_id=session_id,
+        tool=choose_name(_get_text(body, "tool_name"), arguments),
+        arguments=arguments,
+        workspace=None if body.get("tool_target_is_remote") else folder,
+        cwd=_get_text(body, "cwd"),  # Codex has applied the argument `workdir`
+        call_id=_get_text(body, "tool_use_id"),
+    )
+
+
+def build_answer(event: Event, answer: CallAnswer | ResultAnswer | None) -> dict[str, Any]:
+    """Return what the hook prints. An empty object leaves a call to Codex's own rules, and an output as it is."""
+    match answer:
+        case CallAnswer(refusal=str(refusal)):
+            reason = f"{refusal} (Sluicegate)"  # Codex does not name the hook, and would drop a final full stop
+            denial = _build_specific("PreToolUse", permissionDecision="deny", permissionDecisionReason=reason)
+            return denial | ({"systemMessage": f"Sluicegate: {answer.for_user}"} if answer.for_user else {})
+        case CallAnswer(question=str()):
+            raise ValueError("Codex cannot ask its user on behalf of a hook")
+        case CallAnswer(arguments=arguments) if arguments is not None:
+            # Codex takes an edit only with "allow". Its own rules and prompts still apply to the edited call.
+            return _build_specific("PreToolUse", permissionDecision="allow", updatedInput=arguments)
+        case ResultAnswer(is_replaced=True):
+            # With `continue: false` instead, a script of the tool `exec` would still get the raw output.
+            text = "\n\n".join(filter(None, (_render(answer.output).strip(), answer.notice)))
+            return {"decision": "block", "reason": text or HAS_RUN}  # an empty reason is an error
+        case ResultAnswer(notice=str(notice)):
+            return _build_specific("PostToolUse", additionalContext=notice)
+    return {}
+
+
+def _build_specific(event_name: str, **fields: Any) -> dict[str, Any]:
+    return {"hookSpecificOutput": {"hookEventName": event_name, **fields}}
+
+
+def _render(output: Any) -> str:
+    """Return a redacted output as a text, which is the only replacement that Codex accepts."""
+    match output:
+        case str(text) | {"type": "text" | "input_text", "text": str(text)}:
+            return text
+        case {"type": kind} if kind in _MEDIA:
+            return f"[{kind} left out]"
+        case {"structuredContent": structured} if structured is not None:  # Codex shows it in place of the content
+            return json.dumps(structured, ensure_ascii=False)
+        case {"content": list(parts)} | list(parts):
+            return "\n".join(map(_render, parts))
+    return json.dumps(output, ensure_ascii=False)
