@@ -5,7 +5,6 @@ Only the model is scripted. A start of these programs takes seconds, so each tes
 
 from __future__ import annotations
 
-import secrets
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,46 +14,17 @@ import pytest
 
 from sluicegate.admin.trace_files import TraceReader, list_histories
 from sluicegate.api.status import MESSAGES, WITHHELD
+from sluicegate.integrations.codex.install import NOISY_SHELL
 from sluicegate.integrations.command import main
-from sluicegate.integrations.common.hook_script import BLOCKED, TIMEOUT_SEC, UNREVIEWED
+from sluicegate.integrations.common.hook_script import BLOCKED, UNREVIEWED
 from sluicegate.integrations.common.hooks import RETRY_ADVICE
 from sluicegate.integrations.common.install import are_hooks_installed, get_own_file
 from sluicegate.integrations.registry import NAMES, load_agents
-from tests.support.adapters.claude_code import Step
-from tests.support.adapters.coding_agents import Model, load_driver, make_home, run_agent
+from tests.support.adapters.coding_agents import run_agent
+from tests.support.adapters.machine import Machine
 from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
 
 pytestmark = pytest.mark.kafka
-
-
-class Machine:
-    """A user's home folder with one agent's hooks, and a project."""
-
-    def __init__(self, name: str, site: ApiTenant, folder: Path) -> None:
-        self.name, self.site, self.driver, self.mark = name, site, load_driver(name), secrets.token_hex(6)
-        self.home, self.project, self.printed = folder / "home", folder / "shop", ""
-        make_home(name, self.home)
-        (self.project / "src").mkdir(parents=True)
-        for file, text in {"card": f"card {REDACTED} end", "key": f"key {HELD} end", "a.txt": "old\n"}.items():
-            (self.project / file).write_text(text)
-
-    def run(self, *steps: Step, prompt: str = "go") -> Model:
-        model, self.printed = run_agent(self.name, self.project, self.home, *steps, prompt=prompt)
-        return model
-
-    def decide(self, *, approve: bool) -> None:
-        """Return when the agent API knows the verdict on the call that has ``mark`` in its payload."""
-        job_id = self.site.request(self.mark).job_id
-        (self.site.approve if approve else self.site.deny)(self.mark)
-        self.site.http.get(f"/v1/jobs/{job_id}")
-
-    def break_gate(self, url: str) -> str:
-        """Return a shell command that points the hooks to another address, where they give up after two seconds."""
-        script = get_own_file(self.name, ".sh")
-        broken = script.read_text().replace(self.site.url, url).replace(f"--max-time {TIMEOUT_SEC}", "--max-time 2")
-        (self.project / "broken").write_text(broken)
-        (self.project / "break.sh").write_text(f"cat broken > {script}; cat card")
-        return "sh break.sh"
 
 
 @pytest.fixture(params=NAMES)
@@ -135,6 +105,18 @@ def test_nothing_runs_if_the_script_is_damaged(machine: Machine, damage: str) ->
     # Codex shows a hook's reason only in its terminal interface, and not in `codex exec`.
     told = "hook: UserPromptSubmit Blocked" if machine.name == "codex" else BLOCKED
     assert (told in machine.printed + model.read, (machine.project / "ran").exists()) == (True, False)
+
+
+@pytest.mark.campaign
+def test_a_shell_that_prints_text_at_its_start_hides_no_answer(machine: Machine) -> None:
+    """The text would come before the hook's JSON. Codex has no way to silence the shell, so its hook blocks."""
+    (machine.home / ".bashrc").write_text("echo Welcome\n")
+    exported = {"BASH_ENV": str(machine.home / ".bashrc"), "SHLVL": "1"}  # as in a terminal
+    steps = machine.driver.shell("rm -r src"), machine.driver.shell("cat card")
+    model, _ = run_agent(machine.name, machine.project, machine.home, *steps, exported=exported)
+    assert ((machine.project / "src").exists(), REDACTED in model.read) == (True, False)
+    denied, redacted = [NOISY_SHELL] * 2 if machine.name == "codex" else [MESSAGES["denied"], "[REDACTED] end"]
+    assert [denied in model.results[0], redacted in model.results[1]] == [True, True]
 
 
 def test_the_removal_restores_the_users_settings(machine: Machine) -> None:

@@ -1,11 +1,13 @@
-"""All seven adapters: the same scripted run with and without the gate. What the tool gets and the model reads is equal.
+"""All adapters: the same scripted run with and without the gate. What the tool gets and the model reads is equal.
 
 Each adapter has a driver, `tests/support/adapters/conformance_NAME.py`, with its real framework or program.
+The coding agents that have command hooks share `conformance_coding_agents.py`.
 """
 
 from __future__ import annotations
 
 import random
+from concurrent.futures import ThreadPoolExecutor
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
@@ -14,13 +16,27 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
+from sluicegate.integrations.copilot.events import ERROR_WARNING
+from sluicegate.integrations.registry import NAMES
+from tests.support.adapters import conformance_coding_agents
 from tests.support.adapters.conformance import Call, CallResult, Gate, describe_content, make_pdf, make_png
 from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
 
 pytestmark = pytest.mark.kafka
 
 ADAPTERS: Final = ("function", "langchain", "openai", "pydantic", "mcp", "claude_code", "typescript")
-each_adapter = pytest.mark.parametrize("adapter", ADAPTERS)
+each_adapter = pytest.mark.parametrize(
+    "adapter", [*ADAPTERS, *(pytest.param(name, marks=pytest.mark.campaign) for name in NAMES)]
+)
+# These limits of the programs are listed under "Limits" on their pages in `docs/integrations`.
+SHOWS_RAW_ERRORS: Final = {
+    "codex": "Codex runs no hook after an MCP tool has returned an error",
+    "copilot": "no answer of a hook can replace an error in Copilot CLI",
+}
+LOSES_PICTURES: Final = {
+    **dict.fromkeys(("codex", "gemini", "copilot"), "a hook can replace an output only with a text"),
+    "opencode": "the plugin keeps only the texts of a redacted output",
+}
 AWKWARD: Final[tuple[Any, ...]] = (
     {"year": -1, "name": 1, "10": {"b": [], "a": {}}},
     "cut inside \ud83d",
@@ -48,17 +64,29 @@ def generate_values(count: int) -> list[Any]:
     return values
 
 
+def run_one(adapter: str, calls: list[Call], gate: Gate | None, folder: Path) -> list[CallResult]:
+    """What is seen in one run, which gets a new folder."""
+    folder.mkdir()
+    if adapter in NAMES:
+        results = conformance_coding_agents.run(adapter, calls, gate, folder)
+    else:
+        results = import_module(f"tests.support.adapters.conformance_{adapter}").run(calls, gate, folder)
+    assert len(results) == len(calls)
+    return results
+
+
 def run_both(
     adapter: str, calls: list[Call], api_tenant: ApiTenant, group: str, folder: Path
 ) -> tuple[list[CallResult], list[CallResult]]:
     """What is seen without the gate, and with it."""
-    run, runs = import_module(f"tests.support.adapters.conformance_{adapter}").run, []
-    for name, gate in (("alone", None), ("gated", Gate(api_tenant.url, api_tenant.token, group))):
-        (folder / name).mkdir()
-        runs.append(run(calls, gate, folder / name))
-    alone, gated = runs
-    assert (len(alone), len(gated)) == (len(calls), len(calls))
-    return alone, gated
+    gate = Gate(api_tenant.url, api_tenant.token, group)
+    # The other drivers may run in this process, so only the coding agents can run side by side.
+    if adapter not in NAMES:
+        return run_one(adapter, calls, None, folder / "alone"), run_one(adapter, calls, gate, folder / "gated")
+    with ThreadPoolExecutor(1) as pool:
+        alone = pool.submit(run_one, adapter, calls, None, folder / "alone")
+        gated = run_one(adapter, calls, gate, folder / "gated")
+        return alone.result(), gated
 
 
 def assert_equal(alone: list[CallResult], gated: list[CallResult]) -> None:
@@ -119,11 +147,16 @@ def test_what_review_removes_is_gone_whatever_is_beside_it(adapter: str, api_ten
         Call(4, "visible", ("image/png", posing)),
         Call(5, f"key {HELD} visible", fails=True),
     ]
-    _, gated = run_both(adapter, calls, api_tenant, "plain", tmp_path)
+    gated = run_one(adapter, calls, Gate(api_tenant.url, api_tenant.token, "plain"), tmp_path / "gated")
     read = [seen.model_read for seen in gated]
-    assert [text[:300] for text in read if HELD in text or "hidden words" in text] == []
     assert ["visible" in text for text in read] == [True] * 5
-    assert (describe_content(picture) in read[2], describe_content(posing) in read[3]) == (True, False)
+    if adapter in SHOWS_RAW_ERRORS:
+        error = read.pop()
+        assert (HELD in error, ERROR_WARNING in error) == (True, adapter == "copilot"), SHOWS_RAW_ERRORS[adapter]
+    assert [text[:300] for text in read if HELD in text or "hidden words" in text] == []
+    assert (describe_content(picture) in read[2]) == (adapter not in LOSES_PICTURES), LOSES_PICTURES.get(adapter)
+    # Copilot CLI shows a hook no picture. It drops this one by itself, because it is not valid.
+    assert describe_content(posing) not in read[3]
 
 
 @pytest.mark.campaign

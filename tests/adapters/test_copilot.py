@@ -20,9 +20,9 @@ from sluicegate.integrations.copilot import AGENT
 from sluicegate.integrations.copilot.events import ERROR_WARNING, build_answer, build_refusal, parse_event
 from sluicegate.integrations.copilot.install import build_hooks, find_problem
 from sluicegate.integrations.copilot.tools import TOOLS, translate_call
-from tests.adapters.test_coding_agents import Machine
 from tests.support.adapters import coding_copilot
 from tests.support.adapters.coding_agents import Model
+from tests.support.adapters.machine import Machine
 from tests.support.fixtures.api import REDACTED, ApiTenant
 
 SESSION: Final = {"sessionId": "s", "timestamp": 1798726376156, "cwd": "/shop/src"}

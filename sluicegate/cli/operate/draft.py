@@ -57,6 +57,14 @@ ToolsOption = Annotated[
     Path | None,
     Option(metavar="FILE", help="Read the tools from a saved `tools/list` result instead of starting the server."),
 ]
+CodingAgentsOption = Annotated[
+    bool,
+    Option(
+        "--coding-agents",
+        "--claude-code",
+        help="Draft one policy for the built-in tools of Claude Code, Codex and the other coding agents.",
+    ),
+]
 TrustHostOption = Annotated[
     list[str] | None,
     Option(metavar="HOST", help="A host that the agent may reach without approval. Repeat the option for several."),
@@ -74,14 +82,7 @@ def draft(
     ] = None,
     tools: ToolsOption = None,
     by_worker: ByWorkerOption = False,
-    claude_code: Annotated[
-        bool,
-        Option(
-            "--coding-agents",
-            "--claude-code",
-            help="Draft one policy for the built-in tools of Claude Code, Codex and the other coding agents.",
-        ),
-    ] = False,
+    claude_code: CodingAgentsOption = False,
     profile: ProfileOption = None,
     trust_host: TrustHostOption = None,
     agent: Annotated[str, Option(help="The id of the agent to create, if the folder is new.")] = "assistant",

@@ -59,17 +59,18 @@ class Transcript:
         if isinstance(ordinal := entry.get("ordinal"), int) and ordinal < self._start:
             return
         at_ms = parse_time_ms(entry.get("timestamp"))
-        match entry.get("type"), entry.get("payload"):
+        payload: Any = entry.get("payload")
+        match entry.get("type"), payload:
             case "turn_context", {"cwd": str(cwd)}:
                 self._cwd = cwd
-            case "response_item", {"type": "function_call" | "custom_tool_call"} as payload:
+            case "response_item", {"type": "function_call" | "custom_tool_call"}:
                 self._add_direct_call(payload, at_ms)
             case "response_item", {"call_id": str(call_id), "output": output} if call_id in self._by_id:
                 call = self._by_id[call_id]
                 call.output = output
                 if isinstance(output, str) and output.startswith(_FAILURES):
                     call.has_failed, call.is_rejected = True, "rejected by user" in output[:200]
-            case "event_msg", {"type": "item_completed", "item": dict(item)} as payload:
+            case "event_msg", {"type": "item_completed", "item": dict(item)}:
                 self._add_item(item, started if isinstance(started := payload.get("started_at_ms"), int) else at_ms)
             case "event_msg", {"type": "user_message", "message": str(text)}:
                 self._add_prompt(text)

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
 from sluicegate.integrations.common.tools import Tool
 from sluicegate.integrations.recorded_runs import RecordedRun
+from sluicegate.schemas.errors import BadPayload
+from sluicegate.schemas.payload import parse_strict
 
 
 class Prompt(NamedTuple):
@@ -48,6 +51,14 @@ class ToolResult(NamedTuple):
     call: ToolCall
     output: Any
     has_failed: bool = False
+
+
+def parse_structured(text: str) -> Any:
+    """Return the JSON object in an MCP tool's text, or else the text. Review removes fields only from an object."""
+    if text.startswith("{"):
+        with suppress(BadPayload):
+            return parse_strict(text.encode(errors="backslashreplace"), takes_any_value=True)
+    return text
 
 
 class End(NamedTuple):

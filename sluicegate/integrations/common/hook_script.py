@@ -21,6 +21,11 @@ AGENT_TIMEOUT_SEC: Final = 600
 """The timeout for an agent's settings. Most agents run the call when it expires, so the script must give up first."""
 BLOCKED: Final = "Sluicegate blocked this, because its gate did not answer. Start the gate with: sluicegate up"
 UNREVIEWED: Final = "This call has run, but its output could not be reviewed. Do not run it again. Tell the user."
+QUIET_SHELL: Final = {"BASH_ENV": "", "SHLVL": "1"}
+"""Variables with which `bash -c` reads no startup file, whose output would come before the answer and hide it.
+
+Without `SHLVL`, Bash reads `~/.bashrc` if its input is a socket, as it is in a child of Node.js.
+"""
 
 
 class Connection(NamedTuple):

@@ -7,9 +7,20 @@ arguments. Each command starts in the session's folder: a `cd` does not last, ev
 from __future__ import annotations
 
 import json
+from itertools import groupby
 from typing import Any, Final
 
-from sluicegate.integrations.common.agent import CallAnswer, End, Event, Prompt, ResultAnswer, ToolCall, ToolResult
+from sluicegate.integrations.common.agent import (
+    CallAnswer,
+    End,
+    Event,
+    Prompt,
+    ResultAnswer,
+    ToolCall,
+    ToolResult,
+    parse_structured,
+)
+from sluicegate.integrations.common.tools import MCP
 from sluicegate.integrations.copilot.tools import to_own_call
 from sluicegate.integrations.recorded_runs import expect_type
 
@@ -48,6 +59,18 @@ def _parse_call(body: dict[str, Any]) -> ToolCall:
     return ToolCall(session_id, tool, arguments, workspace=folder, cwd=folder, risk_tags=tags)
 
 
+def _split_objects(text: str) -> list[Any]:
+    """Split an MCP tool's output into JSON objects and the texts between them.
+
+    Copilot CLI appends `structuredContent` after a blank line. Other paragraphs stay together: a secret may span two.
+    """
+    parts: list[Any] = []
+    for is_text, group in groupby(map(parse_structured, text.split("\n\n")), lambda part: isinstance(part, str)):
+        members = [*group]
+        parts += ["\n\n".join(members)] if is_text else members
+    return parts
+
+
 def parse_event(name: str, body: dict[str, Any], _folder: str | None) -> Event:
     """Translate an event. The hook's own folder is not the workspace: it is the root of the git repository."""
     match name:
@@ -58,8 +81,11 @@ def parse_event(name: str, body: dict[str, Any], _folder: str | None) -> Event:
             return _parse_call(body)
         case "postToolUse":
             result = {key: value for key, value in body["toolResult"].items() if key != "resultType"}
-            text = _get_text(result, _TEXT)
-            return ToolResult(_parse_call(body), text if len(result) == 1 else result)
+            call, text = _parse_call(body), _get_text(result, _TEXT)
+            is_mcp = call.tool.startswith(MCP) or "-" in call.tool  # with more hyphens, the server is unknown
+            if is_mcp and (parts := _split_objects(text)) != [text]:
+                return ToolResult(call, result | {_TEXT: parts})
+            return ToolResult(call, text if len(result) == 1 else result)
         case "postToolUseFailure":
             return ToolResult(_parse_call(body), _get_text(body, "error"), has_failed=True)
         case "sessionEnd":
@@ -75,7 +101,9 @@ def build_refusal(reason: str) -> dict[str, Any]:
 def build_replacement(output: Any) -> dict[str, Any]:
     """Return the answer that replaces the output of a call that has succeeded."""
     text = output.get(_TEXT, output) if isinstance(output, dict) else output
-    return {"modifiedResult": {"resultType": "success", _TEXT: text if isinstance(text, str) else json.dumps(text)}}
+    parts = text if isinstance(text, list) else [text]
+    texts = [part if isinstance(part, str) else json.dumps(part, ensure_ascii=False) for part in parts]
+    return {"modifiedResult": {"resultType": "success", _TEXT: "\n\n".join(texts)}}
 
 
 def build_answer(event: Event, answer: CallAnswer | ResultAnswer | None) -> dict[str, Any]:

@@ -14,7 +14,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from sluicegate.integrations.common.agent import FileEdit
-from sluicegate.integrations.common.hook_script import AGENT_TIMEOUT_SEC, BLOCKED, UNREVIEWED, build_command
+from sluicegate.integrations.common.hook_script import (
+    AGENT_TIMEOUT_SEC,
+    BLOCKED,
+    QUIET_SHELL,
+    UNREVIEWED,
+    build_command,
+)
 from sluicegate.integrations.copilot.events import ERROR_WARNING, build_refusal, build_replacement
 
 _PROJECT_SETTINGS: Final = tuple(
@@ -49,7 +55,8 @@ def build_hooks(script: Path) -> dict[str, list[dict[str, Any]]]:
     commands = {event: _build_blocking_command(script, event, refusal) for event, refusal in refusals.items()}
     commands |= {event: build_command(script, event, fallback) for event, fallback in fallbacks.items()}
     return {
-        event: [{"type": "command", "bash": one, "timeoutSec": AGENT_TIMEOUT_SEC}] for event, one in commands.items()
+        event: [{"type": "command", "bash": one, "env": QUIET_SHELL, "timeoutSec": AGENT_TIMEOUT_SEC}]
+        for event, one in commands.items()
     }
 
 

@@ -10,7 +10,16 @@ import json
 import re
 from typing import Any, Final
 
-from sluicegate.integrations.common.agent import CallAnswer, End, Event, Prompt, ResultAnswer, ToolCall, ToolResult
+from sluicegate.integrations.common.agent import (
+    CallAnswer,
+    End,
+    Event,
+    Prompt,
+    ResultAnswer,
+    ToolCall,
+    ToolResult,
+    parse_structured,
+)
 from sluicegate.integrations.gemini.tools import IGNORED_ARGUMENTS, SHELL, find_cwd, has_exit_code, name_tool, pin_path
 from sluicegate.integrations.recorded_runs import expect_type
 
@@ -18,6 +27,7 @@ HAS_RUN: Final = "This call has run. This is its reviewed output, although it is
 UNSAFE_EDIT: Final = "This call has not run: a reviewer has removed an argument or changed the folder. Tell the user."
 _ADDED_BEFORE: Final = re.compile(r"\A\s*(<session_context>.*|<hook_context>[^<]*</hook_context>)", re.DOTALL)
 _ADDED_AFTER: Final = re.compile(r"\n--- Content from referenced (?:files|context) ---|<hook_context>|\n<system_note>")
+_OPENING, _CLOSING = "<untrusted_context>", "</untrusted_context>"
 
 
 def find_users_words(prompt: str) -> str:
@@ -39,10 +49,20 @@ def _parse_call(session_id: str, body: dict[str, Any]) -> ToolCall:
     return ToolCall(session_id, tool, arguments, workspace, find_cwd(workspace, tool, arguments))
 
 
+def _unwrap(part: Any) -> Any:
+    """Return a part of an MCP tool's result, with an object in place of JSON that Gemini CLI has put between tags."""
+    match part:
+        case {"text": str(text)} if text.startswith(f"{_OPENING}\n") and text.endswith(f"\n{_CLOSING}"):
+            inner = parse_structured(text[len(_OPENING) + 1 : -len(_CLOSING) - 1])
+            return part if isinstance(inner, str) else part | {"text": inner}
+    return part
+
+
 def _parse_result(call: ToolCall, response: dict[str, Any]) -> ToolResult:
     """The model reads the error's message if there is one, but `llmContent` if the user has cancelled the call."""
     content, error = response["llmContent"], response.get("error")
     if error is None:
+        content = [*map(_unwrap, content)] if isinstance(content, list) else content
         return ToolResult(call, content, has_exit_code(call.tool, content))
     message = expect_type(error["message"], str, "`error.message`", "a text")
     is_included = isinstance(content, str) and message in content
@@ -88,6 +108,9 @@ def _to_text(output: Any) -> str:
     match output:
         case str(text) | {"text": str(text)}:
             return text
+        case {"text": dict(structured)}:
+            text = json.dumps(structured, ensure_ascii=False).replace(_CLOSING, "&lt;/untrusted_context&gt;")
+            return f"{_OPENING}\n{text}\n{_CLOSING}"
         case list(parts):
             return "\n".join(map(_to_text, parts))
         case {"inlineData": _}:

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from sluicegate.integrations.common.agent import FileEdit
-from sluicegate.integrations.common.hook_script import AGENT_TIMEOUT_SEC, UNREVIEWED, build_command
+from sluicegate.integrations.common.hook_script import AGENT_TIMEOUT_SEC, QUIET_SHELL, UNREVIEWED, build_command
 from sluicegate.integrations.gemini.events import deny
 
 HOOK_NAME: Final = "sluicegate"
@@ -55,7 +55,7 @@ def build_hooks(script: Path) -> dict[str, dict[str, Any]]:
         # leaves `$''answer` alone, and the shell joins the two parts again before `eval` reads them.
         command = "eval " + re.sub(r"\$(?=[\w{])", "$''", shlex.quote(command))
         hook = {"name": HOOK_NAME, "type": "command", "command": command, "timeout": AGENT_TIMEOUT_SEC * 1_000}
-        groups[event] = {"hooks": [hook]}
+        groups[event] = {"hooks": [hook | {"env": QUIET_SHELL}]}
     # In a sequence, the gate sees the arguments after the user's own hooks have changed them.
     groups["BeforeTool"]["sequential"] = True
     return groups

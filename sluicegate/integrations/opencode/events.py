@@ -13,12 +13,22 @@ An answer can have `refusal` and `forUser`, or the `args` to run the tool with, 
 
 from __future__ import annotations
 
+import json
 import posixpath
 import re
 from collections.abc import Sequence
 from typing import Any
 
-from sluicegate.integrations.common.agent import CallAnswer, End, Event, Prompt, ResultAnswer, ToolCall, ToolResult
+from sluicegate.integrations.common.agent import (
+    CallAnswer,
+    End,
+    Event,
+    Prompt,
+    ResultAnswer,
+    ToolCall,
+    ToolResult,
+    parse_structured,
+)
 from sluicegate.integrations.common.tools import MCP
 from sluicegate.integrations.opencode.tools import TOOLS, find_cwd, resolve_path
 from sluicegate.integrations.recorded_runs import expect_type
@@ -72,10 +82,25 @@ def _parse_call(body: dict[str, Any], workspace: str | None) -> ToolCall:
     return ToolCall(_get(body, "session", str), tool, arguments, workspace, cwd, _get(body, "id", str))
 
 
+def _parse_block(block: Any) -> Any:
+    """The model reads the text of an MCP tool, so a field must be removed there and not only in `structuredContent`."""
+    match block:
+        case {"type": "text", "text": str(text)}:
+            return block | {"text": parse_structured(text)}
+    return block
+
+
+def _render_block(block: Any) -> Any:
+    match block:
+        case {"type": "text", "text": dict(structured)}:
+            return block | {"text": json.dumps(structured, ensure_ascii=False)}
+    return block
+
+
 def _parse_result(call: ToolCall, result: dict[str, Any], *, has_thrown: bool) -> ToolResult:
     if "content" in result:  # only the result of an MCP tool has this field
         structured = {name: result[name] for name in ("structuredContent",) if name in result}
-        return ToolResult(call, {"content": _get(result, "content", list), **structured})
+        return ToolResult(call, {"content": [*map(_parse_block, _get(result, "content", list))], **structured})
     text, has_failed = _get(result, "output", str), has_thrown or (call.tool == "bash" and result["exit"] != 0)
     if not result.get("attachments"):
         return ToolResult(call, text, has_failed)
@@ -104,7 +129,7 @@ def _build_result(original: Any, answer: ResultAnswer) -> dict[str, Any]:
     output, notices = answer.output if answer.is_replaced else original, [answer.notice] if answer.notice else []
     if isinstance(original, dict) and "content" in original:
         result = {"content": [{"type": "text", "text": output}]} if isinstance(output, str) else output
-        blocks = [block for block in result["content"] if not answer.is_replaced or _is_text(block)]
+        blocks = [_render_block(block) for block in result["content"] if not answer.is_replaced or _is_text(block)]
         return {**result, "content": [*blocks, *({"type": "text", "text": notice} for notice in notices)]}
     text = "\n\n".join([output if isinstance(output, str) else output["output"], *notices])
     return {"output": text, "attachments": []} if answer.is_replaced else {"output": text}

@@ -26,6 +26,7 @@ class Model(HTTPServer):
 
     Attributes:
         read: All that the model was sent.
+        requests: The same, as one JSON value for each request.
         results: The results of its calls, in order, as of the last request.
         offered_tools: The names of the tools that the agent has offered.
     """
@@ -33,6 +34,7 @@ class Model(HTTPServer):
     def __init__(self, steps: Sequence[Step]) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
         self.steps, self.read = list(steps), ""
+        self.requests: list[Any] = []
         self.results: list[str] = []
         self.offered_tools: set[str] = set()
 
@@ -69,7 +71,8 @@ class ChatCompletions(Model):
         ]
         delta = {"role": "assistant", **({"tool_calls": calls} if calls else {"content": "Finis"})}
         chunk = {"id": secrets.token_hex(8), "object": "chat.completion.chunk", "created": 1, "model": request["model"]}
-        for choice in ({"delta": delta}, {"delta": {}, "finish_reason": "tool_calls" if calls else "stop"}):
+        end: dict[str, Any] = {"delta": {}, "finish_reason": "tool_calls" if calls else "stop"}
+        for choice in ({"delta": delta}, end):
             yield f"data: {json.dumps(chunk | {'choices': [{'index': 0, **choice}]})}"
         yield "data: [DONE]"
 
@@ -80,6 +83,7 @@ class _Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         self.server.read += json.dumps(request)
+        self.server.requests.append(request)
         events = "".join(f"{event}\n\n" for event in self.server.answer(self.path, request))
         self.send_response(200)
         self.send_header("Content-Type", "text/event-stream")
@@ -126,7 +130,9 @@ def make_home(name: str, home: Path) -> None:
         (home / path).write_text(text)
 
 
-def run_agent(name: str, folder: Path, home: Path, *steps: Step, prompt: str = "go") -> tuple[Model, str]:
+def run_agent(
+    name: str, folder: Path, home: Path, *steps: Step, prompt: str = "go", exported: Mapping[str, str] | None = None
+) -> tuple[Model, str]:
     """Run one prompt in a folder. Return the model, and all that the agent has printed for its user."""
     driver = load_driver(name)
     with driver.model(steps) as model:
@@ -134,6 +140,7 @@ def run_agent(name: str, folder: Path, home: Path, *steps: Step, prompt: str = "
         try:
             command, variables = driver.build_command(model, home, prompt)
             environment = {"PATH": f"{NODE_MODULES / '.bin'}:{os.environ['PATH']}", "HOME": str(home), **variables}
+            environment |= exported or {}
             pipes: dict[str, Any] = {
                 "stdin": subprocess.DEVNULL,
                 "stdout": subprocess.PIPE,

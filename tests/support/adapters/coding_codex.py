@@ -87,6 +87,7 @@ def _add_mcp_server(home: Path, name: str, command: Sequence[str]) -> Callable[[
     with (home / CONFIG).open("a") as file:
         file.write(f"\n[mcp_servers.{name}]\ncommand = {json.dumps(command[0])}\nargs = {json.dumps(command[1:])}\n")
         file.write("required = true\n")  # otherwise the first turn does not wait for the server
+        file.write('default_tools_approval_mode = "approve"\n')  # otherwise `codex exec` cancels each call
     return lambda tool: f"mcp__{name}.{tool}"
 
 

@@ -36,8 +36,8 @@ class GenerateContent(Model):
             responses = [part["functionResponse"]["response"] for part in parts if "functionResponse" in part]
             self.results = ["\n".join(map(str, response.values())) for response in responses]
             uses = self.take_uses()
-        calls = [{"functionCall": {"name": name, "args": arguments}} for name, arguments in uses]
-        content = {"role": "model", "parts": calls or [{"text": "Finis"}]}
+        calls: list[Any] = [{"functionCall": {"name": name, "args": arguments}} for name, arguments in uses]
+        content: dict[str, Any] = {"role": "model", "parts": calls or [{"text": "Finis"}]}
         yield f"data: {json.dumps({'candidates': [{'content': content, 'finishReason': 'STOP'}]})}"
 
 
