@@ -11,6 +11,7 @@ nav:
   - Getting started:
       - Tutorial: docs/getting-started/tutorial.md
       - Change a rule: docs/getting-started/first-rule.md
+      - Protect your coding agents: docs/getting-started/setup.md
       - Gate an existing agent: docs/getting-started/existing-agent.md
   - Patterns:
       - Pre-execution approval: docs/patterns/approval.md

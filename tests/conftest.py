@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import gc
 import itertools
+import os
+import tempfile
 from collections.abc import Iterator
 
 import hypothesis
 import pytest
 
+from sluicegate.infra.jars import CACHE_VARIABLE, get_cache_folder
+from sluicegate.integrations.common import own_gate
 from tests.support import effort
 from tests.support.fixtures.api import api_tenant
 from tests.support.fixtures.clickhouse import audit_store, clickhouse_dsn, prepared_database, shared_audit_store
@@ -54,6 +58,10 @@ def pytest_configure(config: pytest.Config) -> None:
     )
     hypothesis.settings.load_profile("any speed")
     gc.set_threshold(OBJECTS_BETWEEN_COLLECTIONS)
+    if own_gate.is_set_up():  # a test of `sluicegate down` must not find the developer's own gate
+        home = tempfile.TemporaryDirectory()
+        config.add_cleanup(home.cleanup)
+        os.environ |= {CACHE_VARIABLE: str(get_cache_folder()), "HOME": home.name}
 
 
 @pytest.fixture(scope="module", autouse=True)

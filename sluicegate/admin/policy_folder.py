@@ -50,7 +50,7 @@ def resolve_policy_folder(settings: Settings, named: str = "") -> Path:
         return settings.policies
     if remembered is not None and not is_built_in(remembered):
         return remembered
-    if is_set or _has_policies(settings.policies):
+    if is_set or has_policies(settings.policies):
         return settings.policies
     return remembered or get_built_in_folder()
 
@@ -90,10 +90,10 @@ def is_gone(settings: Settings, folder: Path) -> bool:
     """Whether this is the remembered folder, and it holds no policies any more."""
     remembered = FolderRecord.load(settings).get_folder(settings)
     is_remembered = remembered is not None and remembered.resolve() == folder.resolve()
-    return is_remembered and not (folder.is_file() or _has_policies(folder))
+    return is_remembered and not (folder.is_file() or has_policies(folder))
 
 
-def _has_policies(folder: Path) -> bool:
+def has_policies(folder: Path) -> bool:
     """Return whether the folder holds policies. In a clone of Sluicegate, the package `policies` does not count."""
     if not folder.is_dir() or folder.resolve() == get_built_in_folder().parent.parent.resolve():
         return False

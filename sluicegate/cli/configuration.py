@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from sluicegate.integrations.common import own_gate
 from sluicegate.schemas.errors import BadInput
 
 if TYPE_CHECKING:
@@ -24,6 +29,40 @@ def load_settings(*, offline: bool = False) -> Settings:
     if not offline:
         settings.check_format()
     return settings
+
+
+def is_for_own_gate(args: Sequence[str]) -> bool:
+    """Return whether a command line should use the gate of `sluicegate setup`, because it has no other tenant.
+
+    A command that creates a tenant never does. `up --policies demo` must not replace the policy of the coding agents.
+    """
+    if not args or args[0] in ("setup", "status", "init", "restore") or not own_gate.is_set_up():
+        return False
+    from sluicegate.admin.policy_folder import has_policies
+    from sluicegate.streams.settings import CONFIG_FILE, PREFIX, Settings
+
+    names_policies = any(word.partition("=")[0] == "--policies" for word in args)
+    if names_policies and (args[0] == "up" or list(args[:2]) == ["policy", "draft"]):
+        return False
+    if any(os.environ.get(PREFIX + name) for name in ("CONFIG", "RUN_DIR", "POLICIES", "TENANT", "BOOTSTRAP")):
+        return False
+    run_dir, policies = (Settings.model_fields[name].default for name in ("run_dir", "policies"))
+    return not (Path(CONFIG_FILE).exists() or run_dir.exists() or has_policies(policies))
+
+
+@contextmanager
+def select_own_gate() -> Iterator[None]:
+    """In the block, this process and its children take their settings only from the file that `setup` has written."""
+    from sluicegate.streams.settings import CONFIG_VARIABLE, PREFIX, Settings
+
+    names = [CONFIG_VARIABLE, *(PREFIX + name.upper() for name in Settings.model_fields)]
+    hidden = {name: os.environ.pop(name) for name in names if name in os.environ}
+    os.environ[CONFIG_VARIABLE] = str(own_gate.get_path(own_gate.SETTINGS_FILE))
+    try:
+        yield
+    finally:
+        del os.environ[CONFIG_VARIABLE]
+        os.environ.update(hidden)
 
 
 def resolve_actor(settings: Settings, kind: str, name_option: str) -> str:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import gc
 import sys
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import cache
 from typing import Any
 
@@ -22,6 +22,7 @@ from sluicegate.cli.adapter_commands import ADAPTER_COMMANDS, INTERRUPTED, forma
 from sluicegate.cli.approvals import approvals, autonomy, permits, reviewers
 from sluicegate.cli.audit import audit, clickhouse
 from sluicegate.cli.audit.verify import verify
+from sluicegate.cli.configuration import is_for_own_gate, select_own_gate
 from sluicegate.cli.help import HELP_OPTIONS, tidy_help
 from sluicegate.cli.jobs import job, workflow
 from sluicegate.cli.log.archive import archive
@@ -31,6 +32,8 @@ from sluicegate.cli.operate import agents, control, draft, enrol, kafka, keys
 from sluicegate.cli.operate.background import down
 from sluicegate.cli.operate.erase import erase
 from sluicegate.cli.operate.run import run as run_processor
+from sluicegate.cli.operate.setup import setup
+from sluicegate.cli.operate.status import status
 from sluicegate.cli.operate.up import up
 from sluicegate.cli.operate.worker import worker
 from sluicegate.cli.policy import activation, enforce, impact, new, offline, suggest
@@ -82,6 +85,8 @@ def _options(
     pass
 
 
+app.command(rich_help_panel=RUN)(setup)
+app.command(rich_help_panel=RUN)(status)
 app.command(rich_help_panel=RUN)(up)
 app.command(rich_help_panel=RUN)(down)
 app.command("run", rich_help_panel=RUN)(run_processor)
@@ -150,7 +155,8 @@ def run(arguments: Sequence[str] | None = None) -> int:
     try:
         if args and args[0] in ADAPTER_COMMANDS:
             return run_adapter_command(args[0], args[1:])
-        build_command_tree()(args=add_default_traces(args), prog_name="sluicegate")
+        with select_own_gate() if is_for_own_gate(args) else nullcontext():
+            build_command_tree()(args=add_default_traces(args), prog_name="sluicegate")
     except SystemExit as exit_request:
         if isinstance(exit_request.code, int):
             return exit_request.code

@@ -5,6 +5,7 @@ The commands find each other through files in the run folder:
     run/up.lock        locked by the running `up`; contains its process id
     run/up.json        written by `up` when all services are ready
     run/detach.lock    locked while `up --detach` waits for a start
+    run/stopped        written by `down` and deleted by `up`; while it exists, no hook starts the gate
     logs/up.log        the output of a detached `up`
 
 A lock is released when its process exits, so a process id that a crash left behind is never mistaken for a running
@@ -31,6 +32,7 @@ from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.files.atomic import write_atomically
 from sluicegate.files.locks import try_lock
+from sluicegate.integrations.common import own_gate
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.process.disk import describe_full_disk, is_disk_full
 from sluicegate.text.safe_text import escape_line
@@ -38,6 +40,7 @@ from sluicegate.text.safe_text import escape_line
 LOCK_FILE: Final = "run/up.lock"
 START_LOCK_FILE: Final = "run/detach.lock"
 READY_FILE: Final = "run/up.json"
+STOPPED_FILE: Final = "run/stopped"
 LOG_FILE: Final = "logs/up.log"
 LOCK_SEC_MAX: Final = 1.0
 START_SEC_MAX: Final = 3_600.0
@@ -59,7 +62,7 @@ def lock_run_folder(run_dir: Path) -> Iterator[None]:
     """Mark this process as the `up` of a run folder. Raises BadInput if another one runs there."""
     with os.fdopen(_open_private(run_dir, LOCK_FILE, os.O_RDWR), "r+b", buffering=0) as lock:
         if not try_lock(lock, LOCK_SEC_MAX):
-            document = _read_ready_document(run_dir, find_running_pid(run_dir) or 0)
+            document = read_ready_document(run_dir, find_running_pid(run_dir) or 0)
             other_version = "" if document is None else _describe_other_version(document)
             raise BadInput(
                 f"Sluicegate is already running in `{run_dir}`; stop it with `sluicegate down`, or choose another "
@@ -67,6 +70,7 @@ def lock_run_folder(run_dir: Path) -> Iterator[None]:
             )
         check_disk(run_dir)
         (run_dir / READY_FILE).unlink(missing_ok=True)
+        (run_dir / STOPPED_FILE).unlink(missing_ok=True)
         lock.truncate()
         lock.write(str(os.getpid()).encode())
         try:
@@ -103,7 +107,8 @@ def write_ready_document(run_dir: Path, document: dict[str, Any]) -> None:
     write_atomically(run_dir / READY_FILE, json.dumps(document).encode())
 
 
-def _read_ready_document(run_dir: Path, pid: int) -> dict[str, Any] | None:
+def read_ready_document(run_dir: Path, pid: int) -> dict[str, Any] | None:
+    """Return the content of `run/up.json` if the `up` with this process id has written it."""
     with suppress(OSError, ValueError):
         document: dict[str, Any] = json.loads((run_dir / READY_FILE).read_bytes())
         return document if document.get("pid") == pid else None
@@ -136,7 +141,7 @@ def start_detached(out: Output, run_dir: Path, options: Sequence[str]) -> None:
 def _start_or_find(out: Output, run_dir: Path, options: Sequence[str]) -> None:
     if not options and (pid := find_running_pid(run_dir)) is not None:
         deadline = time.monotonic() + START_SEC_MAX
-        while (document := _read_ready_document(run_dir, pid)) is None:
+        while (document := read_ready_document(run_dir, pid)) is None:
             if find_running_pid(run_dir) != pid or time.monotonic() > deadline:
                 raise Unavailable(
                     f"another `sluicegate up` in `{run_dir}` did not become ready; run this command again"
@@ -168,7 +173,7 @@ def _relay_until_ready(process: subprocess.Popen[bytes], run_dir: Path, start_of
     with (run_dir / LOG_FILE).open(encoding="utf-8", errors="replace") as log:
         log.seek(start_offset)
         while time.monotonic() < deadline:
-            exit_code, document = process.poll(), _read_ready_document(run_dir, process.pid)
+            exit_code, document = process.poll(), read_ready_document(run_dir, process.pid)
             typer.echo(log.read(), nl=False, err=True)
             if exit_code is not None and 0 < exit_code < INTERRUPTED:
                 raise typer.Exit(exit_code)  # `up` has already printed the reason
@@ -182,11 +187,22 @@ def _relay_until_ready(process: subprocess.Popen[bytes], run_dir: Path, start_of
 
 def down(as_json: JsonOption = False) -> None:
     """Stop the `sluicegate up` that uses this run folder, and wait until it has exited. All data is kept."""
-    import psutil
-
     from sluicegate.streams.settings import find_run_dir
 
     out, run_dir = Output(as_json), find_run_dir()
+    was_running = stop_running(run_dir)
+    out.print_json({"stopped": was_running})
+    out.say("stopped; the data is kept" if was_running else f"nothing runs in {run_dir}")
+    if own_gate.is_set_up() and run_dir == own_gate.get_path(own_gate.RUN_DIR):
+        out.note("your coding agents are blocked until you run `sluicegate setup` or `sluicegate up --detach`")
+
+
+def stop_running(run_dir: Path) -> bool:
+    """Stop the `up` of a run folder, and return whether one was running. Raises Unavailable."""
+    import psutil
+
+    with suppress(OSError):  # the run folder may not exist, or its disk may be full
+        (run_dir / STOPPED_FILE).touch(mode=0o600)
     pid = find_running_pid(run_dir)
     if pid is not None:
         try:
@@ -208,5 +224,4 @@ def down(as_json: JsonOption = False) -> None:
                     "data"
                 )
         psutil.wait_procs(processes, HELPERS_SEC_MAX)
-    out.print_json({"stopped": pid is not None})
-    out.say(f"nothing runs in {run_dir}" if pid is None else "stopped; the data is kept")
+    return pid is not None

@@ -76,13 +76,13 @@ def _resolve_traces(out: Output, traces: Path) -> list[Path]:
 
 
 def judge_traces(
-    out: Output, policy: CompiledPolicy, traces: Path, server: str, agent: str, *, keeps_jobs: bool = False
+    out: Output, policy: CompiledPolicy, traces: Path | list[Path], server: str, agent: str, *, keeps_jobs: bool = False
 ) -> JudgedTraces:
     """Judge the runs, and print the lines that were skipped. Raises BadInput if no run can be read."""
     from sluicegate.admin.trace_files import TraceReader
     from sluicegate.admin.trace_impact import TraceJudge
 
-    reader = TraceReader(*_resolve_traces(out, traces))
+    reader = TraceReader(*(traces if isinstance(traces, list) else _resolve_traces(out, traces)))
     if agent and policy.agents and policy.get_agent(agent) is None:
         raise BadInput(f"the policies have no agent `{agent}`; {suggest(agent, policy.agents)}")
     agent_id = agent or next(iter(policy.agents), "agent")

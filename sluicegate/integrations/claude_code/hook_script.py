@@ -12,6 +12,8 @@ import shlex
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from sluicegate.integrations.common import own_gate
+
 PATH: Final = "/v1/hooks/claude-code/"
 SCRIPT_NAME: Final = "sluicegate.sh"
 CONTEXT_SWITCHES: Final = tuple(
@@ -74,6 +76,15 @@ check_settings() {
   done
 }
 
+# The gate of `sluicegate setup` has a stored token, which no other gate may get, and must be started after a reboot.
+use_own_gate() {
+  own=$HOME/@OWN@
+  [ -f "$own/@TOKEN@" ] && { read -r own_url && read -r own_token; } <"$own/@TOKEN@" && [ "$own_url" = "$1" ] || return
+  SLUICEGATE_TOKEN=${SLUICEGATE_TOKEN:-$own_token}
+  case $event in Stop | SessionEnd) return ;; esac
+  /bin/sh "$own/@START@" "$1" 50 </dev/null >/dev/null 2>&1  # Claude Code ends a hook after 60 seconds
+}
+
 forward() {
   context_switches="@SWITCHES@"
   case $event in ConfigChange | PreCompact | SessionStart | UserPromptSubmit)
@@ -86,7 +97,9 @@ forward() {
     [ -n "$SLUICEGATE_MOD" ] || [ "$context_switches" = 1,1,1 ] || block '@MOD_NOT_RUNNING@'
   esac
   case $event in ConfigChange | PreCompact | SessionStart) exit 0 ;; esac
-  [ "$event" = Locate ] && printf '%s\n' "$3@PATH@" "$6" && exit 0  # for the mod, which then sends its own request
+  use_own_gate "$3"
+  # For the mod, which then sends its own request.
+  [ "$event" = Locate ] && printf '%s\n' "$3@PATH@" "$6" "$SLUICEGATE_TOKEN" && exit 0
   # The token is not an argument, because every user of the machine can read those.
   answer=$(curl -q --silent --show-error --fail --globoff --max-time @TIMEOUT@ ${7:+--cacert "$7"} \
     --noproxy "localhost,127.0.0.1,::1,${no_proxy:-$NO_PROXY}" -H Expect: -H 'Content-Type: application/json' \
@@ -96,15 +109,20 @@ forward() {
 Authorization: Bearer $SLUICEGATE_TOKEN
 END
   ) && case $answer in '{'*'"continue":'*)  # Claude Code would take any other text as consent
+    [ -d "$own/hooks" ] && echo 2>/dev/null >"$own/hooks/claude.heard"  # for `sluicegate status`
     printf '%s\n' "$answer"
     exit 0
   esac
-  block "the request to $3 failed; check that \`sluicegate up\` runs and that SLUICEGATE_TOKEN is exported"
+  block "the request to $3 failed; run \`sluicegate status\`, which checks the gate and SLUICEGATE_TOKEN"
 }
 
 forward_if_folder() {
   [ -d "$1" ] || [ -d "$2" ] || has_moved=1
-  [ "$folder/" -ef "$1" ] && forward "$@"
+  [ "$1" != / ] && [ "$folder/" -ef "$1" ] && forward "$@"
+}
+
+forward_if_root() {
+  [ "$1" = / ] && forward "$@"
 }
 
 # Without a workspace, the agent API takes the folder in which the session was started.
@@ -147,6 +165,7 @@ go_up() {
 # Repositories come second, so that a session in a project's folder gets that project's options and workspace.
 go_up match_folder
 go_up match_repository
+each_project forward_if_root  # `sluicegate setup` gates all other projects
 
 # This is another project. With the token exported, though, it may be a gated one that has moved.
 if [ -n "$SLUICEGATE_TOKEN" ]; then
@@ -165,6 +184,8 @@ def render_script(projects: Iterable[Project], timeout_sec: float) -> str:
     """Return the script for at least one project. No field may have a line break."""
     script = _TEMPLATE.replace("@PATH@", PATH).replace("@TIMEOUT@", f"{timeout_sec:g}").replace("@MOVED@", _MOVED)
     script = script.replace("@MOD@", MOD_FILE).replace("@MOD_NOT_RUNNING@", MOD_NOT_RUNNING)
+    script = script.replace("@OWN@", own_gate.FOLDER).replace("@TOKEN@", own_gate.TOKEN_FILE)
+    script = script.replace("@START@", own_gate.START_SCRIPT)
     script = script.replace("@SWITCHES@", ",".join(f"${name}" for name in CONTEXT_SWITCHES))
     return script.replace("@PROJECTS@", "\n".join(_ENTRY + shlex.join(project) for project in projects))
 

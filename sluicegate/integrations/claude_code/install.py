@@ -213,6 +213,21 @@ def _replace_project(folder: Path, project: Project | None) -> list[str]:
     return notes
 
 
+def locate_user_files() -> tuple[Path, Path]:
+    """Return the user's own settings of Claude Code, and the hooks' script."""
+    return _get_user_files()
+
+
+def check_user_settings() -> None:
+    """Raise BadInput if the user's own settings cannot take hooks. Raises OSError."""
+    _read_settings(_get_user_files()[0], needs_hooks=True)
+
+
+def set_project(folder: Path, project: Project | None) -> None:
+    """Add, change or remove the project in a folder. Raises BadInput, OSError."""
+    _replace_project(folder, project)
+
+
 def _find_repository(folder: Path) -> str:
     """Return the `.git` folder that the worktrees of a project share, or will share after `git init`."""
     # A repository of dotfiles in the home folder would make every other project a part of this one.

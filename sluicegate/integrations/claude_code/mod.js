@@ -22,7 +22,7 @@ const UNREVIEWED_RESULT =
   "Sluicegate has withheld this result, because it could not be reviewed. The call may have run. Tell the user.";
 const UNREVIEWED_CONTEXT =
   "Sluicegate ended this turn, because the context that Claude Code has added could not be reviewed. " +
-  "Check that `sluicegate up` runs, and then write again.";
+  "Run `sluicegate status`, and then write again.";
 const UNCHECKED_EDIT = "This call has not run: the approval service could not be reached. Tell the user.";
 
 // Claude Code writes these attachments only once, and they quote neither a file's content nor an output. If they were
@@ -91,8 +91,8 @@ async function runScript($, hook, eventName, input) {
   return result.stdout;
 }
 
-async function post($, url, workspace, body) {
-  const token = await $.env.get("SLUICEGATE_TOKEN");
+async function post($, url, workspace, body, scriptsToken) {
+  const token = scriptsToken || (await $.env.get("SLUICEGATE_TOKEN"));
   const headers = { Authorization: `Bearer ${token}`, "Content-Type": "application/json" };
   if (workspace) headers["Sluicegate-Workspace"] = workspace;
   const response = await $.http.fetch(url, { method: "POST", headers, body });
@@ -107,9 +107,9 @@ async function send($, hook, eventName, body) {
   if (hook.url) return post($, hook.url.replace(PROMPT_EVENT, eventName), hook.headers?.["Sluicegate-Workspace"], body);
   if (hasSeenHookEvents) return runScript($, hook, eventName, body);
   // An organisation does not let a user's mod hand a program any text that mentions a settings file, because the
-  // program could write that file. So there the script gets no text, and only says where the agent API is.
-  const [url, workspace] = (await runScript($, hook, "Locate", "")).split("\n");
-  return url && post($, url + eventName, workspace, body);
+  // program could write that file. So there the script gets no text, and only gives the URL and the token.
+  const [url, workspace, token] = (await runScript($, hook, "Locate", "")).split("\n");
+  return url && post($, url + eventName, workspace, body, token);
 }
 
 // Returns the agent API's answer to an event, which is empty in a project that is not gated. Throws if there is none.

@@ -19,7 +19,9 @@ TIMEOUT_SEC: Final = 59
 """How long the script waits for the agent API."""
 AGENT_TIMEOUT_SEC: Final = 600
 """The timeout for an agent's settings. Most agents run the call when it expires, so the script must give up first."""
-BLOCKED: Final = "Sluicegate blocked this, because its gate did not answer. Start the gate with: sluicegate up"
+START_SEC: Final = 120
+"""How long the script waits for the start of the gate of `sluicegate setup`."""
+BLOCKED: Final = "Sluicegate blocked this, because its gate did not answer. To see why, run: sluicegate status"
 UNREVIEWED: Final = "This call has run, but its output could not be reviewed. Do not run it again. Tell the user."
 
 
@@ -47,6 +49,9 @@ case $workspace in *[!A-Za-z0-9/._-]*)
   workspace=${workspace%\%}
 esac
 
+# After a reboot, the gate of `sluicegate setup` must be started.
+[ "$1" = event ] && [ -f "${0%/*}/start.sh" ] && /bin/sh "${0%/*}/start.sh" "$url" @START@ </dev/null >/dev/null 2>&1
+
 # The token is not an argument, because every user of the machine can read those.
 answer=$(curl -q --silent --show-error --fail --globoff --max-time @TIMEOUT@ ${ca_file:+--cacert "$ca_file"} \
   --noproxy "localhost,127.0.0.1,::1,${no_proxy:-$NO_PROXY}" -H Expect: -H 'Content-Type: application/json' \
@@ -55,6 +60,7 @@ answer=$(curl -q --silent --show-error --fail --globoff --max-time @TIMEOUT@ ${c
 
 # Another program on that port may answer too, and an agent would take its text as consent.
 case $answer in '{"sluicegate":{'*'}}') ;; *) exit 1 ;; esac
+echo 2>/dev/null >"${0%.sh}.heard"  # for `sluicegate status`
 answer=${answer#?'"sluicegate":'}
 printf '%s\n' "${answer%?}"
 """
@@ -67,6 +73,7 @@ def render_script(name: str, title: str, connection: Connection) -> str:
         "TITLE": title,
         "PATH": PATH,
         "TIMEOUT": str(TIMEOUT_SEC),
+        "START": str(START_SEC),
         "CA_FILE": shlex.quote(connection.ca_file),
         "URL": shlex.quote(connection.url.rstrip("/")),
     }
@@ -83,6 +90,16 @@ def render_headers(connection: Connection) -> str:
         f"Sluicegate-Wait-Sec: {connection.wait_sec:g}\n"
         f"Sluicegate-Enforces: {connection.enforces}\n"
     )
+
+
+def parse_connection(script: str, headers: str) -> Connection:
+    """Return the connection from which a script and its headers were rendered. Raises KeyError or ValueError."""
+    lines = [line for line in script.splitlines() if line.startswith(("url=", "ca_file="))]
+    variables = dict(shlex.split(line)[0].split("=", 1) for line in lines)
+    fields = {name: value.strip() for name, _, value in (line.partition(":") for line in headers.splitlines())}
+    token, wait_sec = fields.get("Authorization", "").removeprefix("Bearer "), fields.get("Sluicegate-Wait-Sec", "30")
+    enforces = fields.get("Sluicegate-Enforces", "")
+    return Connection(variables["url"], token, variables["ca_file"], float(wait_sec), enforces)
 
 
 def build_command(script: Path, event: str, on_failure: dict[str, Any] | None, workspace: str = "$PWD") -> str:

@@ -4,6 +4,7 @@ For the agent `codex`, the folder `~/.config/sluicegate/hooks` has these files:
 
     codex.sh         the script that each hook runs
     codex.headers    the token and the options
+    codex.heard      written whenever the script has got an answer
     codex.json       each changed file as it was before and after the installation
 
 With the last one, a removal restores a file byte for byte, unless the user has changed that file in the meantime.
@@ -20,17 +21,15 @@ from pathlib import Path
 from typing import Any
 
 from sluicegate.files.atomic import write_atomically
+from sluicegate.integrations.common import own_gate
 from sluicegate.integrations.common.agent import CodingAgent
-from sluicegate.integrations.common.hook_script import Connection, render_headers, render_script
+from sluicegate.integrations.common.hook_script import Connection, parse_connection, render_headers, render_script
 from sluicegate.schemas.errors import BadInput
 
 
 def get_own_file(name: str, suffix: str) -> Path:
-    """Return the path of one of an agent's files in Sluicegate's folder.
-
-    `XDG_CONFIG_HOME` does not count, because the shipped rules protect this folder by its usual path.
-    """
-    return Path.home() / ".config/sluicegate/hooks" / f"{name}{suffix}"
+    """Return the path of one of an agent's files in Sluicegate's folder."""
+    return own_gate.get_path(f"hooks/{name}{suffix}")
 
 
 def write_file(file: Path, content: bytes) -> None:
@@ -56,6 +55,22 @@ def _read_record(agent: CodingAgent) -> dict[str, Any]:
     with suppress(ValueError, TypeError):
         return dict(json.loads(_read_text(get_own_file(agent.name, ".json")) or "{}"))
     return {}
+
+
+def list_changed_files(agent: CodingAgent) -> list[Path]:
+    """Return the user's files that `install_hooks` would change. Raises BadInput if it could not, or OSError."""
+    edits = agent.list_edits(get_own_file(agent.name, ".sh"))
+    for edit in edits:
+        _apply(agent, edit.path, edit.add, _read_text(edit.path))
+    return [edit.path for edit in edits]
+
+
+def read_connection(agent: CodingAgent) -> Connection | None:
+    """Return how an agent's hooks reach their gate; None if their script is missing or damaged. Raises OSError."""
+    script, headers = (_read_text(get_own_file(agent.name, suffix)) or "" for suffix in (".sh", ".headers"))
+    with suppress(KeyError, ValueError):
+        return parse_connection(script, headers)
+    return None
 
 
 def install_hooks(agent: CodingAgent, connection: Connection) -> list[Path]:
@@ -110,7 +125,7 @@ def remove_hooks(agent: CodingAgent) -> list[Path]:
             edit.path.resolve().unlink()
         else:
             write_file(edit.path, os.fsencode(restored))
-    for suffix in (".sh", ".headers", ".json"):
+    for suffix in (".sh", ".headers", ".json", ".heard"):
         get_own_file(agent.name, suffix).unlink(missing_ok=True)
     for folder in sorted(folders, reverse=True):
         with suppress(OSError):  # a folder stays if it has other files

@@ -1,0 +1,159 @@
+"""The command `sluicegate status`, which says whether the user's coding agents are protected.
+
+It asks the gate with the URL and the token that each agent's hooks use, so it also checks hooks for a company's gate.
+It changes nothing, and does not start the gate.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import typer
+
+from sluicegate.cli.operate import background
+from sluicegate.cli.operate.setup import find_own_url
+from sluicegate.cli.options import JsonOption
+from sluicegate.cli.output import NEGATIVE, Output
+from sluicegate.integrations.common import own_gate
+from sluicegate.integrations.common.tools import SERVER
+from sluicegate.schemas.errors import SluicegateError, Unavailable
+from sluicegate.text.safe_text import escape_line
+
+if TYPE_CHECKING:
+    from sluicegate.integrations.common.hook_script import Connection
+    from sluicegate.integrations.installations import Hooks
+
+_RUN_SETUP: Final = "run `sluicegate setup`"
+
+
+@dataclass
+class AgentStatus:
+    """One row of the table. ``mode`` is None unless the agent's gate has answered."""
+
+    name: str
+    title: str
+    hooks: str = "missing"
+    url: str | None = None
+    mode: str | None = None
+    heard_at_ms: int | None = None
+    problem: str | None = None
+
+
+def status(as_json: JsonOption = False) -> None:
+    """Check whether your coding agents are protected, and say how to fix what is wrong.
+
+    The command shows whether the gate of `sluicegate setup` runs. For each coding agent, it shows whether the hooks are
+    installed and can run, which mode applies, and when a hook last got an answer. The exit code is 1 if something is
+    wrong. Observe mode does not count as wrong.
+    """
+    from sluicegate.integrations.installations import find_agents
+
+    out = Output(as_json)
+    try:
+        gate, gate_problem = _check_own_gate()
+        down_url = find_own_url() if gate_problem else None
+        agents = [_check_agent(hooks, down_url) for hooks in find_agents()]
+    except OSError as error:
+        raise Unavailable(f"a file cannot be read ({error}); correct that, and run this again") from None
+    problems = [gate_problem] if gate_problem else []
+    problems += [f"{agent.title}: {agent.problem}" for agent in agents if agent.problem]
+    if not agents:
+        problems.append(f"no coding agent was found; install one, and {_RUN_SETUP}")
+    is_protected = not problems and all(agent.mode == "enforce" for agent in agents)
+    out.print_json({"protected": is_protected, "gate": gate, "agents": [*map(asdict, agents)], "problems": problems})
+    out.say(f"gate: {gate['state']}" + (f" as process {gate['pid']}, web UI at {gate['page']}" if gate["page"] else ""))
+    rows = [[agent.title, agent.hooks, agent.mode, _format_age(agent.heard_at_ms)] for agent in agents]
+    out.print_table(("agent", "hooks", "mode", "last heard"), rows, "no coding agents")
+    for problem in problems:
+        out.say(f"problem: {escape_line(problem, 1000)}")
+    if problems:
+        raise typer.Exit(NEGATIVE)
+    observed = "not protected yet: observe mode only records; `sluicegate policy enforce` ends it"
+    out.say("protected: risky calls wait for a person" if is_protected else observed)
+
+
+def _check_own_gate() -> tuple[dict[str, Any], str | None]:
+    """Return the state of the gate of `setup`, and what is wrong with it."""
+    gate: dict[str, Any] = {"state": "not set up", "pid": None, "page": None}
+    if not own_gate.is_set_up():
+        return gate, None
+    run_dir = own_gate.get_path(own_gate.RUN_DIR)
+    pid = background.find_running_pid(run_dir)
+    if pid is not None and (document := background.read_ready_document(run_dir, pid)) is not None:
+        return {"state": "running", "pid": pid, "page": document["page"]}, None
+    if pid is not None:
+        advice = f"wait a moment, or see {run_dir / background.LOG_FILE}"
+        return gate | {"state": "starting", "pid": pid}, f"the gate is still starting; {advice}"
+    if (run_dir / background.STOPPED_FILE).exists():
+        return gate | {"state": "stopped"}, f"`sluicegate down` has stopped the gate; {_RUN_SETUP} to start it"
+    advice = f"the next prompt starts it; if that fails, {_RUN_SETUP}, which starts it and shows any error"
+    return gate | {"state": "not running"}, f"the gate is not running, but {advice}"
+
+
+def _check_agent(hooks: Hooks, down_url: str | None) -> AgentStatus:
+    """Check one agent. The gate at ``down_url`` is not asked, because its problem is known."""
+    from sluicegate.integrations.common.install import get_own_file
+
+    agent = AgentStatus(hooks.name, hooks.title)
+    with suppress(FileNotFoundError):
+        agent.heard_at_ms = int(get_own_file(hooks.name, ".heard").stat().st_mtime * 1000)
+    connection = _find_project_connection() if hooks.name == "claude" else None
+    if (connection := connection or hooks.read_connection()) is None:
+        agent.problem = f"no hooks gate it in this folder; {_RUN_SETUP}"
+        return agent
+    agent.url, is_own = connection.url, connection.url == find_own_url()
+    repair = _RUN_SETUP if is_own else f"run `sluicegate hooks install {hooks.name}` again"
+    try:
+        if not hooks.is_complete():
+            agent.hooks, agent.problem = "changed", f"its hooks are incomplete, outdated or not trusted; {repair}"
+        else:
+            agent.problem = hooks.find_problem()
+            agent.hooks = "turned off" if agent.problem else "active"
+        if connection.url != down_url:
+            agent.mode = _fetch_mode(connection)
+    except SluicegateError as error:
+        if hooks.name == "claude" and is_own and connection.token != own_gate.read_token(connection.url):
+            repair = "unset SLUICEGATE_TOKEN, which takes precedence over the stored token"
+        agent.problem = agent.problem or (f"{error}; if that does not help, {repair}" if is_own else str(error))
+    return agent
+
+
+def _find_project_connection() -> Connection | None:
+    """Return Claude Code's connection if `hooks install` has run in the current folder, or in one above it."""
+    from sluicegate.integrations.claude_code.install import read_projects
+    from sluicegate.integrations.common.hook_script import Connection
+
+    around = [project for project in read_projects() if Path.cwd().is_relative_to(project.folder)]
+    if (project := max(around, key=lambda one: len(one.folder), default=None)) is None:
+        return None
+    token = os.environ.get("SLUICEGATE_TOKEN") or own_gate.read_token(project.url)
+    return Connection(project.url, token, project.ca_file)
+
+
+def _fetch_mode(connection: Connection) -> str:
+    """Ask the gate whether it enforces its rules for the coding agents' tools. Raises SluicegateError."""
+    from sluicegate.adapters.client import Client
+
+    if not connection.token:
+        raise Unavailable(f"its hooks have no token for {connection.url}; export SLUICEGATE_TOKEN")
+    with Client(connection.url, connection.token, ca_file=connection.ca_file or None, retry_sec=0) as api:
+        catalog = api.tools()
+    actions = [one for one in (*catalog["tools"], *catalog["patterns"]) if one["topic"].startswith(f"job.{SERVER}.")]
+    if not actions:
+        raise Unavailable("the policy does not name its tools; `sluicegate policy draft --coding-agents` adds them")
+    return "observe" if any(action["observed"] for action in actions) else "enforce"
+
+
+def _format_age(at_ms: int | None) -> str:
+    if at_ms is None:
+        return "never"
+    seconds = max(0, int(time.time()) - at_ms // 1000)
+    for unit, length in (("days", 86_400), ("h", 3_600), ("min", 60)):
+        if seconds >= 2 * length:
+            return f"{seconds // length} {unit} ago"
+    return f"{seconds} s ago"

@@ -1,0 +1,296 @@
+"""`sluicegate setup` and `sluicegate status`, in a home folder of their own.
+
+Each start of a gate takes up to a minute, so the one test that goes from `setup` to its removal is in the campaign.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import pty
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import httpx2
+import psutil
+import pytest
+
+from sluicegate.cli.configuration import is_for_own_gate
+from sluicegate.cli.operate import setup
+from sluicegate.cli.operate.background import find_running_pid, stop_running
+from sluicegate.infra.jars import CACHE_VARIABLE, get_cache_folder
+from sluicegate.integrations.common import own_gate
+from sluicegate.integrations.common.hook_script import BLOCKED
+from sluicegate.integrations.common.install import get_own_file, write_file
+from sluicegate.integrations.common.own_gate import get_path
+from sluicegate.integrations.installations import Hooks, list_all_hooks
+from tests.support.adapters.claude_code import NODE_MODULES, claude
+from tests.support.adapters.claude_code_project import MANAGED
+from tests.support.adapters.coding_agents import load_driver, make_home, run_agent
+from tests.support.cli_runner import Cli
+from tests.support.fixtures.api import REDACTED, ApiTenant
+
+CLAUDE_SETTINGS = '{"model":   "mine"}'
+NOWHERE = "http://127.0.0.1:9"
+
+
+@pytest.fixture
+def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """The home of a user who has Claude Code and Codex, with settings of their own, and works in the folder `shop`."""
+    home, programs = tmp_path / "home", tmp_path / "bin"
+    make_home("codex", home)
+    for folder in (home / ".claude", programs, tmp_path / "shop"):
+        folder.mkdir()
+    (home / ".claude/settings.json").write_text(CLAUDE_SETTINGS)
+    (programs / "codex").symlink_to(NODE_MODULES / ".bin/codex")
+    (home / ".claude/projects").mkdir()
+    (home / ".codex/sessions").mkdir()
+    cache = get_cache_folder()
+    for name in [name for name in os.environ if re.match("SLUICEGATE_|XDG_|CLAUDE_|CODEX_|COPILOT_|GEMINI_", name)]:
+        monkeypatch.delenv(name)
+    for name, value in {"HOME": home, "PATH": f"{programs}:/usr/bin:/bin", CACHE_VARIABLE: cache}.items():
+        monkeypatch.setenv(name, str(value))
+    monkeypatch.chdir(tmp_path / "shop")
+    yield home
+    stop_running(home / own_gate.FOLDER / own_gate.RUN_DIR)
+
+
+@pytest.fixture
+def cli(capsys: pytest.CaptureFixture[str]) -> Cli:
+    return Cli(capsys)
+
+
+def read_tree(folder: Path) -> dict[Path, bytes | None]:
+    return {path: path.read_bytes() if path.is_file() else None for path in folder.rglob("*")}
+
+
+def get_hooks(name: str) -> Hooks:
+    return next(hooks for hooks in list_all_hooks() if hooks.name == name)
+
+
+def install_for(url: str, token: str, *names: str) -> None:
+    """Install hooks as `setup` does, for a gate that it has not started."""
+    write_file(get_path(own_gate.TOKEN_FILE), f"{url}\n{token}\n".encode())
+    for name in names:
+        get_hooks(name).install(url, token)
+
+
+def run_in_terminal(answer: str, *args: str) -> tuple[int, str]:
+    """Run a command in a pseudo-terminal and type one line. Return its exit code and the screen."""
+    ours, theirs = pty.openpty()
+    command, screen = [sys.executable, "-m", "sluicegate", *args], b""
+    environment = os.environ | {"TERM": "dumb", "COLUMNS": "120"}
+    with subprocess.Popen(command, stdin=theirs, stdout=theirs, stderr=theirs, env=environment) as process:
+        os.close(theirs)
+        os.write(ours, f"{answer}\n".encode())
+        with suppress(OSError):  # Linux reports the end of a terminal as an error
+            while chunk := os.read(ours, 65536):
+                screen += chunk
+    os.close(ours)
+    return process.returncode, screen.decode()
+
+
+def test_nothing_changes_without_consent(home: Path, cli: Cli) -> None:
+    """The user first sees what the policy would have held, and which files would change."""
+    calls = [{"tool": "Bash", "args": {"command": command}} for command in ("git status", "cat ~/.ssh/id_rsa")]
+    (home / ".claude/projects/past.jsonl").write_text(json.dumps({"run": "a", "calls": calls}))
+    before = read_tree(home)
+    code, screen = run_in_terminal("no", "setup")
+    assert (code, "of 2 calls in 1 past session, the policy would have held 1" in screen) == (1, True), screen
+    assert [str(home / name) in screen for name in (".codex/config.toml", ".claude/settings.json")] == [True, True]
+    without_terminal = cli("setup")
+    assert (without_terminal.code, "--yes" in without_terminal.err) == (2, True)
+    assert read_tree(home) == before
+
+
+@pytest.mark.parametrize("file", [".codex/config.toml", ".claude/settings.json"])
+def test_damaged_settings_stop_setup_before_it_changes_anything(home: Path, cli: Cli, file: str) -> None:
+    """Otherwise the user would wait for the gate's start, and then have half an installation."""
+    (home / file).write_text("{{")
+    before, result = read_tree(home), cli("setup", "--yes")
+    assert (result.code, file in result.err, read_tree(home)) == (2, True, before)
+
+
+def test_hooks_for_another_gate_are_left_alone(home: Path, cli: Cli) -> None:
+    """Neither `setup` nor its removal takes an agent away from a company's gate."""
+    for name in ("claude", "codex"):
+        get_hooks(name).install(NOWHERE, "sgt_company")
+    before, result = read_tree(home), cli("setup", "--yes")
+    assert (result.code, f"Codex stays with the gate at {NOWHERE}" in result.err) == (2, True)
+    write_file(get_path(own_gate.START_SCRIPT), b"")
+    assert cli("setup", "--remove", "--yes", "--json").json()["removed"] == []
+    assert read_tree(home) == before
+
+
+@pytest.mark.parametrize("has_settings", [True, False])
+def test_removal_restores_the_home_folder(home: Path, cli: Cli, has_settings: bool) -> None:
+    """This holds for all five agents, and also if the hooks were installed twice."""
+    if not has_settings:
+        (home / ".claude/settings.json").unlink()
+    before = read_tree(home)
+    for _ in range(2):
+        install_for(NOWHERE, "sgt_a", *(hooks.name for hooks in list_all_hooks()))
+    setup._write_gate_files("enforce")
+    setup._write_start_script(NOWHERE)
+    assert cli("setup", "--remove").code == 2
+    assert cli("setup", "--remove", "--delete-data", "--yes").code == 0
+    assert read_tree(home) == before
+
+
+def test_the_policy_protects_the_gates_folder(home: Path, cli: Cli) -> None:
+    """An agent can neither read the token and the keys, nor change the script that starts the gate."""
+    setup._write_gate_files("enforce")
+    setup._write_start_script(NOWHERE)
+    commands = [
+        "cat ~/.config/sluicegate/hooks/setup.token",
+        "cat ~/.config/sluicegate/run/logins.json",
+        "echo >> ~/.config/sluicegate/hooks/start.sh",
+        "touch ~/.config/sluicegate/run/run/stopped",
+        "sed -i s/enforce/observe/ ~/.config/sluicegate/policies/claude.yaml",
+        "sluicegate setup --remove --yes",
+        "sluicegate setup --mode observe --yes",
+    ]
+    calls = [{"tool": "Bash", "args": {"command": command}} for command in ("ls", *commands)]
+    Path("runs.jsonl").write_text(json.dumps({"run": "a", "workspace": str(Path.cwd()), "calls": calls}))
+    assert cli("policy", "impact", "--traces", "runs.jsonl", "--json").json()["held"] == len(commands)
+
+
+@pytest.mark.usefixtures("home")
+def test_commands_use_the_gate_unless_they_have_another(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A tutorial in a new folder, or an existing tenant, must not reach the gate of the coding agents."""
+    assert not is_for_own_gate(["down"])
+    setup._write_gate_files("enforce")
+    setup._write_start_script(NOWHERE)
+    assert str(get_path(own_gate.RUN_DIR)) in cli("down").out
+    assert "SLUICEGATE_CONFIG" not in os.environ
+    for line in ("up --policies mine", "up --policies=mine", "policy draft --policies mine", "init", "restore a"):
+        assert not is_for_own_gate(line.split())
+    with monkeypatch.context() as patch:
+        patch.setenv("SLUICEGATE_RUN_DIR", "elsewhere")
+        assert not is_for_own_gate(["down"])
+    for number, file in enumerate(("sluicegate.yaml", ".sluicegate/logins.json", "policies/rules.yaml")):
+        write_file(Path(f"../{number}/{file}"), b"")
+        monkeypatch.chdir(f"../{number}")
+        assert not is_for_own_gate(["down"])
+
+
+@pytest.mark.usefixtures("home")
+def test_status_says_what_to_run(cli: Cli) -> None:
+    """It tells missing hooks, a gate that the next prompt starts, and one that was stopped on purpose apart."""
+    result = cli("status")
+    assert (result.code, "Codex: no hooks gate it in this folder; run `sluicegate setup`" in result.out) == (1, True)
+    install_for(NOWHERE, "sgt_a", "claude", "codex")
+    setup._write_gate_files("enforce")
+    setup._write_start_script(NOWHERE)
+    assert cli("status", "--json").json()["gate"]["state"] == "not running"
+    get_path("run/run").mkdir(parents=True)
+    cli("down")
+    result = cli("status", "--json")
+    assert (result.code, result.json()["gate"]["state"], len(result.json()["problems"])) == (1, "stopped", 1)
+
+
+@pytest.mark.kafka
+def test_status_checks_the_hooks_and_their_token(
+    home: Path, cli: Cli, api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Hooks that Codex does not trust, settings that turn hooks off, and a refused token are all problems."""
+    install_for(api_tenant.url, api_tenant.environment["SLUICEGATE_TOKEN"], "claude", "codex")
+    result = cli("status", "--json")
+    assert (result.code, [agent["heard_at_ms"] for agent in result.json()["agents"]]) == (0, [None, None]), result
+    monkeypatch.setenv("SLUICEGATE_TOKEN", "sgt_wrong")
+    (problem,) = cli("status", "--json").json()["problems"]
+    assert (problem.startswith("Claude Code"), "unset SLUICEGATE_TOKEN" in problem) == (True, True)
+    config = home / ".codex/config.toml"
+    config.write_text(config.read_text().replace("sha256:", "sha256:0"))
+    write_file(Path(".claude/settings.json"), b'{"disableAllHooks": true}')
+    result = cli("status", "--json")
+    assert (result.code, [agent["hooks"] for agent in result.json()["agents"]]) == (1, ["turned off", "changed"])
+
+
+@pytest.mark.kafka
+def test_claude_code_needs_no_variable(home: Path, api_tenant: ApiTenant) -> None:
+    """The hooks and the mod use the stored token in any project. The variable wins. No other gate gets the token."""
+    token = api_tenant.environment["SLUICEGATE_TOKEN"]
+    install_for(api_tenant.url, token, "claude")
+    Path("CLAUDE.md").write_text(f"our card {REDACTED} ends")
+    Path("card").write_text(f"card {REDACTED} end")
+    model, _ = claude(Path.cwd(), {"HOME": str(home)}, ("Read", {"file_path": str(Path("card").absolute())}))
+    assert ["[REDACTED] end" in model.results[0], "[REDACTED] ends" in model.read] == [True, True]
+    model, result = claude(Path.cwd(), {"HOME": str(home)}, flags=f"go {MANAGED}")  # the mod sends its own request here
+    assert (model.read, "has not passed output review" in result["result"]) == ("", True)
+    assert get_own_file("claude", ".heard").exists()
+
+    def locate_token(exported: str = "") -> str:
+        command = ["/bin/sh", str(home / ".claude/hooks/sluicegate.sh"), "Locate"]
+        environment = os.environ | {"SLUICEGATE_TOKEN": exported}
+        return subprocess.check_output(command, env=environment, text=True).split("\n")[2]
+
+    assert [locate_token(), locate_token("sgt_mine")] == [token, "sgt_mine"]
+    install_for(NOWHERE, token)
+    assert locate_token() == ""
+
+
+def kill_gate() -> int:
+    """End the gate's processes as a power cut would. Return the id of its `up`."""
+    up = psutil.Process(find_running_pid(get_path(own_gate.RUN_DIR)) or -1)
+    processes = [up, *up.children(recursive=True)]
+    for process in processes:
+        with suppress(psutil.NoSuchProcess):
+            process.kill()
+    psutil.wait_procs(processes, 10)
+    return up.pid
+
+
+@pytest.mark.campaign
+def test_from_setup_to_removal(home: Path, cli: Cli) -> None:
+    """A new user sets up, approves a call of Codex, reboots, changes the mode, stops the gate, and removes it all."""
+    shop, settings = Path.cwd(), [home / ".codex/config.toml", home / ".claude/settings.json"]
+    before, delete = [file.read_bytes() for file in settings], load_driver("codex").shell("rm -r src")
+    run_agent("codex", shop, home, load_driver("codex").shell("ls"), load_driver("codex").shell("cat .env"))
+    code, screen = run_in_terminal("enforce", "setup")
+    assert code == 0, screen
+    (shop / "src").mkdir()
+    states = []
+
+    def approve() -> None:
+        states.append((shop / "src").exists())
+        (request,) = cli("approvals", "list", "--json").json()
+        assert cli("approvals", "approve", request["request_id"]).code == 0
+
+    model, _ = run_agent("codex", shop, home, delete, approve, delete)
+    assert (states, (shop / "src").exists()) == ([True], False), model.results
+    (login_link,) = re.findall(r"http\S+code=\S+", screen)
+    assert httpx2.get(login_link, trust_env=False, timeout=60).status_code == 200
+    assert f"{login_link.partition('/login')[0]}/jobs/" in model.results[0]
+
+    old_pid = kill_gate()
+    assert cli("status", "--json").json()["gate"]["state"] == "not running"
+    model, printed = run_agent("codex", shop, home, load_driver("codex").shell("echo back"))
+    assert "back" in "".join(model.results), printed
+    model, _ = claude(shop, {"HOME": str(home)}, ("Bash", {"command": "echo hello"}))
+    assert model.results == ["hello"]
+    status = cli("status", "--json").json()
+    assert (status["protected"], status["gate"]["pid"] != old_pid) == (True, True), status
+    assert all(agent["heard_at_ms"] for agent in status["agents"])
+
+    token = get_path(own_gate.TOKEN_FILE).read_text()
+    assert cli("setup", "--yes", "--mode", "observe", "--json").json()["mode"] == "observe"
+    assert cli("setup", "--yes", "--json").json()["mode"] == "observe"
+    status = cli("status", "--json").json()
+    assert (status["protected"], status["problems"], get_path(own_gate.TOKEN_FILE).read_text()) == (False, [], token)
+    assert cli("policy", "enforce").code == 0
+    assert cli("status", "--json").json()["protected"]
+
+    assert cli("down").code == 0
+    model, printed = run_agent("codex", shop, home, delete)
+    assert (model.read, find_running_pid(get_path(own_gate.RUN_DIR))) == ("", None)
+    assert "Blocked" in printed or BLOCKED in printed
+    code, screen = run_in_terminal("remove", "setup", "--remove")
+    assert (code, [file.read_bytes() for file in settings]) == (0, before)
+    assert sorted(path.name for path in get_path().iterdir()) == ["policies", "run", "sluicegate.yaml"]
+    assert cli("setup", "--remove", "--delete-data", "--yes").code == 0
+    assert not get_path().exists()
