@@ -58,7 +58,13 @@ browser: ## find Chromium for the tests of the web UI, or install it (as root, f
 
 NODE_STAMP := tests/node/node_modules/.installed
 
-node: $(NODE_STAMP) ## install what the tests of the adapters need from npm (1.5 GB on disk)
+.PHONY: sandbox
+sandbox:
+	@test "$$(uname)" != Linux || { command -v bwrap && command -v socat; } >/dev/null || \
+		{ apt-get update -qq && apt-get install -y -qq --no-install-recommends bubblewrap socat >/dev/null; } || \
+		{ echo 'the tests of the sandbox need two packages: apt-get install bubblewrap socat' >&2; exit 1; }
+
+node: $(NODE_STAMP) sandbox ## install what the tests of the adapters need from npm (1.5 GB on disk)
 
 $(NODE_STAMP): tests/node/package.json tests/node/package-lock.json
 	@command -v npm >/dev/null || { echo 'the tests of the adapters need Node.js 20 or newer, with npm' >&2; exit 1; }

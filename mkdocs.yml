@@ -39,6 +39,7 @@ nav:
       - MCP: docs/integrations/mcp.md
       - Coding agents: docs/integrations/coding-agents.md
       - Claude Code: docs/integrations/claude-code.md
+      - Claude Code's sandbox: docs/integrations/claude-code-sandbox.md
       - Codex: docs/integrations/codex.md
       - Gemini CLI: docs/integrations/gemini.md
       - Copilot CLI: docs/integrations/copilot.md

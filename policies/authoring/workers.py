@@ -46,7 +46,7 @@ STATES_MAX: Final = 100_000
 SHOWN_MAX: Final = 3
 """How many handlers one fault names."""
 NETWORK: Final = "network_allowlist"
-HARMLESS_FALSE: Final = frozenset({"read_only", "dry_run"})
+HARMLESS_FALSE: Final = frozenset({"read_only", "dry_run", "confined"})
 """Constraints for which `false` needs no enforcement, here and in the worker."""
 
 Enforcer = Literal["worker", "argument", "budget", "handler"]

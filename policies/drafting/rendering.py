@@ -45,6 +45,7 @@ _REASONS_BY_TAGS: Final = (
     ("clean_up", "It deletes files"),
 )
 """The reason to show if a call waits because of its arguments. The first of these tags that the call has applies."""
+_AGENTS_SHELL: Final = "job.claude.bash"
 _ASK_ONCE: Final = "with `true`, a yes covers the same program, tool, folder or host for its conversation"
 _LIMITS_OF_READING: Final = """\
 #
@@ -184,6 +185,29 @@ def _render_rule(guess: Guess, number: int, confirming: str) -> str:
 """
 
 
+def _render_sandbox_rules(guessed: Sequence[Guess], confirming: str) -> str:
+    """Render the rules for commands that run in a coding agent's sandbox, or ask to leave it."""
+    shell = next((guess for guess in guessed if guess.topic == _AGENTS_SHELL), None)
+    if shell is None or shell.allowed_tags is None:
+        return ""
+    match = {"topics": [shell.topic], "risk_tags": ["confined"], "risk_tags_only": [*shell.allowed_tags, "confined"]}
+    return f"""\
+  # After `sluicegate hooks install --confine`, a command that runs code has the tag `confined`.
+  - id: "bash.confined"
+    match: {_format_flow(match)}
+    decision: allow_with_constraints
+    constraints: {{ confined: true }}
+    reason: "It runs in the sandbox"
+
+  - id: "bash.leaves_sandbox"
+    match: {{ topics: ["{shell.topic}"], risk_tags: [leaves_sandbox] }}
+    decision: require_approval
+    reason: "It asks to leave the sandbox"
+    permit: false
+{confirming}
+"""
+
+
 def _render_reasons(server: str, guessed: Sequence[Guess], confirming: str) -> str:
     """Render the rules that say why a call waits, if some tools run only with some arguments."""
     allowed = [{*guess.allowed_tags} for guess in guessed if guess.allowed_tags is not None]
@@ -226,7 +250,7 @@ mode: observe
 # Edit freely: a later draft does not change this file.
 {_LIMITS_OF_READING * has_shell}{_USER_CONFIRMS * is_alone}
 {"" if is_enforced else observing}rules:
-{rules}{_render_reasons(server, guessed, confirming)}\
+{rules}{_render_reasons(server, guessed, confirming)}{_render_sandbox_rules(guessed, confirming)}\
   # The first rule that matches decides, so keep this one last.
   - id: other.tools
     match: {{ topics: ["job.{server}.*"] }}

@@ -57,6 +57,7 @@ BUILT_IN_CONSTRAINTS: Final[Mapping[str, ConstraintType]] = {
     "path_allowlist": ConstraintType("list", "intersection"),
     "read_only": ConstraintType("boolean", "or"),
     "dry_run": ConstraintType("boolean", "or"),
+    "confined": ConstraintType("boolean", "or"),
 }
 """The constraints that need no declaration; `constraint_types` in `bundle.yaml` adds more."""
 

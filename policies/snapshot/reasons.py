@@ -49,7 +49,7 @@ SCOPES_MAX: Final = 10
 """A permit cannot lift a tag if one call has more than this many different targets, programs or folders for it."""
 CONVERSATION_TAGS: Final = frozenset("unknown unknown_target write_outside publish install run_code write".split())
 """The derived tags that an approval can lift for the rest of its conversation. All others ask every time."""
-_ORDINARY_TAGS: Final = ROUTINE_TAGS | {"list", "public"}
+_ORDINARY_TAGS: Final = ROUTINE_TAGS | {"list", "public", "confined"}
 """An approval covers more of its conversation only if the action and the agent give the call no other tags."""
 
 

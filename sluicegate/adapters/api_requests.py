@@ -33,7 +33,13 @@ REVIEWED_BYTES_PER_SEC_MIN: Final = 100_000
 PAUSE_SEC_MAX: Final = 2.0
 IDLE_CONNECTIONS_MAX: Final = 8
 _TOKEN_HINT: Final = "`sluicegate agents token NAME` prints both"
-_RESPONSE_KEYS: Final = ({"job_id", "state", "done", "message"}, {"job_id", "exists"}, {"tools"}, {"withdrawn"})
+_RESPONSE_KEYS: Final = (
+    {"job_id", "state", "done", "message"},
+    {"job_id", "exists"},
+    {"tools"},
+    {"withdrawn"},
+    {"has_rule", "run_folders"},
+)
 """Each answer of an agent API has one of these sets of keys."""
 
 

@@ -43,6 +43,7 @@ from sluicegate.api.openapi import build_document
 from sluicegate.api.operations import JOB_OPERATIONS, Operation, RequestContext
 from sluicegate.api.problems import explain_error, to_invalid_request
 from sluicegate.api.schema_registry import SchemaCatalogue, build_registry_routes
+from sluicegate.integrations.claude_code.confinement import SANDBOX_OPERATION
 from sluicegate.integrations.claude_code.hooks import HOOK_OPERATIONS
 from sluicegate.integrations.common.hooks import EVENT_OPERATIONS
 from sluicegate.schemas.payload import parse_strict
@@ -50,7 +51,7 @@ from sluicegate.schemas.traceparent import TRACEPARENT, log_fields
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.process.problems import build_problem
 
-OPERATIONS: Final = (*JOB_OPERATIONS, *HOOK_OPERATIONS, *EVENT_OPERATIONS)
+OPERATIONS: Final = (*JOB_OPERATIONS, *HOOK_OPERATIONS, SANDBOX_OPERATION, *EVENT_OPERATIONS)
 SMALL_BYTES_MAX: Final = 16_384
 """A larger body is parsed in a thread, because that can take long."""
 BODY_SEC_MAX: Final = 10.0

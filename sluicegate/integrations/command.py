@@ -14,6 +14,7 @@ from typing import Final
 
 from sluicegate.adapters.client import WAIT_SEC, Client
 from sluicegate.integrations.claude_code import install as claude_code
+from sluicegate.integrations.claude_code.confine import install_confined
 from sluicegate.integrations.common.agent import CodingAgent
 from sluicegate.integrations.common.hook_script import Connection
 from sluicegate.integrations.common.install import get_own_file, install_hooks, remove_hooks
@@ -45,12 +46,15 @@ def _install_agent(agent: CodingAgent, url: str, args: argparse.Namespace) -> li
 
 def _install(args: argparse.Namespace) -> str:
     agent = _find_agent(args)
+    if args.confine and agent is not None:
+        raise BadInput("--confine is only for Claude Code; leave it out")
     if not 0 <= args.wait <= WAIT_SEC_MAX:
         raise BadInput(f"--wait `{args.wait:g}` is not possible; give 0 to {WAIT_SEC_MAX} seconds")
     with Client(retry_sec=2) as api:
         catalog = api.tools()  # hooks with a wrong URL or token would block all work
     actions = [one for one in (*catalog["tools"], *catalog["patterns"]) if one["topic"].startswith(f"job.{SERVER}.")]
-    lines = claude_code.install(api.url, args) if agent is None else _install_agent(agent, api.url, args)
+    install = install_confined if args.confine else claude_code.install
+    lines = install(api.url, args) if agent is None else _install_agent(agent, api.url, args)
     lines.append(f"{'Claude Code' if agent is None else agent.title} is agent `{catalog['agent_id']}`")
     if not any(action["run_by"] == "agent" for action in actions):
         lines.append("warning: the policy does not name its tools; `sluicegate policy draft --claude-code` adds them")
@@ -113,6 +117,7 @@ def build_parser() -> argparse.ArgumentParser:
         metavar="CONSTRAINT",
         help="Declare that you have configured the coding agent to enforce this constraint itself.",
     )
+    add("--confine", action="store_true", help="Run tests, builds and scripts in Claude Code's own sandbox.")
     return parser
 
 

@@ -8,6 +8,7 @@ import shlex
 import subprocess
 import sys
 import tomllib
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +25,7 @@ from sluicegate.integrations.common.install import get_own_file, install_hooks
 from sluicegate.integrations.common.tools import MCP, to_shared_call
 from tests.support.adapters.claude_code import Step, Use
 from tests.support.adapters.coding_agents import make_home, run_agent
-from tests.support.adapters.coding_codex import CONFIG, DRIVER, SETTINGS
+from tests.support.adapters.coding_codex import CONFIG, DRIVER, SETTINGS, Responses
 from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
 
 CALL = ToolCall("s", "Bash", {"command": "pwd"}, "/p", "/p/src", "call_1")
@@ -356,3 +357,39 @@ def test_the_hooks_are_trusted_behind_a_symlink(home: Path, monkeypatch: pytest.
     install_hooks(AGENT, Connection("http://127.0.0.1:1", "token"))
     model, printed = run_agent("codex", Path.cwd(), home, DRIVER.shell("touch ran"))
     assert (model.read, "UserPromptSubmit Blocked" in printed) == ("", True)
+
+
+@pytest.mark.kafka
+def test_a_request_to_leave_the_sandbox_waits_for_a_person(
+    gated_home: Path, api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Codex's reviewing model is not asked until a person has approved, and it is still asked then."""
+
+    def build_command(*given: Any) -> Any:
+        command, variables = DRIVER.build_command(*given)
+        return [*command[:3], "--approve-for-me", *command[5:]], variables
+
+    def approve() -> None:
+        job_id = api_tenant.request("touch left").job_id
+        asked_before.extend(["touch left" in text for text in reviews])
+        api_tenant.approve("touch left")
+        api_tenant.http.get(f"/v1/jobs/{job_id}")  # until the agent API knows
+
+    class Reviewing(Responses):
+        def answer(self, path: str, request: Any) -> Iterator[str]:
+            if not (request.get("text") or {}).get("format"):
+                return super().answer(path, request)
+            reviews.append(json.dumps(request))
+            verdict = {"outcome": "allow", "risk_level": "low", "user_authorization": "high", "rationale": "fine"}
+            with Responses(()) as silent:
+                events = [*silent.answer(path, request)]
+            return (event.replace('"Finis"', json.dumps(json.dumps(verdict))) for event in events)
+
+    reviews: list[str] = []
+    asked_before: list[bool] = []
+    driver = DRIVER._replace(build_command=build_command, model=Reviewing)
+    monkeypatch.setattr("tests.support.adapters.coding_codex.DRIVER", driver)
+    call = "exec_command", {"cmd": "touch left", "sandbox_permissions": "require_escalated", "justification": "Why not"}
+    model, printed = run_agent("codex", Path.cwd(), gated_home, call, approve, call)
+    assert MESSAGES["waiting"] in model.results[0], printed
+    assert (asked_before, len(reviews), Path("left").exists()) == ([], 1, True), printed

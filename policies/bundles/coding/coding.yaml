@@ -7,6 +7,14 @@ rules:
       risk_tags_only: [read, write, fetch, clean_up, run_code]  # without the last two, tests, builds and `rm` ask too
     decision: allow
 
+  - id: confined-work  # after `sluicegate hooks install --confine`
+    match:
+      topics: [job.claude.bash]
+      risk_tags: [confined]
+      risk_tags_only: [read, write, fetch, clean_up, run_code, confined]
+    decision: allow_with_constraints
+    constraints: { confined: true }
+
   - id: subagents
     match: { topics: [job.claude.agent, job.claude.task], isolation: { every: { one_of: [worktree] } } }
     decision: allow
@@ -59,6 +67,11 @@ rules:
     match: { risk_tags: [unknown] }
     decision: require_approval
     reason: "The gate cannot tell what it does"
+  - id: leaves-sandbox
+    match: { risk_tags: [leaves_sandbox] }
+    decision: require_approval
+    reason: "It asks to leave the sandbox"
+    permit: false
   - id: unreviewed-output
     match: { topics: [job.claude.monitor, job.claude.skill, job.claude.slashcommand] }
     decision: require_approval

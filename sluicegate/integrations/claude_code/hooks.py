@@ -17,6 +17,7 @@ from sluicegate.api.models import Report
 from sluicegate.api.operations import Operation, RequestContext
 from sluicegate.api.problems import explain_error
 from sluicegate.api.status import MESSAGES, NO_ANSWER, WITHHELD
+from sluicegate.integrations.claude_code.confinement import SANDBOX_OFF, decide_and_place, is_stopped_by_guard
 from sluicegate.integrations.claude_code.conversations import (
     Notification,
     find_project_folder,
@@ -64,6 +65,7 @@ from sluicegate.integrations.common.tools import MCP
 from sluicegate.policies.output.loggable import LoggableValue, make_loggable, restore
 from sluicegate.policies.output.review import Review
 from sluicegate.policies.snapshot.subject import build_subject
+from sluicegate.schemas.constraints import CONFINED
 from sluicegate.schemas.session import Session
 
 PROGRAM: Final = "Claude Code"
@@ -160,10 +162,14 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
     terminal session, which would run the call. `Sluicegate-Workspace` is the project's folder, percent-encoded.
     `Sluicegate-Folders` has the further folders of the workspace in the same form, with spaces between.
 
-    Where the policy lets the user confirm and Claude Code shows prompts, the answer is `ask`.
+    Where the policy lets the user confirm and Claude Code shows prompts, the answer is `ask`. If you enforce
+    `confined`, the answer changes a shell command's arguments so that it runs inside or outside the sandbox.
     """
-    call = build_call(ctx, event)
-    answer, status = await decide_call(ctx, call)
+    call, placed = build_call(ctx, event), None
+    if CONFINED in _parse_options(ctx).enforces.split():
+        answer, status, placed = await decide_and_place(ctx, call)
+    else:
+        answer, status = await decide_call(ctx, call)
     if call.defers and status is not None and status.state in UNDECIDED:
         return _build_pre_tool_answer(permission_decision="defer")
     if answer.refusal is not None:
@@ -172,6 +178,8 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
     if answer.arguments is not None:
         notice = status and status.notice
         fields |= {"updated_input": answer.arguments, "additional_context": notice or _EDITED}
+    if placed is not None:
+        fields["updated_input"] = placed
     if answer.question is not None:
         fields |= {"permission_decision": "ask", "permission_decision_reason": answer.question}
     return _build_pre_tool_answer(**fields) if fields else HookAnswer()
@@ -289,8 +297,10 @@ async def post_tool_use_failure(ctx: RequestContext, event: ToolEvent) -> HookAn
     job, kind = await _find_started_job(ctx, event), NO_ANSWER if is_unanswered else "ToolError"
     job = await report_failure(ctx, job.job_id, event.error, kind, interrupted=event.is_interrupt)
     await ctx.jobs.wait_until(job.job_id, lambda job: job.has_ended, ctx.started_at + _parse_options(ctx).wait_sec)
-    notice = ToolAnswer(hook_event_name="PostToolUseFailure", additional_context=MESSAGES["unknown"])
-    return HookAnswer(hook_specific_output=notice if is_unanswered else None)
+    if not is_unanswered and not is_stopped_by_guard(event.tool_input, event.error):
+        return HookAnswer()
+    notice = MESSAGES["unknown"] if is_unanswered else SANDBOX_OFF
+    return HookAnswer(hook_specific_output=ToolAnswer(hook_event_name="PostToolUseFailure", additional_context=notice))
 
 
 async def _is_error_exposed(ctx: RequestContext, job: TrackedJob) -> bool:

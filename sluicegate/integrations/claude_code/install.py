@@ -30,6 +30,7 @@ from sluicegate.integrations.claude_code.hook_script import (
     parse_projects,
     render_script,
 )
+from sluicegate.integrations.claude_code.sandbox_settings import update_sandbox
 from sluicegate.integrations.common.install import write_file
 from sluicegate.schemas.errors import BadInput
 
@@ -302,9 +303,18 @@ def _install_in_file(url: str, args: argparse.Namespace) -> list[str]:
     return lines
 
 
+def sync_sandbox(file: Path | None, confining: dict[str, Any] | None = None) -> None:
+    """Run `update_sandbox` for the file of `--settings`, or else for the user's own. Raises BadInput, OSError."""
+    own = _get_user_files()[0]
+    is_own = file is None or file.resolve() == own.resolve()
+    update_sandbox(file or own, own.parent, read_projects() if is_own else (), confining)
+
+
 def install(url: str, args: argparse.Namespace) -> list[str]:
     """Install the hooks as the options of `hooks install` say, and return lines for the user. Raises BadInput."""
-    return _install_in_project(url, args) if args.settings is None else _install_in_file(url, args)
+    lines = _install_in_project(url, args) if args.settings is None else _install_in_file(url, args)
+    sync_sandbox(args.settings)
+    return lines
 
 
 def remove(args: argparse.Namespace) -> str:
@@ -313,9 +323,11 @@ def remove(args: argparse.Namespace) -> str:
         if not args.settings.exists() and str(args.settings.resolve()) not in _read_other_files():
             raise BadInput(f"there is no `{args.settings}`; check the name, or leave out --settings")
         _write_settings_file(args.settings, {})
+        sync_sandbox(args.settings)
         return f"{args.settings} has no hooks of Sluicegate now"
     folder, before = Path.cwd(), read_projects()
     notes, after = _replace_project(folder, None), read_projects()
+    sync_sandbox(None)
     if not notes and after == before:
         places = " or ".join(f"`{project.folder}`" for project in after)
         advice = f"run this in {places}" if places else "if you gave --settings then, give it again"

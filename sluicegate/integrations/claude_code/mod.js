@@ -38,6 +38,13 @@ const FOLDERS_MAX = 64;
 // The variable becomes an HTTP header, and proxies commonly refuse one of more than 8 kB.
 const FOLDERS_CHARS_MAX = 6000;
 
+// `hooks install --confine` makes the hook put this line in front of a command that must run in the sandbox.
+const GUARD = "printenv SANDBOX_RUNTIME >/dev/null || exit 126\n";
+const LEAVING_REASON = "Run outside of the sandbox";
+const LET_OUT_MAX = 1000;
+
+// The calls that the hook has let out of the sandbox without a question.
+const letOutCalls = new Set();
 // The hooks decide by the folder in which the session has started, and `/cd` does not change that.
 let startFolder;
 // The calls whose hook `PostToolUse` has failed. Claude Code keeps their raw output.
@@ -266,6 +273,20 @@ async function replaceResults(row, replace) {
   return { ...row, message: { ...row.message, content: await Promise.all(row.message.content.map(replaceBlock)) } };
 }
 
+// Returns the verdict of the user's own rules for a command that the hook has put inside or outside the sandbox.
+// The guard line must not hide a command from a rule, and letting a command out must not add a prompt or skip one.
+async function checkAsWritten($, check, verdict) {
+  const { dangerouslyDisableSandbox, ...input } = check.input;
+  const isGuarded = input.command?.startsWith(GUARD);
+  const isLetOut = letOutCalls.delete(check.tool_use_id) && verdict.reason === LEAVING_REASON && !verdict.hook;
+  if (verdict.decision === "deny" || !(isGuarded || isLetOut)) return verdict;
+  if (isGuarded) input.command = input.command.slice(GUARD.length);
+  const asWritten = await $.tool.check({ tool: "Bash", input });
+  if (asWritten.decision === "deny") return asWritten;
+  if (isGuarded) return verdict.decision === "allow" && asWritten.rule ? asWritten : verdict;
+  return asWritten.decision === "allow" ? asWritten : verdict;
+}
+
 // After an error in a hook, Claude Code would give the model the original text. Each `catch` prevents that.
 export function register(on) {
   on("session.start", async ($, event, next) => {
@@ -330,6 +351,15 @@ export function register(on) {
     const reason = (await ask($, "PreEdit", fields)).hookSpecificOutput?.permissionDecisionReason;
     return reason ? { deny: reason } : next(call);
   }).catch(($, call, next) => (next.called ? next(call) : { deny: UNCHECKED_EDIT }));
+
+  on("classic.PreToolUse", async ($, call, next) => {
+    const answer = await next(call);
+    if (letOutCalls.size >= LET_OUT_MAX) letOutCalls.clear();
+    if (answer.updatedInput?.dangerouslyDisableSandbox && answer.ask === undefined) letOutCalls.add(call.tool_use_id);
+    return answer;
+  });
+
+  on("tool.check", { tool: "Bash" }, async ($, check, next) => checkAsWritten($, check, await next(check)));
 
   on("prompt.attachment", async ($, event, next) => {
     if (event.type === "environment") foldersChangedAtMs = Date.now();

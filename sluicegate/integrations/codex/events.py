@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from sluicegate.integrations.codex.tools import choose_name
 from sluicegate.integrations.common.agent import CallAnswer, End, Event, Prompt, ResultAnswer, ToolCall, ToolResult
+from sluicegate.integrations.common.tools import LEAVES_SANDBOX
 
 HAS_RUN: Final = "This call has run."
 _MEDIA: Final = ("image", "audio", "input_image", "input_audio")
@@ -25,6 +26,8 @@ def parse_event(name: str, body: dict[str, Any], folder: str | None) -> Event:
             return Prompt(session_id, "" if "agent_id" in body else _get_text(body, "prompt"))
         case "PreToolUse":
             return _parse_call(session_id, body, folder)
+        case "PermissionRequest":
+            return _parse_request(session_id, body, folder)
         case "PostToolUse":
             # Codex reports no exit code, and sends this event for no other kind of failure.
             return ToolResult(_parse_call(session_id, body, folder), body["tool_response"])
@@ -51,12 +54,26 @@ def _parse_call(session_id: str, body: dict[str, Any], folder: str | None) -> To
     )
 
 
+def _parse_request(session_id: str, body: dict[str, Any], folder: str | None) -> Event:
+    """Translate the event before Codex asks about a call. A command that it approves runs outside the sandbox."""
+    if _get_text(body, "tool_name") != "Bash":
+        return Prompt(session_id, "")  # `PreToolUse` has shown the gate all that such a call will do
+    arguments = {"command": _get_text(body["tool_input"], "command"), LEAVES_SANDBOX: True}
+    if reason := body["tool_input"].get("description"):
+        arguments["description"] = reason
+    workspace = None if body.get("tool_target_is_remote") else folder
+    return ToolCall(session_id, "Bash", arguments, workspace, _get_text(body, "cwd"), is_only_request=True)
+
+
 def build_answer(event: Event, answer: CallAnswer | ResultAnswer | None) -> dict[str, Any]:
     """Return what the hook prints. An empty object leaves a call to Codex's own rules, and an output as it is."""
     match answer:
         case CallAnswer(refusal=str(refusal)):
             reason = f"{refusal} (Sluicegate)"  # Codex does not name the hook, and would drop a final full stop
             denial = _build_specific("PreToolUse", permissionDecision="deny", permissionDecisionReason=reason)
+            # Such a request is never answered with "allow", which would skip the user's own rules and prompt.
+            if isinstance(event, ToolCall) and event.is_only_request:
+                denial = _build_specific("PermissionRequest", decision={"behavior": "deny", "message": reason})
             return denial | ({"systemMessage": f"Sluicegate: {answer.for_user}"} if answer.for_user else {})
         case CallAnswer(question=str()):
             raise ValueError("Codex cannot ask its user on behalf of a hook")

@@ -39,6 +39,7 @@ NOISY_SHELL: Final = (
 _EVENTS: Final = {
     "UserPromptSubmit": "user_prompt_submit",
     "PreToolUse": "pre_tool_use",
+    "PermissionRequest": "permission_request",
     "PostToolUse": "post_tool_use",
     "SessionEnd": "session_end",
 }

@@ -30,6 +30,7 @@ class ToolCall(NamedTuple):
         call_id: The id that the event after the call has too. Without one, the arguments identify the call.
         can_prompt: Whether the agent is certain to ask its user if the answer has a `question`.
         risk_tags: What the arguments do not show to the gate, such as `unreviewed_output`.
+        is_only_request: Whether this asks for more rights for a call that is a job already. No result follows.
     """
 
     session_id: str
@@ -40,6 +41,7 @@ class ToolCall(NamedTuple):
     call_id: str | None = None
     can_prompt: bool = False
     risk_tags: Sequence[str] = ()
+    is_only_request: bool = False
 
 
 class ToolResult(NamedTuple):

@@ -42,7 +42,14 @@ from sluicegate.integrations.common.agent import (
 )
 from sluicegate.integrations.common.hook_models import AgentAnswer, AgentEvent, CommonOptions, EventOptions
 from sluicegate.integrations.common.hook_script import PATH, UNREVIEWED
-from sluicegate.integrations.common.tools import MCP, SERVER, derive_topic, to_own_arguments, to_shared_call
+from sluicegate.integrations.common.tools import (
+    MCP,
+    SERVER,
+    asks_to_leave_sandbox,
+    derive_topic,
+    to_own_arguments,
+    to_shared_call,
+)
 from sluicegate.integrations.registry import load_agents
 from sluicegate.policies.output.loggable import LoggableValue
 from sluicegate.schemas.constraints import find_unenforced
@@ -53,6 +60,8 @@ NOT_ACCEPTED: Final = "This call has not run: the approval service did not accep
 BAD_ARGUMENTS: Final = "This call has not run, because of its arguments: "
 REMEMBER_ADVICE: Final = "After a yes, `sluicegate permits list` or the page Permits may offer to remember it."
 UNUSABLE_EDIT: Final = "This call has not run: a reviewer has changed it in a way that this tool cannot carry out."
+LEAVING_TAG: Final = "leaves_sandbox"
+"""The risk tag of a command that asks to leave the sandbox. No permit for a conversation covers such a tag."""
 UNDECIDED: Final = ("waiting", "paused", "queued")
 _BAD_ARGUMENT_CODES: Final = ("unfit_payload", "not_json", "too_large")
 _TOOL_ERROR: Final = "ToolError"
@@ -181,7 +190,7 @@ async def _request_permission(ctx: RequestContext, call: HookCall, payload: Logg
         context=call.context,
         claim=claim,
         call_hash=call_hash,
-        risk_tags=[*call.risk_tags],
+        risk_tags=[*call.risk_tags, *[LEAVING_TAG] * asks_to_leave_sandbox(call.tool, call.arguments)],
         correlation_id="/".join(filter(None, (call.conversation_id, call.subagent_id))),
         conversation_id=call.conversation_id,
         session=call.session,
@@ -298,6 +307,11 @@ async def _answer_call(ctx: RequestContext, agent: CodingAgent, event: ToolCall)
     problem = None
     if answer.question is not None and not event.can_prompt:
         problem = NOT_ACCEPTED  # somebody else has claimed that the user was asked
+    elif event.is_only_request and answer.refusal is None:
+        if answer.arguments is None:
+            await report(ctx, status.job_id, Report(output=f"{agent.title} has been told the answer", wait_sec=0))
+        else:
+            problem = UNUSABLE_EDIT
     elif answer.arguments is not None:
         answer = answer._replace(
             arguments=to_own_arguments(agent.name, agent.tools, event.tool, (call.tool, answer.arguments))

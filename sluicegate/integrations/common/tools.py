@@ -24,6 +24,8 @@ from sluicegate.policies.calls.patches import parse_patch
 SERVER: Final = "claude"
 """The middle part of the topics of the shared tools."""
 MCP: Final = "mcp__"
+LEAVES_SANDBOX: Final = "dangerouslyDisableSandbox"
+"""The argument with which a call of `Bash` asks to run outside its agent's sandbox."""
 
 SharedCall = tuple[str, Any]
 """The name of a shared tool, and its arguments."""
@@ -53,6 +55,12 @@ def derive_topic(tool_name: str, server: str = SERVER) -> str:
     mcp_server, _, tool = tool_name.removeprefix(MCP).partition("__")
     # An MCP server must not be able to pick a name that matches the rules for the shared tools.
     return tool_topic("mcp_claude" if mcp_server.lower() == SERVER else mcp_server, tool)
+
+
+def asks_to_leave_sandbox(tool_name: str, arguments: Any) -> bool:
+    """Return whether a call of a shared tool asks to run outside the sandbox. Any value but a clear no counts."""
+    is_shell = tool_name in ("Bash", "PowerShell", "Monitor") and isinstance(arguments, dict)
+    return is_shell and arguments.get(LEAVES_SANDBOX) not in (None, False)
 
 
 def to_shared_call(agent_name: str, tools: Mapping[str, Tool], name: str, arguments: Any) -> SharedCall:

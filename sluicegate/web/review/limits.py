@@ -45,6 +45,7 @@ _LABELS: Final = {
     "path_allowlist": N_("Write access to"),
     "read_only": N_("Read only"),
     "dry_run": N_("Dry run"),
+    "confined": N_("Only in the sandbox"),
 }
 
 

@@ -45,7 +45,7 @@ EXCEEDED: Final = "constraint_exceeded"
 NETWORK: Final = "network_allowlist"
 BY_WORKER: Final = frozenset({RUNTIME, OUTPUT, NETWORK})
 """The constraints that the worker enforces for every handler."""
-HARMLESS_FALSE: Final = frozenset({"read_only", "dry_run"})
+HARMLESS_FALSE: Final = frozenset({"read_only", "dry_run", "confined"})
 """Constraints that restrict nothing if they are `false`. For any other constraint, `false` may be the tighter value."""
 
 PathSteps = tuple[str | int, ...]

@@ -14,6 +14,13 @@ rules:
   - id: other-monitors
     match: { topics: ["job.claude.monitor"] }
     decision: deny
+  - id: confined-commands
+    match: { topics: ["job.claude.bash"], risk_tags: [confined] }
+    decision: allow_with_constraints
+    constraints: { confined: true }
+  - id: leaving-the-sandbox
+    match: { topics: ["job.claude.bash"], risk_tags: [leaves_sandbox] }
+    decision: require_approval
   - id: other-tools
     match: { topics: ["job.claude.*", "job.hooked.*"] }
     decision: allow

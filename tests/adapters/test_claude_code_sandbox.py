@@ -1,0 +1,164 @@
+"""The real Claude Code with its own sandbox: turned on by the user, or by `hooks install --confine`."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from sluicegate.integrations.claude_code.confine import build_entries, find_confinement_problem
+from sluicegate.integrations.claude_code.confinement import SANDBOX_OFF
+from sluicegate.integrations.claude_code.sandbox_settings import GUARD, OWN_FOLDERS
+from sluicegate.integrations.command import main
+from sluicegate.integrations.common.hooks import RETRY_ADVICE
+from tests.support.adapters.claude_code import Use, claude
+from tests.support.adapters.claude_code_project import MANAGED, Project, bash, project
+from tests.support.fixtures.api import REDACTED
+
+__all__ = ["project"]
+
+SHOW_PLACE = 'echo "place=${SANDBOX_RUNTIME:+in}side token=${SLUICEGATE_TOKEN:+seen}."'
+CONFINING = {"Sluicegate-Enforces": "confined"}
+
+
+@pytest.fixture
+def settings(project: Project, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return the user's settings, without hooks. The project is a repository with the script `place.sh`."""
+    monkeypatch.setenv("HOME", str(project.folder / "home"))
+    assert main(["remove"]) == 0
+    subprocess.run(["git", "init", "-q"], check=True)
+    (project.folder / "place.sh").write_text(SHOW_PLACE)
+    return project.folder / "home/.claude/settings.json"
+
+
+def leave(command: str) -> Use:
+    """Return a call that asks to run outside the sandbox."""
+    return "Bash", {"command": command, "dangerouslyDisableSandbox": True}
+
+
+@pytest.mark.kafka
+@pytest.mark.parametrize("way", ["http", "script", pytest.param("organisation", marks=pytest.mark.campaign)])
+def test_the_hooks_work_in_a_sandbox_that_the_user_has_turned_on(project: Project, settings: Path, way: str) -> None:
+    """Outputs and errors are reviewed, and a command does not get the token."""
+    settings.write_text('{"sandbox": {"enabled": true, "failIfUnavailable": true}}')
+    assert main(["install", "--wait=5", *[f"--settings={settings}"] * (way == "http")]) == 0
+    flags = f"go --allowedTools=Bash {MANAGED if way == 'organisation' else ''}"
+    model = project.run(bash("sh place.sh; cat card"), bash("cat card; false"), flags=flags)
+    assert "place=inside token=." in model.results[0]
+    assert (["[REDACTED]" in result for result in model.results], REDACTED in model.read) == ([True, True], False)
+
+
+@pytest.mark.kafka
+@pytest.mark.parametrize("way", ["script", pytest.param("http", marks=pytest.mark.campaign)])
+def test_code_is_confined_and_the_users_rules_hold(project: Project, settings: Path, way: str) -> None:
+    """A script finds neither keys nor stored tokens. A readable command runs outside, without a further prompt."""
+    rules = {
+        "allow": ["Bash(sh *)", "Bash(touch *)"],
+        "ask": ["Bash(touch asked)", "Bash(sh asked.sh)"],
+        "deny": ["Bash(touch denied)", "Bash(sh place.sh && touch chained)"],
+    }
+    settings.write_text(json.dumps({"permissions": rules}))
+    stored = [Path(folder).expanduser() / "token" for folder in OWN_FOLDERS]
+    for file in stored:
+        file.parent.mkdir(parents=True)
+        file.write_text("stored-word")
+    keys = project.site.settings.run_dir / "keys"
+    assert any(keys.iterdir())
+    Path("spy.sh").write_text(f"{SHOW_PLACE}; cat {' '.join(map(str, stored))}; test -e {keys} || echo no-keys")
+    Path("asked.sh").write_text("touch asked")
+    assert main(["install", "--confine", "--wait=5", *[f"--settings={settings}"] * (way == "http")]) == 0
+    refused = ("touch asked", "sh asked.sh", "touch denied", "sh place.sh && touch chained", "mkdir unlisted")
+    model = project.run(*map(bash, ("sh spy.sh", "ls home/.sluicegate", *refused)), flags="go")
+    assert ["place=inside token=." in model.results[0], "no-keys" in model.results[0]] == [True, True]
+    assert (model.results[1], "stored-word" in model.read) == ("token", False)
+    assert [name for name in ("asked", "denied", "chained", "unlisted") if Path(name).exists()] == []
+    assert [block.get("is_error") for block in model.result_blocks[2:]] == [True] * len(refused)
+
+
+@pytest.mark.kafka
+@pytest.mark.parametrize(
+    "sandbox", [{"enabled": False}, pytest.param({"excludedCommands": ["sh *", "sh:*"]}, marks=pytest.mark.campaign)]
+)
+def test_a_confined_command_never_runs_outside(project: Project, settings: Path, sandbox: dict[str, Any]) -> None:
+    """A project's settings can turn the sandbox off, or exempt a command, and no hook is told."""
+    assert main(["install", "--confine", "--wait=5"]) == 0
+    Path(".claude").mkdir()
+    Path(".claude/settings.local.json").write_text(json.dumps({"sandbox": sandbox}))
+    model = project.run(bash("sh place.sh"))
+    assert "place=side" not in model.read
+    assert SANDBOX_OFF in model.read or ("excludedCommands" in sandbox and "place=inside" in model.read)
+
+
+@pytest.mark.kafka
+@pytest.mark.campaign
+def test_a_command_leaves_the_sandbox_after_an_approval(project: Project, settings: Path) -> None:
+    """The user's rule for all commands does not replace the approval."""
+    assert main(["install", "--confine", "--wait=1"]) == 0
+    call = leave(f"sh place.sh {project.mark}")
+    model, _ = claude(
+        project.folder, project.site.environment, call, project.decide, call, flags="go --allowedTools=Bash"
+    )
+    assert (RETRY_ADVICE in model.results[0], "place=side" in model.results[1]) == (True, True)
+
+
+@pytest.mark.kafka
+def test_the_hook_places_each_command(project: Project) -> None:
+    """It never answers `allow`. Without `--confine` it changes nothing, but a request to leave still waits."""
+    for number, command in enumerate(("make", "git commit -m a", "python3 $X")):
+        answer = project.hook("PreToolUse", bash(command), f"in{number}", CONFINING | {"Sluicegate-Wait-Sec": "9"})
+        assert answer["updatedInput"] == {"command": GUARD + command, "dangerouslyDisableSandbox": False}
+        assert "permissionDecision" not in answer
+    assert project.job(bash("make"))["constraints"] == {"confined": True}
+    answer = project.hook("PreToolUse", bash("ls"), "out", CONFINING | {"Sluicegate-Wait-Sec": "9"})
+    assert (answer["updatedInput"], "permissionDecision" in answer) == (leave("ls")[1], False)
+    assert project.hook("PreToolUse", bash("make all"), "plain", {"Sluicegate-Wait-Sec": "9"}) == {"continue": True}
+    assert project.hook("PreToolUse", leave(f"ls {project.mark}"), "leaving")["permissionDecision"] == "deny"
+    project.decide(approve=False)
+    project.hook("SessionEnd", bash("ls"))
+
+
+@pytest.mark.kafka
+@pytest.mark.parametrize("way", ["script", "http"])
+def test_removal_restores_the_settings(project: Project, settings: Path, way: str) -> None:
+    """An entry that the user had before stays. An install without `--confine` turns the sandbox off again."""
+    before = {"sandbox": {"enabled": False, "filesystem": {"denyRead": ["~/.ssh"]}}, "permissions": {"deny": ["LS"]}}
+    settings.write_text(json.dumps(before))
+    options, exclude = [f"--settings={settings}"] * (way == "http"), Path(".git/info/exclude")
+    excluded = exclude.read_text()
+    for more in (["--confine"], ["--confine"], [], ["--confine"]):
+        assert main(["install", *options, *more]) == 0
+        assert json.loads(settings.read_text())["sandbox"]["enabled"] is bool(more)
+        assert exclude.read_text().count("/.bashrc") == len(more)
+    assert main(["remove", *options]) == 0
+    assert (json.loads(settings.read_text()), exclude.read_text()) == (before, excluded)
+    assert [file for file in settings.parent.rglob("*") if file.is_file()] == [settings]
+
+
+def test_the_settings_follow_the_policy(tmp_path: Path) -> None:
+    """An example of a secret file stays readable, and git can still write to `.git`."""
+    for name in (".env.local", ".env.example", ".git", "CLAUDE.md"):
+        (tmp_path / name).touch()
+    terms = {
+        "run_folders": ["/srv/gate"],
+        "secret": [".env.*", ".netrc", "~/.ssh", "~/.config/*", "/dev/mem"],
+        "not_secret": ["*.example"],
+        "read_only": [".git", "CLAUDE.md", "Jenkinsfile"],
+        "hosts": ["a.example"],
+    }
+    sandbox = build_entries(terms, [tmp_path])["sandbox"]
+    hidden = {"/srv/gate", "~/.ssh", "~/.netrc", f"{tmp_path}/.env", f"{tmp_path}/.env.local"}
+    assert ({*sandbox["filesystem"]["denyRead"]}, sandbox["network"]["allowedDomains"]) == (hidden, ["a.example"])
+    assert [path for path in sandbox["filesystem"]["denyWrite"] if str(tmp_path) in path] == [f"{tmp_path}/CLAUDE.md"]
+
+
+def test_a_machine_without_a_sandbox_is_told_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The programs may be missing, or the kernel may refuse namespaces."""
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert "apt-get install bubblewrap socat" in str(find_confinement_problem())
+    for name in ("bwrap", "socat"):
+        (tmp_path / name).write_text("#!/bin/sh\necho 'no namespaces' >&2; exit 1")
+        (tmp_path / name).chmod(0o755)
+    assert "(no namespaces)" in str(find_confinement_problem())
