@@ -122,8 +122,9 @@ def test_the_hook_places_each_command(project: Project) -> None:
 
 @pytest.mark.kafka
 @pytest.mark.parametrize("way", ["script", "http"])
-def test_removal_restores_the_settings(project: Project, settings: Path, way: str) -> None:
+def test_removal_restores_the_settings(settings: Path, way: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """An entry that the user had before stays. An install without `--confine` turns the sandbox off again."""
+    monkeypatch.setenv("HOME", str(Path.cwd().with_name("elsewhere")))  # a folder around the home is no project
     before = {"sandbox": {"enabled": False, "filesystem": {"denyRead": ["~/.ssh"]}}, "permissions": {"deny": ["LS"]}}
     settings.write_text(json.dumps(before))
     options, exclude = [f"--settings={settings}"] * (way == "http"), Path(".git/info/exclude")
