@@ -104,7 +104,8 @@ def _remove_sluicegate_hooks(groups: list[Any]) -> list[Any]:
 def _read_settings(file: Path, *, needs_hooks: bool) -> tuple[dict[str, Any], dict[str, list[Any]]]:
     """Return the settings in a file, and its hooks without Sluicegate's. Raises BadInput, OSError."""
     try:
-        settings = json.loads(file.read_bytes()) if file.exists() else {}
+        # While a command runs in the sandbox, an empty placeholder stands for a missing file.
+        settings = json.loads(file.read_bytes() or b"{}") if file.exists() else {}
         hooks = {event: _remove_sluicegate_hooks(groups) for event, groups in settings.get("hooks", {}).items()}
     except (ValueError, TypeError, KeyError, AttributeError) as error:
         raise BadInput(f"`{file}` is not a valid settings file of Claude Code ({error}); correct it first") from None

@@ -139,7 +139,7 @@ def update_sandbox(
     """
     record = _read_record(user_folder / _RECORD)
     earlier = record.pop(str(file.resolve()), {"confined": {}, "changes": []})
-    before = json.loads(file.read_bytes()) if file.exists() else {}
+    before = json.loads(file.read_bytes() or b"{}") if file.exists() else {}
     settings, installations = deepcopy(before), _list_installations(before, projects)
     confined = {
         name: one
