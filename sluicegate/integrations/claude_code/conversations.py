@@ -16,6 +16,7 @@ _NOTIFICATION_HEAD: Final = re.compile(
     r"(?:<summary>MCP task \w+ \((?P<server>[^/\n]{1,80})/(?P<tool>[^)\n]{1,80})\))?"
 )
 _OWN_ADDRESS: Final = re.compile(r"(?m)noreply@anthropic\.com|(?<=^The user's email address is )\S+@\S+")
+_SANDBOX_PATHS: Final = re.compile(r'(?m)^Filesystem: \{"read":.*')
 
 
 class Notification(NamedTuple):
@@ -49,6 +50,14 @@ def remove_own_addresses(attachment: str) -> str:
     Every session has them. Under a policy that redacts addresses, no session could begin if they counted.
     """
     return _OWN_ADDRESS.sub("", attachment)
+
+
+def separate_sandbox_paths(attachment: str) -> str:
+    """Return an attachment in which the sandbox's list of paths no longer looks like a credential.
+
+    Claude Code lists `"~/.vault-token","~/.terraform.d/..."`, which a detector takes for a token and its value.
+    """
+    return _SANDBOX_PATHS.sub(lambda line: line[0].replace('","', " and "), attachment)
 
 
 def find_project_folder(transcript_path: str, cwd: str) -> str | None:

@@ -24,6 +24,7 @@ from sluicegate.integrations.claude_code.conversations import (
     is_users_text,
     parse_notification,
     remove_own_addresses,
+    separate_sandbox_paths,
 )
 from sluicegate.integrations.claude_code.hook_models import (
     AttachmentAnswer,
@@ -480,7 +481,7 @@ async def review_context(ctx: RequestContext, event: ContextEvent) -> Attachment
         if (notification := parse_notification(text)) is not None:
             has_passed = await _passes_review(ctx, event, notification)
         else:
-            attachment = make_loggable(remove_own_addresses(text))
+            attachment = make_loggable(separate_sandbox_paths(remove_own_addresses(text)))
             has_passed = await _find_objection(ctx, choose_topic(ctx, "Read"), attachment) is None
         if not has_passed:
             _end_turn(ctx, event, HookAnswer())
