@@ -201,7 +201,7 @@ def test_missing_trust_is_reported_and_restored(edit: FileEdit, old: str, new: s
     edit.path.write_text(damaged)
     assert "not trusted" in str(AGENT.find_problem())
     edit.path.write_text(edit.add(damaged))
-    assert (AGENT.find_problem(), edit.path.read_text().count("codex.sh")) == (None, 4)
+    assert (AGENT.find_problem(), edit.path.read_text().count("codex.sh")) == (None, 5)
 
 
 @pytest.mark.parametrize(
