@@ -14,6 +14,8 @@ from typing import Final
 
 from sluicegate.adapters.client import WAIT_SEC, Client
 from sluicegate.integrations.claude_code import install as claude_code
+from sluicegate.integrations.claude_code.confine import install_confined
+from sluicegate.integrations.common import own_gate
 from sluicegate.integrations.common.agent import CodingAgent
 from sluicegate.integrations.common.hook_script import Connection
 from sluicegate.integrations.common.install import get_own_file, install_hooks, remove_hooks
@@ -33,9 +35,9 @@ def _find_agent(args: argparse.Namespace) -> CodingAgent | None:
     return load_agents().get(args.agent)
 
 
-def _install_agent(agent: CodingAgent, url: str, args: argparse.Namespace) -> list[str]:
+def _install_agent(agent: CodingAgent, url: str, token: str, args: argparse.Namespace) -> list[str]:
     ca_file = os.environ.get("SLUICEGATE_CA_FILE", "")
-    token, enforces = os.environ["SLUICEGATE_TOKEN"].strip(), " ".join(args.enforces)
+    enforces = " ".join(args.enforces)
     files = install_hooks(agent, Connection(url, token, ca_file and str(Path(ca_file).absolute()), args.wait, enforces))
     lines = [f"wrote the hooks to {' and '.join(map(str, files))}; they gate all your sessions"]
     lines.append(f"stored the token in {get_own_file(agent.name, '.headers')}")
@@ -45,12 +47,20 @@ def _install_agent(agent: CodingAgent, url: str, args: argparse.Namespace) -> li
 
 def _install(args: argparse.Namespace) -> str:
     agent = _find_agent(args)
+    if args.confine and agent is not None:
+        raise BadInput("--confine is only for Claude Code; leave it out")
     if not 0 <= args.wait <= WAIT_SEC_MAX:
         raise BadInput(f"--wait `{args.wait:g}` is not possible; give 0 to {WAIT_SEC_MAX} seconds")
-    with Client(retry_sec=2) as api:
+    url, token = (os.environ.get(f"SLUICEGATE_{name}", "").strip() for name in ("URL", "TOKEN"))
+    if is_own_gate := not url and not token and own_gate.is_set_up():
+        url, token = own_gate.read_access()
+    with Client(url, token, retry_sec=2) as api:
         catalog = api.tools()  # hooks with a wrong URL or token would block all work
     actions = [one for one in (*catalog["tools"], *catalog["patterns"]) if one["topic"].startswith(f"job.{SERVER}.")]
-    lines = claude_code.install(api.url, args) if agent is None else _install_agent(agent, api.url, args)
+    if agent is not None:
+        lines = _install_agent(agent, api.url, token, args)
+    else:
+        lines = install_confined(api.url, args, token) if args.confine else claude_code.install(api.url, args)
     lines.append(f"{'Claude Code' if agent is None else agent.title} is agent `{catalog['agent_id']}`")
     if not any(action["run_by"] == "agent" for action in actions):
         lines.append("warning: the policy does not name its tools; `sluicegate policy draft --claude-code` adds them")
@@ -59,7 +69,8 @@ def _install(args: argparse.Namespace) -> str:
     if agent is not None:
         return "\n".join([*lines, f"next: start `{agent.name}`; a session that is open already must be restarted"])
     lines.append("check `claude --version`: before 2.1.295 it may run calls while the agent API is unavailable")
-    return "\n".join([*lines, "next: start `claude` with SLUICEGATE_TOKEN exported"])
+    needs_token = not is_own_gate or args.settings is not None
+    return "\n".join([*lines, "next: start `claude`" + " with SLUICEGATE_TOKEN exported" * needs_token])
 
 
 def _remove(args: argparse.Namespace) -> str:
@@ -82,7 +93,7 @@ def build_parser() -> argparse.ArgumentParser:
         help="Install the hooks of a coding agent.",
         description="Install the hooks of a coding agent. Those of Claude Code gate the project in the current "
         "folder, and those of the other agents gate all your projects. First set SLUICEGATE_URL to the address of the "
-        "agent API, and SLUICEGATE_TOKEN to the agent's token.",
+        "agent API, and SLUICEGATE_TOKEN to the agent's token. Without them, the gate of `sluicegate setup` is used.",
     )
     remove_help = "Remove the hooks of a coding agent. For Claude Code, remove those of the current project."
     remove = subcommands.add_parser("remove", help=remove_help, description=remove_help)
@@ -113,6 +124,7 @@ def build_parser() -> argparse.ArgumentParser:
         metavar="CONSTRAINT",
         help="Declare that you have configured the coding agent to enforce this constraint itself.",
     )
+    add("--confine", action="store_true", help="Run tests, builds and scripts in Claude Code's own sandbox.")
     return parser
 
 

@@ -285,6 +285,10 @@ def test_from_setup_to_removal(home: Path, cli: Cli) -> None:
     assert cli("policy", "enforce").code == 0
     assert cli("status", "--json").json()["protected"]
 
+    assert "--confine" in screen
+    assert cli("hooks", "install", "--confine").code == 0
+    assert json.loads(settings[1].read_text())["sandbox"]["enabled"]
+
     assert cli("down").code == 0
     model, printed = run_agent("codex", shop, home, delete)
     assert (model.read, find_running_pid(get_path(own_gate.RUN_DIR))) == ("", None)

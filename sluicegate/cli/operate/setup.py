@@ -120,6 +120,8 @@ def _install(out: Output, mode: str | None, *, yes: bool) -> dict[str, Any]:
     )
     out.say(f"the mode is {mode}: {_MODES[mode]}")
     _print_login(out, settings, reviewer)
+    if any(hooks.name == "claude" for hooks in agents):
+        _offer_sandbox(out)
     problems = [f"{hooks.title}: {problem}" for hooks in agents if (problem := hooks.find_problem())]
     if os.environ.get("SLUICEGATE_TOKEN", token) not in ("", token) and agents[0].name == "claude":
         problems.append("Claude Code would send SLUICEGATE_TOKEN instead of the stored token; unset that variable")
@@ -329,8 +331,19 @@ def _print_login(out: Output, settings: Settings, reviewer: str) -> None:
         out.say(f"to decide on held calls, log in to the web UI with the link that {command} prints")
 
 
+def _offer_sandbox(out: Output) -> None:
+    """Say how to confine Claude Code. That is done for each project, because the sandbox must know its files."""
+    from sluicegate.integrations.claude_code.confine import find_confinement_problem
+
+    if (problem := find_confinement_problem()) is None:
+        out.say("to run a project's tests and scripts in a sandbox, run `sluicegate hooks install --confine` there")
+    else:
+        out.say(f"tests and scripts cannot run in a sandbox here: {escape_line(problem, 1000)}")
+
+
 def _remove(out: Output, *, yes: bool, deletes_data: bool) -> dict[str, Any]:
-    from sluicegate.integrations.claude_code.install import read_projects
+    from sluicegate.integrations.claude_code.all_projects import ROOT
+    from sluicegate.integrations.claude_code.install import read_projects, set_project
     from sluicegate.integrations.installations import list_all_hooks
 
     url, run_dir = find_own_url(), get_path(own_gate.RUN_DIR)
@@ -344,6 +357,9 @@ def _remove(out: Output, *, yes: bool, deletes_data: bool) -> dict[str, Any]:
         out.confirm(
             "remove", f"remove the hooks of {titles} and stop the gate{data}", "nothing was changed", _NEEDS_YES
         )
+    for project in read_projects():  # without the gate, their hooks would block every prompt
+        if project.url == url and project.folder != ROOT:
+            set_project(Path(project.folder), None)
     for hooks in agents:
         hooks.remove()
     background.stop_running(run_dir)
@@ -358,8 +374,6 @@ def _remove(out: Output, *, yes: bool, deletes_data: bool) -> dict[str, Any]:
         with suppress(OSError):  # a folder stays if it has other files
             folder.rmdir()
     out.say(f"removed the hooks of {titles}, and stopped the gate; restart the sessions that are open")
-    for folder_name in (escape_line(project.folder, 500) for project in read_projects() if project.url == url):
-        out.note(f"warning: Claude Code is blocked in {folder_name} until you run `sluicegate hooks remove` there")
     if deletes_data:
         out.say("deleted the policy and the audit log")
     else:

@@ -30,6 +30,7 @@ from sluicegate.integrations.claude_code.hook_script import (
     parse_projects,
     render_script,
 )
+from sluicegate.integrations.claude_code.sandbox_settings import update_sandbox
 from sluicegate.integrations.common.install import write_file
 from sluicegate.schemas.errors import BadInput
 
@@ -103,7 +104,8 @@ def _remove_sluicegate_hooks(groups: list[Any]) -> list[Any]:
 def _read_settings(file: Path, *, needs_hooks: bool) -> tuple[dict[str, Any], dict[str, list[Any]]]:
     """Return the settings in a file, and its hooks without Sluicegate's. Raises BadInput, OSError."""
     try:
-        settings = json.loads(file.read_bytes()) if file.exists() else {}
+        # While a command runs in the sandbox, an empty placeholder stands for a missing file.
+        settings = json.loads(file.read_bytes() or b"{}") if file.exists() else {}
         hooks = {event: _remove_sluicegate_hooks(groups) for event, groups in settings.get("hooks", {}).items()}
     except (ValueError, TypeError, KeyError, AttributeError) as error:
         raise BadInput(f"`{file}` is not a valid settings file of Claude Code ({error}); correct it first") from None
@@ -226,6 +228,7 @@ def check_user_settings() -> None:
 def set_project(folder: Path, project: Project | None) -> None:
     """Add, change or remove the project in a folder. Raises BadInput, OSError."""
     _replace_project(folder, project)
+    sync_sandbox(None)
 
 
 def _find_repository(folder: Path) -> str:
@@ -317,9 +320,18 @@ def _install_in_file(url: str, args: argparse.Namespace) -> list[str]:
     return lines
 
 
+def sync_sandbox(file: Path | None, confining: dict[str, Any] | None = None) -> None:
+    """Run `update_sandbox` for the file of `--settings`, or else for the user's own. Raises BadInput, OSError."""
+    own = _get_user_files()[0]
+    is_own = file is None or file.resolve() == own.resolve()
+    update_sandbox(file or own, own.parent, read_projects() if is_own else (), confining)
+
+
 def install(url: str, args: argparse.Namespace) -> list[str]:
     """Install the hooks as the options of `hooks install` say, and return lines for the user. Raises BadInput."""
-    return _install_in_project(url, args) if args.settings is None else _install_in_file(url, args)
+    lines = _install_in_project(url, args) if args.settings is None else _install_in_file(url, args)
+    sync_sandbox(args.settings)
+    return lines
 
 
 def remove(args: argparse.Namespace) -> str:
@@ -328,9 +340,11 @@ def remove(args: argparse.Namespace) -> str:
         if not args.settings.exists() and str(args.settings.resolve()) not in _read_other_files():
             raise BadInput(f"there is no `{args.settings}`; check the name, or leave out --settings")
         _write_settings_file(args.settings, {})
+        sync_sandbox(args.settings)
         return f"{args.settings} has no hooks of Sluicegate now"
     folder, before = Path.cwd(), read_projects()
     notes, after = _replace_project(folder, None), read_projects()
+    sync_sandbox(None)
     if not notes and after == before:
         places = " or ".join(f"`{project.folder}`" for project in after)
         advice = f"run this in {places}" if places else "if you gave --settings then, give it again"

@@ -60,12 +60,18 @@ def is_set_up() -> bool:
     return False
 
 
+def read_access() -> tuple[str, str]:
+    """Return the gate's URL and the stored token, or two empty texts if there is no token. Raises OSError."""
+    with suppress(FileNotFoundError, ValueError):
+        url, token = get_path(TOKEN_FILE).read_text(encoding="utf-8").split()
+        return url, token
+    return "", ""
+
+
 def read_token(url: str) -> str:
     """Return the stored token if it is for the gate at this URL, or else an empty text. Raises OSError."""
-    with suppress(FileNotFoundError, ValueError):
-        stored_url, token = get_path(TOKEN_FILE).read_text(encoding="utf-8").split()
-        return token if stored_url == url else ""
-    return ""
+    stored_url, token = read_access()
+    return token if stored_url == url else ""
 
 
 def render_start_script(url: str, command: Sequence[str], run_files: Mapping[str, str]) -> str:
