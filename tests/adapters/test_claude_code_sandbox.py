@@ -111,7 +111,10 @@ def test_the_hook_places_each_command(project: Project) -> None:
         answer = project.hook("PreToolUse", bash(command), f"in{number}", CONFINING | {"Sluicegate-Wait-Sec": "9"})
         assert answer["updatedInput"] == {"command": GUARD + command, "dangerouslyDisableSandbox": False}
         assert "permissionDecision" not in answer
-    assert project.job(bash("make"))["constraints"] == {"confined": True}
+    start = f"/v1/jobs/{project.job(bash('make'))['job_id']}/start"  # only a permission names the constraints
+    assert project.site.http.post(start, json={"claim": f"{project.mark}-in0"}).json()["constraints"] == {
+        "confined": True
+    }
     answer = project.hook("PreToolUse", bash("ls"), "out", CONFINING | {"Sluicegate-Wait-Sec": "9"})
     assert (answer["updatedInput"], "permissionDecision" in answer) == (leave("ls")[1], False)
     assert project.hook("PreToolUse", bash("make all"), "plain", {"Sluicegate-Wait-Sec": "9"}) == {"continue": True}

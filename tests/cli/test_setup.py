@@ -271,8 +271,7 @@ def test_from_setup_to_removal(home: Path, cli: Cli) -> None:
     assert cli("status", "--json").json()["gate"]["state"] == "not running"
     model, printed = run_agent("codex", shop, home, load_driver("codex").shell("echo back"))
     assert "back" in "".join(model.results), printed
-    model, _ = claude(shop, {"HOME": str(home)}, ("Bash", {"command": "echo hello"}))
-    assert model.results == ["hello"]
+    assert claude(shop, {"HOME": str(home)}, ("Bash", {"command": "echo hello"}))[0].results == ["hello"]
     status = cli("status", "--json").json()
     assert (status["protected"], status["gate"]["pid"] != old_pid) == (True, True), status
     assert all(agent["heard_at_ms"] for agent in status["agents"])

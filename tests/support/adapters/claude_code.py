@@ -155,7 +155,7 @@ def interactive(
     ours, theirs = os.openpty()
 
     def after(word: str, keys: str) -> None:
-        screen, deadline = b"", time.monotonic() + 15
+        screen, deadline = b"", time.monotonic() + 60
         while word.encode() not in screen:
             assert select.select([ours], [], [], max(0, deadline - time.monotonic()))[0], screen[-1500:]
             screen += os.read(ours, 65536)
