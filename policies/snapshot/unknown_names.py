@@ -43,7 +43,7 @@ In a path, `*` stands for every entry of a list or mapping, and `~` for every ke
 USUAL_TAGS: Final = HIGH_TAGS | LOW_TAGS | {"write", "money", "outbound"}
 """Tags that agents add by themselves in the shipped policies and in the article."""
 _BUILT_IN: Final[Mapping[str, Collection[str]]] = {
-    "tag": USUAL_TAGS,
+    "tag": USUAL_TAGS | {"confined", "leaves_sandbox"},  # the hooks of coding agents add these two
     "category": (DEFAULT_QUEUE, "financial_actions", "security_actions"),  # the article's files route these
     "pool": ("default", AGENT_POOL),
     "role": (AUDITOR, LEAD, "operator"),

@@ -50,3 +50,9 @@ cases:
   - name: a command whose output cannot be fully reviewed waits
     intent: { topic: job.claude.monitor, payload: { command: cat build.log }, session: { workspace: /home/dev/shop } }
     expect: { decision: REQUIRE_APPROVAL, rules: [coding/unreviewed-output] }
+  - name: a test that the hooks confine must run in the sandbox
+    intent: { topic: job.claude.bash, risk_tags: [confined], payload: { command: pytest }, session: { workspace: /home/dev/shop } }
+    expect: { decision: ALLOW_WITH_CONSTRAINTS, rules: [coding/confined-work] }
+  - name: a request to leave the sandbox waits
+    intent: { topic: job.claude.bash, risk_tags: [leaves_sandbox], payload: { command: pytest }, session: { workspace: /home/dev/shop } }
+    expect: { decision: REQUIRE_APPROVAL, rules: [coding/leaves-sandbox] }
