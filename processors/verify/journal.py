@@ -164,7 +164,7 @@ class _JournalReplay:
     def run(self) -> None:
         # Events are kept as msgpack, which is read many times faster than Avro.
         by_key: DiskLists[bytes, tuple[Record, str, Any]] = DiskLists(bytes, tuple[Record, str, msgspec.Raw])
-        for record, event in self._read_journal():
+        for record, event in self._log.progress.count(self._read_journal()):
             key_partition = choose_partition(record.key, self._step.partitions)
             is_in_partition = self._partition == key_partition == event.cause.partition
             if self._partition is not None and not is_in_partition:

@@ -181,7 +181,8 @@ class Verifier:
         self._records = store_records(records)
         report, folder = VerifyReport(), TempFolder()
         progress = progress or Progress()
-        progress.begin("recomputing", self._records.count_topics(*(one.journal_topic for one in PROCESSORS)))
+        # Each event counts twice, because reading a year's journal alone takes minutes.
+        progress.begin("recomputing", 2 * self._records.count_topics(*(one.journal_topic for one in PROCESSORS)))
         self._log = self._prepare(end_offsets, report, progress)
         self._replays = self._replay_all(self._log, folder.path, report.records)
         self._merge_replays(report)

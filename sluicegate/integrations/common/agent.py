@@ -11,7 +11,6 @@ from typing import Any, NamedTuple, Protocol
 from sluicegate.integrations.common.tools import Tool
 from sluicegate.integrations.recorded_runs import RecordedRun
 from sluicegate.schemas.errors import BadPayload
-from sluicegate.schemas.payload import parse_strict
 
 
 class Prompt(NamedTuple):
@@ -57,6 +56,9 @@ class ToolResult(NamedTuple):
 
 def parse_structured(text: str) -> Any:
     """Return the JSON object in an MCP tool's text, or else the text. Review removes fields only from an object."""
+    # `sluicegate hooks` imports this module, and must work without the extras that the parser needs.
+    from sluicegate.schemas.payload import parse_strict
+
     if text.startswith("{"):
         with suppress(BadPayload):
             return parse_strict(text.encode(errors="backslashreplace"), takes_any_value=True)
