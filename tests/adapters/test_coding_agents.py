@@ -115,7 +115,8 @@ def test_a_shell_that_prints_text_at_its_start_hides_no_answer(machine: Machine)
     steps = machine.driver.shell("rm -r src"), machine.driver.shell("cat card")
     model, _ = run_agent(machine.name, machine.project, machine.home, *steps, exported=exported)
     assert ((machine.project / "src").exists(), REDACTED in model.read) == (True, False)
-    denied, redacted = [NOISY_SHELL] * 2 if machine.name == "codex" else [MESSAGES["denied"], "[REDACTED] end"]
+    blocked = NOISY_SHELL.removesuffix(".")  # Codex drops a final full stop
+    denied, redacted = [blocked] * 2 if machine.name == "codex" else [MESSAGES["denied"], "[REDACTED] end"]
     assert [denied in model.results[0], redacted in model.results[1]] == [True, True]
 
 

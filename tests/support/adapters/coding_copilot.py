@@ -17,6 +17,7 @@ def _build_command(model: Model, _home: Path, prompt: str) -> tuple[Sequence[str
     variables = {
         "COPILOT_PROVIDER_BASE_URL": f"{model.url}/v1",
         "COPILOT_MODEL": "scripted",
+        "COPILOT_PROVIDER_MAX_PROMPT_TOKENS": "100000000",  # otherwise a large argument makes it compact the session
         "COPILOT_OFFLINE": "true",
         "XDG_CACHE_HOME": str(NODE_MODULES / ".cache"),  # the program would unpack 235 MB into each home folder
     }
