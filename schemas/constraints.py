@@ -15,13 +15,15 @@ ENFORCED_BY_API: Final = ("max_runtime_sec", "max_output_bytes")
 """The constraints that the agent API takes care of, so an adapter does not have to."""
 CONFINED: Final = "confined"
 """The constraint that a command must run in its agent's sandbox, and the risk tag of a command that will."""
+HARMLESS_FALSE: Final = frozenset({"read_only", "dry_run", CONFINED})
+"""Constraints that restrict nothing if they are `false`. For any other constraint, `false` may be the tighter value."""
 
 
 def find_unenforced(constraints: dict[str, Any] | None, enforces: Collection[str]) -> list[str]:
     """Return the sorted names of the constraints that nobody would enforce."""
     unenforced = []
     for name, value in (constraints or {}).items():
-        is_switched_off = name in ("read_only", "dry_run", CONFINED) and value is False
+        is_switched_off = name in HARMLESS_FALSE and value is False
         if name not in (*ENFORCED_BY_API, *enforces) and not is_switched_off:
             unenforced.append(name)
     return sorted(unenforced)

@@ -39,6 +39,7 @@ from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.rules.actions import DEFAULT_POOL
 from sluicegate.policies.rules.constraints import ConstraintType
 from sluicegate.policies.snapshot.load import Bundle
+from sluicegate.schemas.constraints import HARMLESS_FALSE
 from sluicegate.schemas.ids import AGENT_POOL
 
 STATES_MAX: Final = 100_000
@@ -46,8 +47,6 @@ STATES_MAX: Final = 100_000
 SHOWN_MAX: Final = 3
 """How many handlers one fault names."""
 NETWORK: Final = "network_allowlist"
-HARMLESS_FALSE: Final = frozenset({"read_only", "dry_run", "confined"})
-"""Constraints for which `false` needs no enforcement, here and in the worker."""
 
 Enforcer = Literal["worker", "argument", "budget", "handler"]
 Path = tuple[str | int, ...]

@@ -40,7 +40,7 @@ from sluicegate.streams.keys.logins import WEB
 from sluicegate.streams.keys.randomness import generate_key
 from sluicegate.streams.keys.titles import create_title_reader
 from sluicegate.streams.process.health import Health
-from sluicegate.streams.process.listening import open_web_socket, read_web_address
+from sluicegate.streams.process.listening import open_web_socket, resolve_web_url
 from sluicegate.web.access.devices import Devices
 from sluicegate.web.access.logins import Logins
 from sluicegate.web.access.sessions import Sessions
@@ -129,7 +129,7 @@ def _serve(
         outbox=Outbox(settings.run_dir / NAME / "outbox"),
         get_down_services=PresenceMonitor(settings),
         tenant=settings.tenant,
-        web_url=settings.web_url.rstrip("/") or read_web_address(settings.run_dir) or "",
+        web_url=resolve_web_url(settings),
     )
     with ExitStack() as stack:
         slack = load_notify(get_notify_path(settings)).slack if is_notify_configured(settings) else None

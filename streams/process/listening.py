@@ -44,6 +44,11 @@ def read_web_address(run_dir: Path) -> str | None:
     return read_last_address(run_dir / WEB_ENDPOINT_FILE)
 
 
+def resolve_web_url(settings: Settings) -> str:
+    """Return the URL at which browsers reach the web UI, without a final slash; empty if it is not known."""
+    return settings.web_url.rstrip("/") or read_web_address(settings.run_dir) or ""
+
+
 def is_loopback(host: str) -> bool:
     """Whether only this machine can reach an address."""
     try:

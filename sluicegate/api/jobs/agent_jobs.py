@@ -87,7 +87,7 @@ from sluicegate.streams.kafka.client import build_signed_headers, fetch_records
 from sluicegate.streams.keys.folder import load_agent_signer
 from sluicegate.streams.keys.keyrings import WORKER_KEY_TIMEOUT_SEC, create_keyring
 from sluicegate.streams.keys.logins import API_LOGIN
-from sluicegate.streams.process.listening import read_web_address
+from sluicegate.streams.process.listening import resolve_web_url
 from sluicegate.text.safe_text import escape_line
 
 STEP_SEC_MAX: Final = 10.0
@@ -175,8 +175,7 @@ class AgentJobs:
     @property
     def web_url(self) -> str:
         """The address of the web UI; empty if this host does not know it."""
-        settings = self._backend.settings
-        return settings.web_url.rstrip("/") or read_web_address(settings.run_dir) or ""
+        return resolve_web_url(self._backend.settings)
 
     @property
     def is_stopping(self) -> bool:

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import json
-from contextlib import suppress
 from typing import Annotated, Any, Final, Literal
 
 from pydantic import ConfigDict, Field
 from pydantic.alias_generators import to_camel
 
 from sluicegate.api.models import Id, Model
+from sluicegate.integrations.common.agent import parse_structured
 from sluicegate.integrations.common.hook_models import CommonOptions
 from sluicegate.integrations.common.tools import MCP, derive_topic
 from sluicegate.policies.output.redaction import REDACTED
-from sluicegate.schemas.errors import BadPayload
-from sluicegate.schemas.payload import parse_strict
 
 Name = Annotated[str, Field(pattern=r"^[!-~]{1,99}$")]
 _TOOLS_WITH_KNOWN_SHAPE: Final = frozenset("Bash Edit Glob Grep NotebookEdit Read WebFetch WebSearch Write".split())
@@ -210,9 +208,8 @@ def extract_output(use: ToolUse) -> Any:
     output = use.tool_response
     if use.tool_name in ("Edit", "Write") and isinstance(output, dict):
         return output | {"originalFile": None}  # the whole file, which the model does not get
-    if use.tool_name.startswith(MCP) and isinstance(output, str) and output.startswith("{"):
-        with suppress(BadPayload):  # Claude Code has serialised `structuredContent` as text
-            return parse_strict(output.encode(errors="backslashreplace"), takes_any_value=True)
+    if use.tool_name.startswith(MCP) and isinstance(output, str):
+        return parse_structured(output)  # Claude Code has serialised `structuredContent` as text
     return output
 
 

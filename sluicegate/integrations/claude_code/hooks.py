@@ -62,7 +62,7 @@ from sluicegate.integrations.common.hooks import (
     report,
     report_failure,
 )
-from sluicegate.integrations.common.tools import MCP
+from sluicegate.integrations.common.tools import MCP, UNREVIEWED_TAG
 from sluicegate.policies.output.loggable import LoggableValue, make_loggable, restore
 from sluicegate.policies.output.review import Review
 from sluicegate.policies.snapshot.subject import build_subject
@@ -94,9 +94,6 @@ SECRET_EDIT: Final = (
 )
 UNCERTAIN_EDIT: Final = "This call has not run. Give exactly one file, by its absolute path."
 NO_RESULT: Final = describe_no_result(PROGRAM)
-UNREVIEWED_TAG: Final = "unreviewed_output"
-"""The risk tag of a subagent's call that starts a background task, because a subagent's notifications pass no hook.
-Drafted rules allow `Bash` and `Monitor` only with the tags that they list, so such a call waits."""
 _EDITED: Final = "This call runs with the arguments that were approved, which differ from yours."
 _REJECTED_INPUT: Final = "<tool_use_error>"
 """How the result begins if Claude Code has rejected a call's input, which it does before the hook `PreToolUse`."""

@@ -130,7 +130,7 @@ def write_hooks(file: Path, new_hooks: dict[str, dict[str, Any]]) -> None:
     write_file(file, f"{json.dumps(settings, indent=2, ensure_ascii=False)}\n".encode())
 
 
-def _get_user_files() -> tuple[Path, Path]:
+def locate_user_files() -> tuple[Path, Path]:
     """Return the user's own settings of Claude Code, and the script beside them."""
     folder = Path(os.environ.get("CLAUDE_CONFIG_DIR") or Path.home() / ".claude").absolute()
     return folder / "settings.json", folder / "hooks" / SCRIPT_NAME
@@ -141,7 +141,7 @@ def _read_other_files() -> dict[str, str]:
 
     Raises BadInput if the record is damaged, or OSError.
     """
-    record = _get_user_files()[0].parent / MOD_FOLDER / _OTHER_FILES_RECORD
+    record = locate_user_files()[0].parent / MOD_FOLDER / _OTHER_FILES_RECORD
     try:
         return dict(json.loads(record.read_bytes())) if record.exists() else {}
     except (ValueError, TypeError):
@@ -150,7 +150,7 @@ def _read_other_files() -> dict[str, str]:
 
 def _update_mod(other_files: dict[str, str]) -> None:
     """Write the mod if any hooks of Sluicegate are installed, and otherwise delete it. Raises BadInput, OSError."""
-    settings = _get_user_files()[0]
+    settings = locate_user_files()[0]
     folder = settings.parent / MOD_FOLDER
     source = Path(__file__).with_name("mod.js").read_text(encoding="utf-8")
     urls = json.dumps(sorted(set(other_files.values())))
@@ -174,7 +174,7 @@ def _update_mod(other_files: dict[str, str]) -> None:
 
 def read_projects() -> list[Project]:
     """Return the projects in which `hooks install` has run. Raises BadInput if the script is damaged, or OSError."""
-    script = _get_user_files()[1]
+    script = locate_user_files()[1]
     try:
         return parse_projects(os.fsdecode(script.read_bytes())) if script.exists() else []
     except (ValueError, TypeError):
@@ -185,7 +185,7 @@ def read_projects() -> list[Project]:
 
 def _replace_project(folder: Path, project: Project | None) -> list[str]:
     """Add, change or remove the project in a folder, and forget those that are gone. Return notes for the user."""
-    (settings, script), local, notes = _get_user_files(), folder / LOCAL_SETTINGS, []
+    (settings, script), local, notes = locate_user_files(), folder / LOCAL_SETTINGS, []
     has_old_hooks, kept = _has_http_hooks(local, needs_hooks=project is not None), [project] if project else []
     for other in sorted(read_projects(), key=lambda other: not Path(other.folder).is_dir()):  # those that exist first
         repository = Path(other.repository)
@@ -215,14 +215,9 @@ def _replace_project(folder: Path, project: Project | None) -> list[str]:
     return notes
 
 
-def locate_user_files() -> tuple[Path, Path]:
-    """Return the user's own settings of Claude Code, and the hooks' script."""
-    return _get_user_files()
-
-
 def check_user_settings() -> None:
     """Raise BadInput if the user's own settings cannot take hooks. Raises OSError."""
-    _read_settings(_get_user_files()[0], needs_hooks=True)
+    _read_settings(locate_user_files()[0], needs_hooks=True)
 
 
 def set_project(folder: Path, project: Project | None) -> None:
@@ -242,7 +237,7 @@ def _find_repository(folder: Path) -> str:
 
 
 def _install_in_project(url: str, args: argparse.Namespace) -> list[str]:
-    folder, (settings, script) = Path.cwd(), _get_user_files()
+    folder, (settings, script) = Path.cwd(), locate_user_files()
     for file in (settings, folder / ".claude/settings.json"):
         if _has_http_hooks(file, needs_hooks=True):
             advice = f"keep these, or first run `sluicegate hooks remove --settings {shlex.quote(str(file))}`"
@@ -281,7 +276,7 @@ def _write_settings_file(file: Path, new_hooks: dict[str, dict[str, Any]]) -> st
 
     In the user's own settings this replaces the hooks of single projects.
     """
-    (users_settings, script), other_files = _get_user_files(), _read_other_files()
+    (users_settings, script), other_files = locate_user_files(), _read_other_files()
     if new_hooks or file.exists():
         write_hooks(file, new_hooks)
     if file.resolve() == users_settings.resolve():
@@ -298,7 +293,7 @@ def _write_settings_file(file: Path, new_hooks: dict[str, dict[str, Any]]) -> st
 
 
 def _describe_mod() -> str:
-    mod = _get_user_files()[0].parent / MOD_FOLDER
+    mod = locate_user_files()[0].parent / MOD_FOLDER
     return f"the mod in {mod} reviews the git status and other context that Claude Code adds by itself"
 
 
@@ -322,7 +317,7 @@ def _install_in_file(url: str, args: argparse.Namespace) -> list[str]:
 
 def sync_sandbox(file: Path | None, confining: dict[str, Any] | None = None) -> None:
     """Run `update_sandbox` for the file of `--settings`, or else for the user's own. Raises BadInput, OSError."""
-    own = _get_user_files()[0]
+    own = locate_user_files()[0]
     is_own = file is None or file.resolve() == own.resolve()
     update_sandbox(file or own, own.parent, read_projects() if is_own else (), confining)
 

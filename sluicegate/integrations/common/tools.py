@@ -24,6 +24,9 @@ from sluicegate.policies.calls.patches import parse_patch
 SERVER: Final = "claude"
 """The middle part of the topics of the shared tools."""
 MCP: Final = "mcp__"
+UNREVIEWED_TAG: Final = "unreviewed_output"
+"""The risk tag of a call whose output can reach the model without passing a hook, such as a subagent's background task.
+Drafted rules allow `Bash` and `Monitor` only with the tags that they list, so such a call waits."""
 LEAVES_SANDBOX: Final = "dangerouslyDisableSandbox"
 """The argument with which a call of `Bash` asks to run outside its agent's sandbox."""
 

@@ -35,6 +35,7 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.grants.decision import OUTPUT, RUNTIME, EnforcedLimits, Refuse
+from sluicegate.schemas.constraints import HARMLESS_FALSE
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.paths import MISSING, check_path, compile_path, read_path
 from sluicegate.worker.handler.budget import to_exact_decimal
@@ -45,8 +46,6 @@ EXCEEDED: Final = "constraint_exceeded"
 NETWORK: Final = "network_allowlist"
 BY_WORKER: Final = frozenset({RUNTIME, OUTPUT, NETWORK})
 """The constraints that the worker enforces for every handler."""
-HARMLESS_FALSE: Final = frozenset({"read_only", "dry_run", "confined"})
-"""Constraints that restrict nothing if they are `false`. For any other constraint, `false` may be the tighter value."""
 
 PathSteps = tuple[str | int, ...]
 _NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,63}")
