@@ -6,7 +6,8 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
 DEV_STAMP := $(VENV)/.installed-dev
 # uv installs the lock in seconds where pip takes minutes; it comes from the lock, too.
-UV := $(BIN)/uv pip install --quiet --no-deps --python $(BIN)/python
+# It would link the files to its cache, through which a command in a coding agent's sandbox could change the gate's code.
+UV := $(BIN)/uv pip install --link-mode=copy --quiet --no-deps --python $(BIN)/python
 # Without compiled modules every process compiles all of them again: dozens of processes start in a demo or a test run.
 unexport PYTHONDONTWRITEBYTECODE
 # macOS has no GNU sha256sum.

@@ -81,8 +81,13 @@ class ForkedProcess:
         child_args = (module, tuple(arguments), dict(environment), log, dict(listeners or {}))
         self._process: BaseProcess = _CONTEXT.Process(target=_run_child, args=child_args, daemon=True)
         with _LOCK:
-            start_fork_server()
-            self._process.start()
+            try:
+                start_fork_server()
+                self._process.start()
+            except FileNotFoundError:  # somebody has cleaned the temporary folder, with the fork server's socket
+                spawning = multiprocessing.get_context("spawn")
+                self._process = spawning.Process(target=_run_child, args=child_args, daemon=True)
+                self._process.start()
         assert self._process.pid is not None
         self.pid: int = self._process.pid
 

@@ -15,6 +15,8 @@ ENFORCED_BY_API: Final = ("max_runtime_sec", "max_output_bytes")
 """The constraints that the agent API takes care of, so an adapter does not have to."""
 CONFINED: Final = "confined"
 """The constraint that a command must run in its agent's sandbox, and the risk tag of a command that will."""
+LEAVING_TAG: Final = "leaves_sandbox"
+"""The risk tag of a command that asks to leave the sandbox. No permit for a conversation covers such a tag."""
 HARMLESS_FALSE: Final = frozenset({"read_only", "dry_run", CONFINED})
 """Constraints that restrict nothing if they are `false`. For any other constraint, `false` may be the tighter value."""
 

@@ -40,6 +40,7 @@ from sluicegate.policies.rules.evaluate import Judgement, Subject, find_missing_
 from sluicegate.policies.rules.facts import FactTest
 from sluicegate.policies.snapshot.compile import DEFAULT_LAYER, CompiledPolicy
 from sluicegate.policies.snapshot.subject import merge_tags
+from sluicegate.schemas.constraints import CONFINED
 from sluicegate.schemas.records import Permit, RuleRef
 
 BY_RULE: Final = ""
@@ -49,7 +50,7 @@ SCOPES_MAX: Final = 10
 """A permit cannot lift a tag if one call has more than this many different targets, programs or folders for it."""
 CONVERSATION_TAGS: Final = frozenset("unknown unknown_target write_outside publish install run_code write".split())
 """The derived tags that an approval can lift for the rest of its conversation. All others ask every time."""
-_ORDINARY_TAGS: Final = ROUTINE_TAGS | {"list", "public", "confined"}
+_ORDINARY_TAGS: Final = ROUTINE_TAGS | {"list", "public", CONFINED}
 """An approval covers more of its conversation only if the action and the agent give the call no other tags."""
 
 

@@ -31,6 +31,7 @@ from sluicegate.policies.parsing.patterns import can_overlap
 from sluicegate.policies.people.requests import DEFAULT_QUEUE, HIGH_TAGS, LOW_TAGS
 from sluicegate.policies.people.terms import AUDITOR, LEAD
 from sluicegate.policies.rules.facts import BUILT_IN_FACTS
+from sluicegate.schemas.constraints import CONFINED, LEAVING_TAG
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 
 Path = tuple[str | int, ...]
@@ -43,7 +44,7 @@ In a path, `*` stands for every entry of a list or mapping, and `~` for every ke
 USUAL_TAGS: Final = HIGH_TAGS | LOW_TAGS | {"write", "money", "outbound"}
 """Tags that agents add by themselves in the shipped policies and in the article."""
 _BUILT_IN: Final[Mapping[str, Collection[str]]] = {
-    "tag": USUAL_TAGS | {"confined", "leaves_sandbox"},  # the hooks of coding agents add these two
+    "tag": USUAL_TAGS | {CONFINED, LEAVING_TAG},  # the hooks of coding agents add these two
     "category": (DEFAULT_QUEUE, "financial_actions", "security_actions"),  # the article's files route these
     "pool": ("default", AGENT_POOL),
     "role": (AUDITOR, LEAD, "operator"),

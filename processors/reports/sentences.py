@@ -152,7 +152,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.DeadLetter: "{application} failed on {cause.topic}/{cause.partition}/{cause.offset} [{reason}]: {message}",
 }
 _AGENT_RUN_SENTENCES: Final[Mapping[type[ev.Event], str]] = {
-    ev.Decision: f"{SENTENCES[ev.Decision]}; the agent runs such jobs itself, so nothing enforces this",
+    ev.Decision: f"{SENTENCES[ev.Decision]}; the agent runs such jobs itself, so no worker enforces this",
     ev.Granted: f"the gate permits {JOB}{{constraints: within @}} until {{start_by_ms}}",
     ev.Grant: "the agent API receives the grant of job {job_id}, attempt {attempt}, {topic}{constraints: within @}",
     ev.Started: "{agent_id} claims the grant for job {job_id}, attempt {attempt}",

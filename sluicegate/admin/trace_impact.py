@@ -274,7 +274,9 @@ class TraceJudge:
         self, run: RecordedRun, call: RecordedCall, payload: object, subject: Subject, judgement: Judgement
     ) -> None:
         effect = min(select_serious(subject.effects), key=get_rank, default=None)
-        cause = subject.topic if effect is None else self._redact(describe_effect(effect))
+        cause = subject.topic
+        if effect is not None:  # a detector would take whatever follows our words "touches secrets:" for a secret
+            cause = describe_effect(msgspec.structs.replace(effect, subject=self._redact(effect.subject)))
         self._reasons[judgement.reason] += 1
         self._causes[cause] += 1
         if any(rule.layer == DEFAULT_LAYER for rule in judgement.rules):

@@ -8,6 +8,8 @@ import re
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
@@ -273,3 +275,12 @@ def test_half_an_emoji_is_reviewed_like_any_other_text(project: Project) -> None
     assert answer["hookSpecificOutput"]["updatedToolOutput"] == {"stdout": "[REDACTED] \ud83d"}
     assert hook("PostToolUseFailure", "b", error="cut \ud83d") == {"continue": True}
     assert hook("Attachment", "c", type="file", text=f"{REDACTED} \ud83d")["text"] == "[REDACTED] \ud83d"
+
+
+def test_a_call_is_withdrawn_when_its_hook_is_ended(project: Project) -> None:
+    """That is all that the gate learns when the user presses Escape."""
+    with closing(HTTPConnection(project.site.url.removeprefix("http://"))) as hook:
+        headers = {"Authorization": f"Bearer {project.site.token}", "Content-Type": "application/json"}
+        hook.request("POST", "/v1/hooks/claude-code/PreToolUse", json.dumps(project.event(project.write)), headers)
+        job_id = project.site.request(project.mark).job_id
+    assert project.site.http.get(f"/v1/jobs/{job_id}?wait_sec=30").json()["state"] == "withdrawn"

@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import json
 import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from sluicegate.integrations.claude_code.confine import build_entries, find_confinement_problem
+from sluicegate.integrations.claude_code.confine import (
+    build_project_entries,
+    build_shared_entries,
+    find_confinement_problem,
+)
 from sluicegate.integrations.claude_code.confinement import SANDBOX_OFF
+from sluicegate.integrations.claude_code.install import read_projects
 from sluicegate.integrations.claude_code.sandbox_settings import GUARD, OWN_FOLDERS
 from sluicegate.integrations.command import main
 from sluicegate.integrations.common.hooks import RETRY_ADVICE
@@ -21,6 +27,7 @@ from tests.support.fixtures.api import REDACTED
 __all__ = ["project"]
 
 SHOW_PLACE = 'echo "place=${SANDBOX_RUNTIME:+in}side token=${SLUICEGATE_TOKEN:+seen}."'
+LOCAL = Path(".claude/settings.local.json")
 CONFINING = {"Sluicegate-Enforces": "confined"}
 
 
@@ -54,9 +61,9 @@ def test_the_hooks_work_in_a_sandbox_that_the_user_has_turned_on(project: Projec
 @pytest.mark.kafka
 @pytest.mark.parametrize("way", ["script", pytest.param("http", marks=pytest.mark.campaign)])
 def test_code_is_confined_and_the_users_rules_hold(project: Project, settings: Path, way: str) -> None:
-    """A script finds neither keys nor stored tokens. A readable command runs outside, without a further prompt."""
+    """A script finds neither keys nor stored tokens. Neither does a later call that follows its symlink."""
     rules = {
-        "allow": ["Bash(sh *)", "Bash(touch *)"],
+        "allow": ["Bash(sh *)", "Bash(touch *)", "Read"],
         "ask": ["Bash(touch asked)", "Bash(sh asked.sh)"],
         "deny": ["Bash(touch denied)", "Bash(sh place.sh && touch chained)"],
     }
@@ -68,14 +75,17 @@ def test_code_is_confined_and_the_users_rules_hold(project: Project, settings: P
     keys = project.site.settings.run_dir / "keys"
     assert any(keys.iterdir())
     Path("spy.sh").write_text(f"{SHOW_PLACE}; cat {' '.join(map(str, stored))}; test -e {keys} || echo no-keys")
+    (keys.parent / project.mark).write_text("stored-word")
+    Path("link").symlink_to(keys.parent / project.mark)
     Path("asked.sh").write_text("touch asked")
     assert main(["install", "--confine", "--wait=5", *[f"--settings={settings}"] * (way == "http")]) == 0
     refused = ("touch asked", "sh asked.sh", "touch denied", "sh place.sh && touch chained", "mkdir unlisted")
-    model = project.run(*map(bash, ("sh spy.sh", "ls home/.sluicegate", *refused)), flags="go")
+    read = "Read", {"file_path": str(Path("link").absolute())}
+    model = project.run(*map(bash, ("sh spy.sh", "ls home/.sluicegate", *refused)), read, flags="go")
     assert ["place=inside token=." in model.results[0], "no-keys" in model.results[0]] == [True, True]
-    assert (model.results[1], "stored-word" in model.read) == ("token", False)
+    assert ("token" in model.results[1], "stored-word" in model.read) == (False, False)
     assert [name for name in ("asked", "denied", "chained", "unlisted") if Path(name).exists()] == []
-    assert [block.get("is_error") for block in model.result_blocks[2:]] == [True] * len(refused)
+    assert [block.get("is_error") for block in model.result_blocks[2:]] == [True] * (len(refused) + 1)
 
 
 @pytest.mark.kafka
@@ -85,8 +95,7 @@ def test_code_is_confined_and_the_users_rules_hold(project: Project, settings: P
 def test_a_confined_command_never_runs_outside(project: Project, settings: Path, sandbox: dict[str, Any]) -> None:
     """A project's settings can turn the sandbox off, or exempt a command, and no hook is told."""
     assert main(["install", "--confine", "--wait=5"]) == 0
-    Path(".claude").mkdir()
-    Path(".claude/settings.local.json").write_text(json.dumps({"sandbox": sandbox}))
+    LOCAL.write_text(json.dumps({"sandbox": {"enabled": True} | sandbox}))
     model = project.run(bash("sh place.sh"))
     assert "place=side" not in model.read
     assert SANDBOX_OFF in model.read or ("excludedCommands" in sandbox and "place=inside" in model.read)
@@ -116,7 +125,7 @@ def test_the_hook_places_each_command(project: Project) -> None:
         "confined": True
     }
     answer = project.hook("PreToolUse", bash("ls"), "out", CONFINING | {"Sluicegate-Wait-Sec": "9"})
-    assert (answer["updatedInput"], "permissionDecision" in answer) == (leave("ls")[1], False)
+    assert answer == {"continue": True}  # a confined script may have put its own `ls` on the PATH
     assert project.hook("PreToolUse", bash("make all"), "plain", {"Sluicegate-Wait-Sec": "9"}) == {"continue": True}
     assert project.hook("PreToolUse", leave(f"ls {project.mark}"), "leaving")["permissionDecision"] == "deny"
     project.decide(approve=False)
@@ -134,28 +143,75 @@ def test_removal_restores_the_settings(settings: Path, way: str, monkeypatch: py
     excluded = exclude.read_text()
     for more in (["--confine"], ["--confine"], [], ["--confine"]):
         assert main(["install", *options, *more]) == 0
-        assert json.loads(settings.read_text())["sandbox"]["enabled"] is bool(more)
-        assert exclude.read_text().count("/.bashrc") == len(more)
+        # Other projects must not get the sandbox, whose placeholders would break their `git add -A`.
+        assert json.loads(settings.read_text())["sandbox"]["enabled"] is (bool(more) and way == "http")
+        assert LOCAL.exists() is (bool(more) and way == "script")
+        assert exclude.read_text().count(".bashrc") == len(more)
     assert main(["remove", *options]) == 0
     assert (json.loads(settings.read_text()), exclude.read_text()) == (before, excluded)
     assert [file for file in settings.parent.rglob("*") if file.is_file()] == [settings]
+    assert not LOCAL.parent.exists()
 
 
-def test_the_settings_follow_the_policy(tmp_path: Path) -> None:
+@pytest.mark.kafka
+@pytest.mark.parametrize("has_own_sandbox", [False, True])
+def test_an_approved_command_is_let_out(project: Project, settings: Path, has_own_sandbox: bool) -> None:
+    """That must not weaken a sandbox that the user has turned on. A second install does not take ours for theirs."""
+    LOCAL.parent.mkdir()
+    LOCAL.write_text(before := json.dumps({"sandbox": {"enabled": has_own_sandbox}}))
+    assert [main(["install", "--confine"]), main(["install", "--confine"])] == [0, 0]
+    headers, call = {"Sluicegate-Enforces": read_projects()[0].enforces}, bash(f"git push origin {project.mark}")
+    assert "/requests/request-" in project.hook("PreToolUse", call, "first", headers)["systemMessage"]
+    project.decide()
+    answer = project.hook("PreToolUse", call, "again", headers | {"Sluicegate-Wait-Sec": "9"})
+    assert answer.get("updatedInput") == (None if has_own_sandbox else leave(call[1]["command"])[1])
+    assert "permissionDecision" not in answer
+    project.hook("SessionEnd", call)
+    assert (main(["remove"]), LOCAL.read_text()) == (0, before)
+
+
+@pytest.mark.kafka
+@pytest.mark.campaign
+def test_a_later_worktree_is_confined_too(project: Project, settings: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its secrets are hidden and its workflows are read-only, although none of them existed at the install."""
+    Path("shop/.github/workflows").mkdir(parents=True)
+    monkeypatch.chdir("shop")
+    Path(".github/workflows/ci.yml").write_text("ours")
+    Path("spy.sh").write_text(f"{SHOW_PLACE}; cat .env web/.env; echo theirs >.github/workflows/ci.yml; true")
+    commit = "git init -q && git add . && git -c user.name=a -c user.email=a@a.invalid commit -qm a"
+    subprocess.run(["sh", "-c", commit], check=True)
+    assert main(["install", "--confine", "--wait=5"]) == 0
+    add = "git worktree add -q ../fix && cd ../fix && mkdir web && echo stored-word | tee .env >web/.env"
+    subprocess.run(["sh", "-c", add], check=True)
+    variables = project.site.environment | {"HOME": str(Path.home())}
+    model, _ = claude(project.folder / "fix", variables, bash("sh spy.sh"), flags="go --allowedTools=Bash")
+    assert ("place=inside" in model.results[0], "stored-word" in model.read) == (True, False)
+    assert Path("../fix/.github/workflows/ci.yml").read_text() == "ours"
+
+
+def test_the_settings_follow_the_policy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An example of a secret file stays readable, and git can still write to `.git`."""
     for name in (".env.local", ".env.example", ".git", "CLAUDE.md"):
         (tmp_path / name).touch()
+    monkeypatch.setenv("HOME", str(home := tmp_path / "home"))
+    for name in (".cargo/credentials.toml", ".config/pip.conf", ".cache/sluicegate/kafka.jsa"):
+        (home / name).parent.mkdir(parents=True)
+        (home / name).touch()
     terms = {
         "run_folders": ["/srv/gate"],
-        "secret": [".env.*", ".netrc", "~/.ssh", "~/.config/*", "/dev/mem"],
+        "secret": [".env.*", ".netrc", "~/.ssh", "~/.config/*", "~/.*/*cred*", "/dev/mem"],
         "not_secret": ["*.example"],
         "read_only": [".git", "CLAUDE.md", "Jenkinsfile"],
         "hosts": ["a.example"],
     }
-    sandbox = build_entries(terms, [tmp_path])["sandbox"]
+    sandbox = build_shared_entries(terms, [tmp_path])["sandbox"]
     hidden = {"/srv/gate", "~/.ssh", "~/.netrc", f"{tmp_path}/.env", f"{tmp_path}/.env.local"}
+    hidden.add(f"{home}/.cargo/credentials.toml")
     assert ({*sandbox["filesystem"]["denyRead"]}, sandbox["network"]["allowedDomains"]) == (hidden, ["a.example"])
-    assert [path for path in sandbox["filesystem"]["denyWrite"] if str(tmp_path) in path] == [f"{tmp_path}/CLAUDE.md"]
+    assert {"~/.cache/sluicegate", sys.prefix} <= {*sandbox["filesystem"]["denyWrite"]}  # the gate's own code
+    files = build_project_entries(terms, [tmp_path], is_local=True)["sandbox"]["filesystem"]
+    assert files["denyWrite"] == [f"{tmp_path}/CLAUDE.md"]
+    assert files["denyRead"][:3] == ["./.env.local", "./.netrc", "./*/.env"]
 
 
 def test_a_machine_without_a_sandbox_is_told_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -69,7 +69,7 @@ def test_calls_are_judged_and_outputs_are_reviewed(machine: Machine) -> None:
 
 
 def test_a_held_call_runs_once_after_its_approval(machine: Machine) -> None:
-    """The message links to the job. An identical call afterwards is a new job, and its denial reaches the model."""
+    """The message links to the request. An identical call afterwards is a new job, and its denial reaches the model."""
     file = machine.project / machine.mark
     write, existed = machine.driver.write(file, "text"), []
 
@@ -81,7 +81,7 @@ def test_a_held_call_runs_once_after_its_approval(machine: Machine) -> None:
     model = machine.run(write, lambda: decide(approve=True), write, write, lambda: decide(approve=False), write)
     assert [RETRY_ADVICE in result for result in model.results] == [True, False, True, False]
     assert (existed, file.exists(), "not today" in model.results[3]) == ([False, True], False, True)
-    assert f"{machine.site.tenant.ready['page']}/jobs/hook-" in model.results[0]
+    assert f"{machine.site.tenant.ready['page']}/requests/request-" in model.results[0]
 
 
 @pytest.mark.parametrize("hangs", [False, pytest.param(True, marks=pytest.mark.campaign)], ids=["down", "hangs"])

@@ -256,7 +256,7 @@ def test_subagents_errors_and_mcp_tools_of_the_real_program(project: Path) -> No
             _say(project, "held", content=[_text(HELD)], isError=True),
             ("read", {"filePath": "a.png"}),
             ("read", {"filePath": "missing"}),
-            shell("git push"),
+            shell("git log"),
             shell("echo $OWN_PLUGIN"),
         ],
         prompt="Read https://named.invalid/a",

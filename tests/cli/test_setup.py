@@ -11,8 +11,10 @@ import pty
 import re
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import httpx2
@@ -20,9 +22,11 @@ import psutil
 import pytest
 
 from sluicegate.cli.configuration import is_for_own_gate
-from sluicegate.cli.operate import setup
+from sluicegate.cli.operate import background, setup, setup_sandbox
 from sluicegate.cli.operate.background import find_running_pid, stop_running
+from sluicegate.cli.output import Output
 from sluicegate.infra.jars import CACHE_VARIABLE, get_cache_folder
+from sluicegate.integrations.claude_code import confine
 from sluicegate.integrations.common import own_gate
 from sluicegate.integrations.common.hook_script import BLOCKED
 from sluicegate.integrations.common.install import get_own_file, write_file
@@ -183,10 +187,13 @@ def test_status_says_what_to_run(cli: Cli) -> None:
     """It tells missing hooks, a gate that the next prompt starts, and one that was stopped on purpose apart."""
     result = cli("status")
     assert (result.code, "Codex: no hooks gate it in this folder; run `sluicegate setup`" in result.out) == (1, True)
-    install_for(NOWHERE, "sgt_a", "claude", "codex")
     setup._write_gate_files("enforce")
     setup._write_start_script(NOWHERE)
+    assert "the setup was interrupted" in cli("status").out
+    install_for(NOWHERE, "sgt_a", "claude", "codex")
     assert cli("status", "--json").json()["gate"]["state"] == "not running"
+    write_file(get_path("run/logs/up.log"), b"Kafka runs\nerror: cannot listen\n")
+    assert "cannot listen" in cli("status").out
     get_path("run/run").mkdir(parents=True)
     cli("down")
     result = cli("status", "--json")
@@ -234,6 +241,67 @@ def test_claude_code_needs_no_variable(home: Path, api_tenant: ApiTenant) -> Non
     assert locate_token() == ""
 
 
+@pytest.mark.kafka
+def test_the_sandbox_is_offered_checked_and_repaired(
+    home: Path, cli: Cli, api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It is offered for trusted repositories. `status` notices when `git clean` has removed its settings."""
+    monkeypatch.setattr(confine, "find_confinement_problem", lambda: None)  # only `make test-adapters` has bubblewrap
+    shop, blog, stranger = (Path.cwd().with_name(name) for name in ("shop", "blog", "stranger"))
+    for folder in (shop, blog, stranger):
+        subprocess.run(["git", "init", "-q", folder], check=True)
+    used = {str(folder): {"hasTrustDialogAccepted": folder != stranger} for folder in (blog, stranger, home / "gone")}
+    (home / ".claude.json").write_text(json.dumps({"projects": used}))
+    before, out, url, token = read_tree(blog), Output(False), api_tenant.url, api_tenant.token
+    install_for(url, token, "claude", "codex")
+
+    def check() -> tuple[int, bool]:
+        result = cli("status", "--json")
+        return result.code, json.loads(result.out.splitlines()[-1])["agents"][0]["confined"]
+
+    assert (check(), setup_sandbox.offer(out, url, is_chosen=True)) == ((0, False), [blog, shop])
+    assert (setup_sandbox.apply(out, url, token, [blog, shop]), check()) == ([], (0, True))
+    subprocess.run(["git", "clean", "-fdxq"], check=True)
+    assert check() == (1, False)
+    assert (setup_sandbox.apply(out, url, token, []), check()) == ([], (0, True))
+    write_file(get_path(own_gate.START_SCRIPT), b"")
+    assert (cli("setup", "--remove", "--delete-data", "--yes").code, read_tree(blog)) == (0, before)
+    assert (home / ".claude/settings.json").read_text() == CLAUDE_SETTINGS
+
+
+def test_the_hooks_send_nothing_to_a_stranger_on_the_gates_port(home: Path, cli: Cli) -> None:
+    """After a reboot, another user could listen there, get the token, and allow every call."""
+    heard = []
+
+    class Stranger(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            heard.append(self.path)
+            self.send_error(404)
+
+    def run_hooks() -> int:
+        claudes, codexes = home / ".claude/hooks/sluicegate.sh", get_own_file("codex", ".sh")
+        for hook in ((claudes, "PreToolUse"), (claudes, "Stop"), (codexes, "event"), (codexes, "report")):
+            assert subprocess.run(["/bin/sh", *hook], input=b"{}", check=False).returncode != 0
+        return len(heard)
+
+    with HTTPServer(("127.0.0.1", 0), Stranger) as server, ExitStack() as stack:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        stack.callback(server.shutdown)
+        url, run_dir = f"http://127.0.0.1:{server.server_port}", get_path(own_gate.RUN_DIR)
+        install_for(url, "sgt_a", "claude", "codex")
+        files = {"LOCK": background.LOCK_FILE, "READY": background.READY_FILE, "STOPPED": background.STOPPED_FILE}
+        write_file(get_path(own_gate.START_SCRIPT), own_gate.render_start_script(url, ["false"], files).encode())
+        ready = {"pid": os.getpid(), "api": url, "page": url}
+        write_file(run_dir / background.LOCK_FILE, str(os.getpid()).encode())
+        background.write_ready_document(run_dir, ready)
+        assert (run_hooks(), "another program listens" in cli("status").out) == (0, True)
+        with background.lock_run_folder(run_dir):
+            background.write_ready_document(run_dir, ready)
+            assert (run_hooks(), "services are not ready: api, gate" in cli("status").out) == (4, True)
+            background.write_ready_document(run_dir, ready | {"api": NOWHERE, "page": NOWHERE})
+            assert (run_hooks(), "the gate has moved" in cli("status").out) == (4, True)
+
+
 def kill_gate() -> int:
     """End the gate's processes as a power cut would. Return the id of its `up`."""
     up = psutil.Process(find_running_pid(get_path(own_gate.RUN_DIR)) or -1)
@@ -265,7 +333,7 @@ def test_from_setup_to_removal(home: Path, cli: Cli) -> None:
     assert (states, (shop / "src").exists()) == ([True], False), model.results
     (login_link,) = re.findall(r"http\S+code=\S+", screen)
     assert httpx2.get(login_link, trust_env=False, timeout=60).status_code == 200
-    assert f"{login_link.partition('/login')[0]}/jobs/" in model.results[0]
+    assert f"{login_link.partition('/login')[0]}/requests/" in model.results[0]
 
     old_pid = kill_gate()
     assert cli("status", "--json").json()["gate"]["state"] == "not running"
@@ -286,7 +354,7 @@ def test_from_setup_to_removal(home: Path, cli: Cli) -> None:
 
     assert "--confine" in screen
     assert cli("hooks", "install", "--confine").code == 0
-    assert json.loads(settings[1].read_text())["sandbox"]["enabled"]
+    assert cli("status", "--json").json()["agents"][0]["confined"]
 
     assert cli("down").code == 0
     model, printed = run_agent("codex", shop, home, delete)

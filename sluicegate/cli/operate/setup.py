@@ -22,7 +22,7 @@ import typer
 from typer import Option
 
 from sluicegate.cli.configuration import load_settings, select_own_gate
-from sluicegate.cli.operate import background
+from sluicegate.cli.operate import background, setup_sandbox
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.integrations.common import own_gate
@@ -43,6 +43,7 @@ REASONS_MAX: Final = 5
 TOKEN_SEC_MAX: Final = 15.0
 """How long to wait until the agent API knows a new token. It may read the log a moment after the gate."""
 _MODES: Final = {"enforce": "risky calls wait for you", "observe": "every call runs, and the gate only records"}
+_CONFINE: Final = {"confine": "like enforce, and Claude Code runs tests and scripts in its sandbox"}
 _MODE_LINE: Final = re.compile(r"""^mode: *["']?(\w+)["']?""", re.MULTILINE)
 _NEEDS_YES: Final = "there is no terminal in which to ask you; add --yes to agree"
 
@@ -59,6 +60,9 @@ def setup(
         Literal["enforce", "observe"] | None,
         Option(help="`enforce` holds risky calls, and `observe` only records. Default: as before, or else `enforce`."),
     ] = None,
+    confine: Annotated[
+        bool, Option("--confine", help="Run tests, builds and scripts in Claude Code's sandbox, in your projects.")
+    ] = False,
     yes: Annotated[bool, Option("--yes", help="Do not ask.")] = False,
     remove: Annotated[
         bool, Option("--remove", help="Remove the hooks and stop the gate. The policy and the audit log are kept.")
@@ -81,48 +85,58 @@ def setup(
     """
     if delete_data and not remove:
         raise BadInput("--delete-data needs --remove")
-    if remove and mode:
-        raise BadInput("--remove takes no --mode; leave one of them out")
+    if remove and (mode or confine):
+        raise BadInput("--remove takes neither --mode nor --confine; leave one of them out")
     out = _StepOutput(as_json)
     try:
-        result = _remove(out, yes=yes, deletes_data=delete_data) if remove else _install(out, mode, yes=yes)
+        if remove:
+            result = _remove(out, yes=yes, deletes_data=delete_data)
+        else:
+            result = _install(out, mode, yes=yes, confines=confine)
     except OSError as error:
         raise Unavailable(f"a file cannot be read or written ({error}); correct that, and run this again") from None
     Output(as_json).print_json(result)
 
 
-def _install(out: Output, mode: str | None, *, yes: bool) -> dict[str, Any]:
+def _install(out: Output, mode: str | None, *, yes: bool, confines: bool) -> dict[str, Any]:
     from sluicegate.admin.tokens import resolve_api_url
 
     agents = _choose_agents(out)
     files = [file for hooks in agents for file in hooks.list_files()]
     out.say(f"found {', '.join(hooks.title for hooks in agents)}")
     is_new = not get_path(own_gate.POLICIES).exists()
-    if is_new:
+    if is_new or not any(hooks.read_connection() for hooks in agents):
         _preview(out)
     out.say("\nsetup will start a gate in the background, and create or change:")
     out.say("\n".join(f"  {escape_line(str(file), 500)}" for file in (get_path(), *files)))
+    has_claude = any(hooks.name == "claude" for hooks in agents)
+    if confines and not has_claude:
+        raise BadInput("--confine needs Claude Code behind this gate; leave it out")
+    offered = setup_sandbox.offer(out, find_own_url(), is_chosen=confines) if has_claude else []
     if not yes:
-        mode = _ask_for_mode(out, mode or ("enforce" if is_new else _read_mode()))
+        default = mode or ("enforce" if is_new else _read_mode())
+        mode = _ask_for_mode(out, default, _MODES | (_CONFINE if offered and not confines else {}))
+        if mode in _CONFINE:
+            mode, confines = "enforce", True
     _write_gate_files(mode or "enforce")
     with select_own_gate():
         settings = load_settings()
-        url = resolve_api_url(settings)
-        _write_start_script(url)
+        _write_start_script(find_own_url() or resolve_api_url(settings))
         with chdir(get_path()):  # the gate must not keep a project's folder in use
             background.start_detached(out, settings.run_dir, [])
+        url = resolve_api_url(settings)  # it differs from the hooks' URL if the user has changed `api_port`
         mode, reviewer = _apply_mode(out, settings, mode)
         token = _provide_token(out, settings, url)
     for hooks in agents:
         hooks.install(url, token)
+    _write_start_script(url)
     out.say(
         f"\ninstalled the hooks of {', '.join(hooks.title for hooks in agents)}; restart the sessions that are open"
     )
     out.say(f"the mode is {mode}: {_MODES[mode]}")
+    problems = setup_sandbox.apply(out, url, token, offered if confines else []) if has_claude else []
     _print_login(out, settings, reviewer)
-    if any(hooks.name == "claude" for hooks in agents):
-        _offer_sandbox(out)
-    problems = [f"{hooks.title}: {problem}" for hooks in agents if (problem := hooks.find_problem())]
+    problems += [f"{hooks.title}: {problem}" for hooks in agents if (problem := hooks.find_problem())]
     if os.environ.get("SLUICEGATE_TOKEN", token) not in ("", token) and agents[0].name == "claude":
         problems.append("Claude Code would send SLUICEGATE_TOKEN instead of the stored token; unset that variable")
     for problem in problems:
@@ -179,7 +193,7 @@ def _draft(folder: Path) -> None:
 
 
 def _preview(out: Output) -> None:
-    """Print what a new policy would have asked in the agents' past sessions."""
+    """Print what the policy would have asked in the agents' past sessions."""
     from sluicegate.admin.trace_files import list_histories
     from sluicegate.cli.policy.loading import load_policy
     from sluicegate.cli.policy.traces import judge_traces
@@ -188,8 +202,9 @@ def _preview(out: Output) -> None:
         out.say("your agents have recorded no sessions on which to try the policy")
         return
     with tempfile.TemporaryDirectory() as folder:
-        _draft(Path(folder))
-        _, policy = load_policy(out, [Path(folder)])
+        if not (policies := get_path(own_gate.POLICIES)).exists():
+            _draft(policies := Path(folder))
+        _, policy = load_policy(out, [policies])
     try:
         report = judge_traces(out, policy, histories, SERVER, AGENT).report
     except BadInput:
@@ -204,14 +219,14 @@ def _preview(out: Output) -> None:
         out.print_table(("calls", "commonest reasons"), reasons[:REASONS_MAX])
 
 
-def _ask_for_mode(out: Output, default: str) -> str:
+def _ask_for_mode(out: Output, default: str, choices: dict[str, str]) -> str:
     if not out.can_ask:
         raise BadInput(_NEEDS_YES)
-    out.say("\n" + "\n".join(f"{name}: {meaning}" for name, meaning in _MODES.items()))
-    answer = str(typer.prompt("type enforce or observe to go on, or no to stop", default=default)).strip().lower()
+    out.say("\n" + "\n".join(f"{name}: {meaning}" for name, meaning in choices.items()))
+    answer = str(typer.prompt(f"type {' or '.join(choices)} to go on, or no to stop", default=default)).strip().lower()
     if answer in ("y", "yes"):
         return default
-    if answer not in _MODES:
+    if answer not in choices:
         out.note("nothing was changed")
         raise typer.Exit(NEGATIVE)
     return answer
@@ -329,16 +344,6 @@ def _print_login(out: Output, settings: Settings, reviewer: str) -> None:
         out.say(f"  {create_login_link(settings, reviewer)}")
     else:
         out.say(f"to decide on held calls, log in to the web UI with the link that {command} prints")
-
-
-def _offer_sandbox(out: Output) -> None:
-    """Say how to confine Claude Code. That is done for each project, because the sandbox must know its files."""
-    from sluicegate.integrations.claude_code.confine import find_confinement_problem
-
-    if (problem := find_confinement_problem()) is None:
-        out.say("to run a project's tests and scripts in a sandbox, run `sluicegate hooks install --confine` there")
-    else:
-        out.say(f"tests and scripts cannot run in a sandbox here: {escape_line(problem, 1000)}")
 
 
 def _remove(out: Output, *, yes: bool, deletes_data: bool) -> dict[str, Any]:

@@ -6,12 +6,16 @@ It changes nothing, and does not start the gate.
 
 from __future__ import annotations
 
+import json
 import os
+import socket
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import asdict, dataclass
+from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import urlsplit
 
 import typer
 
@@ -25,9 +29,12 @@ from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
+    from sluicegate.integrations.claude_code.hook_script import Project
     from sluicegate.integrations.common.hook_script import Connection
     from sluicegate.integrations.installations import Hooks
 
+ANSWER_SEC_MAX: Final = 5.0
+_NEEDED_SERVICES: Final = ("api", "gate", "outputs", "keys", "desk")
 _RUN_SETUP: Final = "run `sluicegate setup`"
 
 
@@ -42,6 +49,7 @@ class AgentStatus:
     mode: str | None = None
     heard_at_ms: int | None = None
     problem: str | None = None
+    confined: bool = False
 
 
 def status(as_json: JsonOption = False) -> None:
@@ -69,6 +77,11 @@ def status(as_json: JsonOption = False) -> None:
     out.say(f"gate: {gate['state']}" + (f" as process {gate['pid']}, web UI at {gate['page']}" if gate["page"] else ""))
     rows = [[agent.title, agent.hooks, agent.mode, _format_age(agent.heard_at_ms)] for agent in agents]
     out.print_table(("agent", "hooks", "mode", "last heard"), rows, "no coding agents")
+    for agent in agents:
+        if agent.confined:
+            out.say(f"sandbox: {agent.title} confines tests and scripts in this folder")
+        elif agent.name == "claude" and agent.mode == "enforce" and agent.problem is None:
+            out.say("sandbox: this project is not confined; `sluicegate hooks install --confine` confines it")
     for problem in problems:
         out.say(f"problem: {escape_line(problem, 1000)}")
     if problems:
@@ -79,31 +92,73 @@ def status(as_json: JsonOption = False) -> None:
 
 def _check_own_gate() -> tuple[dict[str, Any], str | None]:
     """Return the state of the gate of `setup`, and what is wrong with it."""
+    from sluicegate.infra.supervisor import read_last_lines
+
     gate: dict[str, Any] = {"state": "not set up", "pid": None, "page": None}
     if not own_gate.is_set_up():
         return gate, None
     run_dir = own_gate.get_path(own_gate.RUN_DIR)
     pid = background.find_running_pid(run_dir)
     if pid is not None and (document := background.read_ready_document(run_dir, pid)) is not None:
-        return {"state": "running", "pid": pid, "page": document["page"]}, None
+        return {"state": "running", "pid": pid, "page": document["page"]}, _check_services(run_dir, document)
     if pid is not None:
         advice = f"wait a moment, or see {run_dir / background.LOG_FILE}"
         return gate | {"state": "starting", "pid": pid}, f"the gate is still starting; {advice}"
     if (run_dir / background.STOPPED_FILE).exists():
         return gate | {"state": "stopped"}, f"`sluicegate down` has stopped the gate; {_RUN_SETUP} to start it"
+    if not own_gate.read_access()[1]:
+        return gate | {"state": "not running"}, f"the setup was interrupted; {_RUN_SETUP} again"
+    if _is_port_taken(url := own_gate.read_access()[0]):
+        advice = f"stop that program, or set another `api_port` in {own_gate.get_path(own_gate.SETTINGS_FILE)}"
+        return gate | {"state": "not running"}, f"another program listens at {url}; {advice}; then {_RUN_SETUP}"
+    if errors := [line for line in read_last_lines(run_dir / background.LOG_FILE, 3) if line.startswith("error: ")]:
+        return gate | {"state": "not running"}, f"the gate has ended with this {errors[-1]}; then {_RUN_SETUP}"
     advice = f"the next prompt starts it; if that fails, {_RUN_SETUP}, which starts it and shows any error"
     return gate | {"state": "not running"}, f"the gate is not running, but {advice}"
 
 
+def _is_port_taken(url: str) -> bool:
+    parts = urlsplit(url)
+    with suppress(OSError), socket.create_connection((parts.hostname, parts.port or 80), ANSWER_SEC_MAX):
+        return True
+    return False
+
+
+def _check_services(run_dir: Path, document: dict[str, Any]) -> str | None:
+    """Ask each service that a call needs whether it is ready. ``document`` is what `up` has written at its start."""
+    if document["api"] != find_own_url():
+        return f"the gate has moved to {document['api']}, where the hooks do not look for it; {_RUN_SETUP}"
+    if silent := [name for name in _NEEDED_SERVICES if not _is_service_ready(run_dir, name)]:
+        advice = f"see {run_dir / 'logs'}; if that lasts, run `sluicegate down`, and then `sluicegate setup`"
+        return f"calls are blocked, because these services are not ready: {', '.join(silent)}; {advice}"
+    return None
+
+
+def _is_service_ready(run_dir: Path, name: str) -> bool:
+    from http.client import HTTPConnection, HTTPException
+
+    from sluicegate.streams.contract.services import get_ready_path
+
+    with suppress(OSError, ValueError, KeyError, HTTPException):
+        # The file also says whether the service is ready, but a process that hangs cannot correct it.
+        port = json.loads(get_ready_path(run_dir, name, "0").read_bytes())["health_port"]
+        with closing(HTTPConnection("127.0.0.1", port, timeout=ANSWER_SEC_MAX)) as connection:
+            connection.request("GET", "/ready")
+            return connection.getresponse().status == HTTPStatus.OK
+    return False
+
+
 def _check_agent(hooks: Hooks, down_url: str | None) -> AgentStatus:
     """Check one agent. The gate at ``down_url`` is not asked, because its problem is known."""
+    from sluicegate.integrations.claude_code.confine import is_confined
+    from sluicegate.integrations.claude_code.install import find_project
     from sluicegate.integrations.common.install import get_own_file
 
     agent = AgentStatus(hooks.name, hooks.title)
     with suppress(FileNotFoundError):
         agent.heard_at_ms = int(get_own_file(hooks.name, ".heard").stat().st_mtime * 1000)
-    connection = _find_project_connection() if hooks.name == "claude" else None
-    if (connection := connection or hooks.read_connection()) is None:
+    project = find_project(Path.cwd()) if hooks.name == "claude" else None
+    if (connection := hooks.read_connection() if project is None else _build_connection(project)) is None:
         agent.problem = f"no hooks gate it in this folder; {_RUN_SETUP}"
         return agent
     agent.url, is_own = connection.url, connection.url == find_own_url()
@@ -116,6 +171,9 @@ def _check_agent(hooks: Hooks, down_url: str | None) -> AgentStatus:
             agent.hooks = "turned off" if agent.problem else "active"
         if connection.url != down_url:
             agent.mode = _fetch_mode(connection)
+            if project is not None and is_confined(project):
+                agent.problem = agent.problem or _check_sandbox(project, connection)
+                agent.confined = agent.problem is None and agent.mode == "enforce"
     except SluicegateError as error:
         if hooks.name == "claude" and is_own and connection.token != own_gate.read_token(connection.url):
             repair = "unset SLUICEGATE_TOKEN, which takes precedence over the stored token"
@@ -123,14 +181,18 @@ def _check_agent(hooks: Hooks, down_url: str | None) -> AgentStatus:
     return agent
 
 
-def _find_project_connection() -> Connection | None:
-    """Return Claude Code's connection if `hooks install` has run in the current folder, or in one above it."""
-    from sluicegate.integrations.claude_code.install import read_projects
+def _check_sandbox(project: Project, connection: Connection) -> str | None:
+    """Return what is wrong with the sandbox in the current folder, with the remedy. Raises SluicegateError."""
+    from sluicegate.integrations.claude_code.confine import fetch_terms, find_sandbox_problem
+
+    problem = find_sandbox_problem(fetch_terms(connection.url, connection.token), project, Path.cwd())
+    return problem and f"{problem}; run `sluicegate hooks install --confine` here"
+
+
+def _build_connection(project: Project) -> Connection:
+    """Return the connection that a session of Claude Code would use, if it were started from this shell."""
     from sluicegate.integrations.common.hook_script import Connection
 
-    around = [project for project in read_projects() if Path.cwd().is_relative_to(project.folder)]
-    if (project := max(around, key=lambda one: len(one.folder), default=None)) is None:
-        return None
     token = os.environ.get("SLUICEGATE_TOKEN") or own_gate.read_token(project.url)
     return Connection(project.url, token, project.ca_file)
 

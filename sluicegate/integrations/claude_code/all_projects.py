@@ -15,6 +15,7 @@ from typing import Any, Final
 from sluicegate.adapters.client import WAIT_SEC
 from sluicegate.integrations.claude_code import install
 from sluicegate.integrations.claude_code.hook_script import MOD_FILE, MOD_FOLDER, PATH, SCRIPT_NAME, Project
+from sluicegate.integrations.claude_code.sandbox_settings import SANDBOX_RECORD
 from sluicegate.integrations.common import own_gate
 from sluicegate.integrations.common.hook_script import Connection
 from sluicegate.integrations.common.install import get_own_file, write_file
@@ -42,9 +43,9 @@ class ClaudeCodeHooks:
         self._record = get_own_file(self.name, ".json")
 
     def list_files(self) -> list[Path]:
-        """Return the settings, the script and the mod."""
+        """Return the settings, the script, the record of the sandbox's entries, and the mod."""
         install.check_user_settings()
-        return [self._settings, self._script, self._settings.parent / MOD_FOLDER]
+        return [self._settings, self._script, *(self._settings.parent / one for one in (SANDBOX_RECORD, MOD_FOLDER))]
 
     def read_connection(self) -> Connection | None:
         """Return the connection for all projects, with the token that a session in this shell would send."""
@@ -85,6 +86,9 @@ class ClaudeCodeHooks:
             record = {"before": before, "folders": [str(folder) for folder in parents if not folder.exists()]}
             write_file(self._record, json.dumps(record).encode())
         project = _find_root_project() or Project(ROOT, "/.git", url, f"{WAIT_SEC:g}", "", "", "")
+        for other in install.read_projects():  # if the gate has a new port, confined projects must follow it
+            if other.url == project.url != url and other.folder != ROOT and Path(other.folder).is_dir():
+                install.set_project(Path(other.folder), other._replace(url=url))
         install.set_project(Path(ROOT), project._replace(url=url))
 
     def remove(self) -> None:

@@ -1,15 +1,20 @@
 """`sluicegate hooks install --confine`: turn on Claude Code's sandbox, with the limits that the policy gives.
 
-`find_confinement_problem` says why that cannot work on this machine, and `install_confined` does it.
+`find_confinement_problem` says why that cannot work on this machine, and `install_confined` does it. The limits that
+are the same everywhere go into the user's settings, where they do nothing while the sandbox is off. The project's local
+settings turn the sandbox on. Claude Code reads those in every worktree, and only there can a path be relative.
 """
 
 from __future__ import annotations
 
 import argparse
+import json
+import os
 import shutil
 import subprocess
 import sys
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from fnmatch import fnmatch
 from pathlib import Path
 from typing import Any, Final
@@ -17,17 +22,34 @@ from typing import Any, Final
 from sluicegate.adapters.client import Client
 from sluicegate.adapters.lifecycle import JobRequest
 from sluicegate.integrations.claude_code import install
-from sluicegate.integrations.claude_code.sandbox_settings import GUARD, OWN_FOLDERS, TERMS_PATH, deny_variables
+from sluicegate.integrations.claude_code.hook_script import Project
+from sluicegate.integrations.claude_code.sandbox_settings import (
+    ALWAYS_CONFINED,
+    GUARD,
+    OWN_FOLDERS,
+    TERMS_PATH,
+    add_entries,
+    deny_variables,
+    has_entries,
+    is_turned_on_by_user,
+    read_confinement,
+)
+from sluicegate.integrations.common.install import get_own_file
 from sluicegate.schemas.constraints import CONFINED
 from sluicegate.schemas.errors import BadInput
 
 TRIAL_SEC_MAX: Final = 20
+NO_HOSTS: Final = "confined commands reach no host; list your package registries in `claude-targets`, and repeat"
 _WRITABLE: Final = "/tmp ~/.cache ~/.npm ~/go/pkg ~/.cargo/registry ~/Library/Caches".split()  # noqa: S108
 _SECRET_VARIABLES: Final = (
     "ANTHROPIC_API_KEY ANTHROPIC_AUTH_TOKEN CLAUDE_CODE_OAUTH_TOKEN GH_TOKEN GITHUB_TOKEN AWS_SECRET_ACCESS_KEY".split()
 )
 _SYSTEM_FOLDERS: Final = ("/dev/", "/etc/", "/proc/", "/Library/")
 """File modes protect these already, and the sandbox has its own `/dev` and `/proc`."""
+_SETTINGS_PATTERNS: Final = ("/*", "/config*", "*cfg")
+"""A pattern of secrets with such an end also matches the settings that ordinary tools need, as `~/.config/*` does."""
+_NESTED_SECRETS: Final = tuple(f"{'*/' * depth}{name}" for depth in (1, 2) for name in (".env", ".env.local"))
+"""With `**`, Claude Code would search all of `node_modules` before each command."""
 _NEEDS_RULE: Final = (
     "no rule of the policy allows confined commands, so each test would wait for a person; add the two rules in "
     "docs/integrations/claude-code-sandbox.md, or leave out --confine"
@@ -72,42 +94,82 @@ def _is_anchored(pattern: str) -> bool:
 
 
 def _list_anchored(patterns: Iterable[str]) -> list[str]:
-    """Return the patterns that are one full path. A pattern such as `~/.config/*` would break ordinary tools."""
-    return [one for one in patterns if _is_anchored(one) and _is_literal(one) and not one.startswith(_SYSTEM_FOLDERS)]
+    """Return the patterns that are one full path, and the files in the home folder that match the others."""
+    paths = []
+    for pattern in patterns:
+        if _is_anchored(pattern) and _is_literal(pattern) and not pattern.startswith(_SYSTEM_FOLDERS):
+            paths.append(pattern)
+        elif pattern.startswith("~/") and not pattern.endswith(_SETTINGS_PATTERNS) and "**" not in pattern:
+            paths += [str(file) for file in sorted(Path.home().glob(pattern[2:])) if file.is_file()]
+    return paths
 
 
-def _find_in_projects(patterns: Sequence[str], folders: Sequence[Path]) -> list[Path]:
-    """Return the files that match from the top of a project. In the user's settings, a path must be absolute."""
-    relative = [pattern for pattern in patterns if not _is_anchored(pattern) and "**" not in pattern]
-    return [file for folder in folders for pattern in relative for file in sorted(folder.glob(pattern))]
+def _list_relative(patterns: Iterable[str]) -> list[str]:
+    return [pattern for pattern in patterns if not _is_anchored(pattern) and "**" not in pattern]
 
 
-def build_entries(terms: dict[str, Any], folders: Sequence[Path]) -> dict[str, Any]:
-    """Return the settings that confine commands as the policy's terms say, in these projects and elsewhere."""
+def _find_files(patterns: Iterable[str], folders: Sequence[Path]) -> list[Path]:
+    """Return the files that match from the top of one of the folders."""
+    return [file for pattern in _list_relative(patterns) for folder in folders for file in sorted(folder.glob(pattern))]
+
+
+def _is_example(file: Path, terms: dict[str, Any]) -> bool:
+    return any(fnmatch(file.name, pattern) for pattern in terms["not_secret"])
+
+
+def _list_own_code() -> list[str]:
+    """Return the folders with the code that the gate runs. A script that changed it could read the gate's keys."""
+    package = Path(__file__).parents[2]
+    linked = [path.resolve() for path in sorted(package.iterdir()) if path.is_symlink()]
+    return ["~/.cache/sluicegate", sys.prefix, *map(str, (package, *linked))]
+
+
+def build_shared_entries(terms: dict[str, Any], folders: Sequence[Path]) -> dict[str, Any]:
+    """Return the limits that hold in every project whose sandbox is on. They hide the secrets in ``folders`` too."""
     secret = terms["secret"]
     hidden = [*terms["run_folders"], *_list_anchored(secret), *(str(folder / ".env") for folder in folders)]
     hidden += [f"~/{name}" for name in secret if name.startswith(".") and _is_literal(name)]
-    for file in _find_in_projects(secret, folders):
-        if not any(fnmatch(file.name, pattern) for pattern in terms["not_secret"]):
-            hidden.append(str(file))
-    # For a missing file, the sandbox would create a placeholder. Claude Code protects git's hooks and settings itself.
-    read_only = [*terms["run_folders"], *OWN_FOLDERS, *_list_anchored(terms["read_only"])]
-    read_only += [str(file) for file in _find_in_projects(terms["read_only"], folders) if file.name != ".git"]
+    hidden += [str(file) for file in _find_files([*secret, *_NESTED_SECRETS], folders) if not _is_example(file, terms)]
+    read_only = [*terms["run_folders"], *OWN_FOLDERS, *_list_own_code(), *_list_anchored(terms["read_only"])]
+    existing = [path for path in read_only if Path(path).expanduser().exists()]
     sandbox = {
-        "enabled": True,
-        "failIfUnavailable": True,
-        "autoAllowBashIfSandboxed": False,  # otherwise a confined command would skip Claude Code's usual prompt
-        "filesystem": {
-            "allowWrite": _WRITABLE,
-            "denyRead": hidden,
-            "denyWrite": [path for path in read_only if Path(path).expanduser().exists()],
-        },
+        "filesystem": {"denyRead": hidden, "denyWrite": existing},
         # Without `strictAllowlist`, Claude Code would ask the user about other hosts, and the gate would not know.
         "network": {"allowedDomains": terms["hosts"], "strictAllowlist": True},
         "credentials": deny_variables(_SECRET_VARIABLES),
     }
     guard_rules = [f"Bash({part.removesuffix(' >/dev/null')})" for part in GUARD.strip().split(" || ")]
-    return {"sandbox": sandbox, "permissions": {"allow": guard_rules}}
+    # Claude Code's file tools run outside the sandbox, and the gate does not see where a script's symlink leads.
+    gate_folders = [one for one in (*terms["run_folders"], str(get_own_file("claude", "").parent)) if one[:1] == "/"]
+    file_rules = [f"{tool}(/{folder}/**)" for folder in gate_folders for tool in ("Read", "Edit")]
+    return {"sandbox": sandbox, "permissions": {"allow": guard_rules, "deny": file_rules}}
+
+
+def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_local: bool) -> dict[str, Any]:
+    """Return the settings that turn the sandbox on for the project whose checkouts are in ``folders``.
+
+    ``is_local`` says that they go into the project's own settings. Their relative paths then also cover later worktrees
+    and later secrets.
+    """
+    # For a missing file, the sandbox would create a placeholder. Claude Code protects git's hooks and settings itself.
+    protected = [file for file in _find_files(terms["read_only"], folders) if file.name != ".git"]
+    hidden, read_only = [], [str(file) for file in protected]
+    if is_local:
+        for pattern in _list_relative([*terms["secret"], *_NESTED_SECRETS]):
+            files = _find_files([pattern], folders[:1])
+            secrets = [str(file.relative_to(folders[0])) for file in files if not _is_example(file, terms)]
+            # Git fails on a tracked file that is hidden, such as `.env.example`.
+            hidden += [f"./{name}" for name in ([pattern] if len(secrets) == len(files) else secrets)]
+        # If a session starts in a subfolder, the placeholder for such a path is an empty folder, which git ignores.
+        nested = _find_files([pattern for pattern in terms["read_only"] if "/" in pattern], folders[:1])
+        read_only += [f"./{file.relative_to(folders[0])}" for file in nested]
+    sandbox = {
+        "enabled": True,
+        "failIfUnavailable": True,
+        "autoAllowBashIfSandboxed": False,  # otherwise a confined command would skip Claude Code's usual prompt
+        "filesystem": {"allowWrite": _WRITABLE, "denyRead": hidden, "denyWrite": read_only},
+    }
+    return {"sandbox": sandbox}
 
 
 def fetch_terms(url: str, token: str | None = None) -> dict[str, Any]:
@@ -124,14 +186,90 @@ def fetch_terms(url: str, token: str | None = None) -> dict[str, Any]:
     return terms
 
 
-def turn_on_sandbox(terms: dict[str, Any], settings: Path | None, project: str, folders: Sequence[Path] = ()) -> None:
-    """Write the sandbox's settings for hooks that are installed already and enforce `confined`.
+def _list_checkouts(folder: Path) -> list[Path]:
+    """Return the main checkout of a folder's repository, followed by the folder and by the other worktrees."""
+    repository = Path(install.find_repository(folder))
+    checkouts = [repository.parent if repository.name == ".git" else folder, folder]
+    for pointer in sorted(repository.glob("worktrees/*/gitdir")):
+        marker = pointer.parent / os.fsdecode(pointer.read_bytes()).rstrip("\n")
+        checkouts.append(marker.parent.resolve())
+    return [checkout for checkout in dict.fromkeys(checkouts) if checkout.is_dir()]
 
-    ``settings`` is the file of `--settings`, if any. ``project`` is the `Project.folder` of the hooks, or "" for `http`
-    hooks. In ``folders``, files such as `.env` are protected too. Raises BadInput, OSError.
-    """
-    repositories = [str(folder / ".git") for folder in folders if (folder / ".git").is_dir()]
-    install.sync_sandbox(settings, {project: {"entries": build_entries(terms, folders), "repositories": repositories}})
+
+def _locate_local_settings(folder: Path) -> Path:
+    return _list_checkouts(folder)[0] / install.LOCAL_SETTINGS
+
+
+def list_changed_files(folder: Path) -> list[Path]:
+    """Return the files of a project that its confinement changes."""
+    repository = Path(install.find_repository(folder))
+    return [_locate_local_settings(folder), *[repository / "info/exclude"] * repository.is_dir()]
+
+
+def list_used_projects() -> list[Path]:
+    """Return the git repositories in which the user has trusted Claude Code, and that of the current folder."""
+    folders = [Path.cwd()]
+    with suppress(OSError, ValueError, TypeError, KeyError, AttributeError):  # Claude Code may never have run
+        state = json.loads(Path(os.environ.get("CLAUDE_CONFIG_DIR") or Path.home(), ".claude.json").read_bytes())
+        folders += [Path(name) for name, one in state["projects"].items() if one.get("hasTrustDialogAccepted")]
+    checkouts = {_list_checkouts(folder)[0] for folder in folders if os.access(folder, os.W_OK | os.X_OK)}
+    return sorted(one for one in checkouts if (one / ".git").exists() and one != Path.home().resolve())
+
+
+def _has_own_sandbox(folder: Path, settings: Path | None = None) -> bool:
+    own = install.locate_user_files()[0]
+    files = [own, folder / ".claude/settings.json", _locate_local_settings(folder)]
+    return is_turned_on_by_user(files if settings is None else [*files, settings], own.parent)
+
+
+def _add_constraints(enforces: Iterable[str], folder: Path, settings: Path | None) -> list[str]:
+    others = [name for name in enforces if name not in (CONFINED, ALWAYS_CONFINED)]
+    return [*others, CONFINED, *[ALWAYS_CONFINED] * _has_own_sandbox(folder, settings)]
+
+
+def _turn_on_sandbox(terms: dict[str, Any], folder: Path, settings: Path | None) -> None:
+    """Write the sandbox's settings for hooks that are installed already. ``settings`` is the file of `--settings`."""
+    folders = [] if Path.home().resolve().is_relative_to(folder) else _list_checkouts(folder)
+    shared = build_shared_entries(terms, folders)
+    own = build_project_entries(terms, folders, is_local=settings is None)
+    if settings is None:
+        name, local = str(folder), {str(_locate_local_settings(folder)): own}
+    else:
+        name, local = "", {}
+        add_entries(shared, own)
+    repositories = [install.find_repository(one) for one in folders[:1]]
+    confinement = {"terms": terms, "entries": shared, "local": local, "repositories": repositories}
+    install.sync_sandbox(settings, {name: confinement})
+
+
+def is_confined(project: Project) -> bool:
+    """Return whether a project's hooks put unreadable code into the sandbox."""
+    return CONFINED in project.enforces.split()
+
+
+def confine_project(terms: dict[str, Any], folder: Path) -> None:
+    """Confine a folder that hooks gate already, or bring its sandbox up to date. Raises BadInput, OSError."""
+    if (project := install.find_project(folder)) is None:
+        raise BadInput(f"no hooks gate `{folder}`; run `sluicegate hooks install --confine` there")
+    enforces = " ".join(_add_constraints(project.enforces.split(), folder, None))
+    repository = install.find_repository(folder)
+    install.set_project(folder, project._replace(folder=str(folder), repository=repository, enforces=enforces))
+    _turn_on_sandbox(terms, folder, None)
+
+
+def find_sandbox_problem(terms: dict[str, Any], project: Project, folder: Path) -> str | None:
+    """Return why a session in a folder of a confined project lacks the policy's limits. Raises BadInput, OSError."""
+    own, local = install.locate_user_files()[0], _locate_local_settings(folder)
+    recorded = read_confinement(own, own.parent, project.folder) or {}
+    if (entries := recorded.get("local", {}).get(str(local))) is None or not has_entries(local, entries):
+        return f"`{local}` lacks the settings of the sandbox"
+    if not has_entries(own, recorded["entries"]):
+        return f"`{own}` lacks some limits of the sandbox"
+    if recorded["terms"] != terms:
+        return "the policy has changed since the sandbox was configured"
+    if ALWAYS_CONFINED not in project.enforces.split() and _has_own_sandbox(Path(project.folder)):
+        return "you have turned on the sandbox yourself, but the hooks still let approved commands run outside it"
+    return None
 
 
 def install_confined(url: str, args: argparse.Namespace, token: str | None = None) -> list[str]:
@@ -140,12 +278,12 @@ def install_confined(url: str, args: argparse.Namespace, token: str | None = Non
     Raises what `fetch_terms` raises, before anything is written. Raises OSError.
     """
     terms, here = fetch_terms(url, token), Path.cwd()
-    enforces = [*dict.fromkeys([*args.enforces, CONFINED])]
+    enforces = _add_constraints(args.enforces, here, args.settings)
     lines = install.install(url, argparse.Namespace(**vars(args) | {"enforces": enforces}))
-    folders = [] if Path.home().resolve().is_relative_to(here) else [here]
-    turn_on_sandbox(terms, args.settings, str(here) if args.settings is None else "", folders)
-    if args.settings is None:
-        lines.append("the sandbox is on in all your projects; without --confine, a project runs every command in it")
+    _turn_on_sandbox(terms, here, args.settings)
+    lines.append(f"turned on the sandbox in {args.settings or _locate_local_settings(here)}")
+    if ALWAYS_CONFINED in enforces:
+        lines.append("you had turned on the sandbox yourself, so approved commands stay in it too")
     if not terms["hosts"]:
-        lines.append("confined commands reach no host; list your package registries in `claude-targets`, and repeat")
+        lines.append(NO_HOSTS)
     return [*lines, "tests, builds and scripts run in Claude Code's sandbox; restart the sessions that are open"]

@@ -1,12 +1,15 @@
 """Decide which shell commands run in Claude Code's sandbox, and tell the installer what the policy keeps from them.
 
-With the sandbox on, Claude Code confines every command, and many ordinary ones fail. So the hook leaves a command in
-the sandbox only if the gate cannot read its code, and lets the others out:
+With the sandbox on, Claude Code confines every command. The hook adds a guard line to a command whose code the gate
+cannot read, and lets out a readable command that a person has approved:
 
     >>> place_command({"command": "make"}, is_confined=True)["command"].splitlines()
     ['printenv SANDBOX_RUNTIME >/dev/null || exit 126', 'make']
-    >>> place_command({"command": "git status"}, is_confined=False)
-    {'command': 'git status', 'dangerouslyDisableSandbox': True}
+    >>> place_command({"command": "git push"}, is_confined=False)
+    {'command': 'git push', 'dangerouslyDisableSandbox': True}
+
+No command is let out unasked, however harmless it looks. A confined script can write `.venv/bin/wc`, or the settings of
+a nested repository, and `wc` or `git status` would then run that script's code outside.
 
 The hook never answers `allow`, so the user's own rules still decide. The docstring of `describe_sandbox` is a text of
 the OpenAPI document.
@@ -19,9 +22,10 @@ from typing import Any, Final
 
 from sluicegate.api.models import JobStatus, Model
 from sluicegate.api.operations import Operation, RequestContext
-from sluicegate.integrations.claude_code.sandbox_settings import GUARD, TERMS_PATH
+from sluicegate.integrations.claude_code.sandbox_settings import ALWAYS_CONFINED, GUARD, TERMS_PATH
 from sluicegate.integrations.common.agent import CallAnswer
-from sluicegate.integrations.common.hooks import NOT_ACCEPTED, HookCall, decide_call, report_failure
+from sluicegate.integrations.common.hook_models import CommonOptions
+from sluicegate.integrations.common.hooks import NOT_ACCEPTED, HookCall, decide_call, parse_options, report_failure
 from sluicegate.integrations.common.tools import LEAVES_SANDBOX, asks_to_leave_sandbox, derive_topic
 from sluicegate.policies.calls.effects import ROUTINE_TAGS
 from sluicegate.policies.calls.knowledge import load_shipped_documents
@@ -32,7 +36,7 @@ from sluicegate.schemas.constraints import CONFINED
 
 SANDBOX_OFF: Final = (
     "Exit code 126 without any output means that this command has not run, because it may run only in the sandbox, "
-    "and the sandbox is off for it. Tell the user to check `/sandbox` and `excludedCommands`."
+    "and the sandbox is off for it. Tell the user to run `sluicegate status`, and to check `excludedCommands`."
 )
 _TOPIC: Final = derive_topic("Bash")
 _HOST: Final = re.compile(r"(\*\.)?[a-z0-9-]+(\.[a-z0-9-]+)+")
@@ -92,7 +96,7 @@ def _runs_unreadable_code(ctx: RequestContext, call: HookCall) -> bool:
 async def decide_and_place(ctx: RequestContext, call: HookCall) -> tuple[CallAnswer, JobStatus | None, Any]:
     """Do as `decide_call` does, for hooks that enforce `confined`.
 
-    Also return the arguments that put a permitted command inside or outside the sandbox; None for any other call.
+    Also return the arguments that put a permitted command inside or outside the sandbox; None if they stay as they are.
     """
     is_command = call.tool == "Bash" and _is_command(call.arguments)
     may_confine = is_command and not asks_to_leave_sandbox(call.tool, call.arguments)
@@ -111,12 +115,15 @@ async def decide_and_place(ctx: RequestContext, call: HookCall) -> tuple[CallAns
         return CallAnswer(NOT_ACCEPTED, reason), status, None
     if is_confined or is_required:
         return answer, status, place_command(arguments, is_confined=True)
-    if not may_confine:
-        decision = ctx.jobs.get_job(status.job_id).decision
-        was_asked = decision is not None and decision.decision == "REQUIRE_APPROVAL"
-        if not was_asked or not asks_to_leave_sandbox(call.tool, arguments):  # a reviewer may have removed the request
-            return answer, status, None
-    return answer, status, place_command(arguments, is_confined=False)
+    decision = ctx.jobs.get_job(status.job_id).decision
+    # A permit does not count, because it also covers the routine commands that the model chains to the permitted one.
+    was_asked = decision is not None and decision.decision == "REQUIRE_APPROVAL" and not decision.permit_ids
+    if may_confine:
+        has_own_sandbox = ALWAYS_CONFINED in parse_options(ctx, CommonOptions).enforces.split()
+        is_let_out = (was_asked or not is_enforced) and not has_own_sandbox
+    else:
+        is_let_out = was_asked and asks_to_leave_sandbox(call.tool, arguments)  # a reviewer may have removed that
+    return answer, status, place_command(arguments, is_confined=False) if is_let_out else None
 
 
 def _build_terms(ctx: RequestContext) -> SandboxTerms:

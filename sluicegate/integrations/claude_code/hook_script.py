@@ -81,8 +81,11 @@ use_own_gate() {
   own=$HOME/@OWN@
   [ -f "$own/@TOKEN@" ] && { read -r own_url && read -r own_token; } <"$own/@TOKEN@" && [ "$own_url" = "$1" ] || return
   SLUICEGATE_TOKEN=${SLUICEGATE_TOKEN:-$own_token}
-  case $event in Stop | SessionEnd) return ;; esac
-  /bin/sh "$own/@START@" "$1" 50 </dev/null >/dev/null 2>&1  # Claude Code ends a hook after 60 seconds
+  [ -f "$own/@START@" ] || return
+  # Claude Code ends a hook after 60 seconds.
+  case $event in Stop | SessionEnd) start_sec=0 ;; *) start_sec=50 ;; esac
+  /bin/sh "$own/@START@" "$1" $start_sec </dev/null >/dev/null 2>&1 ||
+    block "its gate is not running; to see why, run \`sluicegate status\`"
 }
 
 forward() {

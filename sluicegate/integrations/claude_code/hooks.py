@@ -56,13 +56,14 @@ from sluicegate.integrations.common.hooks import (
     close_jobs,
     decide_call,
     describe_no_result,
+    describe_where_to_decide,
     digest,
     is_job_of_tool,
     parse_options,
     report,
     report_failure,
 )
-from sluicegate.integrations.common.tools import MCP, UNREVIEWED_TAG
+from sluicegate.integrations.common.tools import MCP, UNREVIEWED_TAG, asks_to_leave_sandbox
 from sluicegate.policies.output.loggable import LoggableValue, make_loggable, restore
 from sluicegate.policies.output.review import Review
 from sluicegate.policies.snapshot.subject import build_subject
@@ -170,6 +171,8 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
         answer, status = await decide_call(ctx, call)
     if call.defers and status is not None and status.state in UNDECIDED:
         return _build_pre_tool_answer(permission_decision="defer")
+    if answer.refusal is not None and status is not None and status.state == "waiting":
+        return _build_denial(answer.refusal, f"{answer.for_user}. {describe_where_to_decide(ctx, status.job_id)}")
     if answer.refusal is not None:
         return _build_denial(answer.refusal, answer.for_user)
     fields: dict[str, Any] = {}
@@ -180,7 +183,10 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
         fields["updated_input"] = placed
     if answer.question is not None:
         fields |= {"permission_decision": "ask", "permission_decision_reason": answer.question}
-    return _build_pre_tool_answer(**fields) if fields else HookAnswer()
+    hook_answer = _build_pre_tool_answer(**fields) if fields else HookAnswer()
+    if asks_to_leave_sandbox(call.tool, placed):  # Claude Code's prompt may then show its own reason instead of ours
+        hook_answer.system_message = answer.question
+    return hook_answer
 
 
 def _build_pre_tool_answer(**fields: Any) -> HookAnswer:

@@ -37,7 +37,7 @@ from sluicegate.schemas.errors import BadInput
 __all__ = ["EVENTS", "PATH", "build_hook", "install", "read_projects", "remove", "write_hooks"]
 
 LOCAL_SETTINGS: Final = ".claude/settings.local.json"
-"""Where 0.3.0 put a project's hooks."""
+"""Turns on the sandbox of a confined project. Version 0.3.0 also put the project's hooks there."""
 EVENTS: Final = (
     "PreToolUse PostToolUse PostToolUseFailure PostToolBatch UserPromptSubmit PreCompact Stop SessionEnd".split()
 )
@@ -226,7 +226,7 @@ def set_project(folder: Path, project: Project | None) -> None:
     sync_sandbox(None)
 
 
-def _find_repository(folder: Path) -> str:
+def find_repository(folder: Path) -> str:
     """Return the `.git` folder that the worktrees of a project share, or will share after `git init`."""
     # A repository of dotfiles in the home folder would make every other project a part of this one.
     places = (folder, *(parent for parent in folder.parents if parent != Path.home().resolve()))
@@ -234,6 +234,19 @@ def _find_repository(folder: Path) -> str:
     if marker.is_file():  # a worktree or a submodule
         marker = marker.parent / os.fsdecode(marker.read_bytes()).removeprefix("gitdir: ").rstrip("\r\n")
     return str((marker.parent.parent if marker.parent.name == "worktrees" else marker).resolve())
+
+
+def find_project(folder: Path) -> Project | None:
+    """Return the project that gates a session in a folder, as the hooks' script chooses it. Raises BadInput."""
+    projects, repository = read_projects(), Path(find_repository(folder))
+    for start in (folder, repository):
+        for place in (start, *start.parents[:-1]):
+            is_worktree = (place / ".git").is_file()
+            own = [one for one in projects if str(place) in (one.folder, one.repository)]
+            own += [one for one in projects if is_worktree and one.repository == find_repository(place)]
+            if own:
+                return own[0]
+    return next((one for one in projects if one.folder == "/"), None)
 
 
 def _install_in_project(url: str, args: argparse.Namespace) -> list[str]:
@@ -247,7 +260,7 @@ def _install_in_project(url: str, args: argparse.Namespace) -> list[str]:
     workspace, ca_file = _find_workspace(folder / LOCAL_SETTINGS), os.environ.get("SLUICEGATE_CA_FILE")
     project = Project(
         folder=str(folder),
-        repository=_find_repository(folder),
+        repository=find_repository(folder),
         url=url.rstrip("/"),
         wait_sec=f"{args.wait:g}",
         enforces=" ".join(args.enforces),

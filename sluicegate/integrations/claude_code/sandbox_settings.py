@@ -1,7 +1,8 @@
 """Add what Sluicegate needs to the sandbox's part of Claude Code's settings, and take it out again.
 
 All hooks need a few entries in case the user turns on the sandbox, because its proxy would refuse `http` hooks. A
-confined project needs more. Entries are added to the user's own, and each change is recorded, so that it can be undone:
+confined project needs more, and its own local settings turn the sandbox on, so that other projects stay as they are.
+Entries are added to those of the user, and each change is recorded, so that it can be undone:
 
     >>> settings = {"sandbox": {"enabled": False}}
     >>> changes = add_entries(settings, {"sandbox": {"enabled": True, "network": {"allowedDomains": ["a.example"]}}})
@@ -15,9 +16,9 @@ confined project needs more. Entries are added to the user's own, and each chang
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from copy import deepcopy
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -31,14 +32,17 @@ TERMS_PATH: Final = f"{PATH}Sandbox"
 GUARD: Final = "printenv SANDBOX_RUNTIME >/dev/null || exit 126\n"
 """Ends a command outside the sandbox, since no hook can see whether that is on. `mod.js` has the same line. With
 quotes or braces in it, Claude Code would ask about every command."""
+ALWAYS_CONFINED: Final = "always_confined"
+"""The hooks send this with `confined` if the user has turned on the sandbox too. A command must then ask to leave."""
 OWN_FOLDERS: Final = ("~/.config/sluicegate", "~/.sluicegate", "~/.local/share/sluicegate")
-_RECORD: Final = "hooks/sluicegate-sandbox.json"
+SANDBOX_RECORD: Final = "hooks/sluicegate-sandbox.json"
 """Below the folder of the user's settings."""
 _PLACEHOLDERS: Final = (
     ".bash_profile .bashrc .gitconfig .gitmodules .idea .mcp.json .profile .ripgreprc .vscode .zprofile .zshrc .claude/"
 )
+# The names are not anchored, because the placeholders appear in any folder in which a session starts.
 _EXCLUDED: Final = "\n# Added by Sluicegate: the placeholders of Claude Code's sandbox\n" + "".join(
-    f"/{name}\n" for name in _PLACEHOLDERS.split()
+    f"{name}\n" for name in _PLACEHOLDERS.split()
 )
 
 Change = dict[str, Any]
@@ -129,39 +133,119 @@ def _read_record(file: Path) -> dict[str, Any]:
         raise BadInput(f"`{file}` is damaged; delete it, and check `sandbox` in Claude Code's settings") from None
 
 
+def _read_settings(file: Path) -> dict[str, Any]:
+    try:
+        # While a command runs in the sandbox, an empty placeholder stands for a missing file.
+        return dict(json.loads(file.read_bytes() or b"{}")) if file.exists() else {}
+    except (ValueError, TypeError) as error:
+        raise _build_settings_error(file, error) from None
+
+
+def _build_settings_error(file: Path, error: Exception) -> BadInput:
+    return BadInput(f"`{file}` is not a valid settings file of Claude Code ({error}); correct it first")
+
+
+def _replace_entries(
+    file: Path, earlier: list[Change], needed: Iterable[Mapping[str, Any]]
+) -> tuple[dict[str, Any], list[Change]]:
+    """Return a file's settings with the needed entries in place of the earlier changes, and the new changes."""
+    settings = _read_settings(file)
+    undo_changes(settings, earlier)
+    try:
+        return settings, [change for entries in needed for change in add_entries(settings, entries)]
+    except TypeError as error:
+        raise _build_settings_error(file, error) from None
+
+
+def _write_settings(file: Path, settings: dict[str, Any]) -> None:
+    if settings != _read_settings(file):
+        write_file(file, f"{json.dumps(settings, indent=2, ensure_ascii=False)}\n".encode())
+
+
+def has_entries(file: Path, entries: Mapping[str, Any]) -> bool:
+    """Return whether a settings file has all these entries. Raises BadInput, OSError."""
+    return not _replace_entries(file, [], [entries])[1]
+
+
+def is_turned_on_by_user(files: Iterable[Path], user_folder: Path) -> bool:
+    """Return whether the sandbox would be on without Sluicegate. A later file overrides an earlier one.
+
+    Raises BadInput, OSError.
+    """
+    record, is_on = _read_record(user_folder / SANDBOX_RECORD), False
+    edits = record | {path: edit for one in record.values() for path, edit in one.get("local", {}).items()}
+    for file in files:
+        changes = edits.get(str(file), edits.get(str(file.resolve()), {})).get("changes", [])
+        match _replace_entries(file, changes, [])[0]:
+            case {"sandbox": {"enabled": bool(enabled)}}:
+                is_on = enabled
+    return is_on
+
+
+def read_confinement(file: Path, user_folder: Path, name: str) -> dict[str, Any] | None:
+    """Return what `update_sandbox` was last given for a confined installation. Raises BadInput, OSError."""
+    confined: dict[str, Any] = (
+        _read_record(user_folder / SANDBOX_RECORD).get(str(file.resolve()), {}).get("confined", {})
+    )
+    return confined.get(name)
+
+
+def _update_local_file(file: Path, earlier: dict[str, Any] | None, needed: list[Any]) -> dict[str, Any]:
+    """Update a project's local settings. Return the `changes`, and the text from `before` the first of them."""
+    if earlier is None or not file.exists():
+        earlier = {"changes": [], "before": os.fsdecode(file.read_bytes()) if file.exists() else ""}
+    settings, changes = _replace_entries(file, earlier["changes"], needed)
+    if needed or settings != json.loads(earlier["before"] or "{}"):
+        _write_settings(file, settings)
+    elif earlier["before"]:
+        write_file(file, os.fsencode(earlier["before"]))
+    else:
+        file.unlink(missing_ok=True)
+        with suppress(OSError):  # the folder stays if it has other files
+            file.parent.rmdir()
+    return earlier | {"changes": changes}
+
+
 def update_sandbox(
     file: Path, user_folder: Path, projects: Iterable[Project], confining: Mapping[str, Any] | None = None
 ) -> None:
-    """Make the entries in a settings file fit the hooks that it has now. Raises BadInput, OSError.
+    """Make the entries in a settings file, and in its confined projects, fit the hooks that the file has now.
 
-    ``projects`` are those that its hooks gate. ``confining`` has the `entries` and the `repositories` of newly confined
-    installations, by the key of `_list_installations`.
+    ``projects`` are those that its hooks gate. ``confining`` describes newly confined installations, by the key of
+    `_list_installations`: the `entries` for this file, the `local` entries by the path of a project's own settings, and
+    the `repositories`. Raises BadInput, before anything is written, or OSError.
     """
-    record = _read_record(user_folder / _RECORD)
-    earlier = record.pop(str(file.resolve()), {"confined": {}, "changes": []})
-    before = json.loads(file.read_bytes() or b"{}") if file.exists() else {}
-    settings, installations = deepcopy(before), _list_installations(before, projects)
+    record = _read_record(user_folder / SANDBOX_RECORD)
+    earlier: dict[str, Any] = {"confined": {}, "changes": [], "local": {}} | record.pop(str(file.resolve()), {})
+    installations = _list_installations(_read_settings(file), projects)
     confined = {
         name: one
         for name, one in {**earlier["confined"], **(confining or {})}.items()
         if name in installations and CONFINED in installations[name][1].split()
     }
-    undo_changes(settings, earlier["changes"])
     needed = [_build_hook_entries(url) for url, _ in installations.values()]
-    needed += [one["entries"] for one in confined.values()]
-    try:
-        changes = [change for entries in needed for change in add_entries(settings, entries)]
-    except TypeError as error:
-        raise BadInput(f"`{file}` is not a valid settings file of Claude Code ({error}); correct it first") from None
-    if settings != before:
-        write_file(file, f"{json.dumps(settings, indent=2, ensure_ascii=False)}\n".encode())
+    needed_locally: dict[str, list[Any]] = {path: [] for path in earlier["local"]}
+    for one in confined.values():
+        needed.append(one["entries"])
+        for path, entries in one.get("local", {}).items():
+            needed_locally.setdefault(path, []).append(entries)
+    settings, changes = _replace_entries(file, earlier["changes"], needed)
+    for path, entries in needed_locally.items():
+        _replace_entries(Path(path), [], entries)  # only to find a damaged file in time
+
+    _write_settings(file, settings)
+    local = {}
+    for path, entries in needed_locally.items():
+        if Path(path).parents[1].is_dir():  # a deleted project must not come back
+            edit = _update_local_file(Path(path), earlier["local"].get(path), entries)
+            local |= {path: edit} if entries else {}
     repositories = {repository for one in confined.values() for repository in one["repositories"]}
     for repository in repositories.union(*(one["repositories"] for one in earlier["confined"].values())):
         _list_placeholders(repository, is_wanted=repository in repositories)
     if installations:
-        record[str(file.resolve())] = {"confined": confined, "changes": changes}
+        record[str(file.resolve())] = {"confined": confined, "changes": changes, "local": local}
     with suppress(OSError):  # with `--settings`, the home folder may be read-only; the hooks work without the record
         if record:
-            write_file(user_folder / _RECORD, json.dumps(record).encode())
+            write_file(user_folder / SANDBOX_RECORD, json.dumps(record).encode())
         else:
-            (user_folder / _RECORD).unlink(missing_ok=True)
+            (user_folder / SANDBOX_RECORD).unlink(missing_ok=True)

@@ -54,8 +54,11 @@ case $workspace in *[!A-Za-z0-9/._-]*)
   workspace=${workspace%\%}
 esac
 
-# After a reboot, the gate of `sluicegate setup` must be started.
-[ "$1" = event ] && [ -f "${0%/*}/start.sh" ] && /bin/sh "${0%/*}/start.sh" "$url" @START@ </dev/null >/dev/null 2>&1
+# After a reboot, the gate of `sluicegate setup` must be started, and another program may have its port.
+if [ -f "${0%/*}/start.sh" ]; then
+  [ "$1" = event ] && start_sec=@START@ || start_sec=0
+  /bin/sh "${0%/*}/start.sh" "$url" $start_sec </dev/null >/dev/null 2>&1 || exit 1
+fi
 
 # The token is not an argument, because every user of the machine can read those.
 answer=$(curl -q --silent --show-error --fail --globoff --max-time @TIMEOUT@ ${ca_file:+--cacert "$ca_file"} \

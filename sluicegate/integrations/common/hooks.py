@@ -52,7 +52,7 @@ from sluicegate.integrations.common.tools import (
 )
 from sluicegate.integrations.registry import load_agents
 from sluicegate.policies.output.loggable import LoggableValue
-from sluicegate.schemas.constraints import find_unenforced
+from sluicegate.schemas.constraints import LEAVING_TAG, find_unenforced
 from sluicegate.schemas.session import Session
 
 RETRY_ADVICE: Final = " To check, make exactly the same call again."
@@ -60,8 +60,6 @@ NOT_ACCEPTED: Final = "This call has not run: the approval service did not accep
 BAD_ARGUMENTS: Final = "This call has not run, because of its arguments: "
 REMEMBER_ADVICE: Final = "After a yes, `sluicegate permits list` or the page Permits may offer to remember it."
 UNUSABLE_EDIT: Final = "This call has not run: a reviewer has changed it in a way that this tool cannot carry out."
-LEAVING_TAG: Final = "leaves_sandbox"
-"""The risk tag of a command that asks to leave the sandbox. No permit for a conversation covers such a tag."""
 UNDECIDED: Final = ("waiting", "paused", "queued")
 _BAD_ARGUMENT_CODES: Final = ("unfit_payload", "not_json", "too_large")
 _TOOL_ERROR: Final = "ToolError"
@@ -153,6 +151,8 @@ async def decide_call(ctx: RequestContext, call: HookCall) -> tuple[CallAnswer, 
         status = await _request_permission(ctx, call, payload, ctx.started_at + options.wait_sec * (not call.defers))
     except Exception as error:  # noqa: BLE001  # see above
         code, detail = explain_error(error)
+        if code == "unavailable":  # the usual advice is for the authors of clients
+            detail = "a part of the gate does not answer; to see why, run `sluicegate status`"
         return CallAnswer(f"{BAD_ARGUMENTS}{detail}" if code in _BAD_ARGUMENT_CODES else NOT_ACCEPTED, detail), None
     if status.state in UNDECIDED:
         return CallAnswer(status.message + RETRY_ADVICE, f"job `{status.job_id}` is {status.state}"), status
@@ -171,6 +171,15 @@ async def decide_call(ctx: RequestContext, call: HookCall) -> tuple[CallAnswer, 
             question += f"\n{REMEMBER_ADVICE}"
     is_edited = digest(permitted) != digest(call.arguments)
     return CallAnswer(arguments=permitted if is_edited else None, question=question), status
+
+
+def describe_where_to_decide(ctx: RequestContext, job_id: str) -> str:
+    """Return a sentence that links to the approval request for which a job waits. It has no final full stop."""
+    if not (url := ctx.jobs.web_url):
+        return "A reviewer can decide at `sluicegate approvals list`"
+    decision = ctx.jobs.get_job(job_id).decision
+    page = f"requests/{decision.request_id}" if decision is not None and decision.request_id else f"jobs/{job_id}"
+    return f"A reviewer can decide at {url}/{quote(page)}"
 
 
 async def _request_permission(ctx: RequestContext, call: HookCall, payload: LoggableValue, until: float) -> JobStatus:
@@ -198,7 +207,12 @@ async def _request_permission(ctx: RequestContext, call: HookCall, payload: Logg
     )
     while True:  # retry if an identical call won the race; the request's timeout bounds the loop
         async with ctx.calls.join_or_submit(series, claim, submit) as job_id:
-            job = await _wait_for_decision(ctx, job_id, until, can_prompt=call.can_prompt)
+            try:
+                job = await _wait_for_decision(ctx, job_id, until, can_prompt=call.can_prompt)
+            except asyncio.CancelledError:  # an agent ends its hook when the user presses Escape
+                if not call.defers:
+                    ctx.calls.run_in_background(ctx.calls.cancel(job_id, claim))
+                raise
             job, permission = await jobs.take_permission(job.job_id, claim, expected, 0, ctx.check_not_revoked)
         if not job.by_agent or job.runner in (None, derive_runner_id(claim)):
             return await ctx.build_status(job, permission)
@@ -301,8 +315,7 @@ async def _answer_call(ctx: RequestContext, agent: CodingAgent, event: ToolCall)
         return answer
     if status.state == "waiting":
         # Some agents show their user only what the model reads, so the link is in both texts.
-        place = f"{url}/jobs/{quote(status.job_id)}" if (url := ctx.jobs.web_url) else "`sluicegate approvals list`"
-        link = f"A reviewer can decide at {place}"
+        link = describe_where_to_decide(ctx, status.job_id)
         return CallAnswer(f"{answer.refusal} {link}", f"{answer.for_user}. {link}")
     problem = None
     if answer.question is not None and not event.can_prompt:

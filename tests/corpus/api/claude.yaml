@@ -21,6 +21,9 @@ rules:
   - id: leaving-the-sandbox
     match: { topics: ["job.claude.bash"], risk_tags: [leaves_sandbox] }
     decision: require_approval
+  - id: publishing
+    match: { topics: ["job.claude.bash"], risk_tags: [publish] }
+    decision: require_approval
   - id: other-tools
     match: { topics: ["job.claude.*", "job.hooked.*"] }
     decision: allow

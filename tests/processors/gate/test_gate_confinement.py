@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from sluicegate.integrations.common.hooks import LEAVING_TAG
-from sluicegate.schemas.constraints import CONFINED
+from sluicegate.schemas.constraints import CONFINED, LEAVING_TAG
 from tests.support.worlds.permit_world import PermitWorld, draft_coding_files, run_under_users_permit
 
 

@@ -16,7 +16,7 @@ _SETTINGS: Final = {
     ".config/opencode/opencode.jsonc": """{
   "$schema": "https://opencode.ai/config.json",
   // I push by hand.
-  "permission": { "bash": { "git push*": "deny" } },
+  "permission": { "bash": { "git log*": "deny" } },
   "share": "disabled",
 }
 """,
