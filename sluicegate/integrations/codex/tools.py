@@ -15,10 +15,6 @@ from sluicegate.integrations.common.tools import MCP, SharedCall, Tool, convert_
 UNHOOKED: Final = frozenset({"exec", "wait", "write_stdin", "tool_search", "web_search"})
 """The tools for which Codex runs no hook. It does run hooks for each tool that a script of `exec` calls."""
 _UNNAMED_NAMESPACES: Final = ("functions", "goals", "message_user")
-_AGENT_ARGUMENTS: Final = frozenset(
-    {"message", "target", "task_name", "agent_type", "model", "reasoning_effort"}
-    | {"fork_context", "fork_turns", "interrupt"}
-)
 
 
 def _convert_patch(arguments: dict[str, Any]) -> SharedCall | None:
@@ -30,14 +26,13 @@ def _convert_image(arguments: dict[str, Any]) -> SharedCall | None:
     return ("Read", {"file_path": arguments["path"]}) if is_understood else None
 
 
-def _convert_message(arguments: dict[str, Any]) -> SharedCall | None:
-    """Convert a message to a subagent. The argument `items` is not understood, because it can attach any file."""
-    if "message" not in arguments or not arguments.keys() <= _AGENT_ARGUMENTS:
-        return None
-    return "Agent", {"prompt" if key == "message" else key: value for key, value in arguments.items()}
-
-
-_MESSAGE: Final = Tool(convert=_convert_message)
+_MESSAGE: Final = Tool(
+    "Agent",
+    {"message": "prompt"},
+    kept="target task_name agent_type model reasoning_effort fork_context fork_turns interrupt",
+    required="message",
+)
+"""A message to a subagent. The argument `items` is not listed, because it can attach any file."""
 _MESSAGE_WITH_FILES: Final = _MESSAGE._replace(reason="It can attach files to a message for a subagent")
 
 TOOLS: Final = {

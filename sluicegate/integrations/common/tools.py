@@ -40,6 +40,12 @@ class Tool(NamedTuple):
     Attributes:
         shared: The shared tool that does the same, such as `Bash`. It is empty if there is none.
         arguments: The shared tool's name for each argument that has another name there.
+        kept: The arguments that keep their names, separated by spaces. If this is set, a call counts as the shared tool
+            only if all its arguments are known: they are here, in ``arguments`` or in ``ignored``.
+        ignored: The arguments that the shared call leaves out.
+        required: An argument without which a call does not count as the shared tool.
+        is_understood: A further condition, which gets the agent's own arguments.
+        spell_path: Returns the spelling of the shared call's `file_path` or `path` that the gate should judge.
         convert: In place of ``shared``, for a tool that needs more than new names. It returns None for a call that it
             does not understand. A reviewer cannot edit such a call.
         reason: For a tool that has no shared equivalent: why a draft holds it, as a sentence that begins with "It".
@@ -47,8 +53,39 @@ class Tool(NamedTuple):
 
     shared: str = ""
     arguments: Mapping[str, str] = {}
+    kept: str | None = None
+    ignored: frozenset[str] = frozenset()
+    required: str | None = None
+    is_understood: Callable[[dict[str, Any]], bool] = lambda _given: True
+    spell_path: Callable[[str], str] = str
     convert: Callable[[dict[str, Any]], SharedCall | None] | None = None
     reason: str = ""
+
+    def translate(self, given: dict[str, Any]) -> SharedCall | None:
+        """Return the shared call for the agent's own arguments, or None if the call does not count as one."""
+        if self.convert is not None:
+            return self.convert(given)
+        if not self.shared or not self._has_expected_names(given) or not self.is_understood(given):
+            return None
+        renamed = {self.arguments.get(key, key): value for key, value in given.items() if key not in self.ignored}
+        for key in ("file_path", "path"):
+            if isinstance(path := renamed.get(key), str):
+                renamed[key] = self.spell_path(path)
+        return self.shared, renamed
+
+    def _has_expected_names(self, given: dict[str, Any]) -> bool:
+        if self.required is not None and self.required not in given:
+            return False
+        others = given.keys() - self.arguments.keys() - self.ignored
+        if self.kept is not None:
+            return others <= {*self.kept.split()}
+        # With `{"path": ".env", "file_path": "a.py"}`, the gate could judge another file than the tool opens.
+        return others.isdisjoint(self.arguments.values())
+
+
+def escape_tilde(path: str) -> str:
+    """Spell the path of a tool for which `~` is an ordinary name. The gate would take it for the home folder."""
+    return f"./{path}" if path.startswith("~") else path
 
 
 def derive_topic(tool_name: str, server: str = SERVER) -> str:
@@ -70,15 +107,8 @@ def to_shared_call(agent_name: str, tools: Mapping[str, Tool], name: str, argume
     """Return the call that the gate judges, for a call of an agent's own tool."""
     if name.startswith(MCP):
         return name, arguments
-    tool, own = tools.get(name, Tool()), (f"{agent_name}_{name}", arguments)
-    if not isinstance(arguments, dict):
-        return own
-    if tool.convert is not None:
-        return tool.convert(arguments) or own
-    # With `{"path": ".env", "file_path": "a.py"}`, the gate could judge another file than the tool opens.
-    if not tool.shared or not arguments.keys().isdisjoint({*tool.arguments.values()} - {*tool.arguments}):
-        return own
-    return tool.shared, {tool.arguments.get(key, key): value for key, value in arguments.items()}
+    shared = tools.get(name, Tool()).translate(arguments) if isinstance(arguments, dict) else None
+    return shared or (f"{agent_name}_{name}", arguments)
 
 
 def to_own_arguments(agent_name: str, tools: Mapping[str, Tool], name: str, shared: SharedCall) -> Any:

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import shlex
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from sluicegate.integrations.common.agent import FileEdit
+from sluicegate.integrations.common.commented_json import parse_settings
 from sluicegate.integrations.common.hook_script import (
     AGENT_TIMEOUT_SEC,
     BLOCKED,
@@ -26,7 +26,6 @@ from sluicegate.integrations.copilot.events import ERROR_WARNING, build_refusal,
 _PROJECT_SETTINGS: Final = tuple(
     f"{folder}/{name}.json" for folder in (".github/copilot", ".claude") for name in ("settings", "settings.local")
 )
-_STRING_OR_COMMENT: Final = re.compile(r'("(?:\\.|[^"\\])*")|//[^\n]*|/\*.*?\*/', re.DOTALL)
 # A line of the type `progress` is shown to the user. A version that does not know it still obeys the exit code.
 _SHOW_MESSAGE: Final = (
     """case $answer in '{"message":'*) printf '{"type":"progress",%s\\n%s\\n' "${answer#?}" "$answer"; exit 2; esac"""
@@ -68,9 +67,8 @@ def list_edits(script: Path) -> list[FileEdit]:
 
 def _read_settings(file: Path) -> dict[str, Any]:
     """Return the settings in a file, which may have comments and trailing commas; none if it cannot be parsed."""
-    with suppress(OSError, ValueError, TypeError):
-        text = _STRING_OR_COMMENT.sub(lambda match: match[1] or "", file.read_text(encoding="utf-8-sig"))
-        return dict(json.loads(re.sub(r",(\s*[}\]])", r"\1", text)))
+    with suppress(OSError, ValueError):
+        return parse_settings(file.read_text(encoding="utf-8-sig"), allows_trailing_commas=True)
     return {}
 
 

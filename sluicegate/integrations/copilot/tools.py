@@ -13,7 +13,7 @@ import re
 from functools import partial
 from typing import Any, Final
 
-from sluicegate.integrations.common.tools import MCP, SharedCall, Tool, convert_patch, to_shared_call
+from sluicegate.integrations.common.tools import MCP, SharedCall, Tool, convert_patch, escape_tilde, to_shared_call
 
 NAME: Final = "copilot"
 _NAME_LENGTH_MAX: Final = 64
@@ -21,22 +21,6 @@ _NAME_LENGTH_MAX: Final = 64
 _MCP_NAME: Final = re.compile(r"([A-Za-z0-9]+(?:_[A-Za-z0-9]+)*)-(\w+)", re.ASCII)
 _SEARCH_OPTIONS: Final = frozenset("pattern output_mode glob type -i -A -B -C -n head_limit multiline".split())
 _UNKNOWN_ARGUMENTS: Final = "It has arguments that Sluicegate does not know"
-
-
-def _to_literal(path: Any) -> Any:
-    """Copilot CLI takes `~` for the name of a folder, whereas the gate would take it for the home folder."""
-    return f"./{path}" if isinstance(path, str) and path.startswith("~") else path
-
-
-def _rename(shared: str, names: dict[str, str], known: list[str], arguments: dict[str, Any]) -> SharedCall | None:
-    if known[0] not in arguments or not arguments.keys() <= {*known}:
-        return None
-    return shared, {names.get(key, key): _to_literal(one) if key == "path" else one for key, one in arguments.items()}
-
-
-def _describe(shared: str, known: str, **names: str) -> Tool:
-    """Describe a tool that has the arguments in ``known``, of which the first is required."""
-    return Tool(arguments=names, convert=partial(_rename, shared, names, known.split()), reason=_UNKNOWN_ARGUMENTS)
 
 
 def _convert_search(arguments: dict[str, Any]) -> SharedCall | None:
@@ -50,7 +34,7 @@ def _convert_search(arguments: dict[str, Any]) -> SharedCall | None:
         return None
     # With "a.txt .env", the tool searches both files. An empty list may mean the working folder.
     paths += [part for path in paths for part in path.split()] + ["."] * ([] in given)
-    found = [*dict.fromkeys(map(_to_literal, paths))]
+    found = [*dict.fromkeys(map(escape_tilde, paths))]
     return "Grep", options | ({"path": found[0] if len(found) == 1 else found} if found else {})
 
 
@@ -59,30 +43,34 @@ def _convert_patch(arguments: dict[str, Any]) -> SharedCall | None:
 
 
 _SEARCH: Final = Tool(arguments={"paths": "path"}, convert=_convert_search, reason=_UNKNOWN_ARGUMENTS)
+_tool: Final = partial(Tool, spell_path=escape_tilde, reason=_UNKNOWN_ARGUMENTS)
 TOOLS: Final = {
-    "bash": _describe("Bash", "command description shellId mode detach initial_wait"),
-    "view": _describe("Read", "path view_range forceReadLargeFiles", path="file_path"),
-    "create": _describe("Write", "path file_text", path="file_path", file_text="content"),
-    "edit": _describe("Edit", "path old_str new_str", path="file_path", old_str="old_string", new_str="new_string"),
+    "bash": _tool("Bash", kept="command description shellId mode detach initial_wait", required="command"),
+    "view": _tool("Read", {"path": "file_path"}, kept="view_range forceReadLargeFiles", required="path"),
+    "create": _tool("Write", {"path": "file_path", "file_text": "content"}, kept="", required="path"),
+    "edit": _tool(
+        "Edit", {"path": "file_path", "old_str": "old_string", "new_str": "new_string"}, kept="", required="path"
+    ),
     "apply_patch": Tool(convert=_convert_patch, reason=_UNKNOWN_ARGUMENTS),
     "grep": _SEARCH,
     "rg": _SEARCH,
     "glob": Tool("Glob"),
-    "web_fetch": _describe("WebFetch", "url max_length start_index raw"),
-    "web_search": _describe("WebSearch", "query"),
-    "task": _describe(
+    "web_fetch": _tool("WebFetch", kept="url max_length start_index raw", required="url"),
+    "web_search": _tool("WebSearch", kept="query", required="query"),
+    "task": _tool(
         "Agent",
-        "prompt description agent_type name model reasoning_effort context_tier mode",
-        agent_type="subagent_type",
+        {"agent_type": "subagent_type"},
+        kept="prompt description name model reasoning_effort context_tier mode",
+        required="prompt",
     ),
-    "write_agent": _describe("Agent", "message agent_id agent_ids scope", message="prompt"),
+    "write_agent": _tool("Agent", {"message": "prompt"}, kept="agent_id agent_ids scope", required="message"),
     "read_agent": Tool("TaskOutput"),
     "list_agents": Tool("ListAgents"),
     "read_bash": Tool("TaskOutput"),
     "stop_bash": Tool("TaskStop"),
     "list_bash": Tool("TaskList"),
     # The session's own database has the to-do list. Copilot CLI refuses `ATTACH`, `VACUUM INTO` and `load_extension`.
-    "sql": _describe("TodoWrite", "query description"),
+    "sql": _tool("TodoWrite", kept="query description", required="query"),
     "ask_user": Tool("AskUserQuestion"),
     "exit_plan_mode": Tool("ExitPlanMode"),
     "task_complete": Tool("ReportFindings"),

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from sluicegate.integrations.common.agent import FileEdit
+from sluicegate.integrations.common.commented_json import blank_comments, parse_settings
 from sluicegate.integrations.common.hook_script import AGENT_TIMEOUT_SEC, QUIET_SHELL, UNREVIEWED, build_command
 from sluicegate.integrations.gemini.events import deny
 
@@ -37,7 +38,6 @@ _REFUSE_EDITORS: Final = (
 )
 """An editor starts Gemini CLI with one of these options. No event tells, and only the hook for the prompt runs then."""
 _MANIFEST: Final = {"name": HOOK_NAME, "version": "1.0.0", "description": "Sends each tool call to Sluicegate."}
-_STRING_OR_COMMENT: Final = re.compile(r'("(?:[^"\\]|\\.)*")|//[^\n]*|/\*.*?\*/', re.DOTALL)
 _SEPARATORS: Final = re.compile(r"[\s,:]*")
 
 
@@ -71,20 +71,9 @@ class _Item(NamedTuple):
     end: int
 
 
-def _blank_comments(text: str) -> str:
-    return _STRING_OR_COMMENT.sub(lambda found: found[1] or re.sub(r"[^\n]", " ", found[0]), text)
-
-
-def _parse(text: str) -> dict[str, Any]:
-    settings = json.loads(_blank_comments(text).strip() or "{}")
-    if not isinstance(settings, dict):
-        raise ValueError("it is not an object")  # noqa: TRY004  # `FileEdit` asks for this class
-    return settings
-
-
 def _list_items(text: str, path: tuple[str, ...]) -> tuple[int, list[_Item]]:
     """Return where the object or list at a path opens, and its members. Of two equal keys, the last one counts."""
-    plain, decode = _blank_comments(text), json.JSONDecoder().raw_decode
+    plain, decode = blank_comments(text), json.JSONDecoder().raw_decode
     opening = plain.index("{")
     if path:
         opening = [item for item in _list_items(text, path[:-1])[1] if item.key == path[-1]][-1].value_start
@@ -114,7 +103,7 @@ def _append(text: str, path: tuple[str, ...], key: str | None, value: Any) -> st
 
 def _delete(text: str, items: list[_Item], index: int) -> str:
     """Delete a member and one comma, but keep the comments around them."""
-    item, plain = items[index], _blank_comments(text)
+    item, plain = items[index], blank_comments(text)
     start = len(text[: item.start].rstrip())
     if plain[start - 1] == " ":  # the line break ends a comment
         start = item.start
@@ -136,7 +125,7 @@ def _is_ours(group: Any) -> bool:
 
 
 def _get_hooks(text: str) -> dict[str, Any]:
-    hooks = _parse(text).get("hooks", {})
+    hooks = parse_settings(text).get("hooks", {})
     if not isinstance(hooks, dict) or not all(isinstance(hooks.get(event, []), list) for event in _ON_FAILURE):
         raise ValueError("`hooks` is not an object of lists")
     return hooks
@@ -157,9 +146,9 @@ def _remove_if_empty(text: str, path: tuple[str, ...]) -> str:
 
 def add_hooks(script: Path, text: str) -> str:
     """Return settings with the current hooks. Raises ValueError."""
-    if not _blank_comments(text).strip():
+    if not blank_comments(text).strip():
         text = f"{text}\n{{}}\n".lstrip()
-    if "hooks" not in _parse(text):
+    if "hooks" not in parse_settings(text):
         text = _append(text, (), "hooks", {})
     for event, group in build_hooks(script).items():
         hooks = _get_hooks(text)
@@ -194,7 +183,7 @@ def list_edits(script: Path) -> list[FileEdit]:
 
 def _read_settings(file: Path) -> dict[str, Any]:
     with suppress(OSError, ValueError):  # Gemini CLI does not start with settings that it cannot parse
-        return _parse(file.read_text())
+        return parse_settings(file.read_text())
     return {}
 
 

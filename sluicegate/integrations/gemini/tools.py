@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from sluicegate.integrations.common.tools import MCP, SharedCall, Tool, to_shared_call
@@ -65,21 +65,9 @@ def _has_plain_file(given: dict[str, Any]) -> bool:
     return _is_plain_path(given.get("file_path"))
 
 
-def _build_tool(
-    shared: str, kept: str, renamed: dict[str, str], is_understood: Callable[[dict[str, Any]], bool], reason: str
-) -> Tool:
-    """Return a tool that counts as ``shared`` only if all its arguments are known and ``is_understood`` agrees."""
-    known = {*kept.split(), *renamed, *IGNORED_ARGUMENTS}
-
-    def convert(given: dict[str, Any]) -> SharedCall | None:
-        if not given.keys() <= known or not is_understood(given):
-            return None
-        arguments = {renamed.get(key, key): value for key, value in given.items() if key not in IGNORED_ARGUMENTS}
-        if shared == "Edit":  # the call must look the same before and after `pin_path`
-            arguments["file_path"] = re.sub(r"^\./(?![/~])", "", arguments["file_path"])
-        return shared, arguments
-
-    return Tool(arguments=renamed, convert=convert, reason=reason)
+def _unpin_path(path: str) -> str:
+    """A call must look the same before and after `pin_path`."""
+    return re.sub(r"^\./(?![/~])", "", path)
 
 
 def pin_path(tool: str, arguments: dict[str, Any]) -> dict[str, Any]:
@@ -112,30 +100,36 @@ def _convert_fetch(given: dict[str, Any]) -> SharedCall | None:
 
 
 _UNCLEAR_PATH: Final = "It has an unknown argument, or a path that Gemini CLI rewrites"
-_GREP: Final = _build_tool(
+_tool: Final = partial(Tool, ignored=IGNORED_ARGUMENTS)
+_GREP: Final = _tool(
     "Grep",
-    "pattern exclude_pattern names_only case_sensitive fixed_strings after before no_ignore max_matches_per_file "
-    "total_max_matches",
     {"dir_path": "path", "include_pattern": "glob"},
-    _is_plain_search,
-    "It searches ignored files, or has an argument that the gate could misread",
+    kept="pattern exclude_pattern names_only case_sensitive fixed_strings after before no_ignore max_matches_per_file "
+    "total_max_matches",
+    is_understood=_is_plain_search,
+    reason="It searches ignored files, or has an argument that the gate could misread",
 )
 TOOLS: Final[dict[str, Tool]] = {
-    SHELL: _build_tool(
+    SHELL: _tool(
         "Bash",
-        "command description dir_path delay_ms",
         {"is_background": "run_in_background"},
-        lambda given: _runs_as_written(given.get("command")) and isinstance(given.get("dir_path", ""), str),
-        "It asks for more than the sandbox allows, or runs a command that Gemini CLI rewrites",
+        kept="command description dir_path delay_ms",
+        is_understood=lambda given: (
+            _runs_as_written(given.get("command")) and isinstance(given.get("dir_path", ""), str)
+        ),
+        reason="It asks for more than the sandbox allows, or runs a command that Gemini CLI rewrites",
     ),
-    "read_file": _build_tool("Read", "file_path start_line end_line", {}, _has_plain_file, _UNCLEAR_PATH),
-    "write_file": _build_tool("Write", "file_path content", {}, _has_plain_file, _UNCLEAR_PATH),
-    "replace": _build_tool(
+    "read_file": _tool(
+        "Read", kept="file_path start_line end_line", is_understood=_has_plain_file, reason=_UNCLEAR_PATH
+    ),
+    "write_file": _tool("Write", kept="file_path content", is_understood=_has_plain_file, reason=_UNCLEAR_PATH),
+    "replace": _tool(
         "Edit",
-        "file_path instruction old_string new_string",
         {"allow_multiple": "replace_all"},
-        _has_plain_file,
-        _UNCLEAR_PATH,
+        kept="file_path instruction old_string new_string",
+        is_understood=_has_plain_file,
+        spell_path=_unpin_path,
+        reason=_UNCLEAR_PATH,
     ),
     "grep_search": _GREP,
     "search_file_content": _GREP,  # its former name, which still works
@@ -144,12 +138,12 @@ TOOLS: Final[dict[str, Tool]] = {
     "read_many_files": Tool(reason="It reads files by patterns that the gate does not follow"),
     "web_fetch": Tool(convert=_convert_fetch, reason="It names an address that the gate could misread"),
     "google_web_search": Tool("WebSearch"),
-    "invoke_agent": _build_tool(
+    "invoke_agent": _tool(
         "Agent",
-        "prompt",
         {"agent_name": "subagent_type"},
-        lambda given: given.get("agent_name") in _LOCAL_SUBAGENTS,
-        "It starts a subagent that may run on another machine, where no hook sees its calls",
+        kept="prompt",
+        is_understood=lambda given: given.get("agent_name") in _LOCAL_SUBAGENTS,
+        reason="It starts a subagent that may run on another machine, where no hook sees its calls",
     ),
     "complete_task": Tool("StructuredOutput"),
     "activate_skill": Tool("Skill", {"name": "skill"}),
