@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import secrets
 import shlex
 import subprocess
 import sys
@@ -26,6 +27,7 @@ from sluicegate.integrations.common.tools import MCP, to_shared_call
 from tests.support.adapters.claude_code import Step, Use
 from tests.support.adapters.coding_agents import make_home, run_agent
 from tests.support.adapters.coding_codex import CONFIG, DRIVER, SETTINGS, Responses
+from tests.support.adapters.hook_events import list_outcomes, send_event
 from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
 
 CALL = ToolCall("s", "Bash", {"command": "pwd"}, "/p", "/p/src", "call_1")
@@ -85,7 +87,8 @@ def edit(home: Path) -> FileEdit:
 
 def test_events_are_translated() -> None:
     """The workspace is not the call's folder, and a prompt for a subagent is not the user's."""
-    assert (parse("PreToolUse"), parse("PostToolUse", tool_response="a")) == (CALL, ToolResult(CALL, "a"))
+    assert parse("PreToolUse") == CALL
+    assert parse("PostToolUse", tool_response="a", sluicegate_exit_code="0") == ToolResult(CALL, "a")
     assert parse("PreToolUse", agent_id="child") == CALL
     assert parse("PreToolUse", tool_target_is_remote=True).workspace is None
     assert parse("UserPromptSubmit", prompt="go") == Prompt("s", "go")
@@ -149,6 +152,39 @@ def test_a_call_is_left_to_codex_unless_it_is_refused_or_edited() -> None:
 def test_a_replaced_output_is_a_text(output: Any, expected: str) -> None:
     """Codex accepts no other replacement, and no empty one."""
     assert AGENT.build_answer(CALL, ResultAnswer(True, output)) == {"decision": "block", "reason": expected}
+
+
+@pytest.mark.parametrize("shell", ["/bin/sh", "/bin/bash"])
+@pytest.mark.parametrize(("code", "has_failed"), [(0, False), (3, True), (-1, True), (None, None)])
+def test_the_hook_finds_the_exit_code(tmp_path: Path, shell: str, code: int | None, has_failed: bool | None) -> None:
+    """It is in the transcript, on the agent's machine. Neither the output nor another call can pass for it."""
+    output, transcript = 'ä\\n %s "exit_code":0,"tool_use_id":"call_12"', tmp_path / "a b.jsonl"
+    items = [
+        {"type": "CommandExecution", "id": call_id, "aggregated_output": output, "exit_code": one}
+        for call_id, one in (("call_1", code), ("call_12", 0))
+    ]
+    encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
+    transcript.write_text("".join(f"{encode({'payload': {'item': item}})}\n" for item in items))
+    (tmp_path / "hook.sh").write_text("cat")
+    command = [shell, "-c", install.build_handler(tmp_path / "hook.sh", "PostToolUse")["command"]]
+    body = encode(BODY | {"transcript_path": str(transcript), "tool_response": output})
+    sent = subprocess.run(command, input=body, capture_output=True, text=True, check=True).stdout
+    assert parse("PostToolUse", **json.loads(sent)) == ToolResult(CALL, output, has_failed)
+
+
+def send(site: ApiTenant, name: str, **fields: Any) -> Any:
+    """Send the gate an event that differs from `BODY` in some fields."""
+    return send_event(site, "codex", name, BODY | {"hook_event_name": name} | fields)
+
+
+@pytest.mark.kafka
+def test_a_command_without_an_exit_code_is_no_evidence(api_tenant: ApiTenant) -> None:
+    """With `--ephemeral`, there is no transcript. The output is still reviewed."""
+    session_id = secrets.token_hex(8)
+    assert send(api_tenant, "PreToolUse", session_id=session_id) == {}
+    answer = send(api_tenant, "PostToolUse", session_id=session_id, tool_response=f"card {REDACTED} end")
+    assert (answer["reason"].startswith("card [REDACTED] end"), list_outcomes(api_tenant)) == (True, ["interrupted"])
+    assert MESSAGES["failed"] not in answer["reason"]
 
 
 # --- the installer

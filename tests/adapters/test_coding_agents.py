@@ -21,6 +21,7 @@ from sluicegate.integrations.common.hooks import RETRY_ADVICE
 from sluicegate.integrations.common.install import are_hooks_installed, get_own_file
 from sluicegate.integrations.registry import NAMES, load_agents
 from tests.support.adapters.coding_agents import run_agent
+from tests.support.adapters.hook_events import list_outcomes
 from tests.support.adapters.machine import Machine
 from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
 
@@ -61,10 +62,12 @@ def test_calls_are_judged_and_outputs_are_reviewed(machine: Machine) -> None:
     assert [REDACTED in model.read, HELD in model.read] == [False, False]
     assert [(project / name).read_text() for name in ("a.txt", "secrets.json")] == ["new\n", "old\n"]
     assert ((project / "src").exists(), "ran" in model.results[0]) == (True, True)
+    assert list_outcomes(machine.site) == ["succeeded", "succeeded", "failed", "succeeded"]  # one output is held
 
     (run,) = TraceReader(*list_histories())
     assert (run.workspace, run.prompts) == (str(project), ["Read https://named.invalid/a"])
     assert [call.tool for call in run.calls] == [*["Bash"] * 6, "Edit", "Edit"]
+    assert [run.calls[number].has_failed for number in (0, 5)] == [False, True]
     assert (run.calls[2].arguments["command"], run.calls[2].cwd) == ("rm -r src", str(project))
 
 

@@ -139,6 +139,16 @@ def test_an_error_is_reviewed_but_cannot_be_replaced() -> None:
     assert build_answer(event, ResultAnswer()) == {}
 
 
+@pytest.mark.parametrize("code", [0, 3])
+def test_a_command_has_failed_if_its_last_line_says_so(code: int) -> None:
+    """Copilot CLI calls that a success, so the output can be replaced, unlike an error."""
+    text = f"<shellId: 0 completed with exit code {3 - code}>\n<shellId: 0 completed with exit code {code}>"
+    result = {"toolResult": {"resultType": "success", "textResultForLlm": text}}
+    event = parse_event("postToolUse", SESSION | LS | result, None)
+    assert event == ToolResult(CALL, text, has_failed=code != 0)
+    assert build_answer(event, ResultAnswer(True, "a"))["modifiedResult"]["textResultForLlm"] == "a"
+
+
 def test_the_command_shows_the_user_why_a_call_is_refused(tmp_path: Path) -> None:
     """Copilot CLI prints a line of the type `progress`, and takes the other line as the answer."""
     script, answer = tmp_path / "copilot.sh", build_answer(CALL, CallAnswer("no", "why"))

@@ -168,6 +168,20 @@ def test_an_mcp_tool_gets_its_servers_topic_only_if_the_server_is_certain(server
     assert parse("BeforeTool", tool_name="mcp_my_shop_pay", tool_input={}, **context).tool == tool
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Output: a\nSignal: 9\nProcess Group PGID: 12913",
+        "Command was automatically cancelled because it exceeded the timeout of 5.0 minutes without output.",
+        "Command was cancelled by user before it could complete.",
+    ],
+)
+def test_a_command_that_was_killed_has_failed(text: str) -> None:
+    """Such a command has no exit code."""
+    response = {"llmContent": f"<untrusted_context>\n{text}\n</untrusted_context>"}
+    assert parse("AfterTool", tool_name=SHELL, tool_input={}, tool_response=response).has_failed
+
+
 def test_review_sees_errors_exit_codes_and_pictures() -> None:
     """A redacted output can only be a text, and the model is told that the call has run."""
 

@@ -22,7 +22,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from sluicegate.admin.trace_files import TraceReader
-from sluicegate.integrations.common.hook_script import Connection, build_command, render_headers, render_script
+from sluicegate.integrations.codex.install import build_handler
+from sluicegate.integrations.common.hook_script import Connection, render_headers, render_script
 from sluicegate.integrations.recorded_runs import RecordedCall
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.streams.kafka.client import Tail
@@ -116,12 +117,16 @@ class CommandHooks(Hooks):
         connection = Connection(f"http://{self._address}", self._headers["Authorization"].removeprefix("Bearer "))
         script.write_text(render_script("codex", "Codex", connection))
         script.with_suffix(".headers").write_text(render_headers(connection))
-        event = {"session_id": "bench", "cwd": WORKSPACE, "tool_name": call.tool, "tool_input": call.arguments}
-        event |= {"tool_use_id": f"call_{secrets.token_hex(8)}", "tool_response": call.output}
+        transcript, call_id = self._folder / "rollout.jsonl", f"call_{secrets.token_hex(8)}"
+        encode = json.JSONEncoder(separators=(",", ":")).encode
+        with transcript.open("a") as file:
+            print(encode({"item": {"type": "CommandExecution", "id": call_id, "exit_code": 0}}), file=file)
+        event = {"session_id": "bench", "transcript_path": str(transcript), "cwd": WORKSPACE, "tool_name": call.tool}
+        event |= {"tool_input": call.arguments, "tool_response": call.output, "tool_use_id": call_id}
         added_sec = 0.0
-        for name, on_failure in (("PreToolUse", None), ("PostToolUse", {"failed": True})):
-            command, began = ["/bin/sh", "-c", build_command(script, name, on_failure, WORKSPACE)], time.perf_counter()
-            body = json.dumps(event | {"hook_event_name": name}).encode()
+        for name in ("PreToolUse", "PostToolUse"):
+            command = ["/bin/sh", "-c", build_handler(script, name)["command"].replace("$PWD", WORKSPACE)]
+            body, began = encode(event | {"hook_event_name": name}).encode(), time.perf_counter()
             answer = subprocess.run(command, input=body, capture_output=True, check=True, timeout=60).stdout
             added_sec += time.perf_counter() - began
             if json.loads(answer):

@@ -10,6 +10,8 @@ from sluicegate.integrations.common.agent import CallAnswer, End, Event, Prompt,
 from sluicegate.integrations.common.tools import LEAVES_SANDBOX
 
 HAS_RUN: Final = "This call has run."
+EXIT_CODE: Final = "sluicegate_exit_code"
+"""The field that our hook adds to the event after a command. It is an empty text if the exit code is unknown."""
 _MEDIA: Final = ("image", "audio", "input_image", "input_audio")
 
 
@@ -29,8 +31,7 @@ def parse_event(name: str, body: dict[str, Any], folder: str | None) -> Event:
         case "PermissionRequest":
             return _parse_request(session_id, body, folder)
         case "PostToolUse":
-            # Codex reports no exit code, and sends this event for no other kind of failure.
-            return ToolResult(_parse_call(session_id, body, folder), body["tool_response"])
+            return ToolResult(_parse_call(session_id, body, folder), body["tool_response"], _has_failed(body))
         case "SessionEnd":
             return End(session_id, is_session_end=True)
     raise ValueError(f"`{name}` is unknown")
@@ -40,6 +41,12 @@ def _get_text(body: dict[str, Any], key: str) -> str:
     if not isinstance(value := body[key], str):
         raise TypeError(f"`{key}` is not a text")
     return value
+
+
+def _has_failed(body: dict[str, Any]) -> bool | None:
+    if body["tool_name"] != "Bash":
+        return False  # Codex sends no event after any other tool has failed
+    return int(code) != 0 if (code := body.get(EXIT_CODE)) else None
 
 
 def _parse_call(session_id: str, body: dict[str, Any], folder: str | None) -> ToolCall:

@@ -26,6 +26,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from sluicegate.integrations.codex.events import EXIT_CODE
 from sluicegate.integrations.common.agent import FileEdit
 from sluicegate.integrations.common.hook_script import AGENT_TIMEOUT_SEC, UNREVIEWED, build_command
 from sluicegate.integrations.common.install import get_own_file
@@ -50,6 +51,22 @@ _NO_TERMINAL: Final = f"unified_exec_tty = false{_MARK}: no hook sees what the m
 _TABLE_START: Final = re.compile(r"^(?=[ \t]*\[)(?![ \t]*\[\[hooks\.\w+\.hooks\]\])", re.MULTILINE)
 _FEATURES: Final = re.compile(r"^[ \t]*\[[ \t]*features[ \t]*\].*\n", re.MULTILINE)
 _UNEDITABLE: Final = "Sluicegate can only edit hooks that are written as tables, such as `[[hooks.PreToolUse]]`"
+_TRANSCRIPT_TAIL_BYTES: Final = 4_000_000
+_ADD_EXIT_CODE: Final = rf"""PATH=/usr/bin:/bin:$PATH; export LC_ALL=C; body=$(cat); code=
+case $body in *'"transcript_path":"'*'"tool_name":"Bash"'*'"tool_use_id":"'*)
+  file=${{body#*'"transcript_path":"'}}; file=${{file%%\"*}}; id=${{body##*'"tool_use_id":"'}}; id=${{id%%\"*}}
+  [ -f "$file" ] && for pause in 0.05 0.25 0; do
+    code=$(tail -c {_TRANSCRIPT_TAIL_BYTES} "$file" | grep -F '"item":{{"type":"CommandExecution","id":"'"$id"'"' |
+      grep -oE '"exit_code":-?[0-9]+') && break
+    sleep $pause
+  done
+esac
+printf '{{"{EXIT_CODE}":"%s",%s' "${{code##*:}}" "${{body#?}}" """
+"""Copies an event, and adds the command's exit code, which only the transcript has.
+
+The hook must read that file, because the gate may be on another machine. Codex writes it in the background, so the line
+can be late. A command's output cannot pass for a field, because its quotation marks are escaped.
+"""
 
 
 class _Hook(NamedTuple):
@@ -79,6 +96,8 @@ def build_handler(script: Path, event: str) -> dict[str, Any]:
     # Codex runs the command in the user's shell, which is `$0`. It takes an answer that follows other text as consent.
     is_heard = """[ "$answer" = '{}' ] || [ -z "$("$0" -c : </dev/null)" ]"""
     command = f"{build_command(script, event, on_failure)}; {is_heard} || {{ echo '{NOISY_SHELL}' >&2; exit 2; }}"
+    if event == "PostToolUse":
+        command = f"({_ADD_EXIT_CODE}) | ({command})"
     return {"type": "command", "command": command, "timeout": AGENT_TIMEOUT_SEC, "onFailure": "block"}
 
 

@@ -47,11 +47,14 @@ class ToolCall(NamedTuple):
 
 
 class ToolResult(NamedTuple):
-    """A tool has run. ``output`` is all that the model would read, as any JSON value."""
+    """A tool has run. ``output`` is all that the model would read, as any JSON value.
+
+    ``has_failed`` is None if the agent does not tell. The call then counts neither for nor against the agent.
+    """
 
     call: ToolCall
     output: Any
-    has_failed: bool = False
+    has_failed: bool | None = False
 
 
 def parse_structured(text: str) -> Any:

@@ -28,7 +28,7 @@ from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.models import JobStatus, Report
 from sluicegate.api.operations import Operation, RequestContext, choose_tool_payload, report_output
 from sluicegate.api.problems import explain_error, to_invalid_request
-from sluicegate.api.status import MESSAGES, WITHHELD
+from sluicegate.api.status import MESSAGES, REDACTED, WITHHELD
 from sluicegate.files.names import tool_topic
 from sluicegate.integrations.common.agent import (
     CallAnswer,
@@ -340,10 +340,17 @@ async def _find_running_job(ctx: RequestContext, event: ToolCall, call: HookCall
     return None
 
 
+def _build_report(event: ToolResult, wait_sec: float) -> Report:
+    if event.has_failed is False:
+        return Report(output=event.output, wait_sec=wait_sec)
+    is_unknown = event.has_failed is None
+    error = {"type": "NoExitCode" if is_unknown else _TOOL_ERROR, "message": event.output}
+    return Report(output={"error": error}, succeeded=False, interrupted=is_unknown, wait_sec=wait_sec)
+
+
 async def _answer_result(ctx: RequestContext, agent: CodingAgent, event: ToolResult) -> ResultAnswer:
     call, wait_sec = _to_hook_call(agent, event.call), parse_options(ctx, CommonOptions).wait_sec
-    output = {"error": {"type": _TOOL_ERROR, "message": event.output}} if event.has_failed else event.output
-    outcome = Report(output=output, succeeded=not event.has_failed, wait_sec=wait_sec)
+    outcome = _build_report(event, wait_sec)
     try:
         job = await await_started_job(ctx, call.tool, partial(_find_running_job, ctx, event.call, call))
         _REPORTING.add(job.job_id)
@@ -359,6 +366,8 @@ async def _answer_result(ctx: RequestContext, agent: CodingAgent, event: ToolRes
             return ResultAnswer(notice=status.notice)
         case ("redacted", False, reviewed) | ("redacted", True, {"error": {"message": reviewed}}):
             return ResultAnswer(True, reviewed, " ".join(filter(None, (status.message, status.notice))))
+        case "redacted", None, {"error": {"message": reviewed}}:  # the status would say that the call has failed
+            return ResultAnswer(True, reviewed, " ".join(filter(None, (REDACTED.strip(), status.notice))))
     return ResultAnswer(True, WITHHELD)
 
 

@@ -21,7 +21,7 @@ from sluicegate.integrations.common.agent import (
     parse_structured,
 )
 from sluicegate.integrations.common.tools import MCP, UNREVIEWED_TAG
-from sluicegate.integrations.copilot.tools import to_own_call
+from sluicegate.integrations.copilot.tools import has_command_failed, to_own_call
 from sluicegate.integrations.recorded_runs import expect_type
 
 ERROR_WARNING: Final = (
@@ -31,6 +31,12 @@ ERROR_WARNING: Final = (
 _NOTIFICATION: Final = "<system_notification>"
 _AUTOPILOT_REMINDER: Final = "You have not yet marked the task as complete"
 _TEXT: Final = "textResultForLlm"
+
+
+class _ToolError(ToolResult):
+    """The result of `postToolUseFailure`. Unlike the output of a failed command, it cannot be replaced."""
+
+    __slots__ = ()
 
 
 def is_users_text(prompt: str) -> bool:
@@ -84,9 +90,11 @@ def parse_event(name: str, body: dict[str, Any], _folder: str | None) -> Event:
             is_mcp = call.tool.startswith(MCP) or "-" in call.tool  # with more hyphens, the server is unknown
             if is_mcp and (parts := _split_objects(text)) != [text]:
                 return ToolResult(call, result | {_TEXT: parts})
-            return ToolResult(call, text if len(result) == 1 else result)
+            return ToolResult(
+                call, text if len(result) == 1 else result, call.tool == "bash" and has_command_failed(text)
+            )
         case "postToolUseFailure":
-            return ToolResult(_parse_call(body), _get_text(body, "error"), has_failed=True)
+            return _ToolError(_parse_call(body), _get_text(body, "error"), has_failed=True)
         case "sessionEnd":
             return End(_get_text(body, "sessionId"), is_session_end=True)
     raise ValueError(f"unknown event `{name}`")
@@ -114,7 +122,7 @@ def build_answer(event: Event, answer: CallAnswer | ResultAnswer | None) -> dict
         return {} if answer.arguments is None else {"modifiedArgs": answer.arguments}
     if answer is None:
         return {}
-    if answer.is_replaced and isinstance(event, ToolResult) and event.has_failed:
+    if answer.is_replaced and isinstance(event, _ToolError):
         return {"additionalContext": ERROR_WARNING}
     replacement = build_replacement(answer.output) if answer.is_replaced else {}
     return replacement | ({"additionalContext": answer.notice} if answer.notice else {})

@@ -20,6 +20,7 @@ _NAME_LENGTH_MAX: Final = 64
 """Providers accept no longer names for tools, so a name of this length may have been shortened."""
 _MCP_NAME: Final = re.compile(r"([A-Za-z0-9]+(?:_[A-Za-z0-9]+)*)-(\w+)", re.ASCII)
 _SEARCH_OPTIONS: Final = frozenset("pattern output_mode glob type -i -A -B -C -n head_limit multiline".split())
+_EXIT_CODE: Final = re.compile(r" (?:completed|exited) with exit code (-?\d+)>$", re.MULTILINE)
 _UNKNOWN_ARGUMENTS: Final = "It has arguments that Sluicegate does not know"
 
 
@@ -101,3 +102,12 @@ def to_own_call(name: str, arguments: Any) -> tuple[str, Any]:
 def translate_call(name: str, arguments: Any) -> SharedCall:
     """Return the call that the gate judges, for a call as Copilot CLI reports it."""
     return to_shared_call(NAME, TOOLS, *to_own_call(name, arguments))
+
+
+def has_command_failed(output: Any) -> bool:
+    """Return whether the output of `bash` has an exit code other than 0. Copilot CLI calls that a success.
+
+    The last code counts. It ends the output, except in a transcript, where the text of a hook can follow.
+    """
+    codes = _EXIT_CODE.findall(output) if isinstance(output, str) else []
+    return bool(codes) and codes[-1] != "0"

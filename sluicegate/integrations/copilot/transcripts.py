@@ -7,7 +7,7 @@ from typing import Any
 
 from sluicegate.integrations.copilot.events import is_users_text
 from sluicegate.integrations.copilot.install import find_home
-from sluicegate.integrations.copilot.tools import translate_call
+from sluicegate.integrations.copilot.tools import has_command_failed, translate_call
 from sluicegate.integrations.recorded_runs import RecordedCall, RecordedRun, expect_type, parse_time_ms
 
 
@@ -42,6 +42,7 @@ class Transcript:
                 call.has_failed = data.get("success") is False
                 part, key = ("error", "message") if call.has_failed else ("result", "content")
                 call.output = expect_type(data.get(part) or {}, dict, f"`data.{part}`", "an object").get(key)
+                call.has_failed |= call.tool == "Bash" and has_command_failed(call.output)
 
     def _note_folder(self, context: dict[str, Any]) -> None:
         """Note the session's folder. A run has one workspace, so a later folder counts as an additional one."""

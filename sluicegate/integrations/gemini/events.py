@@ -20,7 +20,14 @@ from sluicegate.integrations.common.agent import (
     ToolResult,
     parse_structured,
 )
-from sluicegate.integrations.gemini.tools import IGNORED_ARGUMENTS, SHELL, find_cwd, has_exit_code, name_tool, pin_path
+from sluicegate.integrations.gemini.tools import (
+    IGNORED_ARGUMENTS,
+    SHELL,
+    find_cwd,
+    has_command_failed,
+    name_tool,
+    pin_path,
+)
 from sluicegate.integrations.recorded_runs import expect_type
 
 HAS_RUN: Final = "This call has run. This is its reviewed output, although it is shown as an error."
@@ -63,7 +70,7 @@ def _parse_result(call: ToolCall, response: dict[str, Any]) -> ToolResult:
     content, error = response["llmContent"], response.get("error")
     if error is None:
         content = [*map(_unwrap, content)] if isinstance(content, list) else content
-        return ToolResult(call, content, has_exit_code(call.tool, content))
+        return ToolResult(call, content, has_command_failed(call.tool, content))
     message = expect_type(error["message"], str, "`error.message`", "a text")
     is_included = isinstance(content, str) and message in content
     return ToolResult(call, content if is_included else [message, content], has_failed=True)

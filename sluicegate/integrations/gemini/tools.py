@@ -30,7 +30,8 @@ _PLAIN_WRAPPER: Final = re.compile(r"""(?:ba|z)?sh -c (?:'([^']*)'|"([^"$`\\]*)"
 _PLAIN_GLOB: Final = re.compile(r"(?![:!])(?:[^\s,{}]|\{[^\s{}]*\})*")
 _PLAIN_URL: Final = re.compile(r"https?://[!-\[\]-~]+")
 _URL_WITHOUT_SCHEME: Final = re.compile(r"\w\.[a-zA-Z]{2,}(:\d+)?[/?]")
-_EXIT_CODE: Final = re.compile(r"\nExit Code: \d+\n(.*\n){0,2}Process Group PGID: \d+\n</untrusted_context>\Z")
+_EXIT_CODE: Final = re.compile(r"\n(Exit Code|Signal): \w+\n(.*\n){0,2}Process Group PGID: \d+\n</untrusted_context>\Z")
+_CANCELLED: Final = re.compile(r"(<untrusted_context>\n)?Command was (automatically )?cancelled ")
 _LOCAL_SUBAGENTS: Final = ("generalist", "codebase_investigator", "cli_help")
 
 
@@ -185,6 +186,10 @@ def find_cwd(workspace: str | None, tool: str, arguments: dict[str, Any]) -> str
     return posixpath.normpath("/" + posixpath.join(workspace, folder).lstrip("/"))
 
 
-def has_exit_code(tool: str, output: Any) -> bool:
-    """Return whether a command has failed. Gemini CLI says so only in the last lines of the output."""
-    return tool == SHELL and isinstance(output, str) and _EXIT_CODE.search(output[-1_000:]) is not None
+def has_command_failed(tool: str, output: Any) -> bool:
+    """Return whether a command has failed. Gemini CLI says so only in the first or last lines of the output."""
+    return (
+        tool == SHELL
+        and isinstance(output, str)
+        and bool(_CANCELLED.match(output) or _EXIT_CODE.search(output[-1_000:]))
+    )

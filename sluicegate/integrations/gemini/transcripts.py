@@ -14,7 +14,7 @@ from typing import Any, Final
 from sluicegate.integrations.common.tools import to_shared_call
 from sluicegate.integrations.gemini.events import find_users_words
 from sluicegate.integrations.gemini.install import find_config_folder
-from sluicegate.integrations.gemini.tools import NAME, TOOLS, find_cwd, has_exit_code, name_tool
+from sluicegate.integrations.gemini.tools import NAME, TOOLS, find_cwd, has_command_failed, name_tool
 from sluicegate.integrations.recorded_runs import RecordedCall, RecordedRun, expect_type, parse_time_ms
 
 _MCP_TITLE: Final = re.compile(r"(?P<tool>\S+) \((?P<server>.+) MCP Server\)")
@@ -81,7 +81,7 @@ class Transcript:
             self._by_id[call_id] = call
             self.run.calls.append(call)
         call.output = _find_output(given.get("result"))
-        call.has_failed = given.get("status") in ("error", "cancelled") or has_exit_code(name, call.output)
+        call.has_failed = given.get("status") in ("error", "cancelled") or has_command_failed(name, call.output)
         call.is_rejected = given.get("status") == "cancelled" and _REJECTION in str(call.output)[:200]
 
 
