@@ -29,6 +29,7 @@ from tests.support.adapters.coding_agents import make_home, run_agent
 from tests.support.adapters.coding_codex import CONFIG, DRIVER, SETTINGS, Responses
 from tests.support.adapters.hook_events import list_outcomes, send_event
 from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
+from tests.support.waiting import until
 
 CALL = ToolCall("s", "Bash", {"command": "pwd"}, "/p", "/p/src", "call_1")
 BODY = {
@@ -185,6 +186,29 @@ def test_a_command_without_an_exit_code_is_no_evidence(api_tenant: ApiTenant) ->
     answer = send(api_tenant, "PostToolUse", session_id=session_id, tool_response=f"card {REDACTED} end")
     assert (answer["reason"].startswith("card [REDACTED] end"), list_outcomes(api_tenant)) == (True, ["interrupted"])
     assert MESSAGES["failed"] not in answer["reason"]
+
+
+@pytest.mark.kafka
+@pytest.mark.parametrize(
+    ("command", "line", "is_one_job"),
+    [
+        ("apply_patch <<'EOF'\n{}\nEOF\n", "+$a", True),
+        ("cd src && apply_patch <<EOF\n{}\nEOF", "+a", True),
+        ("apply_patch <<EOF\n{}\nEOF", "+a\\\n*** Add File: hidden", False),  # only a shell joins these lines
+        ("pwd", "+a", False),  # another hook has rewritten the command
+    ],
+)
+def test_a_patch_in_a_command_is_one_job(api_tenant: ApiTenant, command: str, line: str, is_one_job: bool) -> None:
+    """This holds only if the gate has judged that very patch. The policy allows the command, but holds a `Write`."""
+    patch, session = f"*** Begin Patch\n*** Add File: a\n{line}\n*** End Patch", {"session_id": secrets.token_hex(8)}
+    inner = session | {"tool_name": "apply_patch", "tool_input": {"command": patch}}
+    inner |= {"tool_use_id": "inner", "parent_tool_use_id": "call_1"}
+    assert send(api_tenant, "PreToolUse", **session, tool_input={"command": command.format(patch)}) == {}
+    assert (send(api_tenant, "PreToolUse", **inner) == {}) is is_one_job
+    if is_one_job:
+        assert send(api_tenant, "PostToolUse", **inner, tool_response="Success") == {}
+        assert list_outcomes(api_tenant) == ["succeeded"]
+    send(api_tenant, "SessionEnd", **session)
 
 
 # --- the installer
@@ -363,8 +387,8 @@ def test_calls_from_scripts_and_subagents_are_gated(gated_home: Path) -> None:
 
 @pytest.mark.kafka
 @pytest.mark.campaign
-def test_calls_that_codex_reports_in_part_still_work(gated_home: Path) -> None:
-    """No event follows a failed patch, and a patch in a shell command has a second pair of events."""
+def test_calls_that_codex_reports_in_part_still_work(gated_home: Path, api_tenant: ApiTenant) -> None:
+    """No event follows a failed patch, and a patch in a shell command has a second event before it."""
     file = Path.cwd() / "src/a.txt"
     file.write_text("old\n")
     failing, patch = DRIVER.edit(file, "absent", "new"), DRIVER.edit(Path("a.txt"), "old", "new")[1]["input"]
@@ -373,6 +397,8 @@ def test_calls_that_codex_reports_in_part_still_work(gated_home: Path) -> None:
     model, _ = run_agent("codex", Path.cwd(), gated_home, failing, failing, in_shell, search, ("goals.get_goal", {}))
     assert ["verification failed" in result for result in model.results[:2]] == [True, True]
     assert (file.read_text(), "Success" in model.results[2], '"goal":null' in model.results[3]) == ("new\n", True, True)
+    outcomes = until(lambda: found if len(found := list_outcomes(api_tenant)) >= 4 else [])
+    assert outcomes == ["succeeded", "succeeded", "interrupted", "interrupted"]
     assert ("multi_agent_v1.send_input" in model.offered_tools, list_unknown(model.offered_tools)) == (True, set())
 
 

@@ -3,10 +3,20 @@
 from __future__ import annotations
 
 import json
+from functools import partial
 from typing import Any, Final
 
-from sluicegate.integrations.codex.tools import choose_name
-from sluicegate.integrations.common.agent import CallAnswer, End, Event, Prompt, ResultAnswer, ToolCall, ToolResult
+from sluicegate.integrations.codex.tools import choose_name, only_applies_patch
+from sluicegate.integrations.common.agent import (
+    CallAnswer,
+    End,
+    Event,
+    OuterCall,
+    Prompt,
+    ResultAnswer,
+    ToolCall,
+    ToolResult,
+)
 from sluicegate.integrations.common.tools import LEAVES_SANDBOX
 
 HAS_RUN: Final = "This call has run."
@@ -58,7 +68,17 @@ def _parse_call(session_id: str, body: dict[str, Any], folder: str | None) -> To
         workspace=None if body.get("tool_target_is_remote") else folder,
         cwd=_get_text(body, "cwd"),  # Codex has applied the argument `workdir`
         call_id=_get_text(body, "tool_use_id"),
+        outer=_find_outer_call(body),
     )
+
+
+def _find_outer_call(body: dict[str, Any]) -> OuterCall | None:
+    """Codex applies the patch of a command such as `apply_patch <<EOF` itself, and reports only the patch's result."""
+    match body:
+        case {"tool_name": "apply_patch", "parent_tool_use_id": str(call_id), "tool_input": {"command": str(patch)}}:
+            if len(body["tool_input"]) == 1 and not body.get("tool_target_is_remote"):
+                return OuterCall(call_id, partial(only_applies_patch, patch))
+    return None
 
 
 def _parse_request(session_id: str, body: dict[str, Any], folder: str | None) -> Event:

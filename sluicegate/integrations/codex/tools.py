@@ -8,6 +8,7 @@ The hooks call `exec_command` by the name `Bash`, and join most other tools to t
 
 from __future__ import annotations
 
+import re
 from typing import Any, Final
 
 from sluicegate.integrations.common.tools import MCP, SharedCall, Tool, convert_patch
@@ -15,6 +16,10 @@ from sluicegate.integrations.common.tools import MCP, SharedCall, Tool, convert_
 UNHOOKED: Final = frozenset({"exec", "wait", "write_stdin", "tool_search", "web_search"})
 """The tools for which Codex runs no hook. It does run hooks for each tool that a script of `exec` calls."""
 _UNNAMED_NAMESPACES: Final = ("functions", "goals", "message_user")
+_PATCH_COMMAND: Final = re.compile(
+    r"(?:cd [\w./][\w./-]* && )?apply_?patch << ?(?P<quote>['\"]?)(?P<end>\w+)(?P=quote)\n(?P<patch>.*)\n(?P=end)\n*",
+    re.DOTALL,
+)
 
 
 def _convert_patch(arguments: dict[str, Any]) -> SharedCall | None:
@@ -90,3 +95,14 @@ def choose_name(name: str, arguments: Any) -> str:
     if name == "Bash" and not (isinstance(arguments, dict) and arguments.keys() == {"command"}):
         return "exec_command"
     return name
+
+
+def only_applies_patch(patch: str, arguments: Any) -> bool:
+    """Return whether a call of `Bash` applies exactly this patch, also if it is read as a shell would read it.
+
+    The gate reads the command in that way, whereas Codex takes the folder and the patch literally.
+    """
+    found = _PATCH_COMMAND.fullmatch(str(arguments.get("command"))) if isinstance(arguments, dict) else None
+    if found is None or found["patch"] != patch or found["end"] in patch.split("\n"):
+        return False
+    return bool(found["quote"]) or re.search(r"[$`\\]", patch) is None

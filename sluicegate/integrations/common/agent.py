@@ -20,6 +20,18 @@ class Prompt(NamedTuple):
     text: str
 
 
+class OuterCall(NamedTuple):
+    """A call that the agent carries out by means of another tool, for which it runs the hooks again.
+
+    Attributes:
+        call_id: The id of the outer call.
+        covers: Given the arguments that the gate has permitted, returns whether they show all that the inner call does.
+    """
+
+    call_id: str
+    covers: Callable[[Any], bool]
+
+
 class ToolCall(NamedTuple):
     """The model has asked for a tool, which has not run yet.
 
@@ -33,6 +45,7 @@ class ToolCall(NamedTuple):
         can_prompt: Whether the agent is certain to ask its user if the answer has a `question`.
         risk_tags: What the arguments do not show to the gate, such as `unreviewed_output`.
         is_only_request: Whether this asks for more rights for a call that is a job already. No result follows.
+        outer: The call that this one carries out. If that call covers this one, both are one job.
     """
 
     session_id: str
@@ -44,6 +57,7 @@ class ToolCall(NamedTuple):
     can_prompt: bool = False
     risk_tags: Sequence[str] = ()
     is_only_request: bool = False
+    outer: OuterCall | None = None
 
 
 class ToolResult(NamedTuple):

@@ -294,8 +294,20 @@ def _to_hook_call(agent: CodingAgent, call: ToolCall) -> HookCall:
     )
 
 
+async def _find_outer_job(ctx: RequestContext, event: ToolCall, call: HookCall) -> TrackedJob | None:
+    """Return the running job whose permission covers this call too, if there is one."""
+    if event.outer is None:
+        return None
+    job = ctx.jobs.find_by_claim(event.outer.call_id, call.prefix)
+    if job is None or job.state != "running":
+        return None
+    return job if event.outer.covers(await ctx.jobs.decrypt_payload(job)) else None
+
+
 async def _answer_call(ctx: RequestContext, agent: CodingAgent, event: ToolCall) -> CallAnswer:
     call = _to_hook_call(agent, event)
+    if await _find_outer_job(ctx, event, call) is not None:
+        return CallAnswer()
     answer, status = await decide_call(ctx, call)
     if status is None:
         return answer
@@ -326,7 +338,7 @@ async def _answer_call(ctx: RequestContext, agent: CodingAgent, event: ToolCall)
 async def _find_running_job(ctx: RequestContext, event: ToolCall, call: HookCall) -> TrackedJob | None:
     """Return the job of a call that has run. The job of another tool could have a more lenient output review."""
     if event.call_id is not None:
-        job = ctx.jobs.find_by_claim(call.claim, call.prefix)
+        job = ctx.jobs.find_by_claim(call.claim, call.prefix) or await _find_outer_job(ctx, event, call)
         return job if job is not None and job.state == "running" else None
     running = [job for job in ctx.jobs.list_open(call.prefix) if job.state == "running" and job.succeeded is None]
     # An older job with the same arguments may be one that the program has refused itself.
