@@ -21,7 +21,7 @@ from sluicegate.integrations.codex import AGENT, install
 from sluicegate.integrations.codex.tools import TOOLS, UNHOOKED, name_tool
 from sluicegate.integrations.command import main
 from sluicegate.integrations.common.agent import CallAnswer, End, FileEdit, Prompt, ResultAnswer, ToolCall, ToolResult
-from sluicegate.integrations.common.hook_script import Connection
+from sluicegate.integrations.common.hook_script import BLOCKED, Connection
 from sluicegate.integrations.common.install import get_own_file, install_hooks
 from sluicegate.integrations.common.tools import MCP, to_shared_call
 from tests.support.adapters.claude_code import Step, Use
@@ -291,6 +291,17 @@ def test_a_shell_that_prints_text_cannot_hide_an_answer(tmp_path: Path, startup:
     variables = {"BASH_ENV": str(tmp_path / "rc")}
     done = subprocess.run(command, env=variables, input="", capture_output=True, text=True, check=False)
     assert (done.returncode, install.NOISY_SHELL in done.stderr) == (code, code == 2)
+
+
+@pytest.mark.parametrize("subcommand", ["exec", "resume"])
+def test_codex_exec_shows_why_a_prompt_is_blocked(tmp_path: Path, subcommand: str) -> None:
+    """The hook writes to its parent's standard error, except in the interactive Codex, which shows the reason."""
+    hook = install.build_handler(tmp_path / "missing.sh", "UserPromptSubmit")["command"]
+    codex = '(exec /bin/sh -c "$1" 2>/dev/null); echo "hook: UserPromptSubmit Blocked $?" >&2'
+    with (tmp_path / "errors").open("w") as errors:
+        subprocess.run(["/bin/sh", "-c", codex, subcommand, hook], stderr=errors, check=True)
+    printed = (tmp_path / "errors").read_text()
+    assert ("Blocked 2" in printed, BLOCKED in printed) == (True, subcommand == "exec" and sys.platform == "linux")
 
 
 # --- transcripts

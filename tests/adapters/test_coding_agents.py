@@ -105,9 +105,7 @@ def test_nothing_runs_if_the_script_is_damaged(machine: Machine, damage: str) ->
     if damage == "deleted":
         script.unlink()
     model = machine.run(machine.driver.shell("touch ran"))
-    # Codex shows a hook's reason only in its terminal interface, and not in `codex exec`.
-    told = "hook: UserPromptSubmit Blocked" if machine.name == "codex" else BLOCKED
-    assert (told in machine.printed + model.read, (machine.project / "ran").exists()) == (True, False)
+    assert (BLOCKED in machine.printed + model.read, (machine.project / "ran").exists()) == (True, False)
 
 
 @pytest.mark.campaign

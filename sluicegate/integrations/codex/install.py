@@ -28,7 +28,7 @@ from typing import Any, Final, NamedTuple
 
 from sluicegate.integrations.codex.events import EXIT_CODE
 from sluicegate.integrations.common.agent import FileEdit
-from sluicegate.integrations.common.hook_script import AGENT_TIMEOUT_SEC, UNREVIEWED, build_command
+from sluicegate.integrations.common.hook_script import AGENT_TIMEOUT_SEC, BLOCKED, UNREVIEWED, build_command
 from sluicegate.integrations.common.install import get_own_file
 
 SYSTEM_FOLDER = Path("/etc/codex")
@@ -67,6 +67,14 @@ printf '{{"{EXIT_CODE}":"%s",%s' "${{code##*:}}" "${{body#?}}" """
 The hook must read that file, because the gate may be on another machine. Codex writes it in the background, so the line
 can be late. A command's output cannot pass for a field, because its quotation marks are escaped.
 """
+_TELL_CODEX_EXEC: Final = (
+    "{ /bin/grep -qzxE 'exec|e|review' /proc/$PPID/cmdline && "
+    f"printf '%79s\\n%s\\n' '' {shlex.quote(BLOCKED)} >>/proc/$PPID/fd/2; }} 2>/dev/null"
+)
+"""`codex exec` prints no part of a hook's answer, so this writes to its standard error, which works only on Linux.
+
+If that is a file, Codex's next line overwrites the start of our text. The text therefore begins with a line of spaces.
+"""
 
 
 class _Hook(NamedTuple):
@@ -98,6 +106,8 @@ def build_handler(script: Path, event: str) -> dict[str, Any]:
     command = f"{build_command(script, event, on_failure)}; {is_heard} || {{ echo '{NOISY_SHELL}' >&2; exit 2; }}"
     if event == "PostToolUse":
         command = f"({_ADD_EXIT_CODE}) | ({command})"
+    elif event == "UserPromptSubmit":
+        command = f"({command}) || {{ {_TELL_CODEX_EXEC}; exit 2; }}"
     return {"type": "command", "command": command, "timeout": AGENT_TIMEOUT_SEC, "onFailure": "block"}
 
 
