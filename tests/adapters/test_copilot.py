@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+import secrets
 import subprocess
 import sys
 from pathlib import Path
 from typing import Any, Final
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from sluicegate.admin.trace_files import TraceReader
 from sluicegate.api.status import MESSAGES
 from sluicegate.integrations.command import main
+from sluicegate.integrations.common import hooks
 from sluicegate.integrations.common.agent import CallAnswer, End, Prompt, ResultAnswer, ToolCall, ToolResult
+from sluicegate.integrations.common.hook_models import AgentEvent
 from sluicegate.integrations.common.hook_script import BLOCKED
 from sluicegate.integrations.common.tools import to_own_arguments
 from sluicegate.integrations.copilot import AGENT
@@ -22,13 +27,14 @@ from sluicegate.integrations.copilot.install import build_hooks, find_problem
 from sluicegate.integrations.copilot.tools import TOOLS, translate_call
 from tests.support.adapters import coding_copilot
 from tests.support.adapters.coding_agents import Model
+from tests.support.adapters.hook_events import send_event
 from tests.support.adapters.machine import Machine
 from tests.support.fixtures.api import REDACTED, ApiTenant
 
 SESSION: Final = {"sessionId": "s", "timestamp": 1798726376156, "cwd": "/shop/src"}
 SUBAGENT: Final = SESSION | {"sessionId": "a", "agentId": "a", "agentType": "explore", "parentAgentId": "s"}
 LS: Final = {"toolName": "bash", "toolArgs": {"command": "ls"}}
-CALL: Final = ToolCall("s", "bash", {"command": "ls"}, workspace="/shop/src", cwd="/shop/src")
+CALL: Final = ToolCall("s", "bash", {"command": "ls"}, "/shop/src", "/shop/src", for_review={"initial_wait": 600})
 PATCH: Final = "*** Begin Patch\n*** Update File: a.txt\n@@\n-old\n+new\n*** End Patch\n"
 MCP_SERVER: Final = """
 import json, sys
@@ -206,6 +212,27 @@ def test_a_transcript_has_the_calls_of_subagents_but_not_their_prompts(tmp_path:
     ]
 
 
+@pytest.mark.kafka
+@pytest.mark.parametrize("more", [{}, {"initial_wait": 30}, {"requestSandboxBypass": True}])
+def test_a_command_stays_in_the_foreground(api_tenant: ApiTenant, more: dict[str, Any]) -> None:
+    """No hook would see its output in the background. The changed call still finds its job."""
+    body = SESSION | LS | {"sessionId": secrets.token_hex(8), "toolArgs": {"command": "ls", **more}}
+    changed = {"command": "ls", **more, "initial_wait": 600}
+    assert send_event(api_tenant, "copilot", "preToolUse", body) == {"modifiedArgs": changed}
+    body |= {"toolArgs": changed, "toolResult": {"textResultForLlm": "a"}}
+    assert send_event(api_tenant, "copilot", "postToolUse", body) == {}
+
+
+@pytest.mark.parametrize("is_observed", [False, True])
+def test_observe_mode_leaves_the_wait_alone(monkeypatch: pytest.MonkeyPatch, is_observed: bool) -> None:
+    """Review would not change the output anyway."""
+    ctx = Mock(headers={"sluicegate-agent": "copilot", "sluicegate-event": "preToolUse"})
+    ctx.catalogue.policy.is_review_observed.return_value = is_observed
+    monkeypatch.setattr(hooks, "decide_call", AsyncMock(return_value=(CallAnswer(), Mock(state="permitted"))))
+    answer = asyncio.run(hooks.answer_event(ctx, AgentEvent.model_validate(SESSION | LS)))
+    assert (answer.sluicegate == {}) is is_observed
+
+
 @pytest.fixture
 def machine(api_tenant: ApiTenant, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     """A home folder with the hooks, and with an MCP server that returns the file `card`."""
@@ -264,3 +291,11 @@ def test_patches_own_rules_and_errors_beside_the_hooks_of_claude_code(
     assert [(machine.project / name).read_text() for name in ("a.txt", ".env")] == ["new\n", "old\n"]
     assert ("shell(touch)" in model.results[2], (machine.project / "ran").exists()) == (True, False)
     assert (ERROR_WARNING in model.read, REDACTED in model.results[3]) == (True, True)
+
+
+@pytest.mark.kafka
+@pytest.mark.campaign
+def test_the_output_of_a_long_command_is_reviewed(machine: Machine) -> None:
+    """By default, Copilot CLI moves a command to the background after 30 seconds."""
+    model = machine.run(machine.driver.shell("sleep 33; cat card"))
+    assert ("[REDACTED] end" in model.read, REDACTED in model.read) == (True, False)

@@ -46,6 +46,8 @@ class ToolCall(NamedTuple):
         risk_tags: What the arguments do not show to the gate, such as `unreviewed_output`.
         is_only_request: Whether this asks for more rights for a call that is a job already. No result follows.
         outer: The call that this one carries out. If that call covers this one, both are one job.
+        for_review: Further arguments, without which the output could miss the hook. The call gets them if output review
+            is enforced, or if a reviewer has edited it. They must not be in ``arguments``, which identify the call.
     """
 
     session_id: str
@@ -58,6 +60,7 @@ class ToolCall(NamedTuple):
     risk_tags: Sequence[str] = ()
     is_only_request: bool = False
     outer: OuterCall | None = None
+    for_review: Mapping[str, Any] = {}
 
 
 class ToolResult(NamedTuple):
@@ -98,7 +101,7 @@ class CallAnswer(NamedTuple):
     Attributes:
         refusal: If set, the call must not run, and the model reads this text.
         for_user: More about a refusal, which the model should not read.
-        arguments: If set, the call must run with these arguments, because a reviewer has edited it.
+        arguments: If set, the call must run with these arguments, for example after a reviewer's edit.
         question: If set, the call may run only after the user has said yes to this question.
     """
 

@@ -304,6 +304,17 @@ async def _find_outer_job(ctx: RequestContext, event: ToolCall, call: HookCall) 
     return job if event.outer.covers(await ctx.jobs.decrypt_payload(job)) else None
 
 
+def _prepare_for_review(ctx: RequestContext, event: ToolCall, call: HookCall, answer: CallAnswer) -> CallAnswer:
+    """Add the arguments that output review needs. In observe mode, the call stays as it is."""
+    if not event.for_review or answer.refusal is not None:
+        return answer
+    if answer.arguments is not None:
+        return answer._replace(arguments={**answer.arguments, **event.for_review})
+    if ctx.catalogue.policy.is_review_observed(choose_topic(ctx, call.tool), ctx.jobs.agent_id):
+        return answer
+    return answer._replace(arguments={**event.arguments, **event.for_review})
+
+
 async def _answer_call(ctx: RequestContext, agent: CodingAgent, event: ToolCall) -> CallAnswer:
     call = _to_hook_call(agent, event)
     if await _find_outer_job(ctx, event, call) is not None:
@@ -330,7 +341,7 @@ async def _answer_call(ctx: RequestContext, agent: CodingAgent, event: ToolCall)
         )
         problem = UNUSABLE_EDIT if answer.arguments is None else None
     if problem is None:
-        return answer
+        return _prepare_for_review(ctx, event, call, answer)
     await report_failure(ctx, status.job_id, problem, "BadPayload", interrupted=True)
     return CallAnswer(problem)
 
