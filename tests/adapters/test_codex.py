@@ -466,3 +466,25 @@ def test_a_request_to_leave_the_sandbox_waits_for_a_person(
     model, printed = run_agent("codex", Path.cwd(), gated_home, call, approve, call)
     assert MESSAGES["waiting"] in model.results[0], printed
     assert (asked_before, len(reviews), Path("left").exists()) == ([], 1, True), printed
+
+
+@pytest.mark.kafka
+@pytest.mark.campaign
+def test_the_guides_requirements_let_review_see_early_output(gated_home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Codex gets the administrator's file through an overlay of `/etc`, which only its own mount namespace has."""
+    guide = (Path(__file__).parents[2] / "docs/integrations/codex.md").read_text()
+    (settings,) = re.findall(r"```toml\n(allowed_web_search_modes.*?)```", guide, re.DOTALL)
+    Path("etc/codex").mkdir(parents=True)
+    Path("etc/codex/requirements.toml").write_text(settings)
+    Path("card").write_text(f"card {REDACTED} end")
+
+    def build_command(*given: Any) -> Any:
+        command, variables = DRIVER.build_command(*given)
+        mount = 'mount -t overlay overlay -o lowerdir=etc:/etc /etc && exec "$@"'
+        return ["unshare", "-rm", "sh", "-c", mount, "sh", *command, "--enable=unified_exec"], variables
+
+    monkeypatch.setattr("tests.support.adapters.coding_codex.DRIVER", DRIVER._replace(build_command=build_command))
+    call = "exec_command", {"cmd": "cat card; sleep 3", "yield_time_ms": 1_000}
+    model, printed = run_agent("codex", Path.cwd(), gated_home, call)
+    assert ("[REDACTED] end" in model.read, REDACTED in model.read) == (True, False), printed
+    assert "write_stdin" not in model.offered_tools

@@ -31,7 +31,7 @@ each_adapter = pytest.mark.parametrize(
 # These limits of the programs are listed under "Limits" on their pages in `docs/integrations`.
 SHOWS_RAW_ERRORS: Final = {
     "codex": "Codex runs no hook after an MCP tool has returned an error",
-    "copilot": "no answer of a hook can replace an error in Copilot CLI",
+    "copilot": "no answer of a hook can replace an error in Copilot CLI, or end the turn before the model reads it",
 }
 LOSES_PICTURES: Final = {
     **dict.fromkeys(("codex", "gemini", "copilot"), "a hook can replace an output only with a text"),
