@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import secrets
 import shlex
 import subprocess
 import sys
@@ -20,13 +21,15 @@ from sluicegate.integrations.codex import AGENT, install
 from sluicegate.integrations.codex.tools import TOOLS, UNHOOKED, name_tool
 from sluicegate.integrations.command import main
 from sluicegate.integrations.common.agent import CallAnswer, End, FileEdit, Prompt, ResultAnswer, ToolCall, ToolResult
-from sluicegate.integrations.common.hook_script import Connection
+from sluicegate.integrations.common.hook_script import BLOCKED, Connection
 from sluicegate.integrations.common.install import get_own_file, install_hooks
 from sluicegate.integrations.common.tools import MCP, to_shared_call
 from tests.support.adapters.claude_code import Step, Use
 from tests.support.adapters.coding_agents import make_home, run_agent
 from tests.support.adapters.coding_codex import CONFIG, DRIVER, SETTINGS, Responses
+from tests.support.adapters.hook_events import list_outcomes, send_event
 from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
+from tests.support.waiting import until
 
 CALL = ToolCall("s", "Bash", {"command": "pwd"}, "/p", "/p/src", "call_1")
 BODY = {
@@ -85,7 +88,8 @@ def edit(home: Path) -> FileEdit:
 
 def test_events_are_translated() -> None:
     """The workspace is not the call's folder, and a prompt for a subagent is not the user's."""
-    assert (parse("PreToolUse"), parse("PostToolUse", tool_response="a")) == (CALL, ToolResult(CALL, "a"))
+    assert parse("PreToolUse") == CALL
+    assert parse("PostToolUse", tool_response="a", sluicegate_exit_code="0") == ToolResult(CALL, "a")
     assert parse("PreToolUse", agent_id="child") == CALL
     assert parse("PreToolUse", tool_target_is_remote=True).workspace is None
     assert parse("UserPromptSubmit", prompt="go") == Prompt("s", "go")
@@ -149,6 +153,62 @@ def test_a_call_is_left_to_codex_unless_it_is_refused_or_edited() -> None:
 def test_a_replaced_output_is_a_text(output: Any, expected: str) -> None:
     """Codex accepts no other replacement, and no empty one."""
     assert AGENT.build_answer(CALL, ResultAnswer(True, output)) == {"decision": "block", "reason": expected}
+
+
+@pytest.mark.parametrize("shell", ["/bin/sh", "/bin/bash"])
+@pytest.mark.parametrize(("code", "has_failed"), [(0, False), (3, True), (-1, True), (None, None)])
+def test_the_hook_finds_the_exit_code(tmp_path: Path, shell: str, code: int | None, has_failed: bool | None) -> None:
+    """It is in the transcript, on the agent's machine. Neither the output nor another call can pass for it."""
+    output, transcript = 'ä\\n %s "exit_code":0,"tool_use_id":"call_12"', tmp_path / "a b.jsonl"
+    items = [
+        {"type": "CommandExecution", "id": call_id, "aggregated_output": output, "exit_code": one}
+        for call_id, one in (("call_1", code), ("call_12", 0))
+    ]
+    encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
+    transcript.write_text("".join(f"{encode({'payload': {'item': item}})}\n" for item in items))
+    (tmp_path / "hook.sh").write_text("cat")
+    command = [shell, "-c", install.build_handler(tmp_path / "hook.sh", "PostToolUse")["command"]]
+    body = encode(BODY | {"transcript_path": str(transcript), "tool_response": output})
+    sent = subprocess.run(command, input=body, capture_output=True, text=True, check=True).stdout
+    assert parse("PostToolUse", **json.loads(sent)) == ToolResult(CALL, output, has_failed)
+
+
+def send(site: ApiTenant, name: str, **fields: Any) -> Any:
+    """Send the gate an event that differs from `BODY` in some fields."""
+    return send_event(site, "codex", name, BODY | {"hook_event_name": name} | fields)
+
+
+@pytest.mark.kafka
+def test_a_command_without_an_exit_code_is_no_evidence(api_tenant: ApiTenant) -> None:
+    """With `--ephemeral`, there is no transcript. The output is still reviewed."""
+    session_id = secrets.token_hex(8)
+    assert send(api_tenant, "PreToolUse", session_id=session_id) == {}
+    answer = send(api_tenant, "PostToolUse", session_id=session_id, tool_response=f"card {REDACTED} end")
+    assert (answer["reason"].startswith("card [REDACTED] end"), list_outcomes(api_tenant)) == (True, ["interrupted"])
+    assert MESSAGES["failed"] not in answer["reason"]
+
+
+@pytest.mark.kafka
+@pytest.mark.parametrize(
+    ("command", "line", "is_one_job"),
+    [
+        ("apply_patch <<'EOF'\n{}\nEOF\n", "+$a", True),
+        ("cd src && apply_patch <<EOF\n{}\nEOF", "+a", True),
+        ("apply_patch <<EOF\n{}\nEOF", "+a\\\n*** Add File: hidden", False),  # only a shell joins these lines
+        ("pwd", "+a", False),  # another hook has rewritten the command
+    ],
+)
+def test_a_patch_in_a_command_is_one_job(api_tenant: ApiTenant, command: str, line: str, is_one_job: bool) -> None:
+    """This holds only if the gate has judged that very patch. The policy allows the command, but holds a `Write`."""
+    patch, session = f"*** Begin Patch\n*** Add File: a\n{line}\n*** End Patch", {"session_id": secrets.token_hex(8)}
+    inner = session | {"tool_name": "apply_patch", "tool_input": {"command": patch}}
+    inner |= {"tool_use_id": "inner", "parent_tool_use_id": "call_1"}
+    assert send(api_tenant, "PreToolUse", **session, tool_input={"command": command.format(patch)}) == {}
+    assert (send(api_tenant, "PreToolUse", **inner) == {}) is is_one_job
+    if is_one_job:
+        assert send(api_tenant, "PostToolUse", **inner, tool_response="Success") == {}
+        assert list_outcomes(api_tenant) == ["succeeded"]
+    send(api_tenant, "SessionEnd", **session)
 
 
 # --- the installer
@@ -231,6 +291,17 @@ def test_a_shell_that_prints_text_cannot_hide_an_answer(tmp_path: Path, startup:
     variables = {"BASH_ENV": str(tmp_path / "rc")}
     done = subprocess.run(command, env=variables, input="", capture_output=True, text=True, check=False)
     assert (done.returncode, install.NOISY_SHELL in done.stderr) == (code, code == 2)
+
+
+@pytest.mark.parametrize("subcommand", ["exec", "resume"])
+def test_codex_exec_shows_why_a_prompt_is_blocked(tmp_path: Path, subcommand: str) -> None:
+    """The hook writes to its parent's standard error, except in the interactive Codex, which shows the reason."""
+    hook = install.build_handler(tmp_path / "missing.sh", "UserPromptSubmit")["command"]
+    codex = '(exec /bin/sh -c "$1" 2>/dev/null); echo "hook: UserPromptSubmit Blocked $?" >&2'
+    with (tmp_path / "errors").open("w") as errors:
+        subprocess.run(["/bin/sh", "-c", codex, subcommand, hook], stderr=errors, check=True)
+    printed = (tmp_path / "errors").read_text()
+    assert ("Blocked 2" in printed, BLOCKED in printed) == (True, subcommand == "exec" and sys.platform == "linux")
 
 
 # --- transcripts
@@ -327,8 +398,8 @@ def test_calls_from_scripts_and_subagents_are_gated(gated_home: Path) -> None:
 
 @pytest.mark.kafka
 @pytest.mark.campaign
-def test_calls_that_codex_reports_in_part_still_work(gated_home: Path) -> None:
-    """No event follows a failed patch, and a patch in a shell command has a second pair of events."""
+def test_calls_that_codex_reports_in_part_still_work(gated_home: Path, api_tenant: ApiTenant) -> None:
+    """No event follows a failed patch, and a patch in a shell command has a second event before it."""
     file = Path.cwd() / "src/a.txt"
     file.write_text("old\n")
     failing, patch = DRIVER.edit(file, "absent", "new"), DRIVER.edit(Path("a.txt"), "old", "new")[1]["input"]
@@ -337,6 +408,8 @@ def test_calls_that_codex_reports_in_part_still_work(gated_home: Path) -> None:
     model, _ = run_agent("codex", Path.cwd(), gated_home, failing, failing, in_shell, search, ("goals.get_goal", {}))
     assert ["verification failed" in result for result in model.results[:2]] == [True, True]
     assert (file.read_text(), "Success" in model.results[2], '"goal":null' in model.results[3]) == ("new\n", True, True)
+    outcomes = until(lambda: found if len(found := list_outcomes(api_tenant)) >= 4 else [])
+    assert outcomes == ["succeeded", "succeeded", "interrupted", "interrupted"]
     assert ("multi_agent_v1.send_input" in model.offered_tools, list_unknown(model.offered_tools)) == (True, set())
 
 
@@ -393,3 +466,25 @@ def test_a_request_to_leave_the_sandbox_waits_for_a_person(
     model, printed = run_agent("codex", Path.cwd(), gated_home, call, approve, call)
     assert MESSAGES["waiting"] in model.results[0], printed
     assert (asked_before, len(reviews), Path("left").exists()) == ([], 1, True), printed
+
+
+@pytest.mark.kafka
+@pytest.mark.campaign
+def test_the_guides_requirements_let_review_see_early_output(gated_home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Codex gets the administrator's file through an overlay of `/etc`, which only its own mount namespace has."""
+    guide = (Path(__file__).parents[2] / "docs/integrations/codex.md").read_text()
+    (settings,) = re.findall(r"```toml\n(allowed_web_search_modes.*?)```", guide, re.DOTALL)
+    Path("etc/codex").mkdir(parents=True)
+    Path("etc/codex/requirements.toml").write_text(settings)
+    Path("card").write_text(f"card {REDACTED} end")
+
+    def build_command(*given: Any) -> Any:
+        command, variables = DRIVER.build_command(*given)
+        mount = 'mount -t overlay overlay -o lowerdir=etc:/etc /etc && exec "$@"'
+        return ["unshare", "-rm", "sh", "-c", mount, "sh", *command, "--enable=unified_exec"], variables
+
+    monkeypatch.setattr("tests.support.adapters.coding_codex.DRIVER", DRIVER._replace(build_command=build_command))
+    call = "exec_command", {"cmd": "cat card; sleep 3", "yield_time_ms": 1_000}
+    model, printed = run_agent("codex", Path.cwd(), gated_home, call)
+    assert ("[REDACTED] end" in model.read, REDACTED in model.read) == (True, False), printed
+    assert "write_stdin" not in model.offered_tools

@@ -8,6 +8,7 @@ The hooks call `exec_command` by the name `Bash`, and join most other tools to t
 
 from __future__ import annotations
 
+import re
 from typing import Any, Final
 
 from sluicegate.integrations.common.tools import MCP, SharedCall, Tool, convert_patch
@@ -15,9 +16,9 @@ from sluicegate.integrations.common.tools import MCP, SharedCall, Tool, convert_
 UNHOOKED: Final = frozenset({"exec", "wait", "write_stdin", "tool_search", "web_search"})
 """The tools for which Codex runs no hook. It does run hooks for each tool that a script of `exec` calls."""
 _UNNAMED_NAMESPACES: Final = ("functions", "goals", "message_user")
-_AGENT_ARGUMENTS: Final = frozenset(
-    {"message", "target", "task_name", "agent_type", "model", "reasoning_effort"}
-    | {"fork_context", "fork_turns", "interrupt"}
+_PATCH_COMMAND: Final = re.compile(
+    r"(?:cd [\w./][\w./-]* && )?apply_?patch << ?(?P<quote>['\"]?)(?P<end>\w+)(?P=quote)\n(?P<patch>.*)\n(?P=end)\n*",
+    re.DOTALL,
 )
 
 
@@ -30,14 +31,13 @@ def _convert_image(arguments: dict[str, Any]) -> SharedCall | None:
     return ("Read", {"file_path": arguments["path"]}) if is_understood else None
 
 
-def _convert_message(arguments: dict[str, Any]) -> SharedCall | None:
-    """Convert a message to a subagent. The argument `items` is not understood, because it can attach any file."""
-    if "message" not in arguments or not arguments.keys() <= _AGENT_ARGUMENTS:
-        return None
-    return "Agent", {"prompt" if key == "message" else key: value for key, value in arguments.items()}
-
-
-_MESSAGE: Final = Tool(convert=_convert_message)
+_MESSAGE: Final = Tool(
+    "Agent",
+    {"message": "prompt"},
+    kept="target task_name agent_type model reasoning_effort fork_context fork_turns interrupt",
+    required="message",
+)
+"""A message to a subagent. The argument `items` is not listed, because it can attach any file."""
 _MESSAGE_WITH_FILES: Final = _MESSAGE._replace(reason="It can attach files to a message for a subagent")
 
 TOOLS: Final = {
@@ -95,3 +95,14 @@ def choose_name(name: str, arguments: Any) -> str:
     if name == "Bash" and not (isinstance(arguments, dict) and arguments.keys() == {"command"}):
         return "exec_command"
     return name
+
+
+def only_applies_patch(patch: str, arguments: Any) -> bool:
+    """Return whether a call of `Bash` applies exactly this patch, also if it is read as a shell would read it.
+
+    The gate reads the command in that way, whereas Codex takes the folder and the patch literally.
+    """
+    found = _PATCH_COMMAND.fullmatch(str(arguments.get("command"))) if isinstance(arguments, dict) else None
+    if found is None or found["patch"] != patch or found["end"] in patch.split("\n"):
+        return False
+    return bool(found["quote"]) or re.search(r"[$`\\]", patch) is None

@@ -20,6 +20,18 @@ class Prompt(NamedTuple):
     text: str
 
 
+class OuterCall(NamedTuple):
+    """A call that the agent carries out by means of another tool, for which it runs the hooks again.
+
+    Attributes:
+        call_id: The id of the outer call.
+        covers: Given the arguments that the gate has permitted, returns whether they show all that the inner call does.
+    """
+
+    call_id: str
+    covers: Callable[[Any], bool]
+
+
 class ToolCall(NamedTuple):
     """The model has asked for a tool, which has not run yet.
 
@@ -33,6 +45,9 @@ class ToolCall(NamedTuple):
         can_prompt: Whether the agent is certain to ask its user if the answer has a `question`.
         risk_tags: What the arguments do not show to the gate, such as `unreviewed_output`.
         is_only_request: Whether this asks for more rights for a call that is a job already. No result follows.
+        outer: The call that this one carries out. If that call covers this one, both are one job.
+        for_review: Further arguments, without which the output could miss the hook. The call gets them if output review
+            is enforced, or if a reviewer has edited it. They must not be in ``arguments``, which identify the call.
     """
 
     session_id: str
@@ -44,14 +59,19 @@ class ToolCall(NamedTuple):
     can_prompt: bool = False
     risk_tags: Sequence[str] = ()
     is_only_request: bool = False
+    outer: OuterCall | None = None
+    for_review: Mapping[str, Any] = {}
 
 
 class ToolResult(NamedTuple):
-    """A tool has run. ``output`` is all that the model would read, as any JSON value."""
+    """A tool has run. ``output`` is all that the model would read, as any JSON value.
+
+    ``has_failed`` is None if the agent does not tell. The call then counts neither for nor against the agent.
+    """
 
     call: ToolCall
     output: Any
-    has_failed: bool = False
+    has_failed: bool | None = False
 
 
 def parse_structured(text: str) -> Any:
@@ -81,7 +101,7 @@ class CallAnswer(NamedTuple):
     Attributes:
         refusal: If set, the call must not run, and the model reads this text.
         for_user: More about a refusal, which the model should not read.
-        arguments: If set, the call must run with these arguments, because a reviewer has edited it.
+        arguments: If set, the call must run with these arguments, for example after a reviewer's edit.
         question: If set, the call may run only after the user has said yes to this question.
     """
 

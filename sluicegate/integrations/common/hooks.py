@@ -28,7 +28,7 @@ from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.models import JobStatus, Report
 from sluicegate.api.operations import Operation, RequestContext, choose_tool_payload, report_output
 from sluicegate.api.problems import explain_error, to_invalid_request
-from sluicegate.api.status import MESSAGES, WITHHELD
+from sluicegate.api.status import MESSAGES, REDACTED, WITHHELD
 from sluicegate.files.names import tool_topic
 from sluicegate.integrations.common.agent import (
     CallAnswer,
@@ -308,8 +308,31 @@ def _to_hook_call(agent: CodingAgent, call: ToolCall) -> HookCall:
     )
 
 
+async def _find_outer_job(ctx: RequestContext, event: ToolCall, call: HookCall) -> TrackedJob | None:
+    """Return the running job whose permission covers this call too, if there is one."""
+    if event.outer is None:
+        return None
+    job = ctx.jobs.find_by_claim(event.outer.call_id, call.prefix)
+    if job is None or job.state != "running":
+        return None
+    return job if event.outer.covers(await ctx.jobs.decrypt_payload(job)) else None
+
+
+def _prepare_for_review(ctx: RequestContext, event: ToolCall, call: HookCall, answer: CallAnswer) -> CallAnswer:
+    """Add the arguments that output review needs. In observe mode, the call stays as it is."""
+    if not event.for_review or answer.refusal is not None:
+        return answer
+    if answer.arguments is not None:
+        return answer._replace(arguments={**answer.arguments, **event.for_review})
+    if ctx.catalogue.policy.is_review_observed(choose_topic(ctx, call.tool), ctx.jobs.agent_id):
+        return answer
+    return answer._replace(arguments={**event.arguments, **event.for_review})
+
+
 async def _answer_call(ctx: RequestContext, agent: CodingAgent, event: ToolCall) -> CallAnswer:
     call = _to_hook_call(agent, event)
+    if await _find_outer_job(ctx, event, call) is not None:
+        return CallAnswer()
     answer, status = await decide_call(ctx, call)
     if status is None:
         return answer
@@ -331,7 +354,7 @@ async def _answer_call(ctx: RequestContext, agent: CodingAgent, event: ToolCall)
         )
         problem = UNUSABLE_EDIT if answer.arguments is None else None
     if problem is None:
-        return answer
+        return _prepare_for_review(ctx, event, call, answer)
     await report_failure(ctx, status.job_id, problem, "BadPayload", interrupted=True)
     return CallAnswer(problem)
 
@@ -339,7 +362,7 @@ async def _answer_call(ctx: RequestContext, agent: CodingAgent, event: ToolCall)
 async def _find_running_job(ctx: RequestContext, event: ToolCall, call: HookCall) -> TrackedJob | None:
     """Return the job of a call that has run. The job of another tool could have a more lenient output review."""
     if event.call_id is not None:
-        job = ctx.jobs.find_by_claim(call.claim, call.prefix)
+        job = ctx.jobs.find_by_claim(call.claim, call.prefix) or await _find_outer_job(ctx, event, call)
         return job if job is not None and job.state == "running" else None
     running = [job for job in ctx.jobs.list_open(call.prefix) if job.state == "running" and job.succeeded is None]
     # An older job with the same arguments may be one that the program has refused itself.
@@ -353,10 +376,17 @@ async def _find_running_job(ctx: RequestContext, event: ToolCall, call: HookCall
     return None
 
 
+def _build_report(event: ToolResult, wait_sec: float) -> Report:
+    if event.has_failed is False:
+        return Report(output=event.output, wait_sec=wait_sec)
+    is_unknown = event.has_failed is None
+    error = {"type": "NoExitCode" if is_unknown else _TOOL_ERROR, "message": event.output}
+    return Report(output={"error": error}, succeeded=False, interrupted=is_unknown, wait_sec=wait_sec)
+
+
 async def _answer_result(ctx: RequestContext, agent: CodingAgent, event: ToolResult) -> ResultAnswer:
     call, wait_sec = _to_hook_call(agent, event.call), parse_options(ctx, CommonOptions).wait_sec
-    output = {"error": {"type": _TOOL_ERROR, "message": event.output}} if event.has_failed else event.output
-    outcome = Report(output=output, succeeded=not event.has_failed, wait_sec=wait_sec)
+    outcome = _build_report(event, wait_sec)
     try:
         job = await await_started_job(ctx, call.tool, partial(_find_running_job, ctx, event.call, call))
         _REPORTING.add(job.job_id)
@@ -372,6 +402,8 @@ async def _answer_result(ctx: RequestContext, agent: CodingAgent, event: ToolRes
             return ResultAnswer(notice=status.notice)
         case ("redacted", False, reviewed) | ("redacted", True, {"error": {"message": reviewed}}):
             return ResultAnswer(True, reviewed, " ".join(filter(None, (status.message, status.notice))))
+        case "redacted", None, {"error": {"message": reviewed}}:  # the status would say that the call has failed
+            return ResultAnswer(True, reviewed, " ".join(filter(None, (REDACTED.strip(), status.notice))))
     return ResultAnswer(True, WITHHELD)
 
 
