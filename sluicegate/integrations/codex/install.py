@@ -28,7 +28,7 @@ from typing import Any, Final, NamedTuple
 
 from sluicegate.integrations.codex.events import EXIT_CODE
 from sluicegate.integrations.common.agent import FileEdit
-from sluicegate.integrations.common.hook_script import AGENT_TIMEOUT_SEC, BLOCKED, UNREVIEWED, build_command
+from sluicegate.integrations.common.hook_script import AGENT_TIMEOUT_SEC, BLOCKED, UNREVIEWED, WAITING, build_command
 from sluicegate.integrations.common.install import get_own_file
 
 SYSTEM_FOLDER = Path("/etc/codex")
@@ -108,7 +108,8 @@ def build_handler(script: Path, event: str) -> dict[str, Any]:
         command = f"({_ADD_EXIT_CODE}) | ({command})"
     elif event == "UserPromptSubmit":
         command = f"({command}) || {{ {_TELL_CODEX_EXEC}; exit 2; }}"
-    return {"type": "command", "command": command, "timeout": AGENT_TIMEOUT_SEC, "onFailure": "block"}
+    status = {"statusMessage": WAITING} if event in ("PreToolUse", "PermissionRequest") else {}
+    return {"type": "command", "command": command, "timeout": AGENT_TIMEOUT_SEC, "onFailure": "block", **status}
 
 
 def _hash_hook(event: str, group: dict[str, Any]) -> str:

@@ -22,6 +22,8 @@ AGENT_TIMEOUT_SEC: Final = 600
 START_SEC: Final = 120
 """How long the script waits for the start of the gate of `sluicegate setup`."""
 BLOCKED: Final = "Sluicegate blocked this, because its gate did not answer. To see why, run: sluicegate status"
+WAITING: Final = "Asking Sluicegate. If this takes long, see: sluicegate approvals list"
+"""What the user sees while the hook before a call runs, in the agents that can show such a text."""
 UNREVIEWED: Final = "This call has run, but its output could not be reviewed. Do not run it again. Tell the user."
 QUIET_SHELL: Final = {"BASH_ENV": "", "SHLVL": "1"}
 """Variables with which `bash -c` reads no startup file, whose output would come before the answer and hide it.

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from sluicegate.integrations.common.agent import FileEdit
-from sluicegate.integrations.common.hook_script import BLOCKED, TIMEOUT_SEC, UNREVIEWED
+from sluicegate.integrations.common.hook_script import BLOCKED, TIMEOUT_SEC, UNREVIEWED, WAITING
 
 _FIRST_WORDS: Final = "// Sluicegate's plugin for opencode."
 _GRACE_SEC: Final = 10
@@ -19,7 +19,13 @@ _GRACE_SEC: Final = 10
 def render_plugin(script: Path) -> str:
     """Return the text of the plugin that runs this script."""
     timeout_ms = (TIMEOUT_SEC + _GRACE_SEC) * 1000
-    settings = {"script": str(script), "timeoutMs": timeout_ms, "blocked": BLOCKED, "unreviewed": UNREVIEWED}
+    settings = {
+        "script": str(script),
+        "timeoutMs": timeout_ms,
+        "blocked": BLOCKED,
+        "unreviewed": UNREVIEWED,
+        "waiting": WAITING,
+    }
     template = files("sluicegate.integrations.opencode").joinpath("plugin.js").read_text(encoding="utf-8")
     return template.replace("__SETTINGS__", json.dumps(settings, indent=2))
 

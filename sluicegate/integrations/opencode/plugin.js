@@ -8,17 +8,27 @@ import { randomUUID } from "node:crypto";
 import { stat } from "node:fs/promises";
 import { resolve } from "node:path";
 
-const { script, timeoutMs, blocked, unreviewed } = __SETTINGS__;
+const { script, timeoutMs, blocked, unreviewed, waiting } = __SETTINGS__;
+const WAITING_AFTER_MS = 3000;
+const CANCELLED = "This call has not run, because the user has interrupted it.";
 const OLD_ERROR = "This call failed or was interrupted. Sluicegate has not reviewed its error, and has withheld it.";
 
 /** Run the script for one event. Return the answer, or undefined if the script fails in any way. */
-function runScript(path, event, workspace, body) {
+function runScript(path, event, workspace, body, signal) {
   let timer;
   return new Promise((done, fail) => {
     const input = JSON.stringify(body);
-    const child = spawn("/bin/sh", [script, path, event, workspace], { cwd: "/", stdio: ["pipe", "pipe", "ignore"] });
+    const options = { cwd: "/", stdio: ["pipe", "pipe", "ignore"], detached: true };
+    const child = spawn("/bin/sh", [script, path, event, workspace], options);
+    const stop = () => {
+      fail();
+      try {
+        process.kill(-child.pid, "SIGKILL"); // This includes curl. The gate withdraws a call whose connection is closed.
+      } catch {} // The script has just exited.
+    };
+    signal?.addEventListener("abort", stop);
     const chunks = [];
-    timer = setTimeout(() => (child.kill("SIGKILL"), fail()), timeoutMs);
+    timer = setTimeout(stop, timeoutMs);
     child.on("error", fail).on("close", (code) => (code === 0 ? done(Buffer.concat(chunks).toString()) : fail()));
     child.stdout.on("data", (chunk) => chunks.push(chunk));
     child.stdin.on("error", () => {}).end(input);
@@ -37,6 +47,7 @@ export const Sluicegate = async ({ client, directory }) => {
   const delegated = new Set(); // The sessions that a model has named as `task_id`, which may be any session.
   const typed = new Map(); // For a session that runs a slash command, the words that the user has typed after it.
   const running = new Map(); // The permitted calls that have no result yet.
+  const undecided = new Map(); // The AbortController of each call that waits for the gate, with its session.
   const refusals = new Set(); // The texts that this plugin has thrown, which need no review.
   const errors = new Map(); // For each failed part of a message, a promise of the text that the model may read.
   const promptRefusals = new Map(); // For each session, the reason why its last prompt is blocked, if it is.
@@ -53,10 +64,25 @@ export const Sluicegate = async ({ client, directory }) => {
   }
 
   /** Send the event that `describe` returns. Any failure becomes a refusal. */
-  async function ask(event, describe) {
+  async function ask(event, describe, signal) {
     const body = await describe().catch(() => undefined);
-    const answer = body && (await runScript("event", event, directory, body));
+    const answer = body && (await runScript("event", event, directory, body, signal));
     return { body, answer: answer ?? { refusal: blocked, forUser: blocked } };
+  }
+
+  function tellUser(message) {
+    client.tui.showToast({ body: { title: "Sluicegate", message, variant: "warning" } }).catch(() => {});
+  }
+
+  /** Ask about a tool call, for which the gate may wait until a person decides or the user interrupts the session. */
+  async function askAboutCall(sessionID, describe) {
+    const controller = new AbortController();
+    const timer = setTimeout(() => tellUser(waiting), WAITING_AFTER_MS);
+    undecided.set(controller, sessionID);
+    const asked = await ask("tool.execute.before", describe, controller.signal);
+    undecided.delete(controller);
+    clearTimeout(timer);
+    return controller.signal.aborted ? { answer: { refusal: CANCELLED } } : asked;
   }
 
   async function findRoot(id) {
@@ -133,7 +159,7 @@ export const Sluicegate = async ({ client, directory }) => {
     },
 
     "tool.execute.before": async ({ tool, sessionID, callID }, { args }) => {
-      const { body, answer } = await ask("tool.execute.before", async () => ({
+      const { body, answer } = await askAboutCall(sessionID, async () => ({
         session: await findRoot(sessionID),
         id: randomUUID(), // Some providers use the same `callID` again in each answer.
         tool,
@@ -143,8 +169,7 @@ export const Sluicegate = async ({ client, directory }) => {
         isFolder: tool === "grep" && (await isFolder(resolve(directory, String(args.path ?? ".")))),
       }));
       if (answer.refusal !== undefined) {
-        const toast = { title: "Sluicegate", message: answer.forUser, variant: "warning" };
-        if (toast.message) client.tui.showToast({ body: toast }).catch(() => {});
+        if (answer.forUser) tellUser(answer.forUser);
         refusals.add(answer.refusal);
         throw new Error(answer.refusal);
       }
@@ -178,6 +203,9 @@ export const Sluicegate = async ({ client, directory }) => {
 
     event: async ({ event: { type, properties } }) => {
       if (type === "message.part.updated" && isUnreviewedError(properties.part)) reviewErrorOnce(properties.part);
+      for (const [controller, sessionID] of undecided) {
+        if (type === "session.idle" && sessionID === properties.sessionID) controller.abort();
+      }
       if (type !== "session.idle" || roots.get(properties.sessionID) !== properties.sessionID) return;
       // After an interruption, opencode sends this event both before and after the result of the interrupted call.
       const isBusy = [...running.values()].some((call) => call.session === properties.sessionID);
