@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from functools import cache
 from threading import Lock
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 import fastavro
 import msgspec
@@ -77,12 +77,28 @@ def from_builtins(value: Any, cls: type[S], *, strict: bool = True) -> S:
     return msgspec.convert(value, cls, strict=strict)
 
 
+class _Tail(NamedTuple):
+    """The schema of the fields that were appended to an older schema, and the bytes of their default values."""
+
+    schema: dict[str, Any]
+    defaults: bytes
+
+
+def _find_tail(older: dict[str, Any], newest: dict[str, Any]) -> _Tail | None:
+    """Return the fields that the newest schema appends; None if it has also changed the type of an earlier field."""
+    count = len(older["fields"])
+    if [field["type"] for field in older["fields"]] != [field["type"] for field in newest["fields"][:count]]:
+        return None
+    schema = newest | {"fields": newest["fields"][count:]}
+    return _Tail(schema, _write(b"", schema, {}))
+
+
 class Codec:
     """Encodes and decodes events with the schemas of one registry. Threads may share it for decoding."""
 
     def __init__(self, registry: Registry) -> None:
         self._registry = registry
-        self._writers: dict[type[Event], list[tuple[bytes, dict[str, Any]]]] = {}
+        self._writers: dict[type[Event], list[tuple[bytes, dict[str, Any], _Tail | None]]] = {}
         self._readers: dict[int, tuple[type[Event], dict[str, Any], SchemaVersion]] = {}
         self._job_id_schemas: dict[bytes, dict[str, Any]] = {}
 
@@ -91,18 +107,26 @@ class Codec:
         cls = type(event)
         writers = self._writers.get(cls)
         if writers is None:
+            versions = list_versions(cls.__name__)
+            schemas = [parse_schema(version) for version in versions]
             writers = self._writers[cls] = [
-                (_PREFIX.pack(MAGIC, self._registry.get_id(version)), parse_schema(version))
-                for version in list_versions(cls.__name__)
+                (_PREFIX.pack(MAGIC, self._registry.get_id(version)), schema, _find_tail(schema, schemas[-1]))
+                for version, schema in zip(versions, schemas, strict=True)
             ]
         fields = msgspec.to_builtins(event, builtin_types=(bytes,))
-        newest = _write(*writers[-1], fields)
-        for prefix, schema in writers[:-1]:
+        newest_prefix, newest_schema, _ = writers[-1]
+        newest = _write(newest_prefix, newest_schema, fields)
+        for prefix, schema, tail in writers[:-1]:
+            # Avro writes one field after another, so the usual case needs no round trip.
+            if tail is not None:
+                if _write(b"", tail.schema, fields) == tail.defaults:
+                    return prefix + newest[_PREFIX.size :].removesuffix(tail.defaults)
+                continue
             with suppress(ValueError):  # the event has an enum value that this older schema lacks
                 older = _write(prefix, schema, fields)
                 # The older schema is good enough if a round trip through it loses nothing.
                 round_trip = msgspec.to_builtins(self.decode(older), builtin_types=(bytes,))
-                if _write(*writers[-1], round_trip) == newest:
+                if _write(newest_prefix, newest_schema, round_trip) == newest:
                     return older
         return newest
 

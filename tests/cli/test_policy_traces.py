@@ -206,6 +206,14 @@ def test_traces_without_a_run_are_an_error(cli: Cli, content: bytes | None) -> N
     assert (done.code, "a run is one line" in done.err or "~/.claude/projects" in done.err) == (2, True)
 
 
+def test_the_name_of_a_secret_file_is_not_taken_for_a_secret(cli: Cli) -> None:
+    """Our own words before it, "touches secrets:", must not make a detector redact the name."""
+    Path("a.jsonl").write_text(
+        json.dumps({"workspace": "/shop", "calls": [{"tool": "Bash", "args": {"command": "cat .env"}}]})
+    )
+    assert "touches secrets: `.env`" in cli("policy", "impact", "--traces", "a.jsonl").out
+
+
 def test_the_report_quotes_no_secret_and_a_draft_guards_its_folder(cli: Cli) -> None:
     """A run without a workspace gets a note."""
     token = "ghp_" + "Zk3Vq8LmT2xRw9YbN4cHs7JdP1fGa6EuK0oi"

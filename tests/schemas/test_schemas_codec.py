@@ -99,6 +99,22 @@ def test_peeking_finds_the_job_id_that_decoding_finds(name: str) -> None:
         assert CODEC.peek_job_id(CODEC.encode(event)) == getattr(event, "job_id", None)
 
 
+@pytest.mark.parametrize("name", [name for name in NAMES if len(list_versions(name)) > 1])
+def test_cutting_off_new_fields_gives_the_bytes_of_a_round_trip(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`verify` compares bytes, so the quick way to an older schema must choose exactly as the general way does."""
+    oldest = struct.pack(">bI", MAGIC, list_versions(name)[0].id)
+    events = events_of(name)
+    for event in events_of(name):
+        with contextlib.suppress(ValueError):  # the oldest schema lacks one of its enum values
+            plain = CODEC.decode(CODEC.encode_like(oldest, event))
+            added = event.__struct_fields__[CODEC.count_fields(oldest) :]
+            events += [plain, *(msgspec.structs.replace(plain, **{key: getattr(event, key)}) for key in added)]
+    quick = [CODEC.encode(event) for event in events]
+    assert {value.startswith(oldest) for value in quick} == {True, False}
+    monkeypatch.setattr(codec_module, "_find_tail", lambda *_: None)
+    assert [*map(Codec(get_registry("")).encode, events)] == quick
+
+
 def test_threads_may_decode_the_first_event_of_a_type_concurrently() -> None:
     """Without the lock, about every second process ends with a segmentation fault."""
     values = "\n".join(CODEC.encode(events_of(name, 1)[0]).hex() for name in NAMES)
