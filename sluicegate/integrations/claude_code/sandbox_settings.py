@@ -175,8 +175,8 @@ def is_turned_on_by_user(files: Iterable[Path], user_folder: Path) -> bool:
     record, is_on = _read_record(user_folder / SANDBOX_RECORD), False
     edits = record | {path: edit for one in record.values() for path, edit in one.get("local", {}).items()}
     for file in files:
-        changes = edits.get(str(file), edits.get(str(file.resolve()), {})).get("changes", [])
-        match _replace_entries(file, changes, [])[0]:
+        edit = edits.get(str(file)) or edits.get(str(file.resolve())) or {"changes": []}
+        match _replace_entries(file, edit["changes"], [])[0]:
             case {"sandbox": {"enabled": bool(enabled)}}:
                 is_on = enabled
     return is_on
@@ -234,7 +234,7 @@ def update_sandbox(
         _replace_entries(Path(path), [], entries)  # only to find a damaged file in time
 
     _write_settings(file, settings)
-    local = {}
+    local: dict[str, Any] = {}
     for path, entries in needed_locally.items():
         if Path(path).parents[1].is_dir():  # a deleted project must not come back
             edit = _update_local_file(Path(path), earlier["local"].get(path), entries)
