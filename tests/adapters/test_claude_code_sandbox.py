@@ -10,12 +10,13 @@ from typing import Any
 
 import pytest
 
+from sluicegate.api.status import MESSAGES
 from sluicegate.integrations.claude_code.confine import (
     build_project_entries,
     build_shared_entries,
     find_confinement_problem,
 )
-from sluicegate.integrations.claude_code.confinement import SANDBOX_OFF
+from sluicegate.integrations.claude_code.confinement import GIT_UNFINISHED, SANDBOX_OFF
 from sluicegate.integrations.claude_code.install import read_projects
 from sluicegate.integrations.claude_code.sandbox_settings import GUARD, OWN_FOLDERS
 from sluicegate.integrations.command import main
@@ -189,10 +190,46 @@ def test_a_later_worktree_is_confined_too(project: Project, settings: Path, monk
     assert Path("../fix/.github/workflows/ci.yml").read_text() == "ours"
 
 
+@pytest.mark.kafka
+def test_the_gate_judges_where_a_symlink_leads(project: Project, settings: Path) -> None:
+    """A confined script can create any symlink, and Claude Code's tools for files would follow it outside."""
+    Path(".env").write_text("old")
+    settings.write_text('{"permissions": {"deny": ["Read(mine)"]}}')
+    for name, target in {"notes": ".env", "harmless": "place.sh", "broken": "missing", "mine": "card"}.items():
+        Path(name).symlink_to(target)
+    assert main(["install", "--confine", "--wait=1"]) == 0
+    edit = "Edit", {"file_path": f"{project.folder}/notes", "old_string": "old", "new_string": "new"}
+    writes = [("Write", {"file_path": f"{project.folder}/{name}", "content": "a"}) for name in ("broken", "new/a")]
+    model = project.run(("Read", {"file_path": "harmless"}), edit, *writes, ("Read", {"file_path": "mine"}))
+    expected = "place=", MESSAGES["denied"], "broken symlink", RETRY_ADVICE, "denied"
+    assert [result for text, result in zip(expected, model.results, strict=True) if text not in result] == []
+
+
+@pytest.mark.kafka
+def test_the_model_is_told_that_git_has_stopped_halfway(project: Project) -> None:
+    """`git switch` exits with 0, although a protected file still has the text of the other branch."""
+    headers, call = CONFINING | {"Sluicegate-Wait-Sec": "9"}, bash("git switch ci")
+    output = {"stdout": "error: unable to unlink old 'CLAUDE.md': Device or resource busy", "stderr": ""}
+    project.hook("PreToolUse", call, headers=headers)
+    answer = project.hook("PostToolUse", call, headers=headers, tool_response=output)
+    assert answer["additionalContext"] == GIT_UNFINISHED
+
+
+def test_a_script_cannot_put_a_program_on_the_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Claude Code would run a planted `git` outside the sandbox. A virtual environment may be activated later."""
+    for name in (".venv/bin", "tools", "bin"):
+        (tmp_path / name).mkdir(parents=True)
+    (tmp_path / ".venv/pyvenv.cfg").touch()
+    monkeypatch.setenv("PATH", f"{tmp_path}/tools:/usr/bin")
+    files = build_project_entries({"read_only": []}, [tmp_path], is_local=False)["sandbox"]["filesystem"]
+    assert files["denyWrite"] == [f"{tmp_path}/tools", f"{tmp_path}/.venv/bin"]
+
+
 def test_the_settings_follow_the_policy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An example of a secret file stays readable, and git can still write to `.git`."""
     for name in (".env.local", ".env.example", ".git", "CLAUDE.md"):
         (tmp_path / name).touch()
+    monkeypatch.setenv("PATH", "/usr/bin")
     monkeypatch.setenv("HOME", str(home := tmp_path / "home"))
     for name in (".cargo/credentials.toml", ".config/pip.conf", ".cache/sluicegate/kafka.jsa"):
         (home / name).parent.mkdir(parents=True)

@@ -264,6 +264,15 @@ def test_the_sandbox_is_offered_checked_and_repaired(
     subprocess.run(["git", "clean", "-fdxq"], check=True)
     assert check() == (1, False)
     assert (setup_sandbox.apply(out, url, token, []), check()) == ([], (0, True))
+
+    def prompt() -> int:
+        hook, event = ["/bin/sh", str(home / ".claude/hooks/sluicegate.sh"), "UserPromptSubmit"], b'{"session_id": "a"}'
+        return subprocess.run(hook, input=event, env=os.environ | {"SLUICEGATE_MOD": "script"}, check=False).returncode
+
+    (shop / "venv/bin").mkdir(parents=True)  # a script could plant a `git` here, which Claude Code would run
+    monkeypatch.setenv("PATH", f"{shop}/venv/bin", prepend=":")
+    assert (prompt(), check()) == (2, (1, False))
+    assert (setup_sandbox.apply(out, url, token, []), prompt(), check()) == ([], 0, (0, True))
     write_file(get_path(own_gate.START_SCRIPT), b"")
     assert (cli("setup", "--remove", "--delete-data", "--yes").code, read_tree(blog)) == (0, before)
     assert (home / ".claude/settings.json").read_text() == CLAUDE_SETTINGS

@@ -124,6 +124,18 @@ def _list_own_code() -> list[str]:
     return ["~/.cache/sluicegate", sys.prefix, *map(str, (package, *linked))]
 
 
+def _list_program_folders(folders: Sequence[Path]) -> list[str]:
+    """Return the folders that a confined command could write, and that are on the PATH or in a virtual environment.
+
+    Claude Code itself runs the first `git` or `env` on the PATH, outside the sandbox.
+    """
+    writable = [*folders, *(Path(name).expanduser() for name in _WRITABLE)]
+    on_path = [Path(name).resolve() for name in os.get_exec_path() if name.startswith("/")]
+    found = [one for one in on_path if any(map(one.is_relative_to, writable)) and one not in writable]
+    found += [file.with_name("bin") for file in _find_files(["*/pyvenv.cfg", "*/*/pyvenv.cfg"], folders)]
+    return [str(folder) for folder in found if folder.is_dir()]
+
+
 def build_shared_entries(terms: dict[str, Any], folders: Sequence[Path]) -> dict[str, Any]:
     """Return the limits that hold in every project whose sandbox is on. They hide the secrets in ``folders`` too."""
     secret = terms["secret"]
@@ -153,7 +165,7 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
     """
     # For a missing file, the sandbox would create a placeholder. Claude Code protects git's hooks and settings itself.
     protected = [file for file in _find_files(terms["read_only"], folders) if file.name != ".git"]
-    hidden, read_only = [], [str(file) for file in protected]
+    hidden, read_only = [], [*map(str, protected), *_list_program_folders(folders)]
     if is_local:
         for pattern in _list_relative([*terms["secret"], *_NESTED_SECRETS]):
             files = _find_files([pattern], folders[:1])
@@ -196,6 +208,11 @@ def _list_checkouts(folder: Path) -> list[Path]:
     return [checkout for checkout in dict.fromkeys(checkouts) if checkout.is_dir()]
 
 
+def _list_project_folders(folder: Path) -> list[Path]:
+    """Return the checkouts in which files are protected. The home folder, or one around it, is no project."""
+    return [] if Path.home().resolve().is_relative_to(folder) else _list_checkouts(folder)
+
+
 def _locate_local_settings(folder: Path) -> Path:
     return _list_checkouts(folder)[0] / install.LOCAL_SETTINGS
 
@@ -229,7 +246,7 @@ def _add_constraints(enforces: Iterable[str], folder: Path, settings: Path | Non
 
 def _turn_on_sandbox(terms: dict[str, Any], folder: Path, settings: Path | None) -> None:
     """Write the sandbox's settings for hooks that are installed already. ``settings`` is the file of `--settings`."""
-    folders = [] if Path.home().resolve().is_relative_to(folder) else _list_checkouts(folder)
+    folders = _list_project_folders(folder)
     shared = build_shared_entries(terms, folders)
     own = build_project_entries(terms, folders, is_local=settings is None)
     if settings is None:
@@ -265,6 +282,9 @@ def find_sandbox_problem(terms: dict[str, Any], project: Project, folder: Path) 
         return f"`{local}` lacks the settings of the sandbox"
     if not has_entries(own, recorded["entries"]):
         return f"`{own}` lacks some limits of the sandbox"
+    for programs in _list_program_folders(_list_project_folders(folder)):
+        if programs not in entries["sandbox"]["filesystem"]["denyWrite"]:
+            return f"a confined script could put a program into `{programs}`, which would later run outside the sandbox"
     if recorded["terms"] != terms:
         return "the policy has changed since the sandbox was configured"
     if ALWAYS_CONFINED not in project.enforces.split() and _has_own_sandbox(Path(project.folder)):

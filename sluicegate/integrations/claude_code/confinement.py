@@ -38,6 +38,12 @@ SANDBOX_OFF: Final = (
     "Exit code 126 without any output means that this command has not run, because it may run only in the sandbox, "
     "and the sandbox is off for it. Tell the user to run `sluicegate status`, and to check `excludedCommands`."
 )
+GIT_UNFINISHED: Final = (
+    "Git has done only a part of this, because the sandbox keeps protected files and `.git/config` read-only. "
+    "Repeating the command does not help. Check `git status`, and finish the work with `dangerouslyDisableSandbox`. "
+    "For example, `git restore` each file that git could not replace, or run `git branch --set-upstream-to`."
+)
+_GIT_FAILURES: Final = ("unable to unlink old '", "unable to create file ", "could not lock config file")
 _TOPIC: Final = derive_topic("Bash")
 _HOST: Final = re.compile(r"(\*\.)?[a-z0-9-]+(\.[a-z0-9-]+)+")
 
@@ -69,6 +75,12 @@ def place_command(arguments: dict[str, Any], *, is_confined: bool) -> dict[str, 
 def is_stopped_by_guard(arguments: Any, error: str) -> bool:
     """Return whether a failed call looks as if the guard line has ended it."""
     return _is_command(arguments) and arguments["command"].startswith(GUARD) and error.strip() == "Exit code 126"
+
+
+def has_git_stopped_halfway(arguments: Any, output: Any) -> bool:
+    """Return whether git has met a read-only file in the sandbox. `git switch` changes the branch all the same."""
+    is_inside = _is_command(arguments) and "git" in arguments["command"] and not arguments.get(LEAVES_SANDBOX)
+    return is_inside and any(failure in str(output) for failure in _GIT_FAILURES)
 
 
 def _is_command(arguments: Any) -> bool:
@@ -116,8 +128,7 @@ async def decide_and_place(ctx: RequestContext, call: HookCall) -> tuple[CallAns
     if is_confined or is_required:
         return answer, status, place_command(arguments, is_confined=True)
     decision = ctx.jobs.get_job(status.job_id).decision
-    # A permit does not count, because it also covers the routine commands that the model chains to the permitted one.
-    was_asked = decision is not None and decision.decision == "REQUIRE_APPROVAL" and not decision.permit_ids
+    was_asked = decision is not None and decision.decision == "REQUIRE_APPROVAL"  # now, or earlier for a permit
     if may_confine:
         has_own_sandbox = ALWAYS_CONFINED in parse_options(ctx, CommonOptions).enforces.split()
         is_let_out = (was_asked or not is_enforced) and not has_own_sandbox

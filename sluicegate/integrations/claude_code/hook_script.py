@@ -55,7 +55,7 @@ each_project() {
 @PROJECTS@
 }
 
-event=$1 start=${CLAUDE_PROJECT_DIR:-$PWD} checkout= has_moved=
+event=$1 start=${CLAUDE_PROJECT_DIR:-$PWD} checkout= has_moved= users_path=$PATH
 PATH=/usr/bin:/bin:$PATH  # the agent can write to folders such as .venv/bin
 
 block() {
@@ -72,6 +72,20 @@ check_settings() {
       *'"sluicegate@skills-dir":false'*) block "$file turns off the plugin sluicegate@skills-dir; remove that line" ;;
       *@PATH@*) block "$file has a second set of hooks; run: sluicegate hooks remove --settings '$file'" ;;
       *'"SLUICEGATE_FOLDERS":'*) block "$file sets SLUICEGATE_FOLDERS, which extends the workspace; remove it" ;;
+    esac
+  done
+}
+
+# Claude Code runs the first `git` on the PATH outside its sandbox, so a confined script must not be able to plant one.
+# The arguments are the checkout and the project's local settings.
+check_path() {
+  case $HOME/ in "$1"/*) return ;; esac
+  rest=$users_path:
+  while [ -n "$rest" ] && [ -f "$2" ]; do
+    entry=${rest%%:*} rest=${rest#*:}
+    case $entry in "$1"/?*) entry=$(cd -P "$entry" 2>/dev/null && pwd) ;; esac
+    case $entry in "$1"/?*) grep -qF "\"$entry\"" "$2" ||
+      block "$entry is on your PATH, but the sandbox does not protect it; run \`sluicegate hooks install --confine\`"
     esac
   done
 }
@@ -98,6 +112,9 @@ forward() {
   # The mod sets this variable. Its file proves nothing: it may be damaged, turned off, or newer than the session.
   case $event in PreCompact | UserPromptSubmit)
     [ -n "$SLUICEGATE_MOD" ] || [ "$context_switches" = 1,1,1 ] || block '@MOD_NOT_RUNNING@'
+  esac
+  case "$event $5 " in UserPromptSubmit*' confined '*)
+    check_path "${checkout:-$1}" "${2%/.git}/.claude/settings.local.json"
   esac
   case $event in ConfigChange | PreCompact | SessionStart) exit 0 ;; esac
   use_own_gate "$3"

@@ -17,7 +17,13 @@ from sluicegate.api.models import Report
 from sluicegate.api.operations import Operation, RequestContext
 from sluicegate.api.problems import explain_error
 from sluicegate.api.status import MESSAGES, NO_ANSWER, WITHHELD
-from sluicegate.integrations.claude_code.confinement import SANDBOX_OFF, decide_and_place, is_stopped_by_guard
+from sluicegate.integrations.claude_code.confinement import (
+    GIT_UNFINISHED,
+    SANDBOX_OFF,
+    decide_and_place,
+    has_git_stopped_halfway,
+    is_stopped_by_guard,
+)
 from sluicegate.integrations.claude_code.conversations import (
     Notification,
     find_project_folder,
@@ -63,7 +69,7 @@ from sluicegate.integrations.common.hooks import (
     report,
     report_failure,
 )
-from sluicegate.integrations.common.tools import MCP, UNREVIEWED_TAG, asks_to_leave_sandbox
+from sluicegate.integrations.common.tools import MCP, UNREVIEWED_TAG
 from sluicegate.policies.output.loggable import LoggableValue, make_loggable, restore
 from sluicegate.policies.output.review import Review
 from sluicegate.policies.snapshot.subject import build_subject
@@ -183,10 +189,7 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
         fields["updated_input"] = placed
     if answer.question is not None:
         fields |= {"permission_decision": "ask", "permission_decision_reason": answer.question}
-    hook_answer = _build_pre_tool_answer(**fields) if fields else HookAnswer()
-    if asks_to_leave_sandbox(call.tool, placed):  # Claude Code's prompt may then show its own reason instead of ours
-        hook_answer.system_message = answer.question
-    return hook_answer
+    return _build_pre_tool_answer(**fields) if fields else HookAnswer()
 
 
 def _build_pre_tool_answer(**fields: Any) -> HookAnswer:
@@ -241,7 +244,17 @@ async def post_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
     is_in_background = isinstance(event.tool_response, dict) and "backgroundTaskId" in event.tool_response
     if event.agent_id is not None and is_in_background and answer.hook_specific_output is not None:
         return _mark_turn_ended(answer)
+    if answer.hook_specific_output is None and (notice := _explain_sandbox(ctx, event, event.tool_response)):
+        answer.hook_specific_output = ToolAnswer(hook_event_name="PostToolUse", additional_context=notice)
     return answer if answer.should_continue else _end_turn(ctx, event, answer)
+
+
+def _explain_sandbox(ctx: RequestContext, event: ToolEvent, output: Any) -> str | None:
+    """Return what the model must know if the sandbox has made a command fail in a way that is easy to misread."""
+    if is_stopped_by_guard(event.tool_input, event.error):
+        return SANDBOX_OFF
+    is_confining = CONFINED in _parse_options(ctx).enforces.split()
+    return GIT_UNFINISHED if is_confining and has_git_stopped_halfway(event.tool_input, output) else None
 
 
 async def _review_result(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
@@ -301,9 +314,9 @@ async def post_tool_use_failure(ctx: RequestContext, event: ToolEvent) -> HookAn
     job, kind = await _find_started_job(ctx, event), NO_ANSWER if is_unanswered else "ToolError"
     job = await report_failure(ctx, job.job_id, event.error, kind, interrupted=event.is_interrupt)
     await ctx.jobs.wait_until(job.job_id, lambda job: job.has_ended, ctx.started_at + _parse_options(ctx).wait_sec)
-    if not is_unanswered and not is_stopped_by_guard(event.tool_input, event.error):
+    notice = MESSAGES["unknown"] if is_unanswered else _explain_sandbox(ctx, event, event.error)
+    if notice is None:
         return HookAnswer()
-    notice = MESSAGES["unknown"] if is_unanswered else SANDBOX_OFF
     return HookAnswer(hook_specific_output=ToolAnswer(hook_event_name="PostToolUseFailure", additional_context=notice))
 
 

@@ -42,6 +42,9 @@ const FOLDERS_CHARS_MAX = 6000;
 const GUARD = "printenv SANDBOX_RUNTIME >/dev/null || exit 126\n";
 const LEAVING_REASON = "Run outside of the sandbox";
 const LET_OUT_MAX = 1000;
+const GUARD_RULE = "Bash(printenv SANDBOX_RUNTIME)";
+const FILE_TOOLS = ["Read", "Write", "Edit", "MultiEdit", "NotebookEdit", "Grep", "Glob"];
+const UNRESOLVED_PATH = "This call has not run. Give an absolute path that does not lead through a broken symlink.";
 
 // The calls that the hook has let out of the sandbox without a question.
 const letOutCalls = new Set();
@@ -287,6 +290,34 @@ async function checkAsWritten($, check, verdict) {
   return asWritten.decision === "allow" ? asWritten : verdict;
 }
 
+// Returns an absolute path without symlinks, also for a file that does not exist yet. Throws for a broken symlink.
+async function resolveNewPath($, path) {
+  const real = await resolvePath($, path || "/").catch(() => undefined);
+  if (real) return real;
+  const [parent, name] = [await resolveNewPath($, parentOf(path)), path.slice(path.lastIndexOf("/") + 1)];
+  const entries = (await $.fs.exists(parent)) ? await $.fs.list(parent) : [];
+  if (name === ".." || entries.some((entry) => entry.name === name)) throw new Error("the path cannot be resolved");
+  return `${parent.replace(/\/$/, "")}/${name}`;
+}
+
+// The tools for files run outside the sandbox, and a confined script can create a symlink to any file. In a confined
+// project, a call therefore gets the real path, which is then what the gate judges.
+async function withRealPath($, call) {
+  const key = { NotebookEdit: "notebook_path", Grep: "path", Glob: "path" }[call.tool] ?? "file_path";
+  const settings = await $.settings.read({});
+  if (!call[key] || !settings?.sandbox?.enabled || !settings.permissions?.allow?.includes(GUARD_RULE)) return call;
+  const home = await $.env.get("HOME");
+  const path = call[key].trim().replace(/^~(?=\/|$)/, () => home);
+  if (!path.startsWith("/") && call.agentId) throw new Error("a subagent's working folder is unknown");
+  const real = await resolveNewPath($, path.startsWith("/") ? path : `${await $.session.cwd()}/${path}`);
+  if (real !== real.trim()) throw new Error("Claude Code would trim the path, and so open another file");
+  if (real === call[key]) return call;
+  // The user's own rule may name the symlink, and must keep its effect.
+  const { tool, tool_use_id, agentId, consent, requestMeta, ...input } = call;
+  const asWritten = await $.tool.check({ tool, input });
+  return asWritten.rule && asWritten.decision !== "allow" ? call : { ...call, [key]: real };
+}
+
 // After an error in a hook, Claude Code would give the model the original text. Each `catch` prevents that.
 export function register(on) {
   on("session.start", async ($, event, next) => {
@@ -344,6 +375,10 @@ export function register(on) {
     return yield* endTurn(step, UNREVIEWED_CONTEXT);
   });
 
+  on("tool.call", { tool: FILE_TOOLS }, async ($, call, next) => next(await withRealPath($, call))).catch(
+    ($, call, next) => (next.called ? next(call) : { deny: UNRESOLVED_PATH }),
+  );
+
   // Claude Code compares an edit with the file before any hook runs, and tells the model if they do not match.
   on("tool.call", { tool: ["Edit", "MultiEdit", "NotebookEdit"] }, async ($, call, next) => {
     const { tool, tool_use_id, agentId, consent, requestMeta, ...input } = call;
@@ -355,7 +390,10 @@ export function register(on) {
   on("classic.PreToolUse", async ($, call, next) => {
     const answer = await next(call);
     if (letOutCalls.size >= LET_OUT_MAX) letOutCalls.clear();
-    if (answer.updatedInput?.dangerouslyDisableSandbox && answer.ask === undefined) letOutCalls.add(call.tool_use_id);
+    if (!answer.updatedInput?.dangerouslyDisableSandbox) return answer;
+    if (answer.ask === undefined) letOutCalls.add(call.tool_use_id);
+    // The prompt for such a command may show only Claude Code's own reason.
+    else for (const line of answer.ask.split("\n")) $.ui.log(line);
     return answer;
   });
 
