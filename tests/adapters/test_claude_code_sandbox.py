@@ -96,7 +96,7 @@ def test_code_is_confined_and_the_users_rules_hold(project: Project, settings: P
 def test_a_confined_command_never_runs_outside(project: Project, settings: Path, sandbox: dict[str, Any]) -> None:
     """A project's settings can turn the sandbox off, or exempt a command, and no hook is told."""
     assert main(["install", "--confine", "--wait=5"]) == 0
-    LOCAL.write_text(json.dumps({"sandbox": {"enabled": True} | sandbox}))
+    LOCAL.write_text(json.dumps({"sandbox": json.loads(LOCAL.read_text())["sandbox"] | sandbox}))
     model = project.run(bash("sh place.sh"))
     assert "place=side" not in model.read
     assert SANDBOX_OFF in model.read or ("excludedCommands" in sandbox and "place=inside" in model.read)

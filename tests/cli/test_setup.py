@@ -255,6 +255,10 @@ def test_the_sandbox_is_offered_checked_and_repaired(
     before, out, url, token = read_tree(blog), Output(False), api_tenant.url, api_tenant.token
     install_for(url, token, "claude", "codex")
 
+    def prompt() -> int:
+        hook, event = ["/bin/sh", str(home / ".claude/hooks/sluicegate.sh"), "UserPromptSubmit"], b'{"session_id": "a"}'
+        return subprocess.run(hook, input=event, env=os.environ | {"SLUICEGATE_MOD": "script"}, check=False).returncode
+
     def check() -> tuple[int, bool]:
         result = cli("status", "--json")
         return result.code, json.loads(result.out.splitlines()[-1])["agents"][0]["confined"]
@@ -262,12 +266,8 @@ def test_the_sandbox_is_offered_checked_and_repaired(
     assert (check(), setup_sandbox.offer(out, url, is_chosen=True)) == ((0, False), [blog, shop])
     assert (setup_sandbox.apply(out, url, token, [blog, shop]), check()) == ([], (0, True))
     subprocess.run(["git", "clean", "-fdxq"], check=True)
-    assert check() == (1, False)
+    assert (prompt(), check()) == (2, (1, False))
     assert (setup_sandbox.apply(out, url, token, []), check()) == ([], (0, True))
-
-    def prompt() -> int:
-        hook, event = ["/bin/sh", str(home / ".claude/hooks/sluicegate.sh"), "UserPromptSubmit"], b'{"session_id": "a"}'
-        return subprocess.run(hook, input=event, env=os.environ | {"SLUICEGATE_MOD": "script"}, check=False).returncode
 
     (shop / "venv/bin").mkdir(parents=True)  # a script could plant a `git` here, which Claude Code would run
     monkeypatch.setenv("PATH", f"{shop}/venv/bin", prepend=":")

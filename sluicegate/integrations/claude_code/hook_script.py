@@ -90,6 +90,15 @@ check_path() {
   done
 }
 
+# After `git clean -x`, commands without the guard line would run outside, and could start what a script has planted.
+check_sandbox() {
+  case $2 in */.git) file=${2%/.git} ;; *) file=$1 ;; esac
+  file=$file/.claude/settings.local.json
+  ! grep -qs failIfUnavailable "$file" && grep -qsF "\"$file\"" "${0%.sh}-sandbox.json" &&
+    block "$file has lost the settings of the sandbox; run \`sluicegate hooks install --confine\` in $1"
+  [ "$event" = UserPromptSubmit ] && check_path "${checkout:-$1}" "$file"
+}
+
 # The gate of `sluicegate setup` has a stored token, which no other gate may get, and must be started after a reboot.
 use_own_gate() {
   own=$HOME/@OWN@
@@ -113,9 +122,7 @@ forward() {
   case $event in PreCompact | UserPromptSubmit)
     [ -n "$SLUICEGATE_MOD" ] || [ "$context_switches" = 1,1,1 ] || block '@MOD_NOT_RUNNING@'
   esac
-  case "$event $5 " in UserPromptSubmit*' confined '*)
-    check_path "${checkout:-$1}" "${2%/.git}/.claude/settings.local.json"
-  esac
+  case "$event $5 " in UserPromptSubmit*' confined '* | PreToolUse*' confined '*) check_sandbox "$@" ;; esac
   case $event in ConfigChange | PreCompact | SessionStart) exit 0 ;; esac
   use_own_gate "$3"
   # For the mod, which then sends its own request.

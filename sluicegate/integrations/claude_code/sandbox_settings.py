@@ -36,7 +36,7 @@ ALWAYS_CONFINED: Final = "always_confined"
 """The hooks send this with `confined` if the user has turned on the sandbox too. A command must then ask to leave."""
 OWN_FOLDERS: Final = ("~/.config/sluicegate", "~/.sluicegate", "~/.local/share/sluicegate")
 SANDBOX_RECORD: Final = "hooks/sluicegate-sandbox.json"
-"""Below the folder of the user's settings."""
+"""Below the folder of the user's settings. The hooks' script searches it for the path of a project's settings."""
 _PLACEHOLDERS: Final = (
     ".bash_profile .bashrc .gitconfig .gitmodules .idea .mcp.json .profile .ripgreprc .vscode .zprofile .zshrc .claude/"
 )
@@ -246,6 +246,8 @@ def update_sandbox(
         record[str(file.resolve())] = {"confined": confined, "changes": changes, "local": local}
     with suppress(OSError):  # with `--settings`, the home folder may be read-only; the hooks work without the record
         if record:
-            write_file(user_folder / SANDBOX_RECORD, json.dumps(record).encode())
+            write_file(
+                user_folder / SANDBOX_RECORD, json.dumps(record, ensure_ascii=False).encode(errors="backslashreplace")
+            )
         else:
             (user_folder / SANDBOX_RECORD).unlink(missing_ok=True)
