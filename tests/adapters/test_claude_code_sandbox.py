@@ -188,6 +188,9 @@ def test_a_later_worktree_is_confined_too(project: Project, settings: Path, monk
     model, _ = claude(project.folder / "fix", variables, bash("sh spy.sh"), flags="go --allowedTools=Bash")
     assert ("place=inside" in model.results[0], "stored-word" in model.read) == (True, False)
     assert Path("../fix/.github/workflows/ci.yml").read_text() == "ours"
+    Path(".github/new").touch()
+    model, _ = claude(Path(".github").absolute(), variables, bash("git add -Av"), flags="go --allowedTools=Bash")
+    assert model.results == ["add '.github/new'"]  # a session in a subfolder can use git, and adds no placeholder
 
 
 @pytest.mark.kafka

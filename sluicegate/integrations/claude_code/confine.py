@@ -166,7 +166,10 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
     # For a missing file, the sandbox would create a placeholder. Claude Code protects git's hooks and settings itself.
     protected = [file for file in _find_files(terms["read_only"], folders) if file.name != ".git"]
     hidden, read_only = [], [*map(str, protected), *_list_program_folders(folders)]
+    writable = [*_WRITABLE]
     if is_local:
+        # Otherwise a session that starts in a subfolder could not commit.
+        writable += [str(folder / ".git") for folder in folders[:1] if (folder / ".git").is_dir()]
         for pattern in _list_relative([*terms["secret"], *_NESTED_SECRETS]):
             files = _find_files([pattern], folders[:1])
             secrets = [str(file.relative_to(folders[0])) for file in files if not _is_example(file, terms)]
@@ -179,7 +182,7 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
         "enabled": True,
         "failIfUnavailable": True,
         "autoAllowBashIfSandboxed": False,  # otherwise a confined command would skip Claude Code's usual prompt
-        "filesystem": {"allowWrite": _WRITABLE, "denyRead": hidden, "denyWrite": read_only},
+        "filesystem": {"allowWrite": writable, "denyRead": hidden, "denyWrite": read_only},
     }
     return {"sandbox": sandbox}
 
