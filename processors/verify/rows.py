@@ -21,6 +21,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract.engine import Position, Record
 from sluicegate.streams.contract.topics import COPY_TOPICS, is_allowed_on_topic
 from sluicegate.streams.log.scratch import DiskDict, DiskLists, store_records
+from sluicegate.text.progress import Progress
 
 PartitionOffsets = Mapping[tuple[str, int], int]
 """An offset of each partition, by logical topic and partition."""
@@ -66,6 +67,7 @@ class RowVerifier:
         spans: tuple[PartitionOffsets, PartitionOffsets],
         covered: PartitionOffsets,
         report: VerifyReport,
+        progress: Progress | None = None,
     ) -> None:
         self._codec = codec
         self._starts, self._ends = spans
@@ -77,7 +79,9 @@ class RowVerifier:
         self._past_end: DiskLists[str, Position] = DiskLists(str, Position)
         """By table, the positions of rows that lie beyond the part of the log that was read."""
         self.counts = RowReport()
-        for record in self._records:
+        progress = progress or Progress()
+        progress.begin("listing the rows that ClickHouse must have", self._records.count_all())
+        for record in progress.count(self._records):
             position = (record.topic, record.partition, record.offset)
             self._unmatched[EVENTS, position] = None
             event = codec.decode_or_none(record.value)

@@ -288,7 +288,7 @@ def verify_audit_store(
     ``retention_days`` must not come from ClickHouse, because whoever can delete rows can also change a table's TTL.
     """
     covered, faults_before = _fetch_projected_offsets(auditor), report.faults_count
-    verifier = RowVerifier(codec, log.records, (log.starts, log.ends), covered, report)
+    verifier = RowVerifier(codec, log.records, (log.starts, log.ends), covered, report, progress)
     count_sql = " UNION ALL ".join([f"SELECT '{name}', count() FROM {name}" for name in verifier.tables])  # noqa: S608  # our own names
     row_counts = {name: int(count) for name, count in auditor.query(count_sql, raw=True).rows}
     progress = progress or Progress()

@@ -249,7 +249,11 @@ def test_the_settings_follow_the_policy(tmp_path: Path, monkeypatch: pytest.Monk
     hidden.add(f"{home}/.cargo/credentials.toml")
     assert ({*sandbox["filesystem"]["denyRead"]}, sandbox["network"]["allowedDomains"]) == (hidden, ["a.example"])
     assert {"~/.cache/sluicegate", sys.prefix} <= {*sandbox["filesystem"]["denyWrite"]}  # the gate's own code
-    files = build_project_entries(terms, [tmp_path], is_local=True)["sandbox"]["filesystem"]
+    entries = build_project_entries(terms, [tmp_path], is_local=True)
+    assert {f"Edit(/{tmp_path}/.claude/settings*.json)", "Edit(~/.config/sluicegate)"} < {
+        *entries["permissions"]["ask"]
+    }
+    files = entries["sandbox"]["filesystem"]
     assert files["denyWrite"] == [f"{tmp_path}/CLAUDE.md"]
     assert files["denyRead"][:3] == ["./.env.local", "./.netrc", "./*/.env"]
 

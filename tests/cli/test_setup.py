@@ -269,10 +269,17 @@ def test_the_sandbox_is_offered_checked_and_repaired(
     assert (prompt(), check()) == (2, (1, False))
     assert (setup_sandbox.apply(out, url, token, []), check()) == ([], (0, True))
 
-    (shop / "venv/bin").mkdir(parents=True)  # a script could plant a `git` here, which Claude Code would run
-    monkeypatch.setenv("PATH", f"{shop}/venv/bin", prepend=":")
-    assert (prompt(), check()) == (2, (1, False))
-    assert (setup_sandbox.apply(out, url, token, []), prompt(), check()) == ([], 0, (0, True))
+    # A script could plant a `git` in each of these folders, and Claude Code would run it.
+    path, environments = os.environ["PATH"], [shop / "venv/bin", home / ".cache/pypoetry/shop/bin"]
+    for folder in environments:
+        folder.mkdir(parents=True)
+        monkeypatch.setenv("PATH", f"{folder}:{path}")
+        assert (prompt(), check()) == (2, (1, False))
+        assert (setup_sandbox.apply(out, url, token, []), prompt(), check()) == ([], 0, (0, True))
+    (shop / "link").symlink_to("/bin")
+    for entry in (*environments, "", "node_modules/.bin", shop, shop / "missing", shop / "link"):
+        monkeypatch.setenv("PATH", f"{entry}:{path}")
+        assert prompt() == (0 if entry in environments else 2), entry
     write_file(get_path(own_gate.START_SCRIPT), b"")
     assert (cli("setup", "--remove", "--delete-data", "--yes").code, read_tree(blog)) == (0, before)
     assert (home / ".claude/settings.json").read_text() == CLAUDE_SETTINGS

@@ -22,7 +22,7 @@ from typing import Any, Final
 from sluicegate.adapters.client import Client
 from sluicegate.adapters.lifecycle import JobRequest
 from sluicegate.integrations.claude_code import install
-from sluicegate.integrations.claude_code.hook_script import Project
+from sluicegate.integrations.claude_code.hook_script import WRITABLE, Project
 from sluicegate.integrations.claude_code.sandbox_settings import (
     ALWAYS_CONFINED,
     GUARD,
@@ -40,7 +40,6 @@ from sluicegate.schemas.errors import BadInput
 
 TRIAL_SEC_MAX: Final = 20
 NO_HOSTS: Final = "confined commands reach no host; list your package registries in `claude-targets`, and repeat"
-_WRITABLE: Final = "/tmp ~/.cache ~/.npm ~/go/pkg ~/.cargo/registry ~/Library/Caches".split()  # noqa: S108
 _SECRET_VARIABLES: Final = (
     "ANTHROPIC_API_KEY ANTHROPIC_AUTH_TOKEN CLAUDE_CODE_OAUTH_TOKEN GH_TOKEN GITHUB_TOKEN AWS_SECRET_ACCESS_KEY".split()
 )
@@ -129,7 +128,7 @@ def _list_program_folders(folders: Sequence[Path]) -> list[str]:
 
     Claude Code itself runs the first `git` or `env` on the PATH, outside the sandbox.
     """
-    writable = [*folders, *(Path(name).expanduser() for name in _WRITABLE)]
+    writable = [*folders, *(Path(name).expanduser().resolve() for name in WRITABLE)]
     on_path = [Path(name).resolve() for name in os.get_exec_path() if name.startswith("/")]
     found = [one for one in on_path if any(map(one.is_relative_to, writable)) and one not in writable]
     found += [file.with_name("bin") for file in _find_files(["*/pyvenv.cfg", "*/*/pyvenv.cfg"], folders)]
@@ -166,7 +165,7 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
     # For a missing file, the sandbox would create a placeholder. Claude Code protects git's hooks and settings itself.
     protected = [file for file in _find_files(terms["read_only"], folders) if file.name != ".git"]
     hidden, read_only = [], [*map(str, protected), *_list_program_folders(folders)]
-    writable = [*_WRITABLE]
+    writable = [*WRITABLE]
     if is_local:
         # Otherwise a session that starts in a subfolder could not commit.
         writable += [str(folder / ".git") for folder in folders[:1] if (folder / ".git").is_dir()]
@@ -184,7 +183,14 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
         "autoAllowBashIfSandboxed": False,  # otherwise a confined command would skip Claude Code's usual prompt
         "filesystem": {"allowWrite": writable, "denyRead": hidden, "denyWrite": read_only},
     }
-    return {"sandbox": sandbox}
+    # A script in the background can swap a folder for a symlink after the gate has judged a path. Only Claude Code can
+    # check the file that it really opens, and in the mode `bypassPermissions` it does so only for an explicit rule.
+    users = install.locate_user_files()[0]
+    guarded = [users, users.with_name("hooks"), users.with_name("skills"), *OWN_FOLDERS, *_list_own_code()]
+    guarded += [*_list_anchored(terms["read_only"]), *_list_program_folders(folders)]
+    guarded += [folder / name for folder in folders for name in (".claude/settings*.json", ".claude/hooks", ".git")]
+    rules = [f"Edit({path})" if path.startswith("~") else f"Edit(/{path})" for path in map(str, guarded)]
+    return {"sandbox": sandbox, "permissions": {"ask": rules}}
 
 
 def fetch_terms(url: str, token: str | None = None) -> dict[str, Any]:
@@ -252,14 +258,20 @@ def _turn_on_sandbox(terms: dict[str, Any], folder: Path, settings: Path | None)
     folders = _list_project_folders(folder)
     shared = build_shared_entries(terms, folders)
     own = build_project_entries(terms, folders, is_local=settings is None)
+    programs = _list_program_folders(folders)
     if settings is None:
+        # An earlier install may have run in a shell with another PATH.
+        users = install.locate_user_files()[0]
+        earlier = (read_confinement(users, users.parent, str(folder)) or {}).get("programs", ())
+        programs += [one for one in earlier if one not in programs and Path(one).is_dir()]
+        add_entries(own, {"sandbox": {"filesystem": {"denyWrite": programs}}})
         name, local = str(folder), {str(_locate_local_settings(folder)): own}
     else:
         name, local = "", {}
         add_entries(shared, own)
     repositories = [install.find_repository(one) for one in folders[:1]]
     confinement = {"terms": terms, "entries": shared, "local": local, "repositories": repositories}
-    install.sync_sandbox(settings, {name: confinement})
+    install.sync_sandbox(settings, {name: confinement | {"programs": programs}})
 
 
 def is_confined(project: Project) -> bool:

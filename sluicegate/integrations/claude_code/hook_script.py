@@ -29,6 +29,8 @@ MOD_NOT_RUNNING: Final = (
 MOD_FOLDER: Final = "skills/sluicegate"
 """Below the folder of the user's settings. Claude Code loads each plugin in `skills`, without a marketplace."""
 MOD_FILE: Final = f"{MOD_FOLDER}/hooks/register.js"
+WRITABLE: Final = "/tmp ~/.cache ~/.npm ~/go/pkg ~/.cargo/registry ~/Library/Caches".split()  # noqa: S108
+"""Where a confined command can write, besides its project."""
 _ENTRY: Final = '  "$1" '
 
 
@@ -76,27 +78,37 @@ check_settings() {
   done
 }
 
+# Can a confined command write to this path, unless the settings protect it? A relative path counts as writable.
+is_writable() {
+  for root in "$main" "${checkout:-$main}" @WRITABLE@; do
+    case $1/ in "$root"/* | [!/]*) return ;; esac
+  done
+  return 1
+}
+
 # Claude Code runs the first `git` on the PATH outside its sandbox, so a confined script must not be able to plant one.
-# The arguments are the checkout and the project's local settings.
 check_path() {
-  case $HOME/ in "$1"/*) return ;; esac
-  rest=$users_path:
-  while [ -n "$rest" ] && [ -f "$2" ]; do
+  home=$(cd -P "$HOME" && pwd) rest=$users_path:
+  case $home/ in "$main"/*) return ;; esac
+  while [ -n "$rest" ]; do
     entry=${rest%%:*} rest=${rest#*:}
-    case $entry in "$1"/?*) entry=$(cd -P "$entry" 2>/dev/null && pwd) ;; esac
-    case $entry in "$1"/?*) grep -qF "\"$entry\"" "$2" ||
+    [ "$entry" = /usr/bin ] && return  # later folders cannot replace the system's programs
+    real=$(cd -P "${entry:=.}" 2>/dev/null && pwd)
+    # The settings cannot protect a relative path, a missing folder, a symlink or the whole project.
+    is_writable "$entry" && { [ "${entry%/}" != "$real" ] || ! is_writable "${real%/*}"; } &&
+      block "a confined script could create or replace $entry, which is on your PATH; move it after /usr/bin"
+    is_writable "$real" && ! grep -qF "\"$real\"" "$file" &&
       block "$entry is on your PATH, but the sandbox does not protect it; run \`sluicegate hooks install --confine\`"
-    esac
   done
 }
 
 # After `git clean -x`, commands without the guard line would run outside, and could start what a script has planted.
 check_sandbox() {
-  case $2 in */.git) file=${2%/.git} ;; *) file=$1 ;; esac
-  file=$file/.claude/settings.local.json
+  case $2 in */.git) main=${2%/.git} ;; *) main=$1 ;; esac
+  file=$main/.claude/settings.local.json
   ! grep -qs failIfUnavailable "$file" && grep -qsF "\"$file\"" "${0%.sh}-sandbox.json" &&
     block "$file has lost the settings of the sandbox; run \`sluicegate hooks install --confine\` in $1"
-  [ "$event" = UserPromptSubmit ] && check_path "${checkout:-$1}" "$file"
+  [ "$event" = UserPromptSubmit ] && [ -f "$file" ] && check_path
 }
 
 # The gate of `sluicegate setup` has a stored token, which no other gate may get, and must be started after a reboot.
@@ -136,7 +148,7 @@ forward() {
 Authorization: Bearer $SLUICEGATE_TOKEN
 END
   ) && case $answer in '{'*'"continue":'*)  # Claude Code would take any other text as consent
-    [ -d "$own/hooks" ] && echo 2>/dev/null >"$own/hooks/claude.heard"  # for `sluicegate status`
+    [ -f "$0" ] && [ -d "$own/hooks" ] && echo 2>/dev/null >"$own/hooks/claude.heard"  # for `sluicegate status`
     printf '%s\n' "$answer"
     exit 0
   esac
@@ -213,6 +225,7 @@ def render_script(projects: Iterable[Project], timeout_sec: float) -> str:
     script = script.replace("@MOD@", MOD_FILE).replace("@MOD_NOT_RUNNING@", MOD_NOT_RUNNING)
     script = script.replace("@OWN@", own_gate.FOLDER).replace("@TOKEN@", own_gate.TOKEN_FILE)
     script = script.replace("@START@", own_gate.START_SCRIPT)
+    script = script.replace("@WRITABLE@", " ".join(WRITABLE).replace("~", '"$home"'))
     script = script.replace("@SWITCHES@", ",".join(f"${name}" for name in CONTEXT_SWITCHES))
     return script.replace("@PROJECTS@", "\n".join(_ENTRY + shlex.join(project) for project in projects))
 

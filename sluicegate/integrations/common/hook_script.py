@@ -70,7 +70,7 @@ answer=$(curl -q --silent --show-error --fail --globoff --max-time @TIMEOUT@ ${c
 
 # Another program on that port may answer too, and an agent would take its text as consent.
 case $answer in '{"sluicegate":{'*'}}') ;; *) exit 1 ;; esac
-echo 2>/dev/null >"${0%.sh}.heard"  # for `sluicegate status`
+[ -f "$0" ] && echo 2>/dev/null >"${0%.sh}.heard"  # for `sluicegate status`, unless the hooks were removed meanwhile
 answer=${answer#?'"sluicegate":'}
 printf '%s\n' "${answer%?}"
 """

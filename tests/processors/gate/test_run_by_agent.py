@@ -180,7 +180,7 @@ def test_request_and_proof_say_who_runs_it(world: World, topic: str, told: bool)
     """And say nothing of the kind for a worker's job."""
     world.submit("j", topic)
     assert (RUN_BY_AGENT in world.last("approval.requests", ApprovalRequest).facts) == told
-    assert ("nothing enforces" in describe_event(world.last("job.decisions", Decision))) == told
+    assert ("no worker enforces" in describe_event(world.last("job.decisions", Decision))) == told
     world.decide("j", "approve")
     assert any("runs this job itself" in line for line in SignedLog(world).check("j").not_proven) == told
 
