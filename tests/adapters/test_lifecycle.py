@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
+import os
 import secrets
 import shutil
 import sys
@@ -16,6 +17,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
+from unittest.mock import patch
 
 import agents
 import httpx2
@@ -40,6 +42,7 @@ from tests.support.adapters.entry_points import ENTRY_POINTS, SERVER, McpEndpoin
 from tests.support.adapters.lifecycle_tool import NAMES, SECRET, pay
 from tests.support.adapters.mcp_proxy import SLUICEGATE
 from tests.support.adapters.scripted_openai import Caller
+from tests.support.cli_runner import Cli
 from tests.support.fixtures.api import POLICIES, REDACTED, ApiTenant
 from tests.support.fixtures.kafka import RunningBroker
 from tests.support.fixtures.up import running_up
@@ -188,14 +191,15 @@ def test_an_identical_call_after_the_result_runs_again(chat: Chat) -> None:
 
 
 @everywhere
-def test_reviewers_see_a_duplicate_from_another_conversation(chat: Chat) -> None:
+def test_reviewers_see_a_duplicate_from_another_conversation(chat: Chat, capsys: pytest.CaptureFixture[str]) -> None:
     """Each of the two requests names the other."""
     first = chat.call("pay")
     chat.await_requests(1)
     second = chat.call("pay", conversation_id=str(uuid.uuid4()))
     requests = chat.await_requests(2)
     for request, other in (requests, requests[::-1]):
-        assert other.request_id in chat.site.tenant.run("approvals", "show", request.request_id, "--as=ken")
+        with patch.dict(os.environ, chat.site.tenant.environment):  # a new process would take seconds
+            assert other.request_id in Cli(capsys)("approvals", "show", request.request_id, "--as=ken").out
     chat.approve(requests[0])
     chat.deny(requests[1])
     assert ("paid" in first.read(), "denied" in second.read(), chat.runs) == (True, True, [900])

@@ -199,7 +199,10 @@ class McpEndpoint(McpClient):
         headers = {"Authorization": f"Bearer {self.token}"}
         async with (
             httpx2.AsyncClient(headers=headers, timeout=WAIT_SEC, trust_env=False) as http,
-            mcp.Client(streamable_http_client(f"{self.url}/mcp", http_client=http)) as self.client,
+            # A slow call is answered with a server-sent event, which this client limits to 1 MiB by default.
+            mcp.Client(
+                streamable_http_client(f"{self.url}/mcp", http_client=http, max_sse_event_size=None)
+            ) as self.client,
         ):
             yield
 
