@@ -81,7 +81,7 @@ check_settings() {
 # Can a confined command write to this path, unless the settings protect it? A relative path counts as writable.
 is_writable() {
   for root in "$main" "${checkout:-$main}" @WRITABLE@; do
-    case $1/ in "$root"/* | [!/]*) return ;; esac
+    case $1/ in "$root"/* | [!/]*) return 0 ;; esac
   done
   return 1
 }
