@@ -168,7 +168,7 @@ $(TOOLS)/postgres/bin/postgres:
 		micromamba create --quiet --yes --prefix $(abspath $(TOOLS))/postgres -c conda-forge postgresql=17 || \
 		{ echo 'the tests of the key replicas need PostgreSQL: apt-get install postgresql, or install micromamba' >&2; exit 1; }; fi
 
-test-platform: $(DEV_STAMP) browser tools ## the tests with other hosts and with the programs that operators use
+test-platform: $(DEV_STAMP) browser tools ## the tests with the programs that operators use
 	$(TESTS) tests/infra/platform $(TEST_FLAGS)
 
 tools: $(TOOLS)/helm/bin/helm $(TOOLS)/kubeconform $(TOOLS)/kubernetes.json

@@ -246,6 +246,7 @@ def test_an_upgrade_loses_nothing_and_does_nothing_twice(folder: Path) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.campaign
 def test_one_verify_covers_the_log_of_this_version_and_the_next(folder: Path) -> None:
     """The next one adds a field, changes a step and a detector, and rewords. This one refuses the log afterwards."""
     this, following = Checkout(str(ROOT)), build_next_version(folder / "next")

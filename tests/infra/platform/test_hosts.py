@@ -5,10 +5,13 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from sluicegate.infra.jars import ensure_kafka_jars
 from tests.support.servers import four_hosts
 
 
+@pytest.mark.campaign
 def test_four_hosts_by_the_guide(tmp_path: Path) -> None:
     """With one file for each role, jobs pass API, gate, web UI and worker; revoking works; `verify` is clean."""
     ensure_kafka_jars()  # the namespaces have no network access
