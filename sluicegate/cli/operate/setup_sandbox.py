@@ -42,7 +42,7 @@ def offer(out: Output, url: str | None, *, is_chosen: bool) -> list[Path]:
 def apply(out: Output, url: str, token: str, added: list[Path]) -> list[str]:
     """Confine the added projects, and give those that are confined already the limits of the active policy.
 
-    Return what went wrong. A damaged file in one project does not keep the others from being confined.
+    Return what went wrong, for each project.
     """
     from sluicegate.integrations.claude_code import confine, install
 

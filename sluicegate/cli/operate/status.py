@@ -106,11 +106,12 @@ def _check_own_gate() -> tuple[dict[str, Any], str | None]:
         return gate | {"state": "starting", "pid": pid}, f"the gate is still starting; {advice}"
     if (run_dir / background.STOPPED_FILE).exists():
         return gate | {"state": "stopped"}, f"`sluicegate down` has stopped the gate; {_RUN_SETUP} to start it"
-    if not own_gate.read_access()[1]:
+    url, token = own_gate.read_access()
+    if not token:
         return gate | {"state": "not running"}, f"the setup was interrupted; {_RUN_SETUP} again"
     if errors := [line for line in read_last_lines(run_dir / background.LOG_FILE, 3) if line.startswith("error: ")]:
         return gate | {"state": "not running"}, f"the gate has ended with this {errors[-1]}; then {_RUN_SETUP}"
-    if _is_port_taken(url := own_gate.read_access()[0]):
+    if _is_port_taken(url):
         advice = f"stop that program, or set another `api_port` in {own_gate.get_path(own_gate.SETTINGS_FILE)}"
         return gate | {"state": "not running"}, f"another program listens at {url}; {advice}; then {_RUN_SETUP}"
     advice = f"the next prompt starts it; if that fails, {_RUN_SETUP}, which starts it and shows any error"

@@ -164,7 +164,8 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
     """
     # For a missing file, the sandbox would create a placeholder. Claude Code protects git's hooks and settings itself.
     protected = [file for file in _find_files(terms["read_only"], folders) if file.name != ".git"]
-    hidden, read_only = [], [*map(str, protected), *_list_program_folders(folders)]
+    programs = _list_program_folders(folders)
+    hidden, read_only = [], [*map(str, protected), *programs]
     writable = [*WRITABLE]
     if is_local:
         # Otherwise a session that starts in a subfolder could not commit.
@@ -187,7 +188,7 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
     # check the file that it really opens, and in the mode `bypassPermissions` it does so only for an explicit rule.
     users = install.locate_user_files()[0]
     guarded = [users, users.with_name("hooks"), users.with_name("skills"), *OWN_FOLDERS, *_list_own_code()]
-    guarded += [*_list_anchored(terms["read_only"]), *_list_program_folders(folders)]
+    guarded += [*_list_anchored(terms["read_only"]), *programs]
     guarded += [folder / name for folder in folders for name in (".claude/settings*.json", ".claude/hooks", ".git")]
     rules = [f"Edit({path})" if path.startswith("~") else f"Edit(/{path})" for path in map(str, guarded)]
     return {"sandbox": sandbox, "permissions": {"ask": rules}}

@@ -8,8 +8,8 @@ cannot read, and lets out a readable command that a person has approved:
     >>> place_command({"command": "git push"}, is_confined=False)
     {'command': 'git push', 'dangerouslyDisableSandbox': True}
 
-No command is let out unasked, however harmless it looks. A confined script can write `.venv/bin/wc`, or the settings of
-a nested repository, and `wc` or `git status` would then run that script's code outside.
+No command is let out unasked, however harmless it looks. A confined script can write the settings of a nested
+repository, and `git status` would then run that script's code outside.
 
 The hook never answers `allow`, so the user's own rules still decide. The docstring of `describe_sandbox` is a text of
 the OpenAPI document.

@@ -31,6 +31,7 @@ from sluicegate.integrations.claude_code.hook_script import (
     render_script,
 )
 from sluicegate.integrations.claude_code.sandbox_settings import update_sandbox
+from sluicegate.integrations.claude_code.settings_file import build_settings_error, load_settings, save_settings
 from sluicegate.integrations.common.install import write_file
 from sluicegate.schemas.errors import BadInput
 
@@ -103,12 +104,11 @@ def _remove_sluicegate_hooks(groups: list[Any]) -> list[Any]:
 
 def _read_settings(file: Path, *, needs_hooks: bool) -> tuple[dict[str, Any], dict[str, list[Any]]]:
     """Return the settings in a file, and its hooks without Sluicegate's. Raises BadInput, OSError."""
+    settings = load_settings(file)
     try:
-        # While a command runs in the sandbox, an empty placeholder stands for a missing file.
-        settings = json.loads(file.read_bytes() or b"{}") if file.exists() else {}
         hooks = {event: _remove_sluicegate_hooks(groups) for event, groups in settings.get("hooks", {}).items()}
     except (ValueError, TypeError, KeyError, AttributeError) as error:
-        raise BadInput(f"`{file}` is not a valid settings file of Claude Code ({error}); correct it first") from None
+        raise build_settings_error(file, error) from None
     if needs_hooks and settings.get("disableAllHooks"):
         raise BadInput(f"`{file}` has `disableAllHooks`, so no call would be gated; remove that first")
     return settings, hooks
@@ -127,7 +127,7 @@ def write_hooks(file: Path, new_hooks: dict[str, dict[str, Any]]) -> None:
     settings["hooks"] = {event: groups for event, groups in hooks.items() if groups}
     if not settings["hooks"]:
         del settings["hooks"]
-    write_file(file, f"{json.dumps(settings, indent=2, ensure_ascii=False)}\n".encode())
+    save_settings(file, settings)
 
 
 def locate_user_files() -> tuple[Path, Path]:

@@ -24,6 +24,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from sluicegate.integrations.claude_code.hook_script import PATH, Project
+from sluicegate.integrations.claude_code.settings_file import build_settings_error, load_settings, save_settings
 from sluicegate.integrations.common.install import write_file
 from sluicegate.schemas.constraints import CONFINED
 from sluicegate.schemas.errors import BadInput
@@ -133,33 +134,21 @@ def _read_record(file: Path) -> dict[str, Any]:
         raise BadInput(f"`{file}` is damaged; delete it, and check `sandbox` in Claude Code's settings") from None
 
 
-def _read_settings(file: Path) -> dict[str, Any]:
-    try:
-        # While a command runs in the sandbox, an empty placeholder stands for a missing file.
-        return dict(json.loads(file.read_bytes() or b"{}")) if file.exists() else {}
-    except (ValueError, TypeError) as error:
-        raise _build_settings_error(file, error) from None
-
-
-def _build_settings_error(file: Path, error: Exception) -> BadInput:
-    return BadInput(f"`{file}` is not a valid settings file of Claude Code ({error}); correct it first")
-
-
 def _replace_entries(
     file: Path, earlier: list[Change], needed: Iterable[Mapping[str, Any]]
 ) -> tuple[dict[str, Any], list[Change]]:
     """Return a file's settings with the needed entries in place of the earlier changes, and the new changes."""
-    settings = _read_settings(file)
+    settings = load_settings(file)
     undo_changes(settings, earlier)
     try:
         return settings, [change for entries in needed for change in add_entries(settings, entries)]
     except TypeError as error:
-        raise _build_settings_error(file, error) from None
+        raise build_settings_error(file, error) from None
 
 
 def _write_settings(file: Path, settings: dict[str, Any]) -> None:
-    if settings != _read_settings(file):
-        write_file(file, f"{json.dumps(settings, indent=2, ensure_ascii=False)}\n".encode())
+    if settings != load_settings(file):
+        save_settings(file, settings)
 
 
 def has_entries(file: Path, entries: Mapping[str, Any]) -> bool:
@@ -217,7 +206,7 @@ def update_sandbox(
     """
     record = _read_record(user_folder / SANDBOX_RECORD)
     earlier: dict[str, Any] = {"confined": {}, "changes": [], "local": {}} | record.pop(str(file.resolve()), {})
-    installations = _list_installations(_read_settings(file), projects)
+    installations = _list_installations(load_settings(file), projects)
     confined = {
         name: one
         for name, one in {**earlier["confined"], **(confining or {})}.items()
