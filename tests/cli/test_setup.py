@@ -285,6 +285,18 @@ def test_the_sandbox_is_offered_checked_and_repaired(
     assert (home / ".claude/settings.json").read_text() == CLAUDE_SETTINGS
 
 
+@pytest.mark.kafka
+def test_status_does_not_deny_a_sandbox_that_it_has_not_checked(
+    home: Path, cli: Cli, api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Hooks that were installed with `--settings` belong to no project, but they can confine commands too."""
+    for name, value in api_tenant.environment.items():
+        monkeypatch.setenv(name, value)
+    assert cli("hooks", "install", "--enforces=confined", f"--settings={home}/.claude/settings.json").code == 0
+    printed = cli("status").out
+    assert ("enforce" in printed, "not confined" in printed) == (True, False)
+
+
 def test_the_hooks_send_nothing_to_a_stranger_on_the_gates_port(home: Path, cli: Cli) -> None:
     """After a reboot, another user could listen there, get the token, and allow every call."""
     heard = []

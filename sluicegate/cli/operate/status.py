@@ -49,7 +49,8 @@ class AgentStatus:
     mode: str | None = None
     heard_at_ms: int | None = None
     problem: str | None = None
-    confined: bool = False
+    confined: bool | None = None
+    """None if that was not checked, as for hooks that were installed with `--settings`."""
 
 
 def status(as_json: JsonOption = False) -> None:
@@ -80,7 +81,7 @@ def status(as_json: JsonOption = False) -> None:
     for agent in agents:
         if agent.confined:
             out.say(f"sandbox: {agent.title} confines tests and scripts in this folder")
-        elif agent.name == "claude" and agent.mode == "enforce" and agent.problem is None:
+        elif agent.confined is False and agent.mode == "enforce" and agent.problem is None:
             out.say("sandbox: this project is not confined; `sluicegate hooks install --confine` confines it")
     for problem in problems:
         out.say(f"problem: {escape_line(problem, 1000)}")
@@ -175,6 +176,8 @@ def _check_agent(hooks: Hooks, down_url: str | None) -> AgentStatus:
             if project is not None and is_confined(project):
                 agent.problem = agent.problem or _check_sandbox(project, connection)
                 agent.confined = agent.problem is None and agent.mode == "enforce"
+            elif project is not None:
+                agent.confined = False
     except SluicegateError as error:
         if hooks.name == "claude" and is_own and connection.token != own_gate.read_token(connection.url):
             repair = "unset SLUICEGATE_TOKEN, which takes precedence over the stored token"
