@@ -148,6 +148,7 @@ def test_removal_restores_the_settings(settings: Path, way: str, monkeypatch: py
         assert json.loads(settings.read_text())["sandbox"]["enabled"] is (bool(more) and way == "http")
         assert LOCAL.exists() is (bool(more) and way == "script")
         assert exclude.read_text().count(".bashrc") == len(more)
+        assert Path(".git/commondir").exists() is bool(more)
     assert main(["remove", *options]) == 0
     assert (json.loads(settings.read_text()), exclude.read_text()) == (before, excluded)
     assert [file for file in settings.parent.rglob("*") if file.is_file()] == [settings]
@@ -163,10 +164,13 @@ def test_an_approved_command_is_let_out(project: Project, settings: Path, has_ow
     assert [main(["install", "--confine"]), main(["install", "--confine"])] == [0, 0]
     headers, call = {"Sluicegate-Enforces": read_projects()[0].enforces}, bash(f"git push origin {project.mark}")
     assert "/requests/request-" in project.hook("PreToolUse", call, "first", headers)["systemMessage"]
-    project.decide()
+    project.decide(permit=project.site.request(project.mark).permit)
     answer = project.hook("PreToolUse", call, "again", headers | {"Sluicegate-Wait-Sec": "9"})
     assert answer.get("updatedInput") == (None if has_own_sandbox else leave(call[1]["command"])[1])
     assert "permissionDecision" not in answer
+    project.hook("PostToolUse", call, "again", headers, tool_response={"stdout": "", "stderr": ""})
+    # The permit allows the next push, but only inside, because a script may have changed git's hooks since.
+    assert project.hook("PreToolUse", call, "later", headers | {"Sluicegate-Wait-Sec": "9"}) == {"continue": True}
     project.hook("SessionEnd", call)
     assert (main(["remove"]), LOCAL.read_text()) == (0, before)
 
@@ -185,6 +189,9 @@ def test_a_later_worktree_is_confined_too(project: Project, settings: Path, monk
     add = "git worktree add -q ../fix && cd ../fix && mkdir web && echo stored-word | tee .env >web/.env"
     subprocess.run(["sh", "-c", add], check=True)
     variables = project.site.environment | {"HOME": str(Path.home())}
+    Path("../redirect.sh").write_text("echo /tmp >.git/commondir; rm .git/commondir; echo is$(cat .git/commondir)")
+    model, _ = claude(Path.cwd(), variables, bash("sh ../redirect.sh"), flags="go --allowedTools=Bash")
+    assert "is." in model.results[0]
     model, _ = claude(project.folder / "fix", variables, bash("sh spy.sh"), flags="go --allowedTools=Bash")
     assert ("place=inside" in model.results[0], "stored-word" in model.read) == (True, False)
     assert Path("../fix/.github/workflows/ci.yml").read_text() == "ours"
@@ -230,7 +237,8 @@ def test_a_script_cannot_put_a_program_on_the_path(tmp_path: Path, monkeypatch: 
 
 def test_the_settings_follow_the_policy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An example of a secret file stays readable, and git can still write to `.git`."""
-    for name in (".env.local", ".env.example", ".git", "CLAUDE.md"):
+    (tmp_path / ".git").mkdir()
+    for name in (".env.local", ".env.example", "CLAUDE.md"):
         (tmp_path / name).touch()
     monkeypatch.setenv("PATH", "/usr/bin")
     monkeypatch.setenv("HOME", str(home := tmp_path / "home"))
@@ -253,8 +261,9 @@ def test_the_settings_follow_the_policy(tmp_path: Path, monkeypatch: pytest.Monk
     assert {f"Edit(/{tmp_path}/.claude/settings*.json)", "Edit(~/.config/sluicegate)"} < {
         *entries["permissions"]["ask"]
     }
+    assert entries["permissions"]["disableBypassPermissionsMode"] == "disable"
     files = entries["sandbox"]["filesystem"]
-    assert files["denyWrite"] == [f"{tmp_path}/CLAUDE.md"]
+    assert files["denyWrite"] == [f"{tmp_path}/CLAUDE.md", f"{tmp_path}/.git/commondir"]
     assert files["denyRead"][:3] == ["./.env.local", "./.netrc", "./*/.env"]
 
 

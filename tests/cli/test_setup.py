@@ -279,7 +279,11 @@ def test_the_sandbox_is_offered_checked_and_repaired(
     (shop / "link").symlink_to("/bin")
     for entry in (*environments, "", "node_modules/.bin", shop, shop / "missing", shop / "link"):
         monkeypatch.setenv("PATH", f"{entry}:{path}")
-        assert prompt() == (0 if entry in environments else 2), entry
+        assert (prompt(), check()) == ((0, (0, True)) if entry in environments else (2, (1, False))), entry
+    monkeypatch.setenv("PATH", path)
+    for opened, expected in {"~/.config/sluicegate/*": (1, False), "~/notes": (0, True)}.items():
+        (shop / ".claude/settings.json").write_text(json.dumps({"sandbox": {"filesystem": {"allowRead": [opened]}}}))
+        assert check() == expected
     write_file(get_path(own_gate.START_SCRIPT), b"")
     assert (cli("setup", "--remove", "--delete-data", "--yes").code, read_tree(blog)) == (0, before)
     assert (home / ".claude/settings.json").read_text() == CLAUDE_SETTINGS

@@ -189,8 +189,7 @@ def _check_sandbox(project: Project, connection: Connection) -> str | None:
     """Return what is wrong with the sandbox in the current folder, with the remedy. Raises SluicegateError."""
     from sluicegate.integrations.claude_code.confine import fetch_terms, find_sandbox_problem
 
-    problem = find_sandbox_problem(fetch_terms(connection.url, connection.token), project, Path.cwd())
-    return problem and f"{problem}; run `sluicegate hooks install --confine` here"
+    return find_sandbox_problem(fetch_terms(connection.url, connection.token), project, Path.cwd())
 
 
 def _build_connection(project: Project) -> Connection:

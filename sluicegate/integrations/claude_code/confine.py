@@ -16,6 +16,7 @@ import sys
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from fnmatch import fnmatch
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, Final
 
@@ -25,6 +26,7 @@ from sluicegate.integrations.claude_code import install
 from sluicegate.integrations.claude_code.hook_script import WRITABLE, Project
 from sluicegate.integrations.claude_code.sandbox_settings import (
     ALWAYS_CONFINED,
+    COMMON_FOLDER_FILE,
     GUARD,
     OWN_FOLDERS,
     TERMS_PATH,
@@ -34,6 +36,7 @@ from sluicegate.integrations.claude_code.sandbox_settings import (
     is_turned_on_by_user,
     read_confinement,
 )
+from sluicegate.integrations.claude_code.settings_file import load_settings
 from sluicegate.integrations.common.install import get_own_file
 from sluicegate.schemas.constraints import CONFINED
 from sluicegate.schemas.errors import BadInput
@@ -166,6 +169,8 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
     protected = [file for file in _find_files(terms["read_only"], folders) if file.name != ".git"]
     programs = _list_program_folders(folders)
     hidden, read_only = [], [*map(str, protected), *programs]
+    repositories = [Path(install.find_repository(folder)) for folder in folders[:1]]
+    read_only += [str(repository / COMMON_FOLDER_FILE) for repository in repositories if repository.is_dir()]
     writable = [*WRITABLE]
     if is_local:
         # Otherwise a session that starts in a subfolder could not commit.
@@ -185,13 +190,15 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
         "filesystem": {"allowWrite": writable, "denyRead": hidden, "denyWrite": read_only},
     }
     # A script in the background can swap a folder for a symlink after the gate has judged a path. Only Claude Code can
-    # check the file that it really opens, and in the mode `bypassPermissions` it does so only for an explicit rule.
+    # check the file that it really opens, and in the mode `bypassPermissions` it does not. Inside the project, it asks
+    # only if a rule says so.
     users = install.locate_user_files()[0]
     guarded = [users, users.with_name("hooks"), users.with_name("skills"), *OWN_FOLDERS, *_list_own_code()]
     guarded += [*_list_anchored(terms["read_only"]), *programs]
     guarded += [folder / name for folder in folders for name in (".claude/settings*.json", ".claude/hooks", ".git")]
     rules = [f"Edit({path})" if path.startswith("~") else f"Edit(/{path})" for path in map(str, guarded)]
-    return {"sandbox": sandbox, "permissions": {"ask": rules}}
+    rules += [f"Read({path})" for path in hidden]
+    return {"sandbox": sandbox, "permissions": {"ask": rules, "disableBypassPermissionsMode": "disable"}}
 
 
 def fetch_terms(url: str, token: str | None = None) -> dict[str, Any]:
@@ -230,7 +237,8 @@ def _locate_local_settings(folder: Path) -> Path:
 def list_changed_files(folder: Path) -> list[Path]:
     """Return the files of a project that its confinement changes."""
     repository = Path(install.find_repository(folder))
-    return [_locate_local_settings(folder), *[repository / "info/exclude"] * repository.is_dir()]
+    in_repository = [repository / "info/exclude", repository / COMMON_FOLDER_FILE]
+    return [_locate_local_settings(folder), *in_repository * repository.is_dir()]
 
 
 def list_used_projects() -> list[Path]:
@@ -291,7 +299,48 @@ def confine_project(terms: dict[str, Any], folder: Path) -> None:
 
 
 def find_sandbox_problem(terms: dict[str, Any], project: Project, folder: Path) -> str | None:
-    """Return why a session in a folder of a confined project lacks the policy's limits. Raises BadInput, OSError."""
+    """Return why a session in a folder of a confined project is blocked or not confined, with the remedy.
+
+    Raises BadInput, OSError.
+    """
+    if (outdated := _find_outdated_settings(terms, project, folder)) is not None:
+        return f"{outdated}; run `sluicegate hooks install --confine` here"
+    return _find_opened_folder(terms, folder) or _ask_hook_script(folder)
+
+
+def _ask_hook_script(folder: Path) -> str | None:
+    """Return why the hooks would block a prompt in a session that is started from this shell."""
+    command = ["/bin/sh", str(install.locate_user_files()[1]), "Check"]
+    variables = os.environ | {"CLAUDE_PROJECT_DIR": str(folder)}
+    try:
+        done = subprocess.run(
+            command, input=b"", capture_output=True, env=variables, timeout=TRIAL_SEC_MAX, check=False
+        )
+    except subprocess.TimeoutExpired:
+        return "the hooks cannot check your PATH in time; remove the folders that do not respond"
+    return os.fsdecode(done.stderr).strip().removeprefix("Sluicegate: ") if done.returncode else None
+
+
+def _find_opened_folder(terms: dict[str, Any], folder: Path) -> str | None:
+    """Return which setting lets a confined command read the gate's keys or the stored token."""
+    own = install.locate_user_files()[0]
+    hidden = [Path(name).expanduser().resolve() for name in (*terms["run_folders"], *OWN_FOLDERS) if _is_anchored(name)]
+    places = dict.fromkeys((folder, *folder.parents, _list_checkouts(folder)[0]))
+    files = {place / ".claude" / name: folder for place in places for name in ("settings.json", "settings.local.json")}
+    for file, base in (files | {own: own.parent}).items():
+        match load_settings(file):
+            case {"sandbox": {"filesystem": {"disabled": True}}}:
+                return f"`sandbox.filesystem.disabled` in `{file}` lets scripts read the gate's keys; remove it"
+            case {"sandbox": {"filesystem": {"allowRead": list(patterns)}}}:
+                for pattern in map(str, patterns):
+                    parts = Path(os.path.expanduser(pattern)).parts  # noqa: PTH111  # `Path` raises for an unknown user
+                    opened = base.joinpath(*takewhile(_is_literal, parts)).resolve()
+                    if any(opened.is_relative_to(one) or one.is_relative_to(opened) for one in hidden):
+                        return f"`{pattern}` under `allowRead` in `{file}` covers the gate's keys; remove or narrow it"
+    return None
+
+
+def _find_outdated_settings(terms: dict[str, Any], project: Project, folder: Path) -> str | None:
     own, local = install.locate_user_files()[0], _locate_local_settings(folder)
     recorded = read_confinement(own, own.parent, project.folder) or {}
     if (entries := recorded.get("local", {}).get(str(local))) is None or not has_entries(local, entries):
@@ -301,6 +350,8 @@ def find_sandbox_problem(terms: dict[str, Any], project: Project, folder: Path) 
     for programs in _list_program_folders(_list_project_folders(folder)):
         if programs not in entries["sandbox"]["filesystem"]["denyWrite"]:
             return f"a confined script could put a program into `{programs}`, which would later run outside the sandbox"
+    if (repository := Path(project.repository)).is_dir() and not (repository / COMMON_FOLDER_FILE).is_file():
+        return f"a confined script could replace the hooks of `{repository}`"
     if recorded["terms"] != terms:
         return "the policy has changed since the sandbox was configured"
     if ALWAYS_CONFINED not in project.enforces.split() and _has_own_sandbox(Path(project.folder)):

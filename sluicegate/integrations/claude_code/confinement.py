@@ -128,7 +128,8 @@ async def decide_and_place(ctx: RequestContext, call: HookCall) -> tuple[CallAns
     if is_confined or is_required:
         return answer, status, place_command(arguments, is_confined=True)
     decision = ctx.jobs.get_job(status.job_id).decision
-    was_asked = decision is not None and decision.decision == "REQUIRE_APPROVAL"  # now, or earlier for a permit
+    # A permit does not count: since it was given, a script may have changed what the command runs, such as git's hooks.
+    was_asked = decision is not None and decision.decision == "REQUIRE_APPROVAL" and not decision.permit_ids
     if may_confine:
         has_own_sandbox = ALWAYS_CONFINED in parse_options(ctx, CommonOptions).enforces.split()
         is_let_out = (was_asked or not is_enforced) and not has_own_sandbox

@@ -108,7 +108,7 @@ check_sandbox() {
   file=$main/.claude/settings.local.json
   ! grep -qs failIfUnavailable "$file" && grep -qsF "\"$file\"" "${0%.sh}-sandbox.json" &&
     block "$file has lost the settings of the sandbox; run \`sluicegate hooks install --confine\` in $1"
-  [ "$event" = UserPromptSubmit ] && [ -f "$file" ] && check_path
+  [ "$event" != PreToolUse ] && [ -f "$file" ] && check_path
 }
 
 # The gate of `sluicegate setup` has a stored token, which no other gate may get, and must be started after a reboot.
@@ -124,6 +124,7 @@ use_own_gate() {
 }
 
 forward() {
+  [ "$event" = Check ] && { check_sandbox "$@"; exit 0; }  # for `sluicegate status`
   context_switches="@SWITCHES@"
   case $event in ConfigChange | PreCompact | SessionStart | UserPromptSubmit)
     [ -f "${0%/hooks/*}/@MOD@" ] || [ "$context_switches" = 1,1,1 ] ||

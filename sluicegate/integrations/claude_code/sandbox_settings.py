@@ -38,6 +38,7 @@ ALWAYS_CONFINED: Final = "always_confined"
 OWN_FOLDERS: Final = ("~/.config/sluicegate", "~/.sluicegate", "~/.local/share/sluicegate")
 SANDBOX_RECORD: Final = "hooks/sluicegate-sandbox.json"
 """Below the folder of the user's settings. The hooks' script searches it for the path of a project's settings."""
+COMMON_FOLDER_FILE: Final = "commondir"
 _PLACEHOLDERS: Final = (
     ".bash_profile .bashrc .gitconfig .gitmodules .idea .mcp.json .profile .ripgreprc .vscode .zprofile .zshrc .claude/"
 )
@@ -125,6 +126,18 @@ def _list_placeholders(repository: str, *, is_wanted: bool) -> None:
     new = old.replace(_EXCLUDED.encode(), b"") + _EXCLUDED.encode() * is_wanted
     if new != old and Path(repository).is_dir():
         write_file(file, new)
+
+
+def _pin_common_folder(repository: str, *, is_wanted: bool) -> None:
+    """Create a `commondir` that changes nothing, or remove it. The sandbox can protect only a file that exists.
+
+    Through that file, a script could make a `git push` outside the sandbox use other hooks and settings.
+    """
+    file = Path(repository, COMMON_FOLDER_FILE)
+    if is_wanted and Path(repository).is_dir() and not file.exists():
+        write_file(file, b".\n")
+    elif not is_wanted and file.is_file() and file.read_bytes() == b".\n":
+        file.unlink()
 
 
 def _read_record(file: Path) -> dict[str, Any]:
@@ -231,6 +244,7 @@ def update_sandbox(
     repositories = {repository for one in confined.values() for repository in one["repositories"]}
     for repository in repositories.union(*(one["repositories"] for one in earlier["confined"].values())):
         _list_placeholders(repository, is_wanted=repository in repositories)
+        _pin_common_folder(repository, is_wanted=repository in repositories)
     if installations:
         record[str(file.resolve())] = {"confined": confined, "changes": changes, "local": local}
     with suppress(OSError):  # with `--settings`, the home folder may be read-only; the hooks work without the record
