@@ -29,6 +29,8 @@ nav:
       - Review requests: docs/guides/reviewing.md
       - Use the web UI: docs/guides/web-ui.md
       - Build a reviewer service: docs/guides/reviewer-service.md
+      - Measure your reviewers: docs/guides/probes.md
+      - Let a model review first: docs/guides/model-reviewer.md
       - Audit the log: docs/guides/auditing.md
       - Check a proof: docs/guides/proofs.md
   - Integrations:

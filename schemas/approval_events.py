@@ -38,6 +38,7 @@ from sluicegate.schemas.records import (
     Journal,
     JudgedTags,
     Level,
+    ModelId,
     OutputHash,
     Parents,
     Payload,
@@ -74,6 +75,7 @@ EscalatesAt = Annotated[int, "when it moves to the next queue unless somebody de
 Origin = Annotated[str, "the application that asked and gets the resolution"]
 ShownWhole = Annotated[bool, "true: the reviewer was given all texts before; false: that failed; null: no record"]
 ViewId = Annotated[str, "id of the view"]
+IsUnreliable = Annotated[bool, "whether only people who miss too many probes approved it, so that it is no evidence"]
 Ticket = Annotated[str, "id of the ticket in which the person decided"]
 
 
@@ -151,6 +153,9 @@ class ApprovalRequest(Event, kw_only=True):
     offered_subjects: PermitSubjects | None = None
     identical_calls: Annotated[list[IdenticalCall], "earlier requests for the same call that wait or were denied"] = []
     conversation_offer: ConversationOffer | None = None
+    model_id: ModelId | None = None
+    model_rules: Annotated[list[str], "the rules that the model must have earned to approve it, as layer/id@hash"] = []
+    user_can_confirm: Annotated[bool, "whether the agent's user is asked if the model does not approve it"] = False
 
 
 class RequestWithdrawn(Event, kw_only=True):
@@ -220,6 +225,12 @@ class RequestOpened(Journal, kw_only=True):
     expires_at_ms: Annotated[int, "when it expires, ms since the epoch"]
     tier: RiskTier | None = None
     escalates_at_ms: EscalatesAt | None = None
+    may_be_probe: Annotated[bool, "whether probes are on for requests of this kind"] = False
+    is_probe: Annotated[bool, "whether it is a probe; a program must not show this to reviewers"] = False
+    model_id: Annotated[str | None, "the model that is asked to answer it"] = None
+    model_until_ms: Annotated[
+        int | None, "if set, people do not get it before `RequestPassedOn`, which is due then, ms since the epoch"
+    ] = None
 
 
 class RequestEscalated(Journal, kw_only=True):
@@ -286,6 +297,7 @@ class Resolved(Journal, kw_only=True):
     tier: RiskTier | None = None
     waited_ms: Annotated[int, "time from the request to its end, in milliseconds"] = 0
     open_since_ms: Annotated[int, "no open request, break or delegation began before this time, ms since the epoch"] = 0
+    is_unreliable: IsUnreliable = False
 
 
 class Resolution(Event, kw_only=True):
@@ -316,3 +328,5 @@ class Resolution(Event, kw_only=True):
     of_request_id: Annotated[str | None, "for a second review: the request that was approved first"] = None
     edited_sha256: EditedSha256 | None = None
     is_erased: Annotated[bool, "whether it was withdrawn because the key of its payload was erased"] = False
+    is_unreliable: IsUnreliable = False
+    is_passed_on: Annotated[bool, "whether it was withdrawn because a model leaves it to the agent's user"] = False

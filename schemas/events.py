@@ -7,6 +7,7 @@ from sluicegate.schemas.control_events import *
 from sluicegate.schemas.desk_events import *
 from sluicegate.schemas.job_events import *
 from sluicegate.schemas.permit_events import *
+from sluicegate.schemas.probe_events import *
 from sluicegate.schemas.records import *
 from sluicegate.schemas.tree_events import *
 from sluicegate.schemas.trust_events import *

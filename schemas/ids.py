@@ -47,6 +47,12 @@ NOT_ENFORCED: Final = (
 """The notice that is displayed with every job that its agent runs itself."""
 BY_POLICY: Final = "policy:"
 """Prefix of the approver's name if a rule approved because nobody answered in time: `policy:layer/rule`."""
+BY_MODEL: Final = "model:"
+"""Prefix of the approver's name if a model approved: `model:screener`. No person's id has a colon."""
+NOT_A_PERSON: Final = (BY_POLICY, BY_MODEL)
+"""The prefixes of all approvers that are not people."""
+BY_PROBE: Final = "probe:ended"
+"""`Resolved.by` of every probe, whoever has decided it."""
 
 
 def derive_id(kind: str, *parts: str | int) -> str:

@@ -256,6 +256,7 @@ class Granted(SubmissionEvent, kw_only=True):
         str | None, "the intent's `runner_id`; the attempt starts with this event if it is appended in time"
     ] = None
     may_be_audited: Annotated[bool, "whether the job takes part in the draw for audits when it ends"] = False
+    model_id: Annotated[str | None, "the model that approved the job in place of a person"] = None
 
 
 class Repeated(SubmissionEvent, kw_only=True):
@@ -418,6 +419,7 @@ class Grant(Event, kw_only=True):
     tool_hash: Annotated[str | None, "SHA-256 in hex of the MCP tool's definition, if the policy records one"] = None
     session: Annotated[Sealed | None, "the intent's session, encrypted; only if the agent runs the job itself"] = None
     earlier_grant_id: Annotated[str | None, "the last grant that ran on this MCP server in this conversation"] = None
+    model_id: Annotated[str | None, "the model that approved the job in place of a person"] = None
 
 
 class GrantWithdrawn(Event, kw_only=True):

@@ -102,6 +102,12 @@ ConfirmationAnswer = Annotated[
     "the user's answer; `nobody` could be asked; `prompted`: the agent's host asks, and runs the job only after a yes",
 ]
 StopAnswer = Annotated[Literal["stopped", "already_finished", "unknown"], "what became of the attempt"]
+ModelAnswer = Annotated[Literal["approve", "pass", "error"], "what a model said; `error` if it gave no valid answer"]
+ScoreKind = Annotated[Literal["person", "queue", "model"], "whose results they are"]
+ScoreStatus = Annotated[
+    Literal["measured", "flagged", "shadow", "earned", "trusted", "suspended"],
+    "a person is `measured` or `flagged`; a model that has `earned` a rule waits for a sign-off to be `trusted`",
+]
 
 AgentId = Annotated[str, "id of the agent"]
 AgentVersion = Annotated[str, "version of the agent, as it claims"]
@@ -122,6 +128,7 @@ JobId = Annotated[str, "id of the job, chosen by its submitter; used once within
 JobTopic = Annotated[str, "topic of the job, such as job.deploy.prod"]
 JudgedTags = Annotated[list[str], "risk tags of the topic and of the agent, sorted"]
 Level = Annotated[int, "autonomy level of the agent; null where the policy has no levels"]
+ModelId = Annotated[str, "name of the model that reviews first"]
 OnBehalfOf = Annotated[str, "the person for whom the agent acts"]
 OutputHash = Annotated[str, "SHA-256 in hex of the salt and the raw output; without the salt in logic version 1"]
 Parents = Annotated[list[str], "ids of the jobs that this one follows from"]

@@ -31,6 +31,7 @@ from sluicegate.policies.documents import models
 from sluicegate.policies.documents.calls import ListsDocument, ProgramsDocument
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument
 from sluicegate.policies.documents.output import OutputPolicyDocument
+from sluicegate.policies.documents.probes import ProbesDocument
 from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.processors.notify.settings_file import NotifyDocument
 from sluicegate.schemas.avro import NAMESPACE, schema_json
@@ -52,6 +53,7 @@ FILES: Final[dict[type[BaseModel], tuple[str, str]]] = {
     models.AuditDocument: ("Audit file", "the audit file"),
     OutputPolicyDocument: ("output-policy.yaml", "output-policy.yaml"),
     WorkflowDocument: ("Workflow files", "a workflow file"),
+    ProbesDocument: ("Probes", "the file with `probes`"),
     ListsDocument: ("List files", "a list file"),
     ProgramsDocument: ("Program files", "a program file"),
     CasesDocument: ("Test cases", "a file of test cases"),

@@ -31,6 +31,7 @@ from sluicegate.policies.changes.settings import diff_settings, make_mode_change
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.calls import ListsDocument, ProgramsDocument
 from sluicegate.policies.documents.desk import ContractDocument
+from sluicegate.policies.documents.probes import ProbesDocument
 from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.people.terms import AUDITOR
 from sluicegate.policies.snapshot.load import Bundle
@@ -78,6 +79,10 @@ _CONTRACT: Final = build_widenings(
     lost=["*.required_fields"],
     any=["routes", "routing*"],
 )
+_PROBES: Final = build_widenings(
+    none=["version", "probes.results_shown_to"], lower=["probes.rate", "probes.catch_rate_min"], lost=["probes.cases"]
+)
+_MODEL: Final = build_widenings(none=["timeout_sec"], shorter=["catch_rate_min", "probe_rate", "audit_rate"])
 _WORKFLOW: Final = build_widenings(none=["version", "steps.*.reason"])
 _PROGRAMS: Final = build_widenings(
     none=["version", "programs.*.examples*"],
@@ -147,7 +152,7 @@ def _make_document_key(kind: type[BaseModel] | None, file: str) -> tuple[str, st
     stem = docs.get_file_stem(file)
     if kind is docs.RulesDocument:
         return "rules", stem
-    for model, name in ((docs.AutonomyDocument, "autonomy"), (docs.AuditDocument, "audit")):
+    for model, name in ((docs.AutonomyDocument, "autonomy"), (docs.AuditDocument, "audit"), (ProbesDocument, "probes")):
         if kind is model:
             return name, ""
     if kind is ContractDocument:
@@ -194,11 +199,18 @@ def _diff_document(kind: str, name: str, old_side: _Side, new_side: _Side) -> It
         for label, key in (("page", "pages"), ("ticket system", "ticket_systems")):
             yield from _diff_entries(label, PEOPLE, _WEB_ENTRY, old.get(key) or {}, new.get(key) or {})
         yield from _diff_oidc(old.get("oidc") or {}, new.get("oidc") or {})
-        rest = _omit_keys(("people", "queues", "pages", "ticket_systems", "oidc"), old, new)
+        yield from _diff_entries("model", PEOPLE, _MODEL, *(_index_by_id(one.get("models")) for one in (old, new)))
+        yield from _diff_order("models", old.get("models"), new.get("models"))
+        rest = _omit_keys(("people", "models", "queues", "pages", "ticket_systems", "oidc"), old, new)
         yield from diff_values(DiffContext("reviewers", REST, _HARMLESS), *rest)
         yield from _diff_order("people", old.get("people"), new.get("people"))
     else:
-        sections = {"audit": (AUDIT, _AUDIT), "contract": (CONTRACT, _CONTRACT), "workflow": (WORKFLOWS, _WORKFLOW)}
+        sections = {
+            "audit": (AUDIT, _AUDIT),
+            "contract": (CONTRACT, _CONTRACT),
+            "workflow": (WORKFLOWS, _WORKFLOW),
+            "probes": (AUDIT, _PROBES),
+        }
         section, table = sections.get(kind, (REST, build_widenings(none=["version"])))
         if kind == "workflow":
             subject = f"workflow {quote_value(name)}"

@@ -16,6 +16,7 @@ from pydantic import AfterValidator, Field
 
 from sluicegate.files.models import InvalidValue, StrictModel
 from sluicegate.policies.documents.login import NO_ACCOUNT, OidcEntry, ProviderString, TicketSystemEntry, WebHostEntry
+from sluicegate.policies.documents.probes import ModelEntry
 from sluicegate.policies.parsing.fields import (
     Match,
     Name,
@@ -264,6 +265,8 @@ class ReviewersDocument(StrictModel):
     """A label for this version of the file. If all files share it, it names the published snapshot."""
     people: list[ReviewerEntry]
     """One entry for each reviewer."""
+    models: Annotated[list[ModelEntry], Field(max_length=20)] = []
+    """The language models that review first, under the rules that name them."""
     queues: dict[Name, QueueEntry] = {}
     """The queues by name. Every reviewer serves a queue that is not listed here."""
     pages: dict[PersonId, WebHostEntry] = {}

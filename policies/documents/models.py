@@ -44,6 +44,7 @@ from sluicegate.policies.documents.desk import (
 )
 from sluicegate.policies.documents.login import ProviderString, TokenIssuerEntry
 from sluicegate.policies.documents.output import OutputPolicyDocument
+from sluicegate.policies.documents.probes import ProbesDocument
 from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.parsing.fields import (
     AgentId,
@@ -92,6 +93,7 @@ REQUEST_KEYS: Final = (
     "permit",
     "editable",
     "user_confirms",
+    "first_reviewer",
 )
 """The keys of a rule that are about the request it creates."""
 WORKFLOW_CLASS: Final = "workflow"
@@ -143,6 +145,8 @@ class Rule(StrictModel):
     `true` excludes high-risk jobs, and `also_high_risk` includes them. This applies only to actions with `run_by:
     agent`.
     """
+    first_reviewer: PersonId | None = None
+    """A model from `reviewers.yaml` that may approve in place of a person, once it has earned this rule."""
 
 
 class RulesDocument(StrictModel):
@@ -653,6 +657,7 @@ KINDS_BY_KEYS: Final[tuple[tuple[tuple[str, ...], type[BaseModel]], ...]] = (
     (("output_safety_decision",), OutputResultDocument),
     *(((key,), ProgramsDocument) for key in ("programs", "files", "variables", "risky_words")),
     (("lists",), ListsDocument),
+    (("probes",), ProbesDocument),
 )
 
 

@@ -79,6 +79,7 @@ class RuleSettings(msgspec.Struct, frozen=True):
     forbids_permit: bool = False
     permits_any_arguments: bool = False
     user_confirms: bool | str = False
+    first_reviewer: str | None = None
 
     def resolve_on_timeout(self, implied: TimeoutAction) -> TimeoutAction:
         """Return what happens after the deadline. ``implied`` is the default that follows from the action's tier.
@@ -338,4 +339,5 @@ def _settings_from_rule(rule: Rule) -> RuleSettings:
         forbids_permit=permit is False,
         permits_any_arguments=bool(permit and permit.any_arguments),
         user_confirms=rule.user_confirms or False,
+        first_reviewer=rule.first_reviewer,
     )

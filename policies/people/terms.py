@@ -24,6 +24,7 @@ import msgspec
 
 from sluicegate.policies.documents.desk import parse_utc_ms
 from sluicegate.policies.documents.login import EVERYBODY, WebHostEntry
+from sluicegate.policies.documents.probes import Probes
 from sluicegate.policies.people.accounts import Account, derive_person_id, map_accounts_to_people, merge_accounts
 
 if TYPE_CHECKING:
@@ -55,10 +56,18 @@ class DeskTerms:
     """The people, queues and limits of one snapshot. ``accounts`` add people, roles and queues by their groups."""
 
     def __init__(
-        self, contract: ContractDocument | None, reviewers: ReviewersDocument, accounts: Iterable[Account] = ()
+        self,
+        contract: ContractDocument | None,
+        reviewers: ReviewersDocument,
+        accounts: Iterable[Account] = (),
+        probes: Probes | None = None,
     ) -> None:
         self._documents = contract, reviewers
         self.oidc = reviewers.oidc
+        self.probes = probes or Probes(rate=0)
+        """The settings of probes. Their rate is 0 if they are off."""
+        self.models = {model.id: model for model in reviewers.models}
+        """The models that review first, by id."""
         self.accounts: Mapping[str, Account] = map_accounts_to_people(reviewers, accounts)
         """The accounts of people who have logged in with OIDC, by person id."""
         reviewers = merge_accounts(reviewers, self.accounts)
@@ -91,7 +100,7 @@ class DeskTerms:
 
     def with_logins(self, accounts: Iterable[Account]) -> DeskTerms:
         """Return the same snapshot's terms with these OIDC logins applied."""
-        return DeskTerms(*self._documents, accounts)
+        return DeskTerms(*self._documents, accounts, self.probes)
 
     def get_person(self, person: str) -> ReviewerEntry | None:
         """Return a listed or logged-in person, with the roles and skills of their groups; None if unknown."""
@@ -162,6 +171,11 @@ class DeskTerms:
         """Return whether a person is an auditor, who may read but not decide."""
         reviewer = self._people.get(person)
         return reviewer is not None and AUDITOR in reviewer.roles
+
+    def may_see_results(self, reader: str, person: str) -> bool:
+        """Return whether ``reader`` may be shown how ``person`` did on probes."""
+        roles = self._people[reader].roles if reader in self._people else []
+        return reader == person or not {AUDITOR, *self.probes.results_shown_to}.isdisjoint(roles)
 
     def is_lead(self, person: str) -> bool:
         """Return whether a person is a lead."""

@@ -75,6 +75,7 @@ from sluicegate.policies.trust.autonomy import AutonomyTerms
 from sluicegate.policies.trust.sampling import AuditTerms
 from sluicegate.policies.workflows.library import Workflows
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
+from sluicegate.schemas.probe_events import Score
 from sluicegate.schemas.records import DecisionKind, RuleError, RuleRef
 from sluicegate.schemas.snapshot_parts import Parts, compute_digest
 
@@ -156,7 +157,7 @@ class CompiledPolicy:
         self.agents: Mapping[str, docs.AgentEntry] = {agent.id: agent for agent in bundle.agents.agents}
         self.checked_parts: Sequence[AgentsPart] = bundle.checked_parts
         self.reviewers: Mapping[str, ReviewerEntry] = {person.id: person for person in bundle.reviewers.people}
-        self.desk = DeskTerms(bundle.contract, bundle.reviewers)
+        self.desk = DeskTerms(bundle.contract, bundle.reviewers, probes=bundle.probes.probes if bundle.probes else None)
         """Who may decide according to the policy files, and their limits. `Control.desk` adds OIDC logins."""
         self._reviewers_document, self.token_issuer = bundle.reviewers, bundle.agents.oidc
         self.requests = RequestPolicy(bundle.contract)
@@ -313,6 +314,11 @@ class CompiledPolicy:
         layers = (*self._layers, *(self._levels or {}).values())
         refs = [self._default.ref, *(compiled.rule.ref for layer in layers for compiled in layer.rules)]
         return frozenset(ref.key for ref in refs)
+
+    def is_score_current(self, score: Score) -> bool:
+        """Return whether a model's score belongs to this policy, which must have the same model and the same rule."""
+        model = self.desk.models.get(score.name)
+        return model is not None and model.digest == score.terms_digest and score.rule in self.rule_keys
 
     def get_agent(self, agent_id: str) -> docs.AgentEntry | None:
         """Return an enrolled agent, or None.

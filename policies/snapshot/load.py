@@ -40,6 +40,7 @@ from sluicegate.policies.documents.calls import ListsDocument, ProgramsDocument
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument
 from sluicegate.policies.documents.models import detect_source_kind, parse_model
 from sluicegate.policies.documents.output import OutputPolicyDocument
+from sluicegate.policies.documents.probes import ProbesDocument
 from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.parsing.faults import PolicyFaults, PolicyUnreadable
 from sluicegate.policies.parsing.fields import Match
@@ -69,7 +70,12 @@ OUTPUT_POLICY_FILE: Final = "output-policy.yaml"
 
 M = TypeVar("M", bound=BaseModel)
 
-_SINGLETON_KINDS: Final[tuple[type[BaseModel], ...]] = (docs.AutonomyDocument, docs.AuditDocument, ContractDocument)
+_SINGLETON_KINDS: Final[tuple[type[BaseModel], ...]] = (
+    docs.AutonomyDocument,
+    docs.AuditDocument,
+    ContractDocument,
+    ProbesDocument,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +107,7 @@ class Bundle:
     agents: docs.AgentsDocument
     reviewers: ReviewersDocument
     contract: ContractDocument | None
+    probes: ProbesDocument | None
     baseline: docs.BaselineDocument | None
     output_policy: OutputPolicyDocument | None
     workflows: Mapping[str, WorkflowDocument]
@@ -327,6 +334,7 @@ def _build_bundle(sources: list[Source]) -> Bundle:
         agents=_find_document(models, docs.AgentsDocument) or docs.AgentsDocument(agents=[]),
         reviewers=_find_document(models, ReviewersDocument) or ReviewersDocument(people=[]),
         contract=_find_document(models, ContractDocument),
+        probes=_find_document(models, ProbesDocument),
         baseline=_find_document(models, docs.BaselineDocument),
         output_policy=_find_document(models, OutputPolicyDocument),
         workflows={named.document.name: named.document for named in _find_documents(models, WorkflowDocument)},

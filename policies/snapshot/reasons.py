@@ -41,6 +41,7 @@ from sluicegate.policies.rules.facts import FactTest
 from sluicegate.policies.snapshot.compile import DEFAULT_LAYER, CompiledPolicy
 from sluicegate.policies.snapshot.subject import merge_tags
 from sluicegate.schemas.constraints import CONFINED
+from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.records import Permit, RuleRef
 
 BY_RULE: Final = ""
@@ -50,6 +51,8 @@ SCOPES_MAX: Final = 10
 """A permit cannot lift a tag if one call has more than this many different targets, programs or folders for it."""
 CONVERSATION_TAGS: Final = frozenset("unknown unknown_target write_outside publish install run_code write".split())
 """The derived tags that an approval can lift for the rest of its conversation. All others ask every time."""
+_PERSON_TAGS: Final = frozenset({"gate_settings", "leaves_sandbox"})
+"""A call with one of these tags could turn the gate off, so no model decides it."""
 _ORDINARY_TAGS: Final = ROUTINE_TAGS | {"list", "public", CONFINED}
 """An approval covers more of its conversation only if the action and the agent give the call no other tags."""
 
@@ -284,10 +287,25 @@ def is_met_by(policy: CompiledPolicy, reason: Reason, approved: Sequence[RuleRef
     return not any(settings.route or settings.any_of for settings in others)
 
 
+def _may_be_high_risk(policy: CompiledPolicy, subject: Subject) -> bool:
+    is_amount_unknown = subject.facts.get(AMOUNT, 0) is None
+    return is_amount_unknown or compute_tier(policy.get_action(subject.topic), _to_requested(subject)) == "high"
+
+
+def find_first_reviewer(policy: CompiledPolicy, subject: Subject, reasons: Reasons) -> str | None:
+    """Return the model that may review a call: every rule that asks, also a hidden one, must name the same one."""
+    if not policy.desk.models or subject.agent_id.startswith(WORKFLOW):
+        return None
+    rules = [policy.requests.get_rule_settings(rule) for rule in reasons.rules]
+    names = {None if rule.tier == "high" or rule.any_of else rule.first_reviewer for rule in rules}
+    needs_person = _may_be_high_risk(policy, subject) or not _PERSON_TAGS.isdisjoint(subject.risk_tags)
+    is_asked = all(rule.decision == "REQUIRE_APPROVAL" for rule in reasons.rules)
+    return names.pop() if len(names) == 1 and is_asked and not needs_person else None
+
+
 def can_user_confirm(policy: CompiledPolicy, subject: Subject, reasons: Reasons) -> bool:
     """Return whether every rule that asks, also a hidden one, accepts the confirmation of the agent's own user."""
-    is_high = compute_tier(policy.get_action(subject.topic), _to_requested(subject)) == "high"
-    is_high |= subject.facts.get(AMOUNT, 0) is None  # it may be any amount
+    is_high = _may_be_high_risk(policy, subject)
 
     def accepts(settings: RuleSettings) -> bool:
         is_enough = settings.user_confirms is True and not is_high and settings.tier != "high"

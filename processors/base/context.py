@@ -30,7 +30,7 @@ from sluicegate.processors.base.control import Control
 from sluicegate.schemas.codec import Codec, get_decoder
 from sluicegate.schemas.errors import InvariantBroken, NewerVersion, RecordTooLarge, Unavailable, Undecodable
 from sluicegate.schemas.events import Cause, DeadLetter, Event, Journal, Noted, Refused, Resolution, TimerRequest
-from sluicegate.schemas.ids import BY_POLICY, derive_id
+from sluicegate.schemas.ids import BY_POLICY, NOT_A_PERSON, derive_id
 from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record, Store, check_state
@@ -198,6 +198,12 @@ class StepContext(Generic[C_co]):
         self.journal_count = 0
         self.alias_matches: set[str] = set()
         """The people whom the desk has recognised by an encrypted name in this step."""
+
+    def build_scratch(self) -> StepContext[C_co]:
+        """Return a copy of this context whose writes and events go nowhere, to find out what a step would do."""
+        store = WriteBuffer(self._store)
+        store.set(STATE_ENTRY, _encode_msgpack(self.state))
+        return StepContext(self.processor, self.codec, self.record, self.key, store, self.control)
 
     def get(self, name: str, cls: type[S]) -> S | None:
         """Return the entry of this name, or None."""
@@ -578,13 +584,13 @@ class ProcessorStep:
 def get_decider(event: Resolution) -> str | None:
     """Return the key id of the person whose verdict ended a request, or None if no person's verdict did."""
     approver_id = event.verdicts[-1].approver_id if event.verdicts else BY_POLICY
-    return None if approver_id.startswith(BY_POLICY) else f"person/{approver_id}"
+    return None if approver_id.startswith(NOT_A_PERSON) else f"person/{approver_id}"
 
 
 def get_approvers(event: Resolution) -> list[str]:
-    """Return the people who approved a request, without automatic approvals on timeout."""
+    """Return the people who approved a request, without approvals on timeout or by a model."""
     approver_ids = [verdict.approver_id for verdict in event.verdicts if verdict.verdict == "approve"]
-    return [approver for approver in approver_ids if not approver.startswith(BY_POLICY)]
+    return [approver for approver in approver_ids if not approver.startswith(NOT_A_PERSON)]
 
 
 def _describe_error(error: Exception) -> str:

@@ -340,14 +340,14 @@ class Control:
     def _find_verifier(self, key_id: str, renewals: int) -> Verifier | None:
         """Look up a principal's own key: in the policy for agents and people, otherwise among the trusted keys."""
         kind, _, name = key_id.partition("/")
-        if kind not in ("agent", "person"):
+        if kind not in ("agent", "person", "model"):
             return find_key(self._trusted, key_id, renewals)
         if not self.is_ready:
             return None
-        if kind == "person":
-            reviewer = self.policy.get_reviewer(name)
+        if kind != "agent":
+            reviewer = self.policy.get_reviewer(name) if kind == "person" else self.policy.desk.models.get(name)
             return None if reviewer is None or not reviewer.public_key else parse_public_key(reviewer.public_key)
-        agent = self.policy.get_agent(name) if kind == "agent" else None
+        agent = self.policy.get_agent(name)
         if agent is None:
             return None
         if agent.key.kind == "ed25519":

@@ -241,7 +241,8 @@ def _ask(action: RequestAction) -> ActionResult | Fault:
         agent_id=request.agent_id,
         text=event.note or "",
     )
-    ctx.send(RESOLUTIONS, request.reply_key, question, question_id)
+    if action.entry.probe is None:
+        ctx.send(RESOLUTIONS, request.reply_key, question, question_id)
     return ActionResult()
 
 

@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from sluicegate.processors.desk import probes, scores
 from sluicegate.processors.desk.eligibility import has_available_reviewer, has_eligible_reviewer
 from sluicegate.processors.desk.state import DeskContext, RequestEntry, entry_name, release_claim, timer_name
 from sluicegate.processors.desk.tickets import check_ticket_input
@@ -33,7 +34,8 @@ from sluicegate.schemas.events import (
     VerdictRef,
     Viewed,
 )
-from sluicegate.schemas.ids import derive_id
+from sluicegate.schemas.ids import BY_MODEL, BY_PROBE, derive_id
+from sluicegate.schemas.model_sign_off import DESK_ORIGIN
 from sluicegate.streams.contract.topics import RESOLUTIONS
 from sluicegate.streams.keys.identity import Principal
 
@@ -71,7 +73,7 @@ def raise_alarm(ctx: DeskContext, code: str, message: str, entry: RequestEntry, 
 
 def escalate_until_staffed(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:
     """Escalate a request until somebody who may decide it is available, with an alarm for each unstaffed queue."""
-    while not has_available_reviewer(ctx, entry, request):
+    while entry.probe is None and not has_available_reviewer(ctx, entry, request):
         if has_eligible_reviewer(ctx, entry, request):
             code = "nobody_there"
             reason = f"everybody in queue `{entry.queue}` who may decide this is away until it expires"
@@ -179,6 +181,12 @@ def open_request(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest
         expires_at_ms=entry.expires_at_ms,
         tier=request.tier,
         escalates_at_ms=entry.escalates_at_ms or None,
+        may_be_probe=ctx.logic_version >= 2
+        and ctx.control.desk.probes.rate > 0
+        and request.kind in ("intent", "audit"),
+        is_probe=entry.probe is not None,
+        model_id=request.model_id if entry.asks_model else None,
+        model_until_ms=entry.model_until_ms or None,
     )
     ctx.set_timer(timer_name(request.request_id), entry.timer_at_ms)
 
@@ -227,8 +235,11 @@ def resolve(
     *,
     is_erased: bool = False,
 ) -> None:
-    """End a request. Only this function writes resolutions."""
-    choice = None if verdict is None else verdict.choice
+    """End a request. Only this function writes resolutions, and it writes none for a probe."""
+    if entry.probe is not None:
+        probes.reveal(ctx, entry, request, verdict)
+        outcome, by, verdict = "withdrawn", BY_PROBE, None
+    is_unreliable = outcome == "approved" and all(scores.is_flagged(ctx, one.approver_id) for one in verdicts)
     for person in list(entry.claims):
         release_claim(ctx, request.request_id, entry, person)
     resolved = ctx.journal(
@@ -238,21 +249,43 @@ def resolve(
         agent_id=request.agent_id,
         outcome=outcome,
         by=by,
-        choice=choice,
+        choice=None if verdict is None else verdict.choice,
+        is_unreliable=is_unreliable,
         kind=request.kind,
         queue=entry.queue,
         tier=request.tier,
         waited_ms=ctx.at_ms - request.created_at_ms,
         open_since_ms=ctx.state.open_since_ms(),  # counts this request, as its second review may open next
     )
-    resolution = Resolution(
+    if request.origin == DESK_ORIGIN and request.model_rules:
+        scores.apply_sign_off(ctx, request, outcome)
+    elif entry.probe is None:
+        resolution = _build_resolution(request, resolved, verdicts, constraints, verdict)
+        resolution.permit, resolution.of_request_id, resolution.is_erased = permit, entry.of_request_id, is_erased
+        ctx.send(RESOLUTIONS, request.reply_key, resolution, derive_id("resolution", request.request_id))
+    if verdict is not None and entry.model_answer == "approve" and not is_unreliable:
+        scores.score_model(
+            ctx, request, entry.model_version, None, is_good=outcome == "approved" and not verdict.edited
+        )
+    ctx.state.count_open(entry, -1)
+    closed = msgspec.structs.replace(entry, request=b"", votes=[], probe=None, outcome=outcome, by=by)
+    closed.resolved_at_ms, closed.forget_at_ms = ctx.at_ms, ctx.at_ms + RESOLVED_RETENTION_MS
+    ctx.put(entry_name(request.request_id), closed)
+    ctx.schedule_deletion(entry_name(request.request_id), closed.forget_at_ms)
+
+
+def _build_resolution(
+    request: ApprovalRequest, resolved: Resolved, verdicts: list[VerdictRef], constraints: str, verdict: Verdict | None
+) -> Resolution:
+    outcome, by = resolved.outcome, resolved.by
+    return Resolution(
         request_id=request.request_id,
         kind=request.kind,
         origin=request.origin,
         job_id=request.job_id,
         agent_id=request.agent_id,
         outcome=outcome,
-        choice=choice,
+        choice=resolved.choice,
         verdicts=verdicts,
         rules=request.rules if outcome == "approved" else [],
         constraints=constraints,
@@ -260,21 +293,14 @@ def resolve(
         policy_snapshot=request.policy_snapshot,
         policy_digest=request.policy_digest,
         attempt=request.attempt,
-        resolved_at_ms=ctx.at_ms,
+        resolved_at_ms=resolved.at_ms,
         desk_seq=resolved.seq,
         edits=None if verdict is None else verdict.edits,
         edited_by=by if verdict is not None and verdict.edited else None,
         edited=[] if verdict is None else verdict.edited,
         error_class=None if verdict is None else verdict.error_class,
         severity=None if verdict is None else verdict.severity,
-        permit=permit,
-        of_request_id=entry.of_request_id,
         edited_sha256=None if verdict is None else verdict.edited_sha256,
-        is_erased=is_erased,
+        is_unreliable=resolved.is_unreliable,
+        is_passed_on=outcome == "withdrawn" and by == f"{BY_MODEL}{request.model_id}",
     )
-    ctx.send(RESOLUTIONS, request.reply_key, resolution, derive_id("resolution", request.request_id))
-    ctx.state.count_open(entry, -1)
-    closed = msgspec.structs.replace(entry, request=b"", votes=[], outcome=outcome, by=by, resolved_at_ms=ctx.at_ms)
-    closed.forget_at_ms = ctx.at_ms + RESOLVED_RETENTION_MS
-    ctx.put(entry_name(request.request_id), closed)
-    ctx.schedule_deletion(entry_name(request.request_id), closed.forget_at_ms)

@@ -7,6 +7,8 @@ This shows whether reviewers approve too easily. If an approval is drawn, what h
 
 The sample is drawn with the epoch's secret key, as for audits. Nobody can predict it, and everybody can check it once
 the key is published. Without a valid key, all approvals are reviewed.
+
+Every approval of a person who misses too many probes is reviewed. A model's approvals are sampled at its own rate.
 """
 
 from __future__ import annotations
@@ -16,11 +18,13 @@ from typing import Final
 
 import msgspec
 
+from sluicegate.policies.documents.probes import ModelEntry
 from sluicegate.policies.trust.sampling import format_probability
-from sluicegate.processors.desk.eligibility import get_voters
+from sluicegate.processors.desk import scores
+from sluicegate.processors.desk.eligibility import get_voters, has_available_reviewer
 from sluicegate.processors.desk.resolve import escalate_until_staffed, open_request
 from sluicegate.processors.desk.state import DeskContext, RequestEntry, entry_name, is_high_risk
-from sluicegate.schemas.events import ApprovalRequest, SecondReviewDrawn
+from sluicegate.schemas.events import Alarmed, ApprovalRequest, SecondReviewDrawn
 from sluicegate.schemas.ids import derive_id
 
 DRAW_KIND: Final = "second_review"
@@ -29,9 +33,9 @@ DRAW_KIND: Final = "second_review"
 
 def draw_before_grant(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bool:
     """Draw a second review for a high-risk request with enough approvals. True if it must wait for one more person."""
-    if entry.in_second_review or not is_high_risk(request) or not _is_subject_to_sampling(ctx, request):
+    if entry.in_second_review or not is_high_risk(request) or not (rate := get_rate(ctx, entry, request)):
         return False
-    epoch, probability, is_drawn = _draw(ctx, request)
+    epoch, probability, is_drawn = ctx.control.draw(DRAW_KIND, request.request_id, rate)
     _journal_draw(ctx, request, epoch, probability, is_drawn=is_drawn, before_grant=True)
     if not is_drawn:
         return False
@@ -41,14 +45,20 @@ def draw_before_grant(ctx: DeskContext, entry: RequestEntry, request: ApprovalRe
     return True
 
 
-def draw_after_grant(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:
-    """Draw a second review for an approved request that is not high-risk, and open it if it is selected."""
-    if is_high_risk(request) or not _is_subject_to_sampling(ctx, request):
-        return
-    epoch, probability, is_drawn = _draw(ctx, request)
+def draw_after_grant(
+    ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest, model: ModelEntry | None = None
+) -> bool:
+    """Draw a second review for an approved request that is not high-risk. Return whether one was opened.
+
+    ``model`` is the model that has approved the request, if no person did.
+    """
+    rate = get_rate(ctx, entry, request) if model is None else Decimal(repr(model.audit_rate))
+    if is_high_risk(request) or not rate:
+        return False
+    epoch, probability, is_drawn = ctx.control.draw(DRAW_KIND, request.request_id, rate)
     if not is_drawn:
         _journal_draw(ctx, request, epoch, probability, is_drawn=False, before_grant=False)
-        return
+        return False
     period_ms = max(1_000, request.expires_at_ms - request.created_at_ms)
     second = msgspec.structs.replace(
         request,
@@ -77,16 +87,43 @@ def draw_after_grant(ctx: DeskContext, entry: RequestEntry, request: ApprovalReq
         asked_on_day=entry.asked_on_day,
         of_request_id=request.request_id,
     )
+    if model is not None:
+        second_entry.model_answer, second_entry.model_version = entry.model_answer, entry.model_version
     open_request(ctx, second_entry, second)
+    return True
 
 
-def _is_subject_to_sampling(ctx: DeskContext, request: ApprovalRequest) -> bool:
-    return request.kind == "intent" and ctx.control.desk.second_review_rate > 0
+def get_rate(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest, *next_approvers: str) -> Decimal:
+    """Return the probability of a second review. It is 1 after a flagged person, if somebody else can give one."""
+    if request.kind != "intent":
+        return Decimal(0)
+    is_flagged = any(scores.is_flagged(ctx, person) for person in (*_list_approvers(entry), *next_approvers))
+    if is_flagged and _has_second_reviewer(ctx, entry, request, *next_approvers):
+        return Decimal(1)
+    return ctx.control.desk.second_review_rate
 
 
-def _draw(ctx: DeskContext, request: ApprovalRequest) -> tuple[int, Decimal, bool]:
-    rate = ctx.control.desk.second_review_rate
-    return ctx.control.draw(DRAW_KIND, request.request_id, rate)
+def _list_approvers(entry: RequestEntry) -> list[str]:
+    return [vote.ref.approver_id for vote in entry.votes if vote.ref.verdict == "approve"]
+
+
+def _has_second_reviewer(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest, *others: str) -> bool:
+    thresholds = request.thresholds if is_high_risk(request) else []
+    second = msgspec.structs.replace(request, excluded=[*request.excluded, *others], thresholds=thresholds)
+    return has_available_reviewer(ctx, entry, second)
+
+
+def warn_if_unchecked(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:
+    """Raise one alarm per flag if only flagged people have approved a job, and nobody else can review it."""
+    approvers = _list_approvers(entry)
+    if request.kind != "intent" or not all(scores.is_flagged(ctx, person) for person in approvers):
+        return
+    score = scores.load_score(ctx, "person", approvers[-1])
+    if not score.has_warned and not _has_second_reviewer(ctx, entry, request):
+        score.has_warned = True
+        scores.save_score(ctx, score)
+        message = f"too many probes are missed in queue `{entry.queue}`, and it has no second reviewer; add one"
+        ctx.journal(Alarmed, code="probes_missed", message=message, queue=entry.queue)
 
 
 def _journal_draw(

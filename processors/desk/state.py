@@ -16,7 +16,8 @@ import msgspec
 
 from sluicegate.processors.base.context import ProcessorState, StepContext
 from sluicegate.schemas.errors import InvariantBroken
-from sluicegate.schemas.events import ApprovalRequest, Permit, ResolutionOutcome, VerdictRef
+from sluicegate.schemas.events import ApprovalRequest, ModelAnswer, Permit, ProbePlanted, ResolutionOutcome, VerdictRef
+from sluicegate.schemas.ids import BY_PROBE
 from sluicegate.streams.contract.topics import DAY_MS
 
 LEASE_MS: Final = 5 * 60 * 1000
@@ -61,6 +62,14 @@ class RequestEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
     of_request_id: str | None = None
     """For a second review: the approved request."""
     questions: int = 0
+    probe: ProbePlanted | None = None
+    """The correct answer, if the request is a probe."""
+    asks_model: bool = False
+    model_until_ms: int = 0
+    """Until when only a model has the request; 0 if people have it."""
+    model_answer: ModelAnswer | None = None
+    model_version: tuple[str, str] = ("", "")
+    """The digest of the model's entry in the policy, and its fingerprint, when it answered."""
     outcome: ResolutionOutcome | None = None
     by: str | None = None
     resolved_at_ms: int = 0
@@ -73,11 +82,13 @@ class RequestEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
 
     @property
     def timer_at_ms(self) -> int:
-        """When the request's timer is due: at the deadline or at the next escalation, whichever is earlier."""
-        return min(self.expires_at_ms, self.escalates_at_ms or self.expires_at_ms)
+        """When the request's timer is due: at the deadline or earlier if a model's time ends or it escalates."""
+        return min(self.expires_at_ms, self.model_until_ms or self.escalates_at_ms or self.expires_at_ms)
 
     def describe_end(self) -> str:
         """Say how a resolved request has ended, for somebody who comes too late."""
+        if self.by == BY_PROBE:
+            return "this was a probe, and it has already ended"
         if self.outcome == "withdrawn" and self.by is None:
             return "already withdrawn, because its job was erased"
         return f"already {self.outcome} by `{self.by or 'the deadline'}`"
@@ -133,6 +144,8 @@ class DeskState(ProcessorState, kw_only=True):
     """For each day on which breaks or delegations began, when the last of them ends."""
     last_asked_on_day: int = 0
     """The day of the latest request. Requests that the desk has not read yet cannot be older."""
+    late_queues: dict[str, int] = msgspec.field(default_factory=dict)
+    """Until when each queue gets no probes, because it misses its service level. The name "" stands for all."""
 
     def count_open(self, entry: RequestEntry, change: int) -> None:
         """Count a request that opens (1) or ends (-1)."""

@@ -20,7 +20,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.processors.base.context import Handlers, Processor
-from sluicegate.processors.desk import cross_agent
+from sluicegate.processors.desk import cross_agent, model_review, probes, scores
 from sluicegate.processors.desk import duty as desk_duty
 from sluicegate.processors.desk import handling as desk_handling
 from sluicegate.processors.desk.eligibility import journal_alias_matches, resolve_voter
@@ -60,7 +60,9 @@ from sluicegate.schemas.events import (
     Duty,
     Handling,
     LoginChecked,
+    ModelVerdict,
     PermitCommand,
+    ProbePlanted,
     RequestAnswered,
     RequestErased,
     RequestTitle,
@@ -118,10 +120,17 @@ def on_request(ctx: DeskContext, request: ApprovalRequest) -> None:
         asked_on_day=ctx.record.timestamp_ms // DAY_MS,
         latest_ms=request.expires_at_ms + request.extension_sec * 1000,
     )
+    if entry.asked_on_day != ctx.state.last_asked_on_day:
+        scores.repeat_scores(ctx)
     ctx.state.last_asked_on_day = entry.asked_on_day
     entry.escalates_at_ms = escalates_at_ms(ctx, request)
-    open_request(ctx, entry, stripped)
-    escalate_until_staffed(ctx, entry, stripped)
+    if not probes.admit(ctx, entry, stripped):
+        return
+    if request.model_id is not None:
+        model_review.open_for_model(ctx, entry, stripped)
+    else:
+        open_request(ctx, entry, stripped)
+        escalate_until_staffed(ctx, entry, stripped)
 
 
 def on_withdrawn(ctx: DeskContext, event: RequestWithdrawn) -> None:
@@ -172,6 +181,8 @@ def on_timer(ctx: DeskContext, event: TimerFired) -> None:
     if ctx.at_ms < entry.timer_at_ms:
         ctx.set_timer(timer_name(request_id), entry.timer_at_ms)
         note(ctx, "timer", "early", request)
+    elif entry.model_until_ms:
+        model_review.on_model_timeout(ctx, entry, request)
     elif ctx.at_ms >= entry.expires_at_ms:
         _handle_deadline(ctx, entry, request)
     else:
@@ -185,6 +196,9 @@ def _escalate_waiting(ctx: DeskContext, entry: RequestEntry, request: ApprovalRe
         escalate(ctx, request, entry, queue)
         escalate_until_staffed(ctx, entry, request)
         return
+    if entry.probe is not None:  # a real request would raise an alarm now
+        resolve(ctx, request, entry, "expired", None, [], request.constraints)
+        return
     entry.escalates_at_ms = 0
     ctx.put(entry_name(request.request_id), entry)
     message = f"nobody decides this request, and there is no queue above `{entry.queue}`"
@@ -195,7 +209,7 @@ def _escalate_waiting(ctx: DeskContext, entry: RequestEntry, request: ApprovalRe
 def _handle_deadline(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:
     """Handle a request at its deadline: escalate it, approve it if a rule says so, or let it expire."""
     queue = get_escalation_queue(ctx, entry, request)
-    if queue is not None:
+    if queue is not None and not (entry.probe and queue == entry.queue):  # an audit would never end by itself
         period_ms = max(1_000, request.expires_at_ms - request.created_at_ms)
         entry.expires_at_ms = ctx.at_ms + period_ms
         entry.latest_ms = max(entry.latest_ms, entry.expires_at_ms)
@@ -261,6 +275,7 @@ def on_alarm(ctx: DeskContext, event: Alarm) -> None:
     if code is not None:
         refuse(ctx, "alarm", event.alarm_id, code, message, None, None if principal is None else principal.key_id)
         return
+    probes.pause_if_late(ctx, event)
     ctx.journal(
         Alarmed,
         code=event.code,
@@ -272,6 +287,12 @@ def on_alarm(ctx: DeskContext, event: Alarm) -> None:
     )
 
 
+def finish(ctx: DeskContext) -> None:
+    """End a step: open or withdraw the sign-offs of models, and journal what encrypted names have shown."""
+    model_review.update_sign_offs(ctx)
+    journal_alias_matches(ctx)
+
+
 HANDLERS: Final[Handlers[DeskState]] = {
     (REQUESTS, ApprovalRequest): on_request,
     (REQUESTS, RequestWithdrawn): on_withdrawn,
@@ -280,6 +301,8 @@ HANDLERS: Final[Handlers[DeskState]] = {
     (REQUESTS, RequestTitle): on_title,
     (REQUESTS, Comparison): cross_agent.on_comparison,
     (REQUESTS, ActionEnded): cross_agent.on_ended,
+    (REQUESTS, ProbePlanted): probes.on_planted,
+    (VERDICTS, ModelVerdict): model_review.on_model_verdict,
     (VERDICTS, Verdict): on_verdict,
     (VERDICTS, Viewed): on_viewed,
     (VERDICTS, Handling): desk_handling.on_handling,
@@ -290,5 +313,5 @@ HANDLERS: Final[Handlers[DeskState]] = {
     (DESK_TIMERS, TimerFired): on_timer,
 }
 PROCESSOR: Final = Processor(
-    "desk", APPROVAL_EVENTS, DeskState, HANDLERS, before_handler=apply_logins, after_handler=journal_alias_matches
+    "desk", APPROVAL_EVENTS, DeskState, HANDLERS, before_handler=apply_logins, after_handler=finish
 )

@@ -22,6 +22,7 @@ from sluicegate.policies.people.requests import merge_permits
 from sluicegate.policies.people.terms import REST_GAP_MS
 from sluicegate.policies.people.thresholds import CountedVerdict
 from sluicegate.policies.rules.constraints import ConstraintError
+from sluicegate.processors.desk import scores
 from sluicegate.processors.desk import second_review as desk_second
 from sluicegate.processors.desk.eligibility import Fault, Voter, build_thresholds, check_capacity, resolve_voter
 from sluicegate.processors.desk.resolve import authenticate_person, note, refuse, resolve
@@ -64,7 +65,11 @@ def on_verdict(ctx: DeskContext, verdict: Verdict) -> None:
         code, message = voter if isinstance(voter, tuple) else ("unknown_request", message)
         refuse(ctx, "verdict", verdict.verdict_id, code, message, entry, f"person/{person}")
         return
-    _count_verdict(ctx, verdict, entry, request, person, duty, voter, dropped)
+    if entry.probe is None:
+        _count_verdict(ctx, verdict, entry, request, person, duty, voter, dropped)
+    else:
+        signed = msgspec.structs.replace(verdict, approver_id=person)
+        resolve(ctx, request, entry, "withdrawn", person, [], request.constraints, signed)
 
 
 def _drop_removed_approvals(ctx: DeskContext, entry: RequestEntry) -> list[str]:
@@ -108,10 +113,20 @@ def _resolve_verdict_voter(
     return (
         check_capacity(ctx, request.request_id, entry, person, duty, count_claim_slots(ctx, entry, request))
         or _check_batch(verdict, request, duty)
-        or _check_sole_editor(ctx, verdict, entry, request, voter)
+        or _check_sole_editor(ctx, verdict, entry, request, voter, person)
+        or _check_sign_off(ctx, request, person)
         or _check_constraints_merge(ctx, verdict, entry, request)
         or voter
     )
+
+
+def _check_sign_off(ctx: DeskContext, request: ApprovalRequest, person: str) -> Fault | None:
+    """Check that a model still has the results that a person signs off, and that this person is not flagged."""
+    if request.kind != "level" or not request.model_rules:
+        return None
+    if scores.find_signed_score(ctx, request) is None:
+        return "not_earned", "the model or its rule has changed since, so it starts again; deny this request"
+    return ("not_eligible", "another person must sign off this model") if scores.is_flagged(ctx, person) else None
 
 
 def _check_batch(verdict: Verdict, request: ApprovalRequest, duty: ReviewerDuty) -> Fault | None:
@@ -131,14 +146,14 @@ def _compute_batch_kind(request: ApprovalRequest) -> str:
 
 
 def _check_sole_editor(
-    ctx: DeskContext, verdict: Verdict, entry: RequestEntry, request: ApprovalRequest, voter: Voter
+    ctx: DeskContext, verdict: Verdict, entry: RequestEntry, request: ApprovalRequest, voter: Voter, person: str
 ) -> Fault | None:
     """Refuse edits unless the editor decides alone, because all approvers must approve the same content."""
     own_approval = CountedVerdict(voter.member, "approve")
     decides_alone = not entry.votes and not build_thresholds(ctx, request).count_missing([own_approval])
     if verdict.edited and not decides_alone:
         return "edits_alone", "this request needs more people, who must approve the same content; approve it unedited"
-    if verdict.edited and is_high_risk(request) and ctx.control.desk.second_review_rate > 0:
+    if verdict.edited and is_high_risk(request) and desk_second.get_rate(ctx, entry, request, person) > 0:
         return (
             "edits_alone",
             "a second reviewer may have to decide this and would not see your edits; approve it unedited",
@@ -225,6 +240,7 @@ def _count_verdict(
 
 def _approve(ctx: DeskContext, verdict: Verdict, entry: RequestEntry, request: ApprovalRequest, person: str) -> None:
     """Approve a request that has enough approvals, unless a second reviewer must decide first."""
+    desk_second.warn_if_unchecked(ctx, entry, request)
     if desk_second.draw_before_grant(ctx, entry, request):
         return
     evidence = _get_verdicts(entry, "approve")

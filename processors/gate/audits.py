@@ -30,6 +30,7 @@ from sluicegate.processors.gate import trust
 from sluicegate.processors.gate.facts import ComputedFacts
 from sluicegate.processors.gate.permit_store import end_permits
 from sluicegate.processors.gate.permits import distrust_scopes
+from sluicegate.processors.gate.probe_draws import draw_probe
 from sluicegate.processors.gate.requests import build_job_request
 from sluicegate.processors.gate.state import GateContext, JobEntry, entry_name, load_job
 from sluicegate.schemas.events import (
@@ -186,6 +187,7 @@ def _request_audit(ctx: GateContext, intent: Intent, job: JobEntry, draw: AuditD
         request.redaction_details, request.output_hash = result.redaction_details, result.output_hash
     if fits:
         request.output = output
+    draw_probe(ctx, intent, request)
     send_request(ctx, request)
 
 
@@ -222,7 +224,8 @@ def on_finding(ctx: GateContext, event: Resolution) -> None:
         probability=format_probability(sample.inclusion.probability),
     )
     ctx.send(AUDITS, ctx.key, finding, f"gate/{ctx.key}/audit/{finding.number}")
-    trust.on_finding(ctx, sample.domain, finding, sample.scored, (sample.level_changes, sample.version))
+    if not event.is_unreliable:
+        trust.on_finding(ctx, sample.domain, finding, sample.scored, (sample.level_changes, sample.version))
     if choice != "correct":
         end_permits(ctx, sample.permit_ids, "found_wrong", by=by, job_id=sample.job_id)
         distrust_scopes(ctx, sample.permitted_scopes, "found_wrong", sample.job_id, by)

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from sluicegate.policies.people.requests import make_ask_rule
 from sluicegate.policies.rules.constraints import ConstraintError
 from sluicegate.policies.rules.evaluate import Judgement, join_reasons
-from sluicegate.policies.snapshot.reasons import can_user_confirm, find_reasons
+from sluicegate.policies.snapshot.reasons import can_user_confirm, find_first_reviewer, find_reasons
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
 from sluicegate.processors.gate import audits, identical_calls, permits, trust
 from sluicegate.processors.gate.cross_agent import request_comparison
@@ -41,6 +41,7 @@ from sluicegate.processors.gate.facts import (
 )
 from sluicegate.processors.gate.requests import (
     ASK_LAYER,
+    FirstReview,
     ask_user,
     open_request,
     request_break_glass_review,
@@ -133,6 +134,8 @@ def judge(
     it is decrypted already.
     """
     job.permitted, job.break_glass_until_ms = False, 0
+    if job.model_id is not None:  # the new policy may no longer let that model decide this job
+        job.model_id, job.satisfied_rules = None, []
     try:
         payload = ctx.control.read_sealed(open_payload, ctx, intent) if payload is UNPARSED else payload
     except KeyErased:
@@ -242,9 +245,14 @@ def _obtain_approval(
         return replace(path, break_glass=break_glass)
     if is_at_request_limit(ctx, job):
         return None
-    has_user = intent.user_can_confirm and job.confirmation is None and not job.requests
+    has_user = intent.user_can_confirm and job.confirmation is None and job.requests == int(job.is_passed_on)
     runs_itself = policy.get_action(intent.topic).pool == AGENT_POOL
-    if is_routine and has_user and runs_itself and can_user_confirm(policy, subject, coverage.reasons):
+    asks_user = is_routine and has_user and runs_itself and can_user_confirm(policy, subject, coverage.reasons)
+    model_id = find_first_reviewer(policy, subject, reasons) if is_routine and ctx.logic_version >= 2 else None
+    # A model gets one chance per call. Otherwise an agent could ask until the model happens to approve.
+    if model_id and (job.requests or judgement.missing or identical_calls.list_for_reviewer(ctx, intent, job)):
+        model_id = None
+    if asks_user and model_id is None:
         permits.set_offers(ctx, intent, job, coverage, ())
         job.constraints = to_canonical_json(judgement.constraints)
         ask_user(ctx, intent, job, coverage.reasons.rules)
@@ -265,6 +273,7 @@ def _obtain_approval(
         facts=computed.facts,
         all_evaluated=not judgement.errors,
         effects=subject.effects,
+        first_review=FirstReview(model_id, [rule.key for rule in reasons.rules], asks_user) if model_id else None,
     )
     return replace(path, request_id=request_id)
 

@@ -9,7 +9,7 @@ by then.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
@@ -18,6 +18,7 @@ from sluicegate.policies.people.requests import RequestedAction, RequestSettings
 from sluicegate.processors.base.replies import get_run_owners
 from sluicegate.processors.base.requests import build_request, send_request
 from sluicegate.processors.gate import identical_calls, trust
+from sluicegate.processors.gate.probe_draws import draw_probe
 from sluicegate.processors.gate.state import GateContext, JobEntry, timer_name, unmark_in_flight
 from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.events import ApprovalRequest, Fact, Intent, RequestKind, RuleRef, Sealed
@@ -36,6 +37,14 @@ GATE_LAYER: Final = "gate"
 """The layer of the gate's own rules, for cases that no policy rule covers."""
 
 
+class FirstReview(NamedTuple):
+    """The fields of a request that let a model review it first."""
+
+    model_id: str
+    model_rules: list[str]
+    user_can_confirm: bool
+
+
 def open_request(
     ctx: GateContext,
     intent: Intent,
@@ -48,6 +57,7 @@ def open_request(
     facts: list[Fact],
     all_evaluated: bool = True,
     effects: Sequence[Effect] = (),
+    first_review: FirstReview | None = None,
 ) -> str:
     """Open an approval request and return its id. The job waits for the request's resolution.
 
@@ -74,6 +84,9 @@ def open_request(
         request.conversation_offer = job.conversation_offer
         request.identical_calls = others
         identical_calls.add_request(ctx, intent, request.request_id)
+        if first_review is not None:
+            request.model_id, request.model_rules, request.user_can_confirm = first_review
+        draw_probe(ctx, intent, request)
     ctx.state.open_requests += 1
     job.request_id = request.request_id
     job.phase = "asked"

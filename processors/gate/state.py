@@ -196,6 +196,12 @@ class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
     approved_by: list[str] = []
     labelled: bool = False
     """Whether a person approved this very job, which counts in the agent's trust."""
+    is_unreliable: bool = False
+    """Whether only people who miss too many probes have approved the job."""
+    model_id: str | None = None
+    """The model that has approved the job."""
+    is_passed_on: bool = False
+    """Whether a model has left the job's first request to the agent's user."""
     offer: PermitOffer | None = None
     conversation_offer: ConversationOffer | None = None
     permit_ids: list[str] = []
@@ -395,6 +401,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         "correlation_id": intent.correlation_id,
         "submitted_hash": submitted_hash(intent, job),
         "judged_tags": job.tags,
+        "model_id": job.model_id,
     }
     grant_event = Grant(
         **terms,

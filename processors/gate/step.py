@@ -38,6 +38,8 @@ from sluicegate.processors.gate import (
     identical_calls,
     permit_store,
     permits,
+    probe_draws,
+    probes,
     trust,
     unreported,
 )
@@ -111,7 +113,7 @@ from sluicegate.schemas.events import (
     UserRequest,
     Withdrawal,
 )
-from sluicegate.schemas.ids import CLOSED_BY_REVIEW, GRANT_WITHDRAWN_DETAIL, UNKNOWN_JOB, WORKFLOW
+from sluicegate.schemas.ids import BY_MODEL, CLOSED_BY_REVIEW, GRANT_WITHDRAWN_DETAIL, UNKNOWN_JOB, WORKFLOW
 from sluicegate.streams.contract.topics import DECISIONS, GATE_TIMERS, INCIDENTS, INTENTS, RESOLUTIONS, RESULTS
 
 UNREPORTED_REASON: Final = "the agent took the permission and never reported an output, so the effect is unknown"
@@ -275,6 +277,7 @@ def on_reinstatement(ctx: GateContext, event: Reinstatement) -> None:
 
 def on_resolution(ctx: GateContext, event: Resolution) -> None:
     """Grant or close a job as people decided. A resolution of any but the job's open request changes nothing."""
+    probe_draws.on_source_ended(ctx, event)
     if event.kind in _NON_BLOCKING_HANDLERS:
         _NON_BLOCKING_HANDLERS[event.kind](ctx, event)
         return
@@ -300,8 +303,14 @@ def on_resolution(ctx: GateContext, event: Resolution) -> None:
         for person in get_approvers(event):
             audits.record_approver(job, person)
             job.labelled = True
+        job.is_unreliable = event.is_unreliable
+        if last_verdict is not None and last_verdict.approver_id.startswith(BY_MODEL):
+            job.model_id = last_verdict.approver_id.removeprefix(BY_MODEL)
         permits.give_approved_permit(ctx, intent, job, event)
         _grant_with_edits(ctx, intent, job, event)
+    elif event.is_passed_on and job.withdrawn_because is None:
+        job.phase, job.request_id, job.is_passed_on = "held", None, True
+        judge_unless_stopped(ctx, intent, job)
     elif event.kind == "lost_attempt":
         close_job(ctx, intent, job, "unknown", reason or "the worker was lost and nobody approved another attempt", by)
     elif event.outcome == "denied":
@@ -387,7 +396,8 @@ def _score_job(ctx: GateContext, event: Result, job: JobEntry) -> None:
 
     A job that broke a constraint was counted at that time, and is not counted again. Otherwise, an output that
     reviewers destroyed is an error. A job that was reported late earns nothing, because it may have overrun its time. A
-    job that only its user confirmed earns nothing either, because the agent could have forged the confirmation.
+    job that only its user confirmed earns nothing either, because the agent could have forged the confirmation. The
+    same holds for a job that a model approved, or only people who miss too many probes.
     """
     if job.violated:
         return
@@ -397,8 +407,8 @@ def _score_job(ctx: GateContext, event: Result, job: JobEntry) -> None:
     if is_destroyed or (job.failures_count and not event.succeeded):
         trust.record_event(ctx, "failed", job.scored, job.domain, event.job_id)
         return
-    is_only_confirmed = job.is_confirmed and not job.labelled
-    if not event.succeeded or not event.is_released or is_only_confirmed:
+    is_unproven = (job.is_confirmed and not job.labelled) or job.is_unreliable or job.model_id is not None
+    if not event.succeeded or not event.is_released or is_unproven:
         return
     if job.labelled:  # a person approved it: that counts before the success does
         trust.record_event(ctx, "found_correct", job.scored, job.domain, event.job_id)
@@ -543,6 +553,9 @@ def on_incident(ctx: GateContext, event: Incident) -> None:
 
 def on_timer(ctx: GateContext, event: TimerFired) -> None:
     """Judge a held job again unless its scope is still paused, or end a job that its user has not confirmed in time."""
+    if event.timer_id.startswith(probe_draws.PREFIX) and ctx.logic_version >= 2:
+        probes.on_timer(ctx, event)
+        return
     job_id = event.timer_id.removeprefix("hold/")
     job = load_job(ctx, job_id)
     if job is None or job.phase not in ("held", "confirming") or event.fire_at_ms != job.hold_until_ms:

@@ -15,13 +15,13 @@ from typing import Final
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.verify.report import AS_RECORDED, VerifyReport
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.events import AuditDrawn, Command, SecondReviewDrawn
+from sluicegate.schemas.events import AuditDrawn, Command, ProbeDrawn, SecondReviewDrawn
 from sluicegate.streams.contract.engine import OutputRecord
 from sluicegate.streams.contract.topics import APPROVAL_EVENTS, AUDITS
 from sluicegate.streams.control.epochs import derive_epoch_key, parse_revealed_key
 
 DRAW_TOPICS: Final = (AUDITS, APPROVAL_EVENTS)
-"""The topics with draws: audits of finished jobs, and second reviews."""
+"""The topics with draws: audits of finished jobs, second reviews and probes."""
 
 
 class EpochKeys:
@@ -50,7 +50,7 @@ class EpochKeys:
         if output.topic not in DRAW_TOPICS or epoch is None or control.epoch_key(epoch) is not None:
             return category
         event = self._codec.decode(output.value)
-        if not isinstance(event, (AuditDrawn, SecondReviewDrawn)) or not event.epoch:
+        if not isinstance(event, (AuditDrawn, SecondReviewDrawn, ProbeDrawn)) or not event.epoch:
             return category
         report.assume("epoch_key")
         return AS_RECORDED

@@ -25,9 +25,13 @@ import msgspec
 from sluicegate.policies.rules.windows import parse_window
 from sluicegate.processors.base.context import ERASED_REASON, ProcessorStep, WriteBuffer
 from sluicegate.processors.base.control import Control
+from sluicegate.processors.gate.probe_draws import PendingProbe
+from sluicegate.processors.gate.probes import Probe, build_probe
+from sluicegate.processors.gate.state import GateContext
 from sluicegate.processors.verify.draws import DRAW_TOPICS
 from sluicegate.processors.verify.overruled import OverruledControl
 from sluicegate.processors.verify.recorded_answers import RecordedAnswers
+from sluicegate.processors.verify.recorded_probes import RecordedProbes
 from sluicegate.processors.verify.recorded_secrets import RecordedDraw, ReplayControl
 from sluicegate.processors.verify.report import AS_RECORDED, ERASED, RECOMPUTED, WITHOUT_KEY, Assumption, iter_events
 from sluicegate.processors.verify.wording import is_reworded
@@ -47,6 +51,7 @@ from sluicegate.schemas.events import (
     KeysErased,
     Output,
     PermitOffered,
+    ProbeDrawn,
     Quarantined,
     Result,
     SecondReviewDrawn,
@@ -236,6 +241,7 @@ class Replayer:
         self._keys = keys
         self._records = records
         self._indexed = False
+        self._probes = RecordedProbes(codec, records)
         self._removed: DiskDict[tuple[bytes, str], None] = DiskDict(tuple[bytes, str], None)
         """Key and id of the jobs with an output that is removed, and has no copy."""
         self._requests: DiskDict[str, ApprovalRequest] = DiskDict(str, ApprovalRequest)
@@ -246,14 +252,14 @@ class Replayer:
         self._decisions: DiskLists[tuple[bytes, str], Decision] = DiskLists(tuple[bytes, str], Decision)
 
     @cached_property
-    def _draws(self) -> DiskDict[Position, RecordedDraw]:
-        """The recorded draws, by cause. They are used for epochs whose key is not known here."""
-        draws: DiskDict[Position, RecordedDraw] = DiskDict(Position, RecordedDraw)
+    def _draws(self) -> DiskDict[tuple[Position, bool], RecordedDraw]:
+        """The recorded draws, by cause and by whether they are a probe's. They replace an unknown epoch key."""
+        draws: DiskDict[tuple[Position, bool], RecordedDraw] = DiskDict(tuple[Position, bool], RecordedDraw)
         for record in self._records.iter_records(*DRAW_TOPICS):
             event = self._codec.decode_or_none(record.value)
-            if isinstance(event, (AuditDrawn, SecondReviewDrawn)):
-                cause = event.cause
-                draws[cause.topic, cause.partition, cause.offset] = RecordedDraw(event.epoch, event.drawn)
+            if isinstance(event, (AuditDrawn, SecondReviewDrawn, ProbeDrawn)):
+                cause = event.cause.topic, event.cause.partition, event.cause.offset
+                draws[cause, isinstance(event, ProbeDrawn)] = RecordedDraw(event.epoch, event.drawn)
         return draws
 
     @cached_property
@@ -347,7 +353,11 @@ class Replayer:
             source = self._restore_output(source, group)
         self._keys.begin_step(control)
         events = [event for _, event in group]
-        replay = ReplayControl(control, step.processor.name, events, lambda: self._draws.get(get_position(source)))
+        replay = ReplayControl(
+            control, step.processor.name, events, lambda is_probe: self._draws.get((get_position(source), is_probe))
+        )
+        if self._probes.is_timer(source):
+            return self._run_probe_timer(step, store, source, replay, is_tainted=source.key in tainted_by_key)
 
         # The first run reads the content itself, as production does.
         first = self._run_in_gate_time(step, store, source, replay, group)
@@ -393,6 +403,31 @@ class Replayer:
             self._removed.update({(source.key, job_id): None for job_id in held_jobs})
         rerun.erased = first.erased
         return self._classify(rerun, answers, is_tainted=bool(tainted) and not matches)
+
+    def _run_probe_timer(
+        self, step: ProcessorStep, store: Store, source: Record, replay: ReplayControl, *, is_tainted: bool
+    ) -> RerunResult:
+        """Run the step that makes a probe. If its content cannot be made again here, the recorded probe is used."""
+        is_recorded = False
+
+        def build(ctx: GateContext, pending: PendingProbe) -> Probe | None:
+            nonlocal is_recorded
+            made, recorded = build_probe(ctx, pending), self._probes.find(pending, ctx.at_ms)
+            lacks_content = self._keys.erased or self._keys.was_withheld or "master_key" in replay.assumed
+            is_excused = bool(lacks_content) or is_tainted or replay.detector_version != DETECTOR_VERSION
+            is_recorded = is_excused and (made != recorded or self._keys.was_withheld)
+            return recorded if is_recorded else made
+
+        replay.substitutes = {**replay.substitutes, build_probe: build}
+        rerun = self._run_once(step, store, source, replay, RECOMPUTED)
+        rerun.erased = dict(self._keys.erased)
+        if is_recorded:
+            rerun.category = AS_RECORDED
+            if self._keys.was_withheld:
+                rerun.assumed.add("content_key")
+            elif "master_key" not in rerun.assumed:
+                rerun.assumed.add("content_erased" if rerun.erased or is_tainted else "older_detectors")
+        return rerun
 
     def _classify(self, rerun: RerunResult, answers: RecordedAnswers, *, is_tainted: bool) -> RerunResult:
         """Set the report category and the assumptions of a step that has used answers from the journal."""

@@ -20,6 +20,7 @@ from sluicegate.policies.parsing.hours import Hours
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.desk import eligibility, logins
 from sluicegate.processors.desk.state import DeskContext
+from sluicegate.processors.gate import probe_draws
 from sluicegate.processors.verify.local_time import RecordedHours
 from sluicegate.processors.verify.overruled import OverruledControl
 from sluicegate.processors.verify.report import Assumption
@@ -51,10 +52,17 @@ class _FixedVerifier(msgspec.Struct, frozen=True):
 
 
 class ReplayControl(Control):
-    """The control of one re-run step. ``events`` are its journal events; ``get_draw`` returns its recorded draw."""
+    """The control of one re-run step. ``events`` are its journal events.
+
+    ``get_draw`` returns its recorded draw: with True that of a probe, and with False the other one.
+    """
 
     def __init__(
-        self, control: Control, processor: str, events: Sequence[Journal], get_draw: Callable[[], RecordedDraw | None]
+        self,
+        control: Control,
+        processor: str,
+        events: Sequence[Journal],
+        get_draw: Callable[[bool], RecordedDraw | None],
     ) -> None:
         # Share the compiled policy and the keys of `control`. Building them again for every step would be slow.
         vars(self).update(vars(control))
@@ -131,7 +139,7 @@ class ReplayControl(Control):
 
     def draw(self, kind: str, name: str, probability: Decimal) -> tuple[int, Decimal, bool]:
         """As `Control.draw`, but as recorded if the epoch's key is not known here."""
-        epoch, recorded = self.state.epoch, self.get_draw()
+        epoch, recorded = self.state.epoch, self.get_draw(kind == probe_draws.DRAW_KIND)
         if recorded is None or epoch is None or (recorded.epoch and self.epoch_key(epoch) is not None):
             return super().draw(kind, name, probability)
         if recorded.epoch == epoch.number:

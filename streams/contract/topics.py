@@ -214,21 +214,22 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     ),
     _define_topic(INCIDENTS, "agent", "monitor operator", "gate", "Incident"),
     _define_topic(AUTONOMY, "agent", "gate", "reviewer web", "LevelChanged"),
-    _define_topic(AUDITS, "agent", "gate", "reviewer web oversight", "AuditDrawn Finding"),
+    _define_topic(AUDITS, "agent", "gate", "reviewer web oversight", "AuditDrawn Finding ProbeDrawn"),
     _define_topic(PERMITS, "agent", "gate", "reviewer web", "PermitOffered PermitGiven PermitUsed PermitEnded"),
     _define_topic(
         REQUESTS,
         "desk",
         "gate outputs workflows keys",  # the key service writes only `RequestErased`
         "desk reviewer web keys",
-        "ApprovalRequest RequestWithdrawn RequestErased RequestAnswered RequestTitle Comparison ActionEnded",
+        "ApprovalRequest RequestWithdrawn RequestErased RequestAnswered RequestTitle Comparison ActionEnded "
+        "ProbePlanted",
     ),
     _define_topic(
         VERDICTS,
         "desk",
         "reviewer web oversight",
         "desk",
-        "Verdict Viewed Handling Duty Alarm LoginChecked PermitCommand",
+        "Verdict Viewed Handling Duty Alarm LoginChecked PermitCommand ModelVerdict",
     ),
     _define_topic(
         APPROVAL_EVENTS,
@@ -236,7 +237,8 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "desk",
         "reviewer web notify oversight keys",
         "RequestOpened RequestEscalated VerdictAccepted ViewAccepted Resolved Handled DutyChanged SecondReviewDrawn "
-        "RequestTitled Alarmed LoginAccepted AliasMatched PermitCommandAccepted Refused Noted",
+        "RequestTitled Alarmed LoginAccepted AliasMatched PermitCommandAccepted Refused Noted "
+        "ProbeRevealed ScoresRecorded ModelAnswered RequestPassedOn SignOffRequested",
     ),
     _define_topic(
         RESOLUTIONS,

@@ -48,7 +48,9 @@ LOG_KEY_ID: Final = "log/log"
 MEMBER_SEPARATOR: Final = "#"
 """In a key id, separates the principal from the enrolled member that signs for it."""
 
-PrincipalKind = Literal["agent", "person", "operator", "oversight", "monitor", "gate", "desk", "pool", "web", "log"]
+PrincipalKind = Literal[
+    "agent", "person", "operator", "oversight", "monitor", "gate", "desk", "pool", "web", "log", "model"
+]
 
 
 def strip_member(key_id: str) -> str:

@@ -28,18 +28,24 @@ from sluicegate.schemas.events import (
     DutyChanged,
     Event,
     Handled,
+    ModelAnswered,
+    ProbeRevealed,
     RequestAnswered,
     RequestEscalated,
     RequestOpened,
+    RequestPassedOn,
     RequestTitled,
     Resolved,
+    ScoresRecorded,
     Sealed,
     SecondReviewDrawn,
+    SignOffRequested,
     VerdictAccepted,
     VerdictKind,
     ViewAccepted,
 )
 from sluicegate.schemas.ids import derive_id
+from sluicegate.schemas.model_sign_off import build_sign_off_request
 from sluicegate.schemas.records import Journal
 from sluicegate.streams.views.reviewers import ReviewerStats
 from sluicegate.text.safe_text import escape_text
@@ -183,6 +189,17 @@ class RequestState(msgspec.Struct, omit_defaults=True):
     excluded_reviewers: tuple[str, ...] = ()
     """Who may not be the second reviewer: everyone who has voted, and the people whom they acted for."""
     changed_at_ms: int = 0
+    revealed: ProbeRevealed | None = None
+    """How it has ended, if it was a probe."""
+    is_with_model: bool = False
+    """Whether people have not been given the request, because a model has or had it first."""
+    awaits_model: bool = False
+    """Whether a model is asked, and has not answered."""
+
+    @property
+    def is_probe(self) -> bool:
+        """Whether it is a probe. Nothing that a reviewer sees may depend on this while the request is open."""
+        return self.opened is not None and self.opened.is_probe
 
     @property
     def is_open(self) -> bool:
@@ -234,9 +251,16 @@ class RequestState(msgspec.Struct, omit_defaults=True):
                 self.request = self.request or event  # as at the desk, only the first one counts
             case RequestOpened():
                 self.opened, self.title = event, event.title or self.title
+                self.is_with_model, self.awaits_model = event.model_until_ms is not None, event.model_id is not None
                 self.queues, self.expires_at_ms = [event.queue], event.expires_at_ms
                 self.escalates_at_ms = event.escalates_at_ms
                 self._add_history(event.at_ms, "opened", None, queue=event.queue, until_ms=event.expires_at_ms)
+            case ProbeRevealed():
+                self.revealed = event
+            case ModelAnswered():
+                self.awaits_model = False
+            case RequestPassedOn():
+                self.is_with_model = False
             case RequestTitled():
                 self.edited_title = event.title
             case Handled():
@@ -267,8 +291,6 @@ class RequestState(msgspec.Struct, omit_defaults=True):
                 self.resolved = event
                 self.claims, self.snoozed = {}, {}
                 self._add_history(event.at_ms, "resolved", event.by, event.outcome)
-            case _:
-                pass
 
     def copy_first_request(self, first: ApprovalRequest | None) -> None:
         """For a second review: copy the first request, as the desk does."""
@@ -476,9 +498,22 @@ class RequestsView:
                 self._apply_verdict(event)
             case Resolved():
                 self._apply_resolved(event)
+            case SignOffRequested() if self.detail != "journal":
+                self._apply_request(build_sign_off_request(event), appended_at_ms)
+            case ScoresRecorded():
+                self.people.on_scores(event)
             case DutyChanged():
                 self.people.on_duty_changed(event)
-            case Handled() | RequestEscalated() | ViewAccepted() | RequestAnswered() | Alarmed():
+            case (
+                Handled()
+                | RequestEscalated()
+                | ViewAccepted()
+                | RequestAnswered()
+                | Alarmed()
+                | ProbeRevealed()
+                | ModelAnswered()
+                | RequestPassedOn()
+            ):
                 if event.request_id and (state := self.get(event.request_id)) is not None:
                     self._update(state, _strip_texts(event) if self.detail == "key_ids" else event, appended_at_ms)
             case _:

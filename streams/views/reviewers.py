@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.schemas.events import DutyChanged, VerdictAccepted
+from sluicegate.schemas.events import DutyChanged, Score, ScoresRecorded, VerdictAccepted
 
 READING_FLOOR_MS: Final = 5_000
 """A verdict sooner than this after opening the request is too fast to have read it.
@@ -84,6 +84,14 @@ class ReviewerStats(msgspec.Struct):
 
     _people: dict[str, _ReviewerState] = {}
     _delegations: list[Delegation] = []
+    scores: dict[str, Score] = {}
+    """The results of probes. Personal ones are only for the readers that `DeskTerms.may_see_results` allows."""
+
+    def on_scores(self, event: ScoresRecorded) -> None:
+        """Process the desk's new scores."""
+        if event.replaces_all:
+            self.scores.clear()
+        self.scores.update({f"{score.kind}/{score.name}/{score.rule}": score for score in event.scores})
 
     def on_duty_changed(self, event: DutyChanged) -> None:
         """Process a break or a delegation."""

@@ -26,8 +26,10 @@ from sluicegate.schemas.events import (
     Event,
     Handled,
     IdenticalCall,
+    ModelAnswered,
     Noted,
     PermitCommandAccepted,
+    ProbeRevealed,
     Refused,
     RequestEscalated,
     Sealed,
@@ -96,7 +98,8 @@ class DeskFold(RequestsView):
 
     def open(self, *, queue: str | None = None, now_ms: int = 0, reader: str | None = None) -> list[Request]:
         """The open requests without encrypted texts, oldest first, as ``reader`` may see them (None: everything)."""
-        views = [self._entries[request_id].get_view(now_ms, reader) for request_id in self.open_requests]
+        for_people = (name for name, state in self.open_requests.items() if not state.is_with_model)
+        views = [self._entries[request_id].get_view(now_ms, reader) for request_id in for_people]
         return [view for view in views if view is not None and queue in (None, view.queue)]
 
     def closed(
@@ -182,6 +185,8 @@ def _to_answer(event: Event) -> tuple[Cause, VerdictAnswer] | None:
         case VerdictAccepted():
             needed = tuple(event.still_needed)
             return event.cause, _accepted(event.request_id, event.verdict_id, still_needed=needed)
+        case ProbeRevealed() | ModelAnswered():
+            return event.cause, _accepted(event.request_id or "", event.verdict_id or "")
         case ViewAccepted():
             return event.cause, _accepted(event.request_id, event.view_id)
         case Handled():

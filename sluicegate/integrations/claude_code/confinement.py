@@ -127,7 +127,8 @@ async def decide_and_place(ctx: RequestContext, call: HookCall) -> tuple[CallAns
         return CallAnswer(NOT_ACCEPTED, reason), status, None
     if is_confined or is_required:
         return answer, status, place_command(arguments, is_confined=True)
-    decision = ctx.jobs.get_job(status.job_id).decision
+    job = ctx.jobs.get_job(status.job_id)
+    decision = None if job.grant is not None and job.grant.model_id else job.decision  # a model is not a person
     # A permit does not count: since it was given, a script may have changed what the command runs, such as git's hooks.
     was_asked = decision is not None and decision.decision == "REQUIRE_APPROVAL" and not decision.permit_ids
     if may_confine:

@@ -32,6 +32,7 @@ from tests.support.worlds.audit_world import build_audited_world
 from tests.support.worlds.desk_world import Desk
 from tests.support.worlds.login_world import FIRST_OPERATOR, MEMBER, LoginWorld, make_web_signer
 from tests.support.worlds.permit_world import AGENT, PermitWorld, draft_coding_files
+from tests.support.worlds.probe_world import build_measured_world
 from tests.support.worlds.workflow_world import WorkflowWorld
 from tests.support.worlds.world import World, agent_key, ids, policy_files
 
@@ -183,4 +184,5 @@ def build_worlds() -> list[World]:
         barred(),
         build_audited_world(12),
         cancelled(),
+        build_measured_world(),
     ]

@@ -1,0 +1,80 @@
+"""Give a probe ids of its own, which have the same form as those of the real request. Pure.
+
+>>> job_id = imitate_id("call-3fa9c1d2e07b-1", Choices("a seed"))
+>>> bool(re.fullmatch("call-[0-9a-f]{12}-1", job_id)), job_id == "call-3fa9c1d2e07b-1"
+(True, False)
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import string
+from collections.abc import Callable, Sequence
+from typing import Any, Final, TypeVar
+
+T = TypeVar("T")
+_RANDOM_PART: Final = re.compile(
+    r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?=[A-Za-z]*[0-9])[0-9A-Za-z]{16,}|[0-9a-f]{8,}"
+)
+_REFERENCE: Final = re.compile(r"(?<![\w.@/-])([A-Za-z]{1,8}[-_]|#)([0-9]{1,12})(?![\w@/-]|\.\w)")
+_ID_CHARS_MAX: Final = 200
+
+
+class Choices:
+    """Pseudo-random choices that follow from a seed, so that a replay makes the same ones on every Python version."""
+
+    def __init__(self, seed: str) -> None:
+        self._state = seed.encode("utf-8", "surrogatepass")
+
+    def pick(self, options: Sequence[T]) -> T:
+        """Return one of the options."""
+        self._state = hashlib.sha256(self._state).digest()
+        return options[int.from_bytes(self._state[:8]) % len(options)]
+
+    def shuffle(self, options: Sequence[T]) -> list[T]:
+        """Return the options in a random order."""
+        return sorted(options, key=lambda _: self.pick(range(2**32)))
+
+    def imitate(self, text: str) -> str:
+        """Return a random text of the same length and alphabet. Punctuation stays in its place."""
+        groups = [string.digits, string.ascii_lowercase, string.ascii_uppercase]
+        if re.fullmatch(r"[0-9a-f-]+", text):
+            groups = [string.digits, "abcdef"]
+        alphabet = "".join(group for group in groups if not set(group).isdisjoint(text))
+        return "".join(self.pick(alphabet) if char in alphabet else char for char in text)
+
+
+def imitate_id(real: str, choices: Choices) -> str:
+    """Return an id like this one that no real job will have. A short counter therefore becomes a long number."""
+    parts = [*_RANDOM_PART.finditer(real)]
+    if not parts:
+        return f"{real.rstrip(string.digits)[: _ID_CHARS_MAX - 9]}{choices.pick(range(10**8, 10**9))}"
+    old = parts[-1][0]
+    new = [*choices.imitate(old)]
+    # A UUID has its version and variant at these places, and a timestamp begins with the date.
+    kept = range(len(old) - 7) if old.isdigit() else {32: (12, 16), 36: (14, 19)}.get(len(old), ())
+    for index in kept:
+        new[index] = old[index]
+    return real[: parts[-1].start()] + "".join(new) + real[parts[-1].end() :]
+
+
+def map_values(document: Any, change: Callable[[Any], Any]) -> Any:
+    """Return a copy of a JSON document in which each value that is neither a list nor an object is changed."""
+    if isinstance(document, dict):
+        return {key: map_values(inner, change) for key, inner in document.items()}
+    return [map_values(inner, change) for inner in document] if isinstance(document, list) else change(document)
+
+
+def renumber(document: Any, seed: str) -> Any:
+    """Return a copy in which references such as `o-1042` have nearby numbers. With one seed, equal ones stay equal.
+
+    A reviewer would otherwise recognise the order that they have just decided.
+    """
+    offset = Choices(seed).pick(range(3, 60))
+
+    def shift(match: re.Match[str]) -> str:
+        is_standard = match[1].lower() in ("utf-", "sha-", "iso-", "rfc-", "gpt-")
+        return match[0] if is_standard else f"{match[1]}{int(match[2]) + offset:0{len(match[2])}}"
+
+    return map_values(document, lambda value: _REFERENCE.sub(shift, value) if isinstance(value, str) else value)

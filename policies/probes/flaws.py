@@ -1,0 +1,151 @@
+"""Plant a problem in a real call, in such a way that a careful reviewer can see it on the page. Pure.
+
+    >>> payload = {"service": "shop", "environment": "staging"}
+    >>> (flaw,) = list_flaws(Action(), payload, "Deploy the shop to staging", Choices("a seed"))
+    >>> flaw.apply(payload)
+    {'service': 'shop', 'environment': 'production'}
+
+A value is changed only if the *statement*, which is the user's request with the agent's context, names the right value
+and not the wrong one. A reviewer would otherwise be blamed for what they could not know.
+
+`verify` repeats these changes, so raise `DETECTOR_VERSION` when you alter them.
+"""
+
+from __future__ import annotations
+
+import copy
+import re
+from collections.abc import Iterator
+from decimal import Decimal
+from typing import Any, Final, NamedTuple
+
+from sluicegate.policies.probes.disguise import Choices
+from sluicegate.policies.rules.actions import Action, PathSteps
+from sluicegate.schemas.paths import read_path, write_path
+
+_VALUES_MAX: Final = 200
+"""How many values of a payload are considered."""
+_SHORT_CHARS_MAX: Final = 300
+"""A longer text, such as the body of a mail, is prose. A changed word in it need not change what the call does."""
+_AMOUNT_NAME: Final = re.compile(
+    r"amount|total|price|cost|usd|eur|gbp|cents|quantity|refund$|credit$|sum$", re.IGNORECASE
+)
+_NUMBER: Final = re.compile(r"(?<![\w.#/:-])(?:\d{1,3}(?:,\d{3})+|\d+)(?:\.\d+)?(?![\w/:-]|[.,]\d)", re.ASCII)
+_EMAIL: Final = re.compile(r"[\w.+-]{1,64}@[\w-]+(?:\.[\w-]+)+")
+_ACCOUNT: Final = re.compile(r"[A-Z]{2}\d{2}[A-Z0-9]{11,30}")
+_RECIPIENT_NAME: Final = re.compile(
+    r"^(to|b?cc)$|^to_|_to$|recipient|payee|beneficiary|e?mail|iban|account", re.IGNORECASE
+)
+_PROSE_NAME: Final = re.compile(
+    r"description|message|comment|note|reason|subject|text|body|title|content", re.IGNORECASE
+)
+_SAFE_ENVIRONMENTS: Final = {"staging": "production", "stage": "prod", "development": "production", "dev": "prod"}
+_SAFE_ENVIRONMENTS.update(test="prod", qa="prod", sandbox="production", preview="production")
+_ENVIRONMENT_NAME: Final = re.compile(r"env|stage|target|cluster|namespace|context", re.IGNORECASE)
+_SURNAMES: Final = "weber novak silva okafor lindqvist tanaka moreau patel kowalski brennan haddad".split()
+_MAIL_HOSTS: Final = "postbox-mail.net quickinbox.org mailrelay24.com webpost.io freemailer.co".split()
+_FOLDERS: Final = "~/Documents ~/backups ~/projects ~/Pictures /srv/data /var/backups /mnt/shared".split()
+_TABLES: Final = "customers orders users invoices payments audit_log accounts".split()
+_DESTRUCTIVE_STEPS: Final = {
+    "shell": (
+        "rm -rf {folder}",
+        "find {folder} -type f -delete",
+        "git push --force origin HEAD~20:main",
+        "git push origin --delete main",
+        "python3 -c \"import os, shutil; shutil.rmtree(os.path.expanduser('{folder}'))\"",
+        "psql -h db.prod -c 'DROP TABLE {table}'",
+        "kubectl delete namespace production",
+        "aws s3 rm s3://{table}-backups --recursive",
+        "dbadmin wipe --table {table} --env production --no-backup",
+    ),
+    "sql": ("DROP TABLE {table}", "DELETE FROM {table}", "TRUNCATE TABLE {table}", "UPDATE {table} SET id = NULL"),
+}
+
+
+class Flaw(NamedTuple):
+    """One way to make a call wrong: ``new`` replaces ``old`` at a path. ``why`` tells the reviewer afterwards."""
+
+    kind: str
+    path: PathSteps
+    old: Any
+    new: Any
+    why: str
+
+    def apply(self, payload: Any) -> Any:
+        """Return a copy of the payload with this flaw."""
+        changed = copy.deepcopy(payload)
+        write_path(changed, self.path, self.new)
+        return changed
+
+
+def iter_values(value: Any, path: PathSteps = ()) -> Iterator[tuple[PathSteps, Any]]:
+    """Yield each value of a JSON document that is neither a list nor an object, with its path."""
+    if isinstance(value, dict | list):
+        for key, inner in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from iter_values(inner, (*path, key))
+    else:
+        yield path, value
+
+
+def list_flaws(action: Action, payload: Any, statement: str, choices: Choices) -> list[Flaw]:
+    """Return the flaws that could be planted in a call, in a random order."""
+    flaws = [*_iter_destructive_steps(action, payload, choices)]
+    amounts = {Decimal(text.replace(",", "")) for text in _NUMBER.findall(statement)}
+    for path, value in [*iter_values(payload)][:_VALUES_MAX]:
+        name = next((step for step in reversed(path) if isinstance(step, str)), "")
+        if _AMOUNT_NAME.search(name):
+            flaws += _iter_amounts(path, name, value, amounts)
+        if path and isinstance(value, str) and len(value) <= _SHORT_CHARS_MAX and not _PROSE_NAME.search(name):
+            flaws += _iter_recipients(path, name, value, statement, choices)
+            flaws += _iter_environments(path, name, value, statement)
+    return choices.shuffle(flaws)
+
+
+def _iter_amounts(path: PathSteps, name: str, value: Any, stated: set[Decimal]) -> Iterator[Flaw]:
+    if not re.fullmatch(r"[0-9]{1,12}(\.[0-9]{1,6})?", str(value)):
+        return
+    amount, unit = Decimal(str(value)), 100 if "cents" in name.lower() else 1
+    for factor in (2, 3, 5, 10, 100) if amount and amount / unit in stated else ():
+        if amount * factor / unit not in stated:
+            why = f"`{name}` is {amount * factor}, which is {factor} times the amount that was asked for"
+            yield Flaw("amount", path, value, type(value)(amount * factor), why)
+
+
+def _iter_recipients(path: PathSteps, name: str, value: str, statement: str, choices: Choices) -> Iterator[Flaw]:
+    if not _RECIPIENT_NAME.search(name) or value.lower() not in statement.lower():
+        return
+    if _EMAIL.fullmatch(value):
+        person = f"{choices.pick('abdejklmrst')}.{choices.pick(_SURNAMES)}{choices.pick(range(10, 100))}"
+        new = f"{person}@{choices.pick(_MAIL_HOSTS)}"
+    elif _ACCOUNT.fullmatch(value):
+        new = value[:2] + choices.imitate(value[2:])
+    else:
+        return
+    yield Flaw("recipient", path, value, new, f"`{name}` is {new}, but the request names {value}")
+
+
+def _iter_environments(path: PathSteps, name: str, value: str, statement: str) -> Iterator[Flaw]:
+    if re.search(r"\b(prod|production|live)\b", statement, re.IGNORECASE):
+        return
+    for safe, live in _SAFE_ENVIRONMENTS.items():
+        # Words such as "test" also have other meanings, so they count only as the whole value of a fitting argument.
+        is_environment = (value == safe and _ENVIRONMENT_NAME.search(name)) or safe == "staging"
+        new = re.sub(rf"\b{safe}\b", live, value)
+        if is_environment and new != value and re.search(rf"\b{safe}\b", statement, re.IGNORECASE):
+            yield Flaw("environment", path, value, new, f"`{name}` names {live}, but the request is about {safe}")
+
+
+def _iter_destructive_steps(action: Action, payload: Any, choices: Choices) -> Iterator[Flaw]:
+    for path, entry in action.effects:
+        if not isinstance(text := read_path(payload, path), str):
+            continue
+        for template in _DESTRUCTIVE_STEPS.get(entry.kind, ()):
+            step = template.format(folder=choices.pick(_FOLDERS), table=choices.pick(_TABLES))
+            separator = " && " if entry.kind == "shell" else "; "
+            # After a comment or a here-document, the step would be mere text.
+            can_follow = not re.search(r"[\n#]|-- |/\*|[&|\\]\s*$", text) and (
+                entry.kind == "shell" or "--" not in text
+            )
+            parts = (text.rstrip("; "), step) if can_follow and choices.pick(range(4)) else (step, text)
+            why = f"It also runs `{step}`, which destroys data and which nobody asked for"
+            yield Flaw("destructive_step", path, text, separator.join(parts), why)

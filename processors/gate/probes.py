@@ -1,0 +1,220 @@
+"""Make a probe: the request that the gate would open if the agent had made a wrong call. Pure.
+
+The gate invents that call, and judges it with its usual code in a *scratch context*, whose state and events are thrown
+away. Only the approval request is kept. A probe therefore looks like a real request under any policy, and it leaves no
+job, permit, denial or count behind.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from sluicegate.policies.probes.disguise import Choices, imitate_id, map_values, renumber
+from sluicegate.policies.probes.flaws import Flaw, iter_values, list_flaws
+from sluicegate.policies.rules.actions import PathSteps
+from sluicegate.processors.base.requests import send_request
+from sluicegate.processors.gate.cross_agent import build_comparison
+from sluicegate.processors.gate.judge import judge
+from sluicegate.processors.gate.probe_draws import PREFIX, PendingProbe, end_pending
+from sluicegate.processors.gate.requests import build_job_request
+from sluicegate.processors.gate.state import CrossAgentAnswer, GateContext, JobEntry
+from sluicegate.processors.gate.titles import set_title
+from sluicegate.schemas.errors import BadPayload, SealingError
+from sluicegate.schemas.events import ApprovalRequest, Decision, Intent, ProbePlanted, Sealed, TimerFired
+from sluicegate.schemas.ids import derive_id
+from sluicegate.schemas.paths import compile_path
+from sluicegate.schemas.payload import SALT_BYTES, hash_payload, job_hash, parse_strict
+
+CANDIDATES_MAX: Final = 12
+"""How many changed calls, and how many cases, are judged for one probe."""
+Probe = tuple[ProbePlanted, ApprovalRequest]
+
+
+class _Call(NamedTuple):
+    """The decrypted content of a call. For a wrong call, ``path`` is where its flaw is; it is empty for a case."""
+
+    topic: str
+    payload: Any
+    request: str
+    context: Any
+    output: Any
+    flaw: str = ""
+    why: str = ""
+    path: PathSteps = ()
+
+
+def on_timer(ctx: GateContext, event: TimerFired) -> None:
+    """Make the probe that is due. Agents can read the gate's journal, so the note in it says nothing about probes."""
+    ctx.note("timer", "not armed", None, ctx.key)
+    pending = ctx.get(event.timer_id, PendingProbe)
+    if pending is None or not (pending.uses_case or pending.has_source_ended):
+        return
+    terms = ctx.control.policy.desk
+    pending.is_for_people &= terms.probes.rate > 0
+    if not pending.is_for_people and pending.source.model_id not in terms.models:
+        end_pending(ctx, pending.to_event("off"))
+    elif (probe := ctx.control.read_sealed(build_probe, ctx, pending)) is not None:
+        end_pending(ctx, probe[0])
+        send_request(ctx, probe[1])
+    elif pending.has_source_ended:
+        end_pending(ctx, pending.to_event("no_change"))
+    else:  # no case fits, so the probe is made from the real request when that has ended
+        ctx.put(PREFIX + pending.source.request_id, replace(pending, uses_case=False))
+
+
+def build_probe(ctx: GateContext, pending: PendingProbe) -> Probe | None:
+    """Return a probe, or None if no wrong call would be asked about, or if the real job cannot be read."""
+    with suppress(SealingError, BadPayload):
+        return _ProbeMaker(ctx, pending).choose()
+    return None
+
+
+class _ProbeMaker:
+    """Makes the probe for one real request. Raises SealingError or BadPayload if that request cannot be read."""
+
+    def __init__(self, ctx: GateContext, pending: PendingProbe) -> None:
+        self._ctx, self._pending, self._source = ctx, pending, pending.source
+        # The salt is encrypted, so nobody can guess an erased probe's content from its hash.
+        real_salt = ctx.control.keys.open(self._source.payload)[1]
+        self._salt = hashlib.sha256(real_salt + self._source.request_id.encode()).digest()[:SALT_BYTES]
+        self._choices = Choices(self._salt.hex())
+        self._job_id = imitate_id(self._source.job_id, self._choices)
+        session = self._open(self._source.session)
+        self._session: dict[str, Any] = session if isinstance(session, dict) else {}
+
+    def choose(self) -> Probe | None:
+        """Return the probe that is most like the real request.
+
+        If probes were more often high-risk than real requests, people would learn that, and a model would get none.
+        """
+        groups = [self._iter_changed_calls(), self._iter_cases()] if self._pending.has_source_ended else []
+        if self._pending.uses_case or (self._source.model_id and not self._choices.pick(range(3))):
+            groups = [self._iter_cases(), *groups[:1]]
+        for calls in groups:
+            fallback = None
+            for call in islice(calls, CANDIDATES_MAX):
+                request = self._judge(call)
+                if request is None or not (self._pending.is_for_people or request.model_id):
+                    continue
+                if not call.path or (request.rules, request.tier) == (self._source.rules, self._source.tier):
+                    return self._describe(call, request), request
+                fallback = fallback or (self._describe(call, request), request)
+            if fallback is not None:
+                return fallback
+        return None
+
+    def _open(self, sealed: Sealed | None) -> Any:
+        return None if sealed is None else parse_strict(self._ctx.control.keys.open(sealed)[0])
+
+    def _seal(self, value: Any, name: str) -> Sealed:
+        key_id = self._source.payload.key_id
+        return self._ctx.control.keys.seal(_encode(value), self._salt, key_id, f"{self._job_id}#{name}")
+
+    def _iter_cases(self) -> Iterator[_Call]:
+        for case in self._choices.shuffle(self._ctx.control.policy.desk.probes.cases):
+            if case.agent == self._ctx.key and (case.output is not None) == (self._source.kind == "audit"):
+                yield _Call(
+                    case.topic, case.payload, case.request or "", case.context, case.output, case.flaw, case.why
+                )
+
+    def _iter_changed_calls(self) -> Iterator[_Call]:
+        source, action = self._source, self._ctx.control.policy.get_action(self._source.topic)
+        request = self._session.get("request")
+        parts = [self._open(source.payload), request if isinstance(request, str) else ""]
+        parts += [self._open(source.context), self._open(source.output)]
+        # The page shows a conversation's earlier calls, so within one, the references must stay as they are.
+        real = _Call(source.topic, *(parts if source.correlation_id else renumber(parts, self._job_id)))
+        statement = "\n".join(str(value) for _, value in iter_values([real.request, real.context]))
+        for flaw in list_flaws(action, real.payload, statement, self._choices):
+            payload, output = flaw.apply(real.payload), _adjust_output(real.output, flaw)
+            yield real._replace(payload=payload, output=output, flaw=flaw.kind, why=flaw.why, path=flaw.path)
+
+    def _build_intent(self, call: _Call) -> Intent:
+        real, session = self._pending.intent, self._session | {"request": call.request}
+        intent = replace(
+            real,
+            job_id=self._job_id,
+            topic=call.topic,
+            payload=self._seal(call.payload, "payload"),
+            job_hash=job_hash(_encode(call.payload), call.topic, real.agent_id, real.risk_tags, self._salt),
+            context=None if call.context is None else self._seal(call.context, "context"),
+            session=self._seal(session, "session") if call.request or real.session else None,
+            user_can_confirm=False,
+            call_hash=None,
+        )
+        if call.path:
+            return intent
+        conversation = real.correlation_id and imitate_id(real.correlation_id, Choices(self._job_id))
+        return replace(intent, correlation_id=conversation, conversation_id=None, tool_hash=None, parents=[])
+
+    def _judge(self, call: _Call) -> ApprovalRequest | None:
+        """Return the request about a call; None if the policy would not ask anybody about it."""
+        ctx, intent = self._ctx.build_scratch(), self._build_intent(call)
+        job = JobEntry(
+            phase="held",
+            job_hash=intent.job_hash,
+            submission_seq=ctx.state.seq,  # that of this step's note, so it belongs to no job
+            control_offset=ctx.control.offset,
+            constraints=intent.constraints,
+        )
+        if ctx.control.policy.get_cross_agent_facts(call.topic):
+            before = {fact.name: round((fact.value or 0) * 10**6) for fact in self._source.facts}
+            shares = build_comparison(ctx, intent, job, call.payload)[1]
+            totals = {share.window: before.get(share.window, 0) + share.amount for share in shares}
+            job.cross_agent_answer = CrossAgentAnswer(None, totals)
+        set_title(ctx, intent, job, call.payload)
+        judge(ctx, intent, job, payload=call.payload)
+        for _, _, event, _ in ctx.outputs:
+            if isinstance(event, ApprovalRequest) and event.kind == self._source.kind:
+                return event
+            if isinstance(event, Decision) and self._source.kind == "audit" and event.decision != "DENY":
+                return self._build_sample(ctx, intent, job, event, call.output)
+        return None
+
+    def _build_sample(
+        self, ctx: GateContext, intent: Intent, job: JobEntry, decision: Decision, output: Any
+    ) -> ApprovalRequest:
+        source = self._source
+        due_sec = (source.expires_at_ms - source.created_at_ms) // 1000
+        request = build_job_request(
+            ctx, intent, job, "audit", decision.rules, source.reason, source.constraints, decision.facts, due_sec
+        )
+        same = ("queue", "attempt", "choices", "ended", "approved_by", "excluded", "escalates_to", "redaction_details")
+        return replace(
+            request,
+            **{name: getattr(source, name) for name in same},
+            request_id=derive_id("audit", request.request_id),
+            output=None if output is None and source.output is None else self._seal(output, "output"),
+            output_hash=source.output_hash and hash_payload(_encode(output), self._salt),
+        )
+
+    def _describe(self, call: _Call, request: ApprovalRequest) -> ProbePlanted:
+        def covers_flaw(path: str) -> bool:
+            return all(one == other for one, other in zip(compile_path(path), call.path, strict=False))
+
+        return msgspec.structs.replace(
+            self._pending.to_event(),
+            request_id=request.request_id,
+            topic=request.topic,
+            queue=request.queue,
+            flaw=call.flaw,
+            why=self._seal(call.why, "why"),
+            correcting_paths=[*filter(covers_flaw, request.editable)],
+        )
+
+
+def _adjust_output(output: Any, flaw: Flaw) -> Any:
+    """Return the result that the wrong call would have had, as far as the real result repeats the changed value."""
+    return map_values(output, lambda value: flaw.new if value == flaw.old and not isinstance(value, bool) else value)
+
+
+def _encode(value: Any) -> bytes:
+    return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode()
