@@ -6,6 +6,7 @@ import json
 import re
 import secrets
 import shlex
+import socket
 import subprocess
 import sys
 import tomllib
@@ -17,6 +18,7 @@ import pytest
 
 from sluicegate.admin.trace_files import TraceReader, list_histories
 from sluicegate.api.status import MESSAGES, WITHHELD
+from sluicegate.integrations.claude_code.sandbox_settings import OWN_FOLDERS
 from sluicegate.integrations.codex import AGENT, install
 from sluicegate.integrations.codex.tools import TOOLS, UNHOOKED, name_tool
 from sluicegate.integrations.command import main
@@ -351,6 +353,31 @@ def list_unknown(offered: set[str]) -> set[str]:
     return {name for name in names - TOOLS.keys() - UNHOOKED if not name.startswith(MCP)}
 
 
+class Approving(Responses):
+    """Also plays Codex's reviewing model, which allows every request."""
+
+    def answer(self, path: str, request: Any) -> Iterator[str]:
+        """Follow the script, unless Codex asks for a review."""
+        is_review = (request.get("text") or {}).get("format")
+        return self.review(path, request) if is_review else super().answer(path, request)
+
+    def review(self, path: str, request: Any) -> Iterator[str]:
+        """Yield an approval."""
+        verdict = {"outcome": "allow", "risk_level": "low", "user_authorization": "high", "rationale": "fine"}
+        with Responses(()) as silent:
+            events = [*silent.answer(path, request)]
+        return (event.replace('"Finis"', json.dumps(json.dumps(verdict))) for event in events)
+
+
+def mount_requirements(start: str) -> list[str]:
+    """Return the prefix of a command whose `requirements.toml` is the guide's example that begins with ``start``."""
+    guide = (Path(__file__).parents[2] / "docs/integrations/codex.md").read_text()
+    (settings,) = re.findall(rf"```toml\n({re.escape(start)}.*?)```", guide, re.DOTALL)
+    Path("etc/codex").mkdir(parents=True)
+    Path("etc/codex/requirements.toml").write_text(settings)
+    return ["unshare", "-rm", "sh", "-c", 'mount -t overlay overlay -o lowerdir=etc:/etc /etc && exec "$@"', "sh"]
+
+
 @pytest.fixture
 def gated_home(home: Path, api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return a home folder whose hooks reach the tenant, and which has the MCP server `hooked`."""
@@ -448,15 +475,10 @@ def test_a_request_to_leave_the_sandbox_waits_for_a_person(
         api_tenant.approve("touch left")
         api_tenant.http.get(f"/v1/jobs/{job_id}")  # until the agent API knows
 
-    class Reviewing(Responses):
-        def answer(self, path: str, request: Any) -> Iterator[str]:
-            if not (request.get("text") or {}).get("format"):
-                return super().answer(path, request)
+    class Reviewing(Approving):
+        def review(self, path: str, request: Any) -> Iterator[str]:
             reviews.append(json.dumps(request))
-            verdict = {"outcome": "allow", "risk_level": "low", "user_authorization": "high", "rationale": "fine"}
-            with Responses(()) as silent:
-                events = [*silent.answer(path, request)]
-            return (event.replace('"Finis"', json.dumps(json.dumps(verdict))) for event in events)
+            return super().review(path, request)
 
     reviews: list[str] = []
     asked_before: list[bool] = []
@@ -472,19 +494,50 @@ def test_a_request_to_leave_the_sandbox_waits_for_a_person(
 @pytest.mark.campaign
 def test_the_guides_requirements_let_review_see_early_output(gated_home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Codex gets the administrator's file through an overlay of `/etc`, which only its own mount namespace has."""
-    guide = (Path(__file__).parents[2] / "docs/integrations/codex.md").read_text()
-    (settings,) = re.findall(r"```toml\n(allowed_web_search_modes.*?)```", guide, re.DOTALL)
-    Path("etc/codex").mkdir(parents=True)
-    Path("etc/codex/requirements.toml").write_text(settings)
+    prefix = mount_requirements("allowed_web_search_modes")
     Path("card").write_text(f"card {REDACTED} end")
 
     def build_command(*given: Any) -> Any:
         command, variables = DRIVER.build_command(*given)
-        mount = 'mount -t overlay overlay -o lowerdir=etc:/etc /etc && exec "$@"'
-        return ["unshare", "-rm", "sh", "-c", mount, "sh", *command, "--enable=unified_exec"], variables
+        return [*prefix, *command, "--enable=unified_exec"], variables
 
     monkeypatch.setattr("tests.support.adapters.coding_codex.DRIVER", DRIVER._replace(build_command=build_command))
     call = "exec_command", {"cmd": "cat card; sleep 3", "yield_time_ms": 1_000}
     model, printed = run_agent("codex", Path.cwd(), gated_home, call)
     assert ("[REDACTED] end" in model.read, REDACTED in model.read) == (True, False), printed
     assert "write_stdin" not in model.offered_tools
+
+
+@pytest.mark.slow
+@pytest.mark.campaign
+@pytest.mark.parametrize(
+    ("is_hidden", "has_network", "expected"),
+    [(False, False, [{"key"}, {"key", "network"}]), (True, True, [{"network"}] * 2), (True, False, [set(), set()])],
+)
+def test_the_guides_requirements_hide_the_keys(
+    home: Path, monkeypatch: pytest.MonkeyPatch, is_hidden: bool, has_network: bool, expected: list[set[str]]
+) -> None:
+    """A command runs in the sandbox, and again after an approved request to leave it.
+
+    In the last case, the approved command has no network. That is one reason why the installer does not hide the keys.
+    """
+    for folder in OWN_FOLDERS:
+        Path(folder).expanduser().mkdir(parents=True)
+        Path(folder, "key").expanduser().write_text("<key>")
+    prefix = mount_requirements("[permissions.filesystem]") if is_hidden else []
+    options = "--approve-for-me", "-c", f"sandbox_workspace_write.network_access={json.dumps(has_network)}"
+
+    def build_command(*given: Any) -> Any:
+        command, variables = DRIVER.build_command(*given)
+        return [*prefix, *command[:3], *options, *command[5:]], variables
+
+    driver = DRIVER._replace(build_command=build_command, model=Approving)
+    monkeypatch.setattr("tests.support.adapters.coding_codex.DRIVER", driver)
+    with socket.create_server(("127.0.0.1", 0)) as gate:
+        lines = [f"cat {folder}/key" for folder in OWN_FOLDERS]
+        lines += [f"true >/dev/tcp/127.0.0.1/{gate.getsockname()[1]} && echo '<network>'", "echo '<ran>'"]
+        Path("probe").write_text("\n".join(lines))
+        leaving = {"cmd": "bash probe", "sandbox_permissions": "require_escalated", "justification": "Why not"}
+        model, printed = run_agent("codex", Path.cwd(), home, DRIVER.shell("bash probe"), ("exec_command", leaving))
+    reached = [set(re.findall(r"<(\w+)>", result)) for result in model.results]
+    assert reached == [one | {"ran"} for one in expected], printed
