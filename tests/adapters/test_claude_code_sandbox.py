@@ -16,7 +16,7 @@ from sluicegate.integrations.claude_code.confine import (
     build_shared_entries,
     find_confinement_problem,
 )
-from sluicegate.integrations.claude_code.confinement import GIT_UNFINISHED, SANDBOX_OFF
+from sluicegate.integrations.claude_code.confinement import GIT_UNFINISHED, RUNS_OUTSIDE, SANDBOX_OFF
 from sluicegate.integrations.claude_code.install import read_projects
 from sluicegate.integrations.claude_code.sandbox_settings import GUARD, OWN_FOLDERS
 from sluicegate.integrations.command import main
@@ -148,7 +148,6 @@ def test_removal_restores_the_settings(settings: Path, way: str, monkeypatch: py
         assert json.loads(settings.read_text())["sandbox"]["enabled"] is (bool(more) and way == "http")
         assert LOCAL.exists() is (bool(more) and way == "script")
         assert exclude.read_text().count(".bashrc") == len(more)
-        assert Path(".git/commondir").exists() is bool(more)
     assert main(["remove", *options]) == 0
     assert (json.loads(settings.read_text()), exclude.read_text()) == (before, excluded)
     assert [file for file in settings.parent.rglob("*") if file.is_file()] == [settings]
@@ -164,6 +163,7 @@ def test_an_approved_command_is_let_out(project: Project, settings: Path, has_ow
     assert [main(["install", "--confine"]), main(["install", "--confine"])] == [0, 0]
     headers, call = {"Sluicegate-Enforces": read_projects()[0].enforces}, bash(f"git push origin {project.mark}")
     assert "/requests/request-" in project.hook("PreToolUse", call, "first", headers)["systemMessage"]
+    assert (RUNS_OUTSIDE in str(project.site.request(project.mark).context)) is not has_own_sandbox
     project.decide(permit=project.site.request(project.mark).permit)
     answer = project.hook("PreToolUse", call, "again", headers | {"Sluicegate-Wait-Sec": "9"})
     assert answer.get("updatedInput") == (None if has_own_sandbox else leave(call[1]["command"])[1])
@@ -189,9 +189,6 @@ def test_a_later_worktree_is_confined_too(project: Project, settings: Path, monk
     add = "git worktree add -q ../fix && cd ../fix && mkdir web && echo stored-word | tee .env >web/.env"
     subprocess.run(["sh", "-c", add], check=True)
     variables = project.site.environment | {"HOME": str(Path.home())}
-    Path("../redirect.sh").write_text("echo /tmp >.git/commondir; rm .git/commondir; echo is$(cat .git/commondir)")
-    model, _ = claude(Path.cwd(), variables, bash("sh ../redirect.sh"), flags="go --allowedTools=Bash")
-    assert "is." in model.results[0]
     model, _ = claude(project.folder / "fix", variables, bash("sh spy.sh"), flags="go --allowedTools=Bash")
     assert ("place=inside" in model.results[0], "stored-word" in model.read) == (True, False)
     assert Path("../fix/.github/workflows/ci.yml").read_text() == "ours"
@@ -223,6 +220,18 @@ def test_the_model_is_told_that_git_has_stopped_halfway(project: Project) -> Non
     project.hook("PreToolUse", call, headers=headers)
     answer = project.hook("PostToolUse", call, headers=headers, tool_response=output)
     assert answer["additionalContext"] == GIT_UNFINISHED
+
+
+@pytest.mark.kafka
+@pytest.mark.parametrize("installs_again", [False, True])
+def test_removal_finds_a_moved_project(settings: Path, installs_again: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The record of the changes still names the old folder."""
+    subprocess.run(["git", "init", "-q", "old"], check=True)
+    monkeypatch.chdir("old")
+    assert main(["install", "--confine"]) == 0
+    Path.cwd().rename("../new")
+    assert not installs_again or main(["install", "--confine"]) == 0
+    assert (main(["remove"]), LOCAL.exists(), ".bashrc" in Path(".git/info/exclude").read_text()) == (0, False, False)
 
 
 def test_a_script_cannot_put_a_program_on_the_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -263,7 +272,8 @@ def test_the_settings_follow_the_policy(tmp_path: Path, monkeypatch: pytest.Monk
     }
     assert entries["permissions"]["disableBypassPermissionsMode"] == "disable"
     files = entries["sandbox"]["filesystem"]
-    assert files["denyWrite"] == [f"{tmp_path}/CLAUDE.md", f"{tmp_path}/.git/commondir"]
+    assert files["denyWrite"] == [f"{tmp_path}/CLAUDE.md"]
+    assert f"Edit(/{tmp_path}/CLAUDE.md)" in entries["permissions"]["ask"]
     assert files["denyRead"][:3] == ["./.env.local", "./.netrc", "./*/.env"]
 
 

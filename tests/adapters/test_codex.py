@@ -22,9 +22,10 @@ from sluicegate.integrations.claude_code.sandbox_settings import OWN_FOLDERS
 from sluicegate.integrations.codex import AGENT, install
 from sluicegate.integrations.codex.tools import TOOLS, UNHOOKED, name_tool
 from sluicegate.integrations.command import main
+from sluicegate.integrations.common import own_gate
 from sluicegate.integrations.common.agent import CallAnswer, End, FileEdit, Prompt, ResultAnswer, ToolCall, ToolResult
 from sluicegate.integrations.common.hook_script import BLOCKED, Connection
-from sluicegate.integrations.common.install import get_own_file, install_hooks
+from sluicegate.integrations.common.install import get_own_file, install_hooks, write_file
 from sluicegate.integrations.common.tools import MCP, to_shared_call
 from tests.support.adapters.claude_code import Step, Use
 from tests.support.adapters.coding_agents import make_home, run_agent
@@ -282,6 +283,15 @@ def test_a_setting_that_turns_hooks_off_is_reported(home: Path, path: str, text:
     file.parent.mkdir(exist_ok=True)
     file.write_text(text)
     assert str(file) in str(AGENT.find_problem())
+
+
+def test_a_sandbox_that_can_reach_the_gate_is_reported(home: Path) -> None:
+    """With the keys and a network, a script could approve its own request."""
+    write_file(own_gate.get_path(own_gate.START_SCRIPT), b"")
+    write_file(home / ".codex/config.toml", b"sandbox_workspace_write.network_access = true")
+    assert "can approve its own requests" in str(AGENT.find_problem())
+    write_file(home.parent / "etc/requirements.toml", b'permissions.filesystem.deny_read = ["~/.config/sluicegate"]')
+    assert AGENT.find_problem() is None
 
 
 @pytest.mark.parametrize(("startup", "answer", "code"), [("", DENIAL, 0), ("echo hi", {}, 0), ("echo hi", DENIAL, 2)])

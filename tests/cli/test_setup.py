@@ -215,7 +215,7 @@ def test_status_checks_the_hooks_and_their_token(
     config.write_text(config.read_text().replace("sha256:", "sha256:0"))
     write_file(Path(".claude/settings.json"), b'{"disableAllHooks": true}')
     result = cli("status", "--json")
-    assert (result.code, [agent["hooks"] for agent in result.json()["agents"]]) == (1, ["turned off", "changed"])
+    assert (result.code, [agent["hooks"] for agent in result.json()["agents"]]) == (1, ["ineffective", "changed"])
 
 
 @pytest.mark.kafka
@@ -277,13 +277,24 @@ def test_the_sandbox_is_offered_checked_and_repaired(
         assert (prompt(), check()) == (2, (1, False))
         assert (setup_sandbox.apply(out, url, token, []), prompt(), check()) == ([], 0, (0, True))
     (shop / "link").symlink_to("/bin")
-    for entry in (*environments, "", "node_modules/.bin", shop, shop / "missing", shop / "link"):
+    (home / "broken").symlink_to(shop / "missing")
+    for entry in (
+        *environments,
+        home / "broken/bin",
+        home / ".claude/../.cache/new",
+        "",
+        "node_modules/.bin",
+        shop,
+        shop / "missing",
+        shop / "link",
+    ):
         monkeypatch.setenv("PATH", f"{entry}:{path}")
         assert (prompt(), check()) == ((0, (0, True)) if entry in environments else (2, (1, False))), entry
     monkeypatch.setenv("PATH", path)
-    for opened, expected in {"~/.config/sluicegate/*": (1, False), "~/notes": (0, True)}.items():
-        (shop / ".claude/settings.json").write_text(json.dumps({"sandbox": {"filesystem": {"allowRead": [opened]}}}))
-        assert check() == expected
+    for key, risky in {"allowRead": "~/.config/sluicegate/*", "allowWrite": "~"}.items():
+        for opened, expected in {risky: (1, False), "~/notes": (0, True)}.items():
+            (shop / ".claude/settings.json").write_text(json.dumps({"sandbox": {"filesystem": {key: [opened]}}}))
+            assert check() == expected
     write_file(get_path(own_gate.START_SCRIPT), b"")
     assert (cli("setup", "--remove", "--delete-data", "--yes").code, read_tree(blog)) == (0, before)
     assert (home / ".claude/settings.json").read_text() == CLAUDE_SETTINGS

@@ -170,7 +170,7 @@ def _check_agent(hooks: Hooks, down_url: str | None) -> AgentStatus:
             agent.hooks, agent.problem = "changed", f"its hooks are incomplete, outdated or not trusted; {repair}"
         else:
             agent.problem = hooks.find_problem()
-            agent.hooks = "turned off" if agent.problem else "active"
+            agent.hooks = "ineffective" if agent.problem else "active"
         if connection.url != down_url:
             agent.mode = _fetch_mode(connection)
             if project is not None and is_confined(project):

@@ -13,7 +13,7 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from fnmatch import fnmatch
 from itertools import takewhile
@@ -26,7 +26,6 @@ from sluicegate.integrations.claude_code import install
 from sluicegate.integrations.claude_code.hook_script import WRITABLE, Project
 from sluicegate.integrations.claude_code.sandbox_settings import (
     ALWAYS_CONFINED,
-    COMMON_FOLDER_FILE,
     GUARD,
     OWN_FOLDERS,
     TERMS_PATH,
@@ -169,8 +168,6 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
     protected = [file for file in _find_files(terms["read_only"], folders) if file.name != ".git"]
     programs = _list_program_folders(folders)
     hidden, read_only = [], [*map(str, protected), *programs]
-    repositories = [Path(install.find_repository(folder)) for folder in folders[:1]]
-    read_only += [str(repository / COMMON_FOLDER_FILE) for repository in repositories if repository.is_dir()]
     writable = [*WRITABLE]
     if is_local:
         # Otherwise a session that starts in a subfolder could not commit.
@@ -194,7 +191,7 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
     # only if a rule says so.
     users = install.locate_user_files()[0]
     guarded = [users, users.with_name("hooks"), users.with_name("skills"), *OWN_FOLDERS, *_list_own_code()]
-    guarded += [*_list_anchored(terms["read_only"]), *programs]
+    guarded += [*_list_anchored(terms["read_only"]), *protected, *programs]
     guarded += [folder / name for folder in folders for name in (".claude/settings*.json", ".claude/hooks", ".git")]
     rules = [f"Edit({path})" if path.startswith("~") else f"Edit(/{path})" for path in map(str, guarded)]
     rules += [f"Read({path})" for path in hidden]
@@ -237,8 +234,7 @@ def _locate_local_settings(folder: Path) -> Path:
 def list_changed_files(folder: Path) -> list[Path]:
     """Return the files of a project that its confinement changes."""
     repository = Path(install.find_repository(folder))
-    in_repository = [repository / "info/exclude", repository / COMMON_FOLDER_FILE]
-    return [_locate_local_settings(folder), *in_repository * repository.is_dir()]
+    return [_locate_local_settings(folder), *[repository / "info/exclude"] * repository.is_dir()]
 
 
 def list_used_projects() -> list[Path]:
@@ -292,6 +288,7 @@ def confine_project(terms: dict[str, Any], folder: Path) -> None:
     """Confine a folder that hooks gate already, or bring its sandbox up to date. Raises BadInput, OSError."""
     if (project := install.find_project(folder)) is None:
         raise BadInput(f"no hooks gate `{folder}`; run `sluicegate hooks install --confine` there")
+    install.clean_up_after_move(folder)
     enforces = " ".join(_add_constraints(project.enforces.split(), folder, None))
     repository = install.find_repository(folder)
     install.set_project(folder, project._replace(folder=str(folder), repository=repository, enforces=enforces))
@@ -322,22 +319,35 @@ def _ask_hook_script(folder: Path) -> str | None:
 
 
 def _find_opened_folder(terms: dict[str, Any], folder: Path) -> str | None:
-    """Return which setting lets a confined command read the gate's keys or the stored token."""
-    own = install.locate_user_files()[0]
-    hidden = [Path(name).expanduser().resolve() for name in (*terms["run_folders"], *OWN_FOLDERS) if _is_anchored(name)]
-    places = dict.fromkeys((folder, *folder.parents, _list_checkouts(folder)[0]))
+    """Return which setting lets a confined command read the gate's keys, or plant a program that runs outside."""
+    own, checkouts = install.locate_user_files()[0], _list_checkouts(folder)
+    keys = [Path(name).expanduser().resolve() for name in (*terms["run_folders"], *OWN_FOLDERS) if _is_anchored(name)]
+    protected = _list_program_folders(checkouts)
+    on_path = [Path(name).resolve() for name in takewhile("/usr/bin".__ne__, os.get_exec_path())]
+    programs = [Path.home().resolve(), *(one for one in on_path if str(one) not in protected)]
+    places = dict.fromkeys((folder, *folder.parents, checkouts[0]))
     files = {place / ".claude" / name: folder for place in places for name in ("settings.json", "settings.local.json")}
     for file, base in (files | {own: own.parent}).items():
-        match load_settings(file):
+        settings = load_settings(file)
+        match settings:
             case {"sandbox": {"filesystem": {"disabled": True}}}:
                 return f"`sandbox.filesystem.disabled` in `{file}` lets scripts read the gate's keys; remove it"
-            case {"sandbox": {"filesystem": {"allowRead": list(patterns)}}}:
-                for pattern in map(str, patterns):
-                    parts = Path(os.path.expanduser(pattern)).parts  # noqa: PTH111  # `Path` raises for an unknown user
-                    opened = base.joinpath(*takewhile(_is_literal, parts)).resolve()
-                    if any(opened.is_relative_to(one) or one.is_relative_to(opened) for one in hidden):
-                        return f"`{pattern}` under `allowRead` in `{file}` covers the gate's keys; remove or narrow it"
+        for pattern, opened in _iter_opened(settings, "allowRead", base):
+            if any(opened.is_relative_to(one) or one.is_relative_to(opened) for one in keys):
+                return f"`{pattern}` under `allowRead` in `{file}` covers the gate's keys; remove or narrow it"
+        for pattern, opened in _iter_opened(settings, "allowWrite", base):
+            if pattern not in WRITABLE and any(one.is_relative_to(opened) for one in programs):
+                return f"`{pattern}` under `allowWrite` in `{file}` lets scripts replace your programs; narrow it"
     return None
+
+
+def _iter_opened(settings: dict[str, Any], key: str, base: Path) -> Iterator[tuple[str, Path]]:
+    """Yield each pattern of a list under `sandbox.filesystem`, with the folder in which its matches lie."""
+    match settings:
+        case {"sandbox": {"filesystem": dict(lists)}} if isinstance(lists.get(key), list):
+            for pattern in map(str, lists[key]):
+                parts = Path(os.path.expanduser(pattern)).parts  # noqa: PTH111  # `Path` raises for an unknown user
+                yield pattern, base.joinpath(*takewhile(_is_literal, parts)).resolve()
 
 
 def _find_outdated_settings(terms: dict[str, Any], project: Project, folder: Path) -> str | None:
@@ -350,8 +360,6 @@ def _find_outdated_settings(terms: dict[str, Any], project: Project, folder: Pat
     for programs in _list_program_folders(_list_project_folders(folder)):
         if programs not in entries["sandbox"]["filesystem"]["denyWrite"]:
             return f"a confined script could put a program into `{programs}`, which would later run outside the sandbox"
-    if (repository := Path(project.repository)).is_dir() and not (repository / COMMON_FOLDER_FILE).is_file():
-        return f"a confined script could replace the hooks of `{repository}`"
     if recorded["terms"] != terms:
         return "the policy has changed since the sandbox was configured"
     if ALWAYS_CONFINED not in project.enforces.split() and _has_own_sandbox(Path(project.folder)):
@@ -365,6 +373,7 @@ def install_confined(url: str, args: argparse.Namespace, token: str | None = Non
     Raises what `fetch_terms` raises, before anything is written. Raises OSError.
     """
     terms, here = fetch_terms(url, token), Path.cwd()
+    install.clean_up_after_move(here)
     enforces = _add_constraints(args.enforces, here, args.settings)
     lines = install.install(url, argparse.Namespace(**vars(args) | {"enforces": enforces}))
     _turn_on_sandbox(terms, here, args.settings)

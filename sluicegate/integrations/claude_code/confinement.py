@@ -43,6 +43,10 @@ GIT_UNFINISHED: Final = (
     "Repeating the command does not help. Check `git status`, and finish the work with `dangerouslyDisableSandbox`. "
     "For example, `git restore` each file that git could not replace, or run `git branch --set-upstream-to`."
 )
+RUNS_OUTSIDE: Final = (
+    "It runs outside the sandbox, and so does any code that it starts from the project, such as git's hooks."
+)
+"""No setting keeps a script from preparing the files that a later command uses, so the person who decides is told."""
 _GIT_FAILURES: Final = ("unable to unlink old '", "unable to create file ", "could not lock config file")
 _TOPIC: Final = derive_topic("Bash")
 _HOST: Final = re.compile(r"(\*\.)?[a-z0-9-]+(\.[a-z0-9-]+)+")
@@ -114,7 +118,13 @@ async def decide_and_place(ctx: RequestContext, call: HookCall) -> tuple[CallAns
     may_confine = is_command and not asks_to_leave_sandbox(call.tool, call.arguments)
     is_enforced = not ctx.catalogue.is_observed(ctx.jobs.agent_id, _TOPIC)
     is_confined = may_confine and is_enforced and await ctx.jobs.run_in_thread(_runs_unreadable_code, ctx, call)
-    answer, status = await decide_call(ctx, call._replace(risk_tags=[*call.risk_tags, *[CONFINED] * is_confined]))
+    stays_inside = may_confine and ALWAYS_CONFINED in parse_options(ctx, CommonOptions).enforces.split()
+    would_leave = is_command and is_enforced and not (is_confined or stays_inside)
+    context = {**call.context, "if_approved": RUNS_OUTSIDE} if would_leave else call.context
+    tags = [*call.risk_tags, *[CONFINED] * is_confined]
+    answer, status = await decide_call(ctx, call._replace(risk_tags=tags, context=context))
+    if would_leave and answer.question is not None:
+        answer = answer._replace(question=f"{answer.question}\n{RUNS_OUTSIDE}")
     if answer.refusal is not None or status is None:
         return answer, status, None
     arguments = call.arguments if answer.arguments is None else answer.arguments
@@ -132,8 +142,7 @@ async def decide_and_place(ctx: RequestContext, call: HookCall) -> tuple[CallAns
     # A permit does not count: since it was given, a script may have changed what the command runs, such as git's hooks.
     was_asked = decision is not None and decision.decision == "REQUIRE_APPROVAL" and not decision.permit_ids
     if may_confine:
-        has_own_sandbox = ALWAYS_CONFINED in parse_options(ctx, CommonOptions).enforces.split()
-        is_let_out = (was_asked or not is_enforced) and not has_own_sandbox
+        is_let_out = (was_asked or not is_enforced) and not stays_inside
     else:
         is_let_out = was_asked and asks_to_leave_sandbox(call.tool, arguments)  # a reviewer may have removed that
     return answer, status, place_command(arguments, is_confined=False) if is_let_out else None

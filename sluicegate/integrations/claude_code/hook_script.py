@@ -86,6 +86,17 @@ is_writable() {
   return 1
 }
 
+# Could a confined command make a missing folder appear? A broken symlink or `..` can lead anywhere.
+could_be_created() {
+  case $1/ in [!/]* | */../*) return 0 ;; esac
+  parent=$1
+  until [ -d "$parent/" ]; do
+    [ -L "$parent" ] && return 0
+    parent=${parent%/*}
+  done
+  is_writable "$(cd -P "$parent/" 2>/dev/null && pwd)"
+}
+
 # Claude Code runs the first `git` on the PATH outside its sandbox, so a confined script must not be able to plant one.
 check_path() {
   home=$(cd -P "$HOME" && pwd) rest=$users_path:
@@ -93,7 +104,10 @@ check_path() {
   while [ -n "$rest" ]; do
     entry=${rest%%:*} rest=${rest#*:}
     [ "$entry" = /usr/bin ] && return  # later folders cannot replace the system's programs
-    real=$(cd -P "${entry:=.}" 2>/dev/null && pwd)
+    entry=${entry:-.}
+    real=$(cd -P "$entry" 2>/dev/null && pwd)
+    [ -z "$real" ] && could_be_created "$entry" &&
+      block "a confined script could create $entry, which is on your PATH; move it after /usr/bin"
     # The settings cannot protect a relative path, a missing folder, a symlink or the whole project.
     is_writable "$entry" && { [ "${entry%/}" != "$real" ] || ! is_writable "${real%/*}"; } &&
       block "a confined script could create or replace $entry, which is on your PATH; move it after /usr/bin"

@@ -30,7 +30,7 @@ from sluicegate.integrations.claude_code.hook_script import (
     parse_projects,
     render_script,
 )
-from sluicegate.integrations.claude_code.sandbox_settings import update_sandbox
+from sluicegate.integrations.claude_code.sandbox_settings import undo_in_moved_project, update_sandbox
 from sluicegate.integrations.claude_code.settings_file import build_settings_error, load_settings, save_settings
 from sluicegate.integrations.common.install import write_file
 from sluicegate.schemas.errors import BadInput
@@ -185,6 +185,7 @@ def read_projects() -> list[Project]:
 
 def _replace_project(folder: Path, project: Project | None) -> list[str]:
     """Add, change or remove the project in a folder, and forget those that are gone. Return notes for the user."""
+    clean_up_after_move(folder)
     (settings, script), local, notes = locate_user_files(), folder / LOCAL_SETTINGS, []
     has_old_hooks, kept = _has_http_hooks(local, needs_hooks=project is not None), [project] if project else []
     for other in sorted(read_projects(), key=lambda other: not Path(other.folder).is_dir()):  # those that exist first
@@ -333,6 +334,11 @@ def sync_sandbox(file: Path | None, confining: dict[str, Any] | None = None) -> 
     own = locate_user_files()[0]
     is_own = file is None or file.resolve() == own.resolve()
     update_sandbox(file or own, own.parent, read_projects() if is_own else (), confining)
+
+
+def clean_up_after_move(folder: Path) -> None:
+    """Take out the sandbox's settings that a project has brought from its old folder. Raises BadInput, OSError."""
+    undo_in_moved_project(folder / LOCAL_SETTINGS, find_repository(folder), locate_user_files()[0].parent)
 
 
 def install(url: str, args: argparse.Namespace) -> list[str]:

@@ -38,7 +38,6 @@ ALWAYS_CONFINED: Final = "always_confined"
 OWN_FOLDERS: Final = ("~/.config/sluicegate", "~/.sluicegate", "~/.local/share/sluicegate")
 SANDBOX_RECORD: Final = "hooks/sluicegate-sandbox.json"
 """Below the folder of the user's settings. The hooks' script searches it for the path of a project's settings."""
-COMMON_FOLDER_FILE: Final = "commondir"
 _PLACEHOLDERS: Final = (
     ".bash_profile .bashrc .gitconfig .gitmodules .idea .mcp.json .profile .ripgreprc .vscode .zprofile .zshrc .claude/"
 )
@@ -128,18 +127,6 @@ def _list_placeholders(repository: str, *, is_wanted: bool) -> None:
         write_file(file, new)
 
 
-def _pin_common_folder(repository: str, *, is_wanted: bool) -> None:
-    """Create a `commondir` that changes nothing, or remove it. The sandbox can protect only a file that exists.
-
-    Through that file, a script could make a `git push` outside the sandbox use other hooks and settings.
-    """
-    file = Path(repository, COMMON_FOLDER_FILE)
-    if is_wanted and Path(repository).is_dir() and not file.exists():
-        write_file(file, b".\n")
-    elif not is_wanted and file.is_file() and file.read_bytes() == b".\n":
-        file.unlink()
-
-
 def _read_record(file: Path) -> dict[str, Any]:
     try:
         return dict(json.loads(file.read_bytes())) if file.exists() else {}
@@ -208,6 +195,19 @@ def _update_local_file(file: Path, earlier: dict[str, Any] | None, needed: list[
     return earlier | {"changes": changes}
 
 
+def undo_in_moved_project(file: Path, repository: str, user_folder: Path) -> None:
+    """Take the sandbox out of a project's local settings if the project was confined in a folder that is now gone.
+
+    The entries name that folder, which is how the project is recognised. Raises BadInput, OSError.
+    """
+    for recorded in _read_record(user_folder / SANDBOX_RECORD).values():
+        for confined in recorded.get("confined", {}).values():
+            for path, entries in confined.get("local", {}).items():
+                if path in recorded["local"] and not Path(path).parents[1].is_dir() and has_entries(file, entries):
+                    _update_local_file(file, recorded["local"][path], [])
+                    _list_placeholders(repository, is_wanted=False)
+
+
 def update_sandbox(
     file: Path, user_folder: Path, projects: Iterable[Project], confining: Mapping[str, Any] | None = None
 ) -> None:
@@ -244,7 +244,6 @@ def update_sandbox(
     repositories = {repository for one in confined.values() for repository in one["repositories"]}
     for repository in repositories.union(*(one["repositories"] for one in earlier["confined"].values())):
         _list_placeholders(repository, is_wanted=repository in repositories)
-        _pin_common_folder(repository, is_wanted=repository in repositories)
     if installations:
         record[str(file.resolve())] = {"confined": confined, "changes": changes, "local": local}
     with suppress(OSError):  # with `--settings`, the home folder may be read-only; the hooks work without the record

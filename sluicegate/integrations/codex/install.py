@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from sluicegate.integrations.codex.events import EXIT_CODE
+from sluicegate.integrations.common import own_gate
 from sluicegate.integrations.common.agent import FileEdit
 from sluicegate.integrations.common.hook_script import AGENT_TIMEOUT_SEC, BLOCKED, UNREVIEWED, WAITING, build_command
 from sluicegate.integrations.common.install import get_own_file
@@ -247,6 +248,16 @@ def _add(file: Path, script: Path, text: str) -> str:
     return _append_hooks(file, script, _turn_off_terminals(_remove(file, script, text)))
 
 
+def _are_keys_readable() -> bool:
+    """Return whether the user has a gate of their own, and no administrator has hidden its keys from the sandbox."""
+    file = SYSTEM_FOLDER / "requirements.toml"
+    required = tomllib.loads(file.read_text(encoding="utf-8")) if file.exists() else {}
+    hidden = [
+        Path(name).expanduser() for name in _get_table(required, "permissions", "filesystem").get("deny_read", ())
+    ]
+    return own_gate.is_set_up() and not any(map(own_gate.get_path(own_gate.RUN_DIR).is_relative_to, hidden))
+
+
 def _find_problem_in(file: Path, user_file: Path) -> str | None:
     settings = tomllib.loads(file.read_text(encoding="utf-8"))
     for name in ("hooks", "codex_hooks"):
@@ -254,6 +265,11 @@ def _find_problem_in(file: Path, user_file: Path) -> str | None:
             return f"`features.{name} = false` in {file} turns off all hooks of Codex; remove that setting"
     if file.name == "requirements.toml" and settings.get("allow_managed_hooks_only") is True:
         return f"`allow_managed_hooks_only` in {file} turns off your hooks; ask your administrator to install them"
+    if _get_table(settings, "sandbox_workspace_write").get("network_access") is True and _are_keys_readable():
+        return (
+            f"with `network_access = true` in {file}, a script in Codex's sandbox can approve its own requests; remove "
+            "that setting, or hide the gate's keys as docs/integrations/codex.md describes"
+        )
     hooks = _find_hooks(settings, get_own_file("codex", ".sh")) if file == user_file else ()
     if skipped := ", ".join(hook.event for hook in hooks if not _is_active(settings, file, hook)):
         return f"Codex skips hooks that are not trusted or not enabled: {skipped}; run `sluicegate hooks install codex`"
@@ -261,7 +277,7 @@ def _find_problem_in(file: Path, user_file: Path) -> str | None:
 
 
 def find_problem() -> str | None:
-    """Return what keeps the hooks from running in the current folder or with one of the user's profiles, or None."""
+    """Return what makes the hooks ineffective in the current folder or with one of the user's profiles, or None."""
     home, here = find_home(), Path.cwd()
     user_file = home / "config.toml"
     for file in (
