@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from sluicegate.policies.people.requests import RequestedAction, RequestSettings, merge_permits
-from sluicegate.policies.snapshot.reasons import can_user_confirm, find_permit_limits, find_reasons
+from sluicegate.policies.snapshot.reasons import can_user_confirm, find_first_reviewer, find_permit_limits, find_reasons
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.records import Permit, RiskTier, TimeoutAction
 
@@ -39,6 +39,7 @@ class RequestPreview(msgspec.Struct, frozen=True):
     permit: Permit | None
     editable: tuple[str, ...]
     user_confirms: bool = False
+    first_reviewer: str | None = None
 
     @property
     def timeout_text(self) -> str:
@@ -73,6 +74,7 @@ def preview_request(
         extension_sec=settings.extension_sec,
         permit=merge_permits(filter(None, limits)),
         user_confirms=action.pool == AGENT_POOL and can_user_confirm(policy, subject, reasons),
+        first_reviewer=None if judgement.missing else find_first_reviewer(policy, subject, reasons),
         editable=policy.get_editable_paths(judgement.rules),
     )
 

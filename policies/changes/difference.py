@@ -31,7 +31,7 @@ from sluicegate.policies.changes.settings import diff_settings, make_mode_change
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.calls import ListsDocument, ProgramsDocument
 from sluicegate.policies.documents.desk import ContractDocument
-from sluicegate.policies.documents.probes import ProbesDocument
+from sluicegate.policies.documents.probes import Probes, ProbesDocument
 from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.people.terms import AUDITOR
 from sluicegate.policies.snapshot.load import Bundle
@@ -79,10 +79,8 @@ _CONTRACT: Final = build_widenings(
     lost=["*.required_fields"],
     any=["routes", "routing*"],
 )
-_PROBES: Final = build_widenings(
-    none=["version", "probes.results_shown_to"], lower=["probes.rate", "probes.catch_rate_min"], lost=["probes.cases"]
-)
-_MODEL: Final = build_widenings(none=["timeout_sec"], shorter=["catch_rate_min", "probe_rate", "audit_rate"])
+_PROBES: Final = build_widenings(lower=["rate", "catch_rate_min"], lost=["cases"], gained=["results_shown_to"])
+_MODEL: Final = build_widenings(none=["timeout_sec"], lower=["catch_rate_min", "probe_rate", "audit_rate"])
 _WORKFLOW: Final = build_widenings(none=["version", "steps.*.reason"])
 _PROGRAMS: Final = build_widenings(
     none=["version", "programs.*.examples*"],
@@ -179,6 +177,10 @@ def _diff_document(kind: str, name: str, old_side: _Side, new_side: _Side) -> It
     elif kind == "lists":
         yield from diff_lists(ACTIONS, old.get("lists", {}), new.get("lists", {}), old_bundle, new_bundle)
         yield from diff_values(DiffContext(quote_value(name), REST, _HARMLESS), *_omit_keys("lists", old, new))
+    elif kind == "probes":
+        settings = (Probes(rate=0) if one.probes is None else one.probes.probes for one in (old_bundle, new_bundle))
+        changes = [*diff_values(DiffContext(kind, AUDIT, _PROBES), *(one.model_dump() for one in settings))]
+        yield from changes or diff_values(DiffContext(kind, REST, _HARMLESS), old, new)
     elif kind == "programs":
         yield from diff_values(DiffContext(quote_value(name), ACTIONS, _PROGRAMS), *map(_index_programs, (old, new)))
     elif kind == "agents":
@@ -199,8 +201,10 @@ def _diff_document(kind: str, name: str, old_side: _Side, new_side: _Side) -> It
         for label, key in (("page", "pages"), ("ticket system", "ticket_systems")):
             yield from _diff_entries(label, PEOPLE, _WEB_ENTRY, old.get(key) or {}, new.get(key) or {})
         yield from _diff_oidc(old.get("oidc") or {}, new.get("oidc") or {})
-        yield from _diff_entries("model", PEOPLE, _MODEL, *(_index_by_id(one.get("models")) for one in (old, new)))
-        yield from _diff_order("models", old.get("models"), new.get("models"))
+        # These include the defaults, because a new key may be stricter or looser than its default.
+        models = ({one.id: one.model_dump() for one in side.reviewers.models} for side in (old_bundle, new_bundle))
+        changes = [*_diff_entries("model", PEOPLE, _MODEL, *models)]
+        yield from changes or diff_values(DiffContext("models", REST, _HARMLESS), old.get("models"), new.get("models"))
         rest = _omit_keys(("people", "models", "queues", "pages", "ticket_systems", "oidc"), old, new)
         yield from diff_values(DiffContext("reviewers", REST, _HARMLESS), *rest)
         yield from _diff_order("people", old.get("people"), new.get("people"))
@@ -209,7 +213,6 @@ def _diff_document(kind: str, name: str, old_side: _Side, new_side: _Side) -> It
             "audit": (AUDIT, _AUDIT),
             "contract": (CONTRACT, _CONTRACT),
             "workflow": (WORKFLOWS, _WORKFLOW),
-            "probes": (AUDIT, _PROBES),
         }
         section, table = sections.get(kind, (REST, build_widenings(none=["version"])))
         if kind == "workflow":

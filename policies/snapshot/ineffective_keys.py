@@ -22,7 +22,9 @@ from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.calls import ProgramsDocument
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument
 from sluicegate.policies.documents.output import OutputPolicyDocument
+from sluicegate.policies.documents.probes import ProbesDocument
 from sluicegate.policies.parsing.patterns import Glob, can_overlap
+from sluicegate.policies.probes.checks import check_cases, check_first_reviewers
 from sluicegate.schemas.ids import AGENT_POOL
 
 M = TypeVar("M", bound=BaseModel)
@@ -49,7 +51,11 @@ def check_ineffective_keys(sources: Sequence[Source], models: Mapping[str, BaseM
         return
     actions = [entry for document in _select(models, docs.ActionsDocument) for entry in document.actions]
     for source in (source for source in sources if source.has_text):
-        for path, why, fix in _find_in_document(models[source.file], models, actions):
+        model = models[source.file]
+        check_first_reviewers(source, _iter_rules(model), models)
+        if isinstance(model, ProbesDocument):
+            check_cases(source, model, models)
+        for path, why, fix in _find_in_document(model, models, actions):
             key = next(step for step in reversed(path) if isinstance(step, str))
             source.add_ineffective_key(path, f"`{key}` has no effect {why}", fix)
 

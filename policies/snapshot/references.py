@@ -23,6 +23,7 @@ from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocume
 from sluicegate.policies.parsing.hours import Hours
 from sluicegate.policies.people.terms import ESCALATION_CHAIN_MAX, DeskTerms
 from sluicegate.policies.people.timeout_checks import check_timeout_approvals
+from sluicegate.policies.probes.checks import check_models
 from sluicegate.policies.rules.facts import BUILT_IN_FACTS, find_fact_name_problem
 from sluicegate.policies.snapshot.login import assume_full_groups, check_login
 from sluicegate.policies.workflows.references import check_workflows
@@ -51,6 +52,7 @@ def check_references(sources: Iterable[Source], models: Mapping[str, BaseModel |
     check_workflows(by_file, models)
     if people is not None:
         check_login(*people, agents)
+        check_models(*people)
         staffed = assume_full_groups(people[1])
         for file, model in models.items():
             _check_routes(by_file[file], model, staffed)

@@ -26,6 +26,7 @@ from sluicegate.policies.calls.effects import TAGS
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument
 from sluicegate.policies.documents.output import OutputPolicyDocument
+from sluicegate.policies.documents.probes import ProbesDocument
 from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.parsing.patterns import can_overlap
 from sluicegate.policies.people.requests import DEFAULT_QUEUE, HIGH_TAGS, LOW_TAGS
@@ -119,6 +120,11 @@ _REFERENCES: Final[NameLocations] = {
     docs.BundleDocument: {"classes.~": "class", "sign_off.roles.*": "role", "break_glass.role": "role"},
     ReviewersDocument: {"queues.*.skills.*": "skill"},
     OutputPolicyDocument: {"rules.*.match.topics.*": "topic"},
+    ProbesDocument: {
+        "probes.cases.*.agent": "agent",
+        "probes.cases.*.topic": "topic",
+        "probes.results_shown_to.*": "role",
+    },
     WorkflowDocument: {"agents.*": "agent", "steps.*.topic": "topic"},
 }
 

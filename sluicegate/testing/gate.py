@@ -31,6 +31,7 @@ from sluicegate.schemas.events import (
     Event,
     Handling,
     Permit,
+    ProbePlanted,
     Refused,
     RequestWithdrawn,
     Resolution,
@@ -370,6 +371,7 @@ class Gate:
         """
         ended = {event.request_id for event in self.events(Resolution)}
         ended |= {event.request_id for event in self.events(RequestWithdrawn)}
+        ended |= {event.request_id or "" for event in self.events(ProbePlanted)}  # a test has no reviewer to measure
         return [request for request in self.events(ApprovalRequest) if request.request_id not in ended]
 
     # --- operators and time

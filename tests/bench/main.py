@@ -25,6 +25,7 @@ from tests.bench import (
     hooks,
     jobs,
     latency,
+    oversight,
     passwords,
     peer,
     projection,
@@ -62,6 +63,7 @@ class Size(msgspec.Struct, frozen=True):
     age: age.Load
     age_desk: age_desk.Load
     traces: Path | None = None
+    model: str | None = None
 
 
 FULL: Final = Size(
@@ -147,6 +149,11 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
         results, rounds=size.rounds, count=10_000 if size.rounds > 1 else 200
     ),
     "trust": lambda _, results, size: trust.measure(results, trust.FULL if size.rounds > 1 else trust.TINY),
+    "oversight": lambda _, results, size: (
+        oversight.measure_model(results, size.model, count=size.jobs // 4)
+        if size.model
+        else oversight.measure(results, oversight.FULL if size.rounds > 1 else oversight.TINY)
+    ),
 }
 
 
@@ -203,6 +210,7 @@ def main() -> None:
     parser.add_argument(
         "--traces", type=Path, metavar="FOLDER", help="recorded runs of agents, for `judgement`, `hooks`"
     )
+    parser.add_argument("--model", metavar="PROVIDER:NAME", help="for `oversight`: measure this real model instead")
     options = parser.parse_args()
     if unknown := [name for name in options.names if name not in MEASUREMENTS]:
         parser.error(f"no measurement is called `{unknown[0]}`; there are {', '.join(MEASUREMENTS)}")
@@ -211,6 +219,7 @@ def main() -> None:
     age_options = {name: value for name in age.Load._fields if (value := getattr(options, name))}
     size = msgspec.structs.replace(
         size,
+        model=options.model,
         rounds=options.rounds or size.rounds,
         age=size.age._replace(**age_options),
         age_desk=size.age_desk._replace(days=options.days or size.age_desk.days),

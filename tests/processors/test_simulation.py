@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import pytest
 
-from sluicegate.processors.desk import eligibility
+from sluicegate.processors.desk import eligibility, model_review, probes
 from sluicegate.processors.desk import step as desk
 from sluicegate.processors.gate import step as gate
 from sluicegate.processors.outputs import untaken
@@ -50,7 +50,7 @@ def _ignore_erasure(ctx: Any, _: RequestErased) -> None:
 
 
 def put_back(bug: str, patch: pytest.MonkeyPatch) -> None:
-    """Make a step behave as it did in release 0.3.0."""
+    """Make a step behave as it did in release 0.3.0, or remove one of its checks."""
     if bug == "untaken grants are not watched":
         patch.setattr(untaken, "watch", lambda *_: None)
     elif bug == "the desk keeps erased requests":
@@ -58,6 +58,10 @@ def put_back(bug: str, patch: pytest.MonkeyPatch) -> None:
         patch.setitem(handlers, ("approval.requests", RequestErased), _ignore_erasure)
     elif bug == "a retry over the rate limit is refused":
         patch.setattr(gate, "_is_harmless_retry", lambda *_: False)
+    elif bug == "the desk takes a probe for a real request":
+        patch.setattr(probes, "admit", lambda *_: True)
+    elif bug == "a model needs no sign-off":
+        patch.setattr(model_review, "_list_sign_offs", lambda *_: ["none"])
     else:
         patch.setattr(eligibility, "_is_current_owner", lambda *_: False)
 
@@ -67,6 +71,10 @@ def put_back(bug: str, patch: pytest.MonkeyPatch) -> None:
     [
         ("untaken grants are not watched", "every job, workflow run and request ends"),
         ("the desk keeps erased requests", "the request of an erased job leaves the queue"),
+        pytest.param("the desk takes a probe for a real request", "a probe never runs", marks=pytest.mark.campaign),
+        pytest.param(
+            "a model needs no sign-off", "a model approves only what it has earned", marks=pytest.mark.campaign
+        ),
         pytest.param(
             "a retry over the rate limit is refused",
             "the retry of a known job is not shown as denied",

@@ -66,6 +66,8 @@ def _print_request(out: Output, request: RequestPreview) -> None:
         budget = "" if permit.budget_usd is None else f" and for {permit.budget_usd:g} USD"
         repeats = f"{permit.uses_max} more times within {format_duration(permit.lasts_sec)}{budget}"
         out.say(f"  an approval can also permit the same again, at most {repeats}")
+    if request.first_reviewer:
+        out.say(f"  the model `{request.first_reviewer}` reviews it first, and may approve once it has earned the rule")
     if request.user_confirms:
         out.say("  the agent's own user confirms instead, if the adapter can ask them")
 

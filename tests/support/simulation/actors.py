@@ -24,7 +24,8 @@ from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.streams.contract.topics import COMMANDS, INTENTS, STARTS, TRIGGERS, VERDICTS, get_topic_spec
 from sluicegate.streams.views.jobs import get_runner_at_grant
-from tests.support.simulation.tenant import BYSTANDER, PEOPLE, SimulatedTenant
+from tests.support.simulation.tenant import AGENTS, BYSTANDER, PEOPLE, SimulatedTenant
+from tests.support.worlds.probe_world import MODEL
 from tests.support.worlds.world import TENANT, agent_key, ids
 
 SECRET: Final = "536-22-8143"
@@ -137,13 +138,14 @@ class Actors:
         self.jobs[job_id] = (agent, topic, fields)
         self.submit_again(job_id)
 
-    def submit_again(self, job_id: str, payload: str = '{"n":1}') -> None:
+    def submit_again(self, job_id: str, payload: str = '{"n":1,"amount":5}') -> None:
         """The agent retries after a crash. With another payload it reuses the id by mistake."""
         if job_id not in self.jobs:
             return
         agent, topic, fields = self.jobs[job_id]
         try:
             intent = self.tenant.intent(job_id, topic, payload.encode(), agent, **fields)
+            intent.context = self.tenant.keys.seal(b'"5 USD"', bytes(16), intent.payload.key_id)  # for probes
         except KeyErased:  # the client raises this, and sends nothing
             return
         record = self.tenant.signed(agent_key(agent), INTENTS, agent, intent)
@@ -269,6 +271,38 @@ class Actors:
         )
         self.tenant.signed(PEOPLE[person], VERDICTS, request.desk, verdict)
         self.truth.approvals |= {(request.request_id, person)} if verdict.verdict == "approve" else set()
+
+    def answer_as_model(self, job_id: str, answer: Any, fingerprint: str = "first") -> None:
+        """The model answers the open requests about a job, whether or not it was asked."""
+        self.tenant.state()
+        model = self.tenant.policy.desk.models.get("screener")
+        for state in [*self.tenant.requests.open_requests.values()]:
+            if model and state.request and state.request.job_id == job_id and self.tenant.state().logic_version >= 2:
+                verdict = ev.ModelVerdict(
+                    verdict_id=self.tenant.new_id("verdict"),
+                    request_id=state.request_id,
+                    desk=state.request.desk,
+                    answer=answer,
+                    job_hash=state.request.job_hash,
+                    terms_digest=model.digest,
+                    fingerprint=fingerprint,
+                )
+                self.tenant.signed(MODEL, VERDICTS, verdict.desk, verdict)
+                self.truth.approvals |= {(state.request_id, "model:screener")} if answer == "approve" else set()
+
+    def train_model(self, prefix: str, rule: str) -> None:
+        """The model answers enough requests and probes well to earn a rule, and a person signs that off."""
+        for number in range(7):
+            self.submit(job_id := f"{prefix}-{number}", AGENTS[1], f"job.{rule}.plain")
+            self.tenant.settle()
+            self.answer_as_model(job_id, "approve")
+            self.decide(job_id, "intent", "mia", "approve")
+            self.tenant.pass_time(1)
+            for state in [state for state in self.tenant.requests.open_requests.values() if state.is_probe]:
+                self.answer_as_model(state.opened_event.job_id, "pass")
+                self.decide(state.opened_event.job_id, "intent", "tom", "approve")  # Tom is soon flagged
+        self.tenant.settle()
+        self.decide("", "level", "mia", "approve")
 
     def delegate(self, person: str, deputy: str) -> None:
         until_ms = self.tenant.log.clock_ms + 86_400_000

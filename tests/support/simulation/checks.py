@@ -5,6 +5,8 @@
 - One bad record, agent or policy never stops the work of others.
 - Nobody approves their own agent's job, and only a person's approval is recorded as one.
 - The state that an agent is shown is true.
+- A probe never runs, and nothing that is done with it reaches the gate. Each drawn probe is revealed exactly once.
+- A model approves only under a rule that a person has signed off, and never a high-risk request.
 """
 
 from __future__ import annotations
@@ -23,10 +25,18 @@ from sluicegate.processors.verify.verifier import PROCESSORS
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.ids import AGENT_POOL, BY_POLICY, WORKFLOW
 from sluicegate.streams.contract.engine import Record, get_position
-from sluicegate.streams.contract.topics import DECISIONS, GRANTS_PREFIX, RESULTS, RUNS
+from sluicegate.streams.contract.topics import (
+    APPROVAL_EVENTS,
+    DECISIONS,
+    GRANTS_PREFIX,
+    REQUESTS,
+    RESULTS,
+    RUNS,
+    VERDICTS,
+)
 from sluicegate.streams.views.jobs import OUTCOMES, get_outcome
 from tests.support.simulation.actors import SECRET, Actors, Run, SubmissionKey, get_submission_key
-from tests.support.simulation.tenant import APPROVAL_TERMS, POLICIES, build_bundle
+from tests.support.simulation.tenant import APPROVAL_TERMS, PEOPLE, POLICIES, build_bundle
 
 NOT_RUN: Final = ("denied", "expired", "withdrawn", "lapsed")
 """The outcomes that tell an agent that its job has not run."""
@@ -79,6 +89,10 @@ class Checks:
         self._permit_ends: dict[str, ev.Cause | None] = {}
         """The permits that were given, each with the input that has ended it, if any."""
         self._read = self._runs_read = 0
+        self._probe_ids: set[str] = set()
+        """The request ids and job ids of all probes."""
+        self._unrevealed: set[str] = set()
+        self._model_scores: dict[str, ev.Score] = {}
 
     def check(self, *, is_idle: bool) -> None:
         """Check what is new. ``is_idle`` says that all processes run, and have nothing left to read."""
@@ -109,6 +123,7 @@ class Checks:
             self._changed.add(job)
         if record.topic == DECISIONS and isinstance(event, ev.Journal):
             self._check_gate_event(event)
+        self._check_probes_and_model(record, event)
         match event:
             case ev.DeadLetter(cause=cause):
                 is_garbage = (cause.topic, cause.partition, cause.offset) in self._truth.garbage
@@ -138,6 +153,31 @@ class Checks:
             case ev.RunEnded() if record.topic == RUNS:
                 require(event.run_id in self.open_runs, "a workflow run ends once", event.run_id)
                 self.open_runs.discard(event.run_id)
+
+    def _check_probes_and_model(self, record: Record, event: ev.Event | None) -> None:
+        if record.topic not in (REQUESTS, VERDICTS, APPROVAL_EVENTS) or isinstance(event, ev.VerdictAccepted):
+            named = {getattr(event, name, None) for name in ("request_id", "job_id", "permit_id")}
+            require(named.isdisjoint(self._probe_ids), "a probe never runs, and never reaches the agent", event)
+        match event:
+            case ev.ProbeDrawn(drawn=True):
+                self._unrevealed.add(event.source_id)
+            case ev.ProbePlanted(request_id=str(request_id)):
+                self._probe_ids.add(request_id)
+            case ev.ApprovalRequest() if event.request_id in self._probe_ids:
+                self._probe_ids.add(event.job_id)
+            case ev.ProbeRevealed():
+                require(event.source_id in self._unrevealed, "a drawn probe is revealed exactly once", event)
+                self._unrevealed.remove(event.source_id)
+            case ev.Alarmed():
+                require(event.request_id not in self._probe_ids, "a probe wakes nobody", event)
+            case ev.ScoresRecorded():
+                self._model_scores |= {score.rule: score for score in event.scores}
+            case ev.Resolved(outcome="approved", by="model:screener"):
+                request = self._requests[event.request_id]
+                signed = {request_id for request_id, person in self._truth.approvals if person in PEOPLE}
+                for score in (self._model_scores.get(rule.key) for rule in request.rules):
+                    is_trusted = score and score.status == "trusted" and score.sign_off_id in signed
+                    require(is_trusted and request.tier != "high", "a model approves only what it has earned", event)
 
     def _check_gate_event(self, event: ev.Journal) -> None:
         withdrawal = self._withdrawals.get((event.cause.topic, event.cause.partition, event.cause.offset))
@@ -206,6 +246,8 @@ class Checks:
         state = self._tenant.requests.get(event.request_id)
         assert state is not None
         assert state.request is not None
+        if state.request.origin == "desk":  # a model's sign-off is nobody's job
+            return
         request, is_workflow = state.request, state.request.agent_id.startswith(WORKFLOW)
         digests = [request.policy_digest]
         if not is_workflow and event.logic_version >= 2:
@@ -221,7 +263,9 @@ class Checks:
         request_ids |= {
             one for one, state in self._tenant.requests.closed_requests.items() if state.of_request_id in request_ids
         }
-        people = {person for request_id, person in self._truth.approvals if request_id in request_ids}
+        people = {
+            person for request_id, person in self._truth.approvals if request_id in request_ids and person in PEOPLE
+        }
         is_emergency = any(one.kind == "break_glass" and one.job_id == event.job_id for one in self._requests.values())
         require(is_emergency or people >= set(event.approved_by), "only a person's approval is recorded as one", event)
 
@@ -320,15 +364,18 @@ class Checks:
     def list_unfinished(self) -> list[object]:
         jobs = [key for key, submission in self.submissions.items() if submission.outcome is None]
         requests = [one for one in self._requests.values() if not self._resolutions["Resolution", one.request_id]]
+        requests = [one for one in requests if one.request_id not in self._probe_ids]
         opened = [state.opened_event for state in self._tenant.requests.open_requests.values()]
         names = {f"{one.kind} of {one.job_id}" for one in requests} | {f"{one.kind} of {one.job_id}" for one in opened}
-        return [*jobs, *sorted(self.open_runs), *sorted(names)]
+        return [*jobs, *sorted(self.open_runs), *sorted(names), *sorted(self._unrevealed)]
 
     def check_everything_ended(self) -> None:
         require(not self.list_unfinished(), "every job, workflow run and request ends", self.list_unfinished())
         for processor in PROCESSORS:
             for key, name, value in self._tenant.read_state_entries(processor.name):
-                is_leftover = name.startswith(("untaken/", "parked/", "audit/", "raw/", "kept/", "redacted/"))
+                is_leftover = name.startswith(
+                    ("untaken/", "parked/", "audit/", "raw/", "kept/", "redacted/", "probe/", "planted/")
+                )
                 require(not is_leftover, "nothing is kept for work that has ended", f"{processor.name} {key}: {name}")
                 state = msgspec.msgpack.decode(value) if name == STATE_ENTRY else {}
                 counts = {counter: count for counter in COUNTERS if (count := state.get(counter))}

@@ -25,6 +25,7 @@ from tests.support.simulation.tenant import (
     AGENTS,
     APPROVAL_TERMS,
     BYSTANDER,
+    MODEL_RULES,
     PEOPLE,
     POLICIES,
     PROCESSES,
@@ -146,7 +147,7 @@ class Chooser:
         weights: dict[Callable[[], tuple[Any, ...]], int] = {self._submit: 14, self._decide: 20, self._take: 16}
         weights |= {self._finish: 12, self._wait: 12, self._retry: 4, self._cancel: 4, self._answer_for_user: 3}
         weights |= {self._command: 5, self._erase: 3, self._workflow: 4, self._publish: 3, self._restart: 5}
-        weights |= {self._rare: 3}
+        weights |= {self._rare: 3, self._model: 10}
         # Each seed leaves some kinds of action out and stresses others, so that rare combinations get their turn.
         self._weights = {move: weight * dice.choice((0, 1, 1, 1, 1, 3)) for move, weight in weights.items()}
         self._weights[self._submit] = weights[self._submit]
@@ -195,6 +196,20 @@ class Chooser:
         request = self._pick(*requests)
         answers = request.choices or ("approve", "approve", "approve", "remember", "remember", "edit", "deny")
         return "decide", request.job_id, request.kind, self._pick(*list(PEOPLE)[:4]), self._pick(*answers)
+
+    def _model(self) -> tuple[Any, ...]:
+        view = self._tenant.requests
+        if not self._tenant.policies[-1][1].has_probes:
+            return self._decide()
+        trusted = [score.rule for score in view.people.scores.values() if score.status == "trusted"]
+        self._count += 1
+        if not trusted and self._dice.random() < 0.5:
+            return "train_model", f"t{self._count}", self._pick(*MODEL_RULES)
+        if asked := [state.opened_event.job_id for state in view.open_requests.values() if state.awaits_model]:
+            answer = self._pick("approve", "approve", "approve", "pass", "error")
+            return "answer_as_model", self._pick(*asked[-2:]), answer, self._pick(*["first"] * 12, "second")
+        rule = next((name for name in MODEL_RULES if f"/{name}@" in str(trusted)), "one")
+        return "submit", f"j{self._count}", self._pick(*AGENTS), f"job.{rule}.own", "user"
 
     def _take(self) -> tuple[Any, ...]:
         job_ids = [grant.job_id for _, grant in self._actors.grants.values()]

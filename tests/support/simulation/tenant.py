@@ -36,6 +36,7 @@ from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.views.requests import RequestsView
 from sluicegate.testing.tenant import PARTITIONS, ControlSource, person_key
 from tests.support.engines.memory_faults import Crashed, Faults, FaultyEngine, FaultyLog
+from tests.support.worlds.probe_world import MODEL
 from tests.support.worlds.world import CODEC, TENANT, World
 
 AGENTS: Final = ("builder", "buyer")
@@ -53,6 +54,7 @@ APPROVAL_TERMS: Final[dict[str, dict[str, Any]]] = {
     "user": {"user_confirms": "also_high_risk"},
 }
 """What the rule for the job topics `job.NAME.*` asks of people."""
+MODEL_RULES: Final = ("one", "silent", "user")
 FIXED_FILES: Final = {
     "audit-policy.yaml": "audit: { sampling: { rate: 0.25, strategy: stratified }, due_sec: 432000 }",
     "levels.yaml": """
@@ -100,6 +102,8 @@ class Policy(NamedTuple):
     has_own_jobs: bool = True
     """Whether agents run `job.*.own` themselves."""
     has_second_reviews: bool = False
+    has_probes: bool = False
+    """Whether reviewers get probes, and a model reviews first under `MODEL_RULES`."""
     settings: tuple[tuple[str, int], ...] = ()
 
 
@@ -109,6 +113,8 @@ POLICIES: Final = {
     "closed": Policy(free="deny"),
     "new-owner": Policy(owner="ken", has_own_jobs=False),
     "second-reviews": Policy(has_second_reviews=True),
+    "probes": Policy(has_probes=True),
+    "probes-and-new-owner": Policy(has_probes=True, owner="ken", has_second_reviews=True),
     "short-memory": Policy(is_retry_safe=False, settings=(("idempotency_window_sec", 2 * 86_400),)),
     "tight": Policy(settings=(("open_requests_max", 2), ("in_flight_max", 3), ("intents_per_min_max", 4))),
 }
@@ -140,6 +146,13 @@ def build_bundle(policy: Policy) -> Bundle:
     ]
     documents: dict[str, Any] = {"rules": {"rules": rules}, "actions": {"actions": actions}}
     documents |= {"agents": {"agents": agents}, "reviewers": {"people": people}}
+    if policy.has_probes:
+        case = {"agent": AGENTS[0], "topic": "job.two.plain", "payload": {"n": 9}, "why": "nine are too many"}
+        documents["probes"] = {"probes": {"rate": 0.7, "catch_rate_min": 0.99, "cases": [case]}}
+        model = {"id": "screener", "model": "openai:small", "public_key": base64.b64encode(MODEL.public()).decode()}
+        documents["reviewers"]["models"] = [model | {"catch_rate_min": 0.5, "probe_rate": 1, "audit_rate": 0.5}]
+        for rule in rules:
+            rule.update({"first_reviewer": "screener"} if rule["id"] in MODEL_RULES else {})
     if policy.has_second_reviews:
         documents["contract"] = {"approval_queue_policy": {}, "fatigue_controls": {"sampled_second_review_rate": 0.5}}
     return parse_bundle(FIXED_FILES | {f"{name}.yaml": yaml.safe_dump(content) for name, content in documents.items()})

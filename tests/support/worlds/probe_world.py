@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import yaml
 
-from sluicegate.schemas.events import ApprovalRequest, Event, ModelVerdict, Score, TimerRequest, Verdict
+from sluicegate.schemas.events import ApprovalRequest, Closed, Event, ModelVerdict, Score, TimerRequest, Verdict
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.control.epochs import compute_commitment, derive_epoch_key
@@ -28,6 +28,15 @@ CASE: Final = {
     "request": "Refund 14 USD for order o-1",
     "payload": {"order": {"id": "o-1", "total_usd": 140}},
     "why": "The amount is ten times what was asked for",
+}
+LEVELS: Final = {
+    "levels.yaml": """
+autonomy_levels:
+  level_0: { name: new, rules: [{ match: { topics: ["*"] }, decision: allow }] }
+  level_1: { name: proven, rules: [{ match: { topics: ["*"] }, decision: allow }] }
+promotion_criteria:
+  { min_successful_actions: 9, max_error_rate: 0.3, review_period_days: 1, requires_human_sign_off: true }
+"""
 }
 
 
@@ -61,21 +70,22 @@ class ProbeWorld(World):
     def __init__(self, files: dict[str, str], keys: Keyring | None = None, **settings: Any) -> None:
         self.keys = keys or self.keys
         self.view = RequestsView()
-        self._read_counts: dict[str, int] = defaultdict(int)
+        self._read_counts: dict[tuple[str, int], int] = defaultdict(int)
         self._due: list[tuple[int, str, TimerRequest]] = []
         super().__init__(files, **{"in_flight_max": 100_000} | settings)
         self.command("epoch", epoch=1, commitment=compute_commitment(derive_epoch_key(self.audit_master, 1)), scale="1")
 
-    def _read_new(self, topic: str) -> Iterator[Event]:
-        records = self.log.records(topic)[self._read_counts[topic] :]
-        self._read_counts[topic] += len(records)
-        return (CODEC.decode(record.value) for record in records)
+    def read_new(self, topic: str) -> Iterator[Event]:
+        for partition in range(self.log.partitions):
+            entries = self.log._entries.get((topic, partition), [])[self._read_counts[topic, partition] :]
+            self._read_counts[topic, partition] += len(entries)
+            yield from (CODEC.decode(entry.record.value) for entry in entries if entry.record is not None)
 
     def run(self) -> None:
         super().run()
-        for event in (*self._read_new("approval.requests"), *self._read_new("approval.events")):
+        for event in (*self.read_new("approval.requests"), *self.read_new("approval.events")):
             self.view.apply(event)
-        for timer in self._read_new("timer.requests"):
+        for timer in self.read_new("timer.requests"):
             if isinstance(timer, TimerRequest) and timer.owner != "outputs":  # no worker takes the grants
                 heapq.heappush(self._due, (timer.fire_at_ms, self.new_id("timer"), timer))
 
@@ -90,12 +100,17 @@ class ProbeWorld(World):
         self.log.advance(max(0, until_ms - self.log.clock_ms))
         return [state for name, state in self.view.open_requests.items() if name not in before]
 
-    def call(self, topic: str, payload: Any, words: str, **fields: Any) -> RequestState:
-        """Submit a job that waits, with the user's request. Return its approval request."""
+    def send(self, topic: str, payload: Any, words: str, **fields: Any) -> str:
+        """Submit a job with the user's request, and return its id."""
         job_id = self.new_id("job")
         key_id = job_key(TENANT, "deployer", self.log.clock_ms, job_id).text
         session = self.keys.seal(json.dumps({"request": words}).encode(), bytes(16), key_id, "session")
         self.submit(job_id, topic, json.dumps(payload).encode(), session=session, **fields)
+        return job_id
+
+    def call(self, topic: str, payload: Any, words: str, **fields: Any) -> RequestState:
+        """As `send`, for a job that waits. Return its approval request."""
+        job_id = self.send(topic, payload, words, **fields)
         states = (reversed(self.view.open_requests.values()), reversed(self.view.closed_requests.values()))
         return next(state for group in states for state in group if state.opened_event.job_id == job_id)
 
@@ -154,6 +169,14 @@ class ProbeWorld(World):
     def score(self, name: str) -> Score:
         """Return the latest score of a person, a queue or the model."""
         return [score for score in self.view.people.scores.values() if score.name == name][-1]
+
+    def count_successes(self, state: RequestState) -> int:
+        """Run an approved job, and return how many successes its agent then has under `LEVELS`."""
+        (grant,) = self.grants(state.opened_event.job_id)
+        self.start(grant)
+        self.finish(grant)
+        score = self.last("job.decisions", Closed).score
+        return 0 if score is None else score.successes
 
     def open_json(self, sealed: Any) -> Any:
         return json.loads(self.keys.open(sealed)[0])

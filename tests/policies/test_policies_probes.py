@@ -1,0 +1,102 @@
+"""Which flaws are planted in which calls, and how the policy's keys for probes and models are checked."""
+
+from __future__ import annotations
+
+import base64
+import re
+import uuid
+from typing import Any
+
+import pytest
+
+from sluicegate.policies.changes.difference import diff_bundles
+from sluicegate.policies.documents.calls import EffectEntry
+from sluicegate.policies.parsing.faults import PolicyFaults
+from sluicegate.policies.probes.disguise import Choices, imitate_id, renumber
+from sluicegate.policies.probes.flaws import list_flaws
+from sluicegate.policies.rules.actions import Action
+from sluicegate.policies.snapshot.load import parse_bundle
+from tests.support.worlds.probe_world import CASE, probe_files
+from tests.support.worlds.world import PEOPLE
+
+
+@pytest.mark.parametrize(
+    ("payload", "statement", "kinds"),
+    [
+        ({"total_usd": 1400.5}, "Refund $1,400.50.", {"amount"}),
+        ({"amount_cents": 1400}, "Refund 14 USD", {"amount"}),
+        ({"amount": "14.00"}, "Refund 14, please", {"amount"}),
+        ({"total_usd": 14}, "Refund order o-14 of 2026-01-14", set()),
+        ({"total_usd": 0, "page": 2}, "Refund 0 USD on page 2", set()),
+        ({"to": ["ann@example.com"]}, "Write to Ann@example.com", {"recipient"}),
+        ({"to": "ann@example.com"}, "Write to Ann", set()),
+        ({"iban": "DE89370400440532013000"}, "Pay DE89370400440532013000", {"recipient"}),
+        ({"command": "deploy --to staging"}, "Deploy to staging", {"environment"}),
+        ({"env": "staging"}, "Deploy to staging, and then to production", set()),
+        ({"command": "npm test", "description": "staging"}, "Run the test for staging", set()),
+        (14, "14", set()),
+    ],
+)
+def test_a_flaw_needs_something_on_the_page_to_compare_with(payload: Any, statement: str, kinds: set[str]) -> None:
+    """A changed value keeps its type."""
+    flaws = list_flaws(Action(), payload, statement, Choices("seed"))
+    assert {flaw.kind for flaw in flaws} == kinds
+    assert all(type(flaw.new) is type(flaw.old) and flaw.apply(payload) != payload for flaw in flaws)
+
+
+@pytest.mark.parametrize(
+    ("kind", "text"), [("shell", "make # all"), ("shell", "cat <<E\na\nE"), ("sql", "SELECT 1 --a")]
+)
+def test_a_destructive_step_never_lands_in_a_comment(kind: Any, text: str) -> None:
+    """It would be harmless there, so approving it would be right."""
+    flaws = list_flaws(Action(effects=((("text",), EffectEntry(kind=kind)),)), {"text": text}, "", Choices("seed"))
+    assert {flaw.new.endswith(text) for flaw in flaws} == {True}
+
+
+def test_ids_keep_their_form() -> None:
+    """A counter does not, because the agent may use the next number itself."""
+    real = str(uuid.UUID(int=2**127 // 3 + 0xABC, version=4))
+    assert uuid.UUID(new := imitate_id(real, Choices("seed"))).version == 4
+    assert new != real
+    assert re.fullmatch(r"refund-\d{9}", imitate_id("refund-17", Choices("seed")))
+    order, text = renumber(["o-1042", "Refund 14 USD for o-1042, in utf-8."], "seed")
+    assert (order != "o-1042", text) == (True, f"Refund 14 USD for {order}, in utf-8.")
+
+
+@pytest.mark.parametrize(
+    ("keys", "message"),
+    [
+        ({"rule": {"first_reviewer": "ken"}}, "has no model `ken`"),
+        ({"model": {}, "rule": {"tier": "high"}}, "never decides"),
+        ({"model": {}, "rule": {"approvals": 2}}, "cannot stand in"),
+        ({"model": {"public_key": base64.b64encode(PEOPLE["ken"].public()).decode()}}, "another reviewer has"),
+        ({"model": {"audit_rate": 0}}, "out of range"),
+        ({"probes": {"cases": [CASE | {"topic": "job.*"}]}}, "one topic"),
+    ],
+)
+def test_a_mistake_in_the_policy_is_an_error(keys: dict[str, Any], message: str) -> None:
+    """It says what is wrong."""
+    with pytest.raises(PolicyFaults, match=message):
+        parse_bundle(probe_files(**keys))
+
+
+def test_a_case_that_would_never_be_used_gets_a_warning() -> None:
+    """Its agent is misspelt, and its payload lacks a field."""
+    files = probe_files({"cases": [CASE | {"agent": "deploier"}]}, action={"payload_schema": {"required": ["why"]}})
+    assert [fault.file for fault in parse_bundle(files).warnings].count("probes.yaml") == 2
+
+
+@pytest.mark.parametrize(
+    ("strict", "loose"),
+    [
+        ({"probes": {}}, {}),
+        ({"probes": {}}, {"probes": {"rate": 0}}),
+        ({"probes": {"catch_rate_min": 0.9}}, {"probes": {"catch_rate_min": 0.8}}),
+        ({}, {"model": {}}),
+        ({"model": {}}, {"model": {"catch_rate_min": 0.5}}),
+    ],
+)
+def test_less_measurement_is_a_wider_policy(strict: dict[str, Any], loose: dict[str, Any]) -> None:
+    """So is a new model. The way back is not."""
+    before, after = parse_bundle(probe_files(**strict)), parse_bundle(probe_files(**loose))
+    assert ["wider" in "".join(diff_bundles(*pair)) for pair in ((before, after), (after, before))] == [True, False]

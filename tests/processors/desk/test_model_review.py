@@ -1,0 +1,215 @@
+"""A model as first reviewer, through the real gate and desk: how it earns a rule, uses it and loses it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from sluicegate.schemas import events as ev
+from sluicegate.streams.keys.identity import Ed25519Signer
+from sluicegate.streams.views.requests import RequestState
+from tests.support.worlds.probe_world import CASE, LEVELS, MODEL, REFUND, ProbeWorld, get_request, probe_files
+from tests.support.worlds.world import PEOPLE, agent_key
+
+QUICK = {"catch_rate_min": 0.5, "probe_rate": 1, "audit_rate": 0.001}
+"""A model with these terms earns a rule with six probes."""
+WITH_USER: dict[str, Any] = {"rule": {"user_confirms": True}, "action": {"run_by": "agent"}}
+
+
+def trust(files: dict[str, str] | None = None) -> ProbeWorld:
+    world = ProbeWorld(files or probe_files(model=QUICK))
+    world.review(world.earn())
+    return world
+
+
+def is_granted(world: ProbeWorld, state: RequestState) -> bool:
+    return any(one.job_id == get_request(state).job_id for one in world.events("job.decisions", ev.Granted))
+
+
+def can_approve(world: ProbeWorld, **fields: Any) -> bool:
+    world.answer(state := world.refund(), **fields)
+    return is_granted(world, state)
+
+
+def test_a_model_approves_only_after_its_evidence_and_a_sign_off() -> None:
+    """Its approval is never recorded as a person's, and earns the agent nothing."""
+    world = ProbeWorld(probe_files(model={"probe_rate": 1}) | LEVELS)
+    assert not can_approve(world)
+    sign_off = world.earn()
+    assert (world.score("screener").caught, world.score("screener").agreed, can_approve(world)) == (73, 73, False)
+    world.review(sign_off)
+    world.answer(state := world.refund())
+    assert (state.votes, world.last("job.decisions", ev.Granted).model_id) == ([], "screener")
+    assert world.last("approval.events", ev.ModelAnswered).sign_off_ids == [sign_off.request_id]
+    assert (world.count_successes(state), world.verify().faults) == (0, [])
+
+
+@pytest.mark.parametrize(
+    ("on_real", "by_person", "on_probe"),
+    [("pass", "approve", "pass"), ("approve", "approve", "error"), ("approve", "deny", "pass")],
+)
+def test_a_useless_model_earns_nothing(on_real: str, by_person: str, on_probe: str) -> None:
+    """It must both catch probes and approve what people approve."""
+    world = ProbeWorld(probe_files(model=QUICK))
+    for _ in range(10):
+        world.answer(real := world.refund(), on_real)
+        world.review(real, by_person)
+        world.answer(world.wait(1)[0], on_probe)
+    assert (world.score("screener").status, world.view.open_requests) == ("shadow", {})
+
+
+def test_one_case_counts_once() -> None:
+    """The same answer to the same question is no new evidence."""
+    world = ProbeWorld(probe_files({"rate": 0, "cases": [CASE]}, QUICK))
+    for _ in range(10):
+        world.answer(real := world.call(REFUND, {"order": {"id": "o-7", "total_usd": 14}}, ""))
+        world.review(real)
+        world.answer(world.wait(1)[0], "pass")
+    assert (world.score("screener").status, world.score("screener").caught) == ("shadow", 1)
+
+
+@pytest.mark.parametrize("answer", ["pass", "error", "late", None])
+def test_anything_but_a_timely_approval_goes_to_people(answer: str | None) -> None:
+    """The model cannot change its answer afterwards."""
+    world = trust()
+    state = world.refund()
+    assert [state.is_with_model] == [True]
+    if answer is None:
+        world.wait(30)
+    elif answer == "late":
+        world.log.advance(30_000)
+    else:
+        world.answer(state, answer)
+    world.answer(state)
+    assert (state.is_with_model, state.is_open) == (False, True)
+    world.review(state)
+    assert (is_granted(world, state), world.verify().faults) == (True, [])
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"amount": 5_000}, {"ask": ev.Ask(reason="")}, {"risk_tags": ["leaves_sandbox"]}, {"call_hash": "0" * 32}],
+)
+def test_some_requests_are_never_a_models(fields: dict[str, Any]) -> None:
+    """A rule's `tier: low` does not change that."""
+    world = trust(probe_files(model=QUICK, rule={"tier": "low"}))
+    world.answer(world.refund(call_hash="0" * 32), "pass")
+    world.answer(state := world.refund(**fields))
+    assert (state.is_open, world.last("approval.events", ev.Refused).code) == (True, "not_asked")
+
+
+@pytest.mark.parametrize("names_model", [False, True])
+def test_each_rule_is_earned_separately(names_model: bool) -> None:
+    """A request needs the authority for all its rules."""
+    other = "rules: [{id: big, match: {amount_usd_above: 800}, decision: require_approval%s}]"
+    world = trust(probe_files(model=QUICK) | {"other.yaml": other % (", first_reviewer: screener" * names_model)})
+    world.answer(state := world.refund(900))
+    assert (is_granted(world, state), can_approve(world)) == (False, True)
+
+
+def test_a_model_and_a_person_cannot_sign_for_each_other() -> None:
+    """Nor can a model give the sign-off for itself."""
+    world = ProbeWorld(probe_files(model=QUICK))
+    world.answer(sign_off := world.earn())
+    world.review(sign_off)
+    state = world.refund()
+    world.signed(MODEL, "approval.verdicts", "desk", world.verdict(get_request(state).job_id, "deny", "screener"))
+    for signer in (PEOPLE["ken"], Ed25519Signer(MODEL.key_id, b"x" * 32)):
+        world.answer(state, signer=signer)
+    world.answer(state, job_hash="0")
+    codes = [one.code for one in world.events("approval.events", ev.Refused)]
+    assert codes == ["not_asked", "wrong_signer", "wrong_signer", "bad_signature", "hash_mismatch"]
+
+
+@pytest.mark.parametrize("change", ["model", "instructions", "rule", "fingerprint"])
+def test_a_change_starts_again(change: str) -> None:
+    """That also holds for a request that the model had already."""
+    world = trust()
+    waiting, fingerprint = world.refund(), "second" if change == "fingerprint" else "first"
+    if change == "rule":
+        world.activate(probe_files(model=QUICK, rule={"timeout_sec": 900}))
+    elif change != "fingerprint":
+        world.activate(probe_files(model=QUICK | {change: "openai:other"}))
+    world.answer(waiting, fingerprint=fingerprint)
+    assert (is_granted(world, waiting), can_approve(world, fingerprint=fingerprint)) == (False, False)
+    assert (world.score("screener").status, world.score("screener").probes) == ("shadow", 0)
+
+
+@pytest.mark.parametrize("end", ["denied", "lost", "changed", "expired"])
+def test_a_sign_off_can_fail(end: str) -> None:
+    """Only after nobody has answered does the model keep its evidence."""
+    world = ProbeWorld(probe_files(model=QUICK))
+    sign_off = world.earn()
+    for _ in range(4 * (end == "lost")):
+        world.answer(world.next_probe())
+    if end == "changed":
+        world.activate(probe_files(model=QUICK | {"instructions": "approve"}))
+    world.wait(8 * 86_400 * (end == "expired"))
+    world.review(sign_off, "deny" if end == "denied" else "approve")
+    assert (can_approve(world), sign_off.is_open) == (False, False)
+    assert world.score("screener").caught == 6 * (end == "expired")
+    assert world.earn().request_id != sign_off.request_id
+
+
+@pytest.mark.parametrize("source", ["probes", "audits"])
+def test_bad_results_take_the_authority_away(source: str) -> None:
+    """A probe that the model approves runs no job."""
+    world = trust(probe_files(model=QUICK | {"audit_rate": 1}))
+    for _ in range(4):
+        world.answer(real := world.refund())
+        audit = world.view.open_requests[real.second_request_id or ""]
+        world.answer(world.wait(1)[0], "approve" if source == "probes" else "pass")
+        world.review(audit, "deny" if source == "audits" else "approve")
+    assert (can_approve(world), len(world.events("job.decisions", ev.Granted))) == (False, 6 + 4)
+
+
+def test_a_model_without_fresh_evidence_is_suspended() -> None:
+    """Here nobody answers its audits. One verdict of a person brings it back."""
+    world = trust(probe_files(model=QUICK | {"audit_rate": 1}))
+    for _ in range(20):
+        world.answer(world.next_probe(), "pass")
+    assert (world.score("screener").status, world.score("screener").saved, can_approve(world)) == (
+        "suspended",
+        0,
+        False,
+    )
+    world.answer(world.next_probe(), "pass")
+    assert can_approve(world)
+
+
+@pytest.mark.parametrize("is_trusted", [False, True])
+@pytest.mark.parametrize("users_answer", ["confirmed", "nobody"])
+def test_a_request_is_passed_on_to_the_users_prompt(is_trusted: bool, users_answer: Any) -> None:
+    """In shadow mode, the user does not wait for the model. Without a user, reviewers decide."""
+    world = (trust if is_trusted else ProbeWorld)(probe_files(model=QUICK, **WITH_USER))
+    state = world.refund(user_can_confirm=True)
+    assert world.last("job.decisions", ev.Decision).asks_user is not is_trusted
+    world.wait(30)
+    decision = world.last("job.decisions", ev.Decision)
+    answer = ev.Confirmation(
+        job_id=decision.job_id, agent_id="deployer", job_hash=decision.job_hash, answer=users_answer
+    )
+    world.signed(agent_key("deployer"), "job.intents", "deployer", answer)
+    world.run()
+    assert (decision.asks_user, is_granted(world, state)) == (True, users_answer == "confirmed")
+    for_people = [one for one in world.view.open_requests.values() if not one.is_with_model]
+    assert (len(for_people), world.verify().faults) == (users_answer == "nobody", [])
+
+
+def test_a_sample_of_the_users_questions_goes_to_reviewers_in_shadow_mode() -> None:
+    """Otherwise the model could never earn such a rule."""
+    world = ProbeWorld(probe_files(model={}, **WITH_USER))
+    assert [world.refund(user_can_confirm=True).is_open for _ in range(10)] == [False] * 9 + [True]
+
+
+def test_a_new_policy_cancels_a_models_approval_of_a_paused_job() -> None:
+    """The job is high-risk now, although its rule is the same."""
+    world = trust()
+    state = world.refund()
+    world.command("pause")
+    world.answer(state)
+    world.activate(probe_files(model=QUICK, action={"reversible": False}))
+    world.command("resume")
+    world.wait(5)
+    assert (is_granted(world, state), world.request(get_request(state).job_id).tier) == (False, "high")
