@@ -13,12 +13,14 @@ Only integers, fractions and decimals are used, so every machine gives the same 
 - `bound_wrong_jobs`: hypergeometric. Given their number, the drawn jobs of one probability are a simple random sample.
   The bounds invert both tails (Wright, Exact confidence bounds when sampling from small finite universes, 1991).
 - `estimate_error_rate`: the bounds of k strata are added, each with a confidence of 1 - (1 - c) / k (Bonferroni).
+- `correct_for_misses`: both kinds of bounds, and Chernoff's bound (1952) on how many errors auditors would notice.
 - `Cusum`: a cumulative sum of log-likelihood ratios, which detects drift (Page, Continuous inspection schemes, 1954).
 """
 
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from decimal import Context, Decimal
 from fractions import Fraction
@@ -194,6 +196,59 @@ def estimate_error_rate(strata: Sequence[tuple[Decimal, StratumCounts]], confide
         low=_round(Fraction(low, population)) if population else Decimal(0),
         high=_round(Fraction(high, population)) if population else Decimal(1),
     )
+
+
+def correct_for_misses(
+    strata: Sequence[tuple[Decimal, StratumCounts]], caught: int, probes: int, confidence: Fraction
+) -> Estimate:
+    """Estimate the error rate if auditors notice a wrong job only as often as they have caught probes.
+
+    >>> sample = StratumCounts(population=10_000, judged=1_000, wrong=20)
+    >>> correct_for_misses([(Decimal("0.1"), sample)], caught=50, probes=100, confidence=Fraction(95, 100)).rate
+    Decimal('0.040000')
+
+    Three things are random: which wrong jobs an auditor would notice, which jobs were sampled, and which probes were
+    caught. Each gets a third of the permitted risk. The bounds assume that auditors notice each wrong job and each
+    probe independently and with the same probability, and that they call no correct job wrong.
+
+    If no probe was caught, the rate is None and the upper bound is 1. Raises ValueError for impossible counts.
+    """
+    risk = (1 - confidence) / 3
+    catch_low, catch_high = compute_interval(caught, probes, 1 - risk)
+    found = estimate_error_rate(strata, confidence)
+    if not found.population:
+        return found
+    bounds = [bound_wrong_jobs(stratum, 1 - risk / len(strata)) for _, stratum in strata]
+    noticed_min, noticed_max = sum(low for low, _ in bounds), sum(high for _, high in bounds)
+
+    def is_enough(wrong: int) -> bool:
+        return not _is_too_few(wrong - noticed_min, wrong, 1 - Fraction(catch_high), risk / 2)
+
+    def is_too_many(wrong: int) -> bool:
+        return _is_too_few(noticed_max, wrong, Fraction(catch_low), risk / 2)
+
+    wrong_min = bisect_left(range(found.population), True, lo=noticed_min, key=is_enough)
+    wrong_max = bisect_left(range(found.population + 1), True, lo=noticed_max, key=is_too_many) - 1
+    rate = None
+    if found.rate is not None and caught:
+        rate = _round(min(Fraction(1), Fraction(found.rate) * probes / caught))
+    low = Decimal(wrong_min * _UNIT // found.population).scaleb(-DIGITS)
+    high = Decimal(math.ceil(Fraction(wrong_max * _UNIT, found.population))).scaleb(-DIGITS)
+    return msgspec.structs.replace(found, rate=rate, low=low, high=high)
+
+
+def _is_too_few(hits: int, count: int, rate: Fraction, alpha: Fraction) -> bool:
+    """Return whether Chernoff's bound on the chance of at most this many hits is at most ``alpha``.
+
+    The exact tail would need one term for each hit, and there can be millions. ``rate`` must be below 1.
+    """
+    if hits >= count * rate:
+        return False
+    log_chance = Decimal(0)
+    for observed, expected in ((hits, count * rate), (count - hits, count * (1 - rate))):
+        if observed:
+            log_chance = _EXACT.fma(observed, _EXACT.ln(_to_decimal(expected / observed)), log_chance)
+    return log_chance <= _EXACT.ln(_to_decimal(alpha))
 
 
 def _round(number: Fraction) -> Decimal:
