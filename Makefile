@@ -286,7 +286,7 @@ release: $(DEV_STAMP) ## wheel, source archive, SBOM, AsyncAPI and checksums of 
 	cd $(BUILT)/out && $(SHA256SUM) sluicegate* > SHA256SUMS
 	cp $(BUILT)/out/* $(DIST) && rm -rf $(BUILT)
 
-LOCKED := clickhouse embedded engine kafka kms postgres web
+LOCKED := clickhouse embedded engine kafka kms model postgres web
 
 lock: ## compile requirements.lock from pyproject.toml again (LOCK_FLAGS=--upgrade raises versions)
 	@test -x $(BIN)/uv || $(MAKE) install
