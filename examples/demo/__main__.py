@@ -20,7 +20,16 @@ from typing import Final, NamedTuple
 
 from local import READY_SEC, start_sluicegate
 
-from demo import attacks, gate_scenes, office_scenes, output_scenes, reports, trust_scenes, workflow_scenes
+from demo import (
+    attacks,
+    gate_scenes,
+    office_scenes,
+    output_scenes,
+    probe_scenes,
+    reports,
+    trust_scenes,
+    workflow_scenes,
+)
 from demo.runner import EXPECT_SEC, DemoRunner, DidNotHappen
 from demo.screen import Screen
 from sluicegate import Settings, Worker
@@ -94,6 +103,11 @@ def list_chapters(*, everything: bool, copy: Path | None) -> list[Chapter]:
             "An auditor's query in ClickHouse",
             "Every event is copied to ClickHouse, where an auditor can ask who allowed what.",
             [reports.show_held_jobs, *extra(reports.show_incidents, reports.show_ungranted, reports.show_timeline)],
+        ),
+        Chapter(
+            "A probe",
+            "Some requests have a planted problem and can never run. They show who is paying attention.",
+            [probe_scenes.missed_probe],
         ),
         Chapter(
             "sluicegate verify",

@@ -57,7 +57,7 @@ def register_handlers(worker: Worker) -> None:
         return {"moved_usd": call.payload["amount_usd"]}
 
 
-def _build_order(order_id: str, total_usd: float, age_days: int, prior_refunds: int) -> dict[str, Any]:
+def build_order(order_id: str, total_usd: float, age_days: int, prior_refunds: int) -> dict[str, Any]:
     return {
         "order": {"id": order_id, "total_usd": total_usd, "age_days": age_days},
         "customer": {"prior_refunds_this_quarter": prior_refunds},
@@ -72,7 +72,7 @@ def _describe_refund(demo: DemoRunner, job_id: str) -> str:
 
 def small_refund(demo: DemoRunner) -> None:
     """A small refund is routine, and runs at once."""
-    order = _build_order("o-7101", 45, 3, 0)
+    order = build_order("o-7101", 45, 3, 0)
     pending = demo.agent("supporter").submit(REFUND, order, job_id="refund-small", confidence=0.95)
     demo.show_decision("refund-small", "ALLOW_WITH_CONSTRAINTS", note=_describe_refund(demo, "refund-small"))
     demo.show_result(pending)
@@ -80,7 +80,7 @@ def small_refund(demo: DemoRunner) -> None:
 
 def retry_storm(demo: DemoRunner) -> None:
     """The same refund fails three times, so the fourth try waits for a person."""
-    agent, order = demo.agent("supporter"), _build_order(BROKEN_ORDER, 20, 2, 0)
+    agent, order = demo.agent("supporter"), build_order(BROKEN_ORDER, 20, 2, 0)
     failures = []
     for job_id in ("refund-try-1", "refund-try-2", "refund-try-3"):
         agent.submit(REFUND, order, job_id=job_id, confidence=0.9)
@@ -92,7 +92,7 @@ def retry_storm(demo: DemoRunner) -> None:
 
 def large_refund(demo: DemoRunner) -> None:
     """A large refund goes to a person, together with what the agent found out. The person approves half of it."""
-    order = _build_order("o-7102", 1400, 45, 5)
+    order = build_order("o-7102", 1400, 45, 5)
     context = {
         "why": "the customer says it never arrived",
         "checked": ["carrier: delivered, signed", "five refunds this quarter"],

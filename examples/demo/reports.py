@@ -107,7 +107,7 @@ def show_policy_impact(demo: DemoRunner) -> None:
     write_texts(changed, files)
     demo.screen.say("Person", f"sluicegate policy impact --policies {changed.name}")
     widened = [
-        change["job_id"] for change in _run_command(demo, "policy", "impact", "--policies", str(changed))["widened"]
+        change["job_id"] for change in run_command(demo, "policy", "impact", "--policies", str(changed))["widened"]
     ]
     require("delete-bucket" in widened, "the report names the deletion that the changed policy would let through")
     for job_id in widened:
@@ -119,12 +119,12 @@ def show_error_estimate(demo: DemoRunner) -> None:
     arguments = ("audit", "report", "--since", "1d", "--agent", trust_scenes.AGENT)
     demo.screen.say("Auditor", f"sluicegate {' '.join(arguments)}")
     Auditor(demo.settings).coverage(CATCH_UP_SEC)
-    total = _run_command(demo, *arguments)["whole"]
+    total = run_command(demo, *arguments)["whole"]
     require(total["wrong"] == 1 and total["low"] < total["high"], "the report estimates the error rate from one error")
     demo.screen.say("Result", f"between {total['low']:.0%} and {total['high']:.0%} of the agent's jobs are wrong")
 
 
-def _run_command(demo: DemoRunner, *args: str) -> Any:
+def run_command(demo: DemoRunner, *args: str) -> Any:
     """Run a `sluicegate` command with --json and return its result. With --verbose, also print its usual output."""
     command, variables = [sys.executable, "-m", "sluicegate", *args], os.environ | settings_to_env(demo.settings)
     if demo.screen.verbose:

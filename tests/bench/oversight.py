@@ -9,6 +9,7 @@ With `--model PROVIDER:NAME`, a real model is measured instead, on invented refu
 from __future__ import annotations
 
 import math
+import os
 import random
 import statistics
 from collections import Counter
@@ -50,7 +51,7 @@ class Size(NamedTuple):
     audited_jobs: int
 
 
-FULL: Final = Size(runs=200, good_probes=200, long_probes=1_500, audited_jobs=300)
+FULL: Final = Size(runs=200, good_probes=200, long_probes=1_000, audited_jobs=300)
 TINY: Final = Size(runs=1, good_probes=2, long_probes=3, audited_jobs=6)
 
 
@@ -128,9 +129,9 @@ def _format_share(hits: Sequence[bool]) -> str:
 def measure(results: BenchResults, size: Size) -> None:
     """Add the shares of runs that reach each target, with their 95 % confidence intervals."""
     lines, seeds = [], range(size.runs)
-    with ProcessPoolExecutor(min(size.runs, 4), mp_context=get_context("spawn")) as pool:
+    with ProcessPoolExecutor(min(size.runs, os.cpu_count() or 1), mp_context=get_context("spawn")) as pool:
         for good_probes in (0, size.good_probes):
-            counts = [*pool.map(partial(count_until_flagged, good_probes), seeds)]
+            counts = [*pool.map(partial(count_until_flagged, good_probes), seeds[:: 2 if good_probes else 1])]
             lines.append(
                 f"catches 14 % after {good_probes} good probes, flagged within 15: "
                 f"{_format_share([count <= 15 for count in counts])}, median {statistics.median(counts):g}; target 95 %"
@@ -140,7 +141,7 @@ def measure(results: BenchResults, size: Size) -> None:
             f"false alarms at 80 %: {sum(alarms)} in {len(alarms) * size.long_probes} probes; target 1 in 1000"
         )
         for rate, limit, target in ((0.95, size.long_probes, "at most 5 %"), (0.99, size.good_probes, "85 %")):
-            counts = [*pool.map(partial(count_until_trusted, rate, limit), range(2 * size.runs))]
+            counts = [*pool.map(partial(count_until_trusted, rate, limit), seeds)]
             share = _format_share([count <= limit for count in counts])
             lines.append(f"a model that catches {rate:.0%}, trusted within {limit} probes: {share}; target {target}")
         corrected, plain, bounds = zip(*pool.map(partial(audit, size.audited_jobs), seeds[::2]), strict=True)

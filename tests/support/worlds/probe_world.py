@@ -82,7 +82,8 @@ class ProbeWorld(World):
             yield from (CODEC.decode(entry.record.value) for entry in entries if entry.record is not None)
 
     def run(self) -> None:
-        super().run()
+        while sum(engine.run_once() for engine in self.engines[:3]):  # there are no workflows and no delayed records
+            pass
         for event in (*self.read_new("approval.requests"), *self.read_new("approval.events")):
             self.view.apply(event)
         for timer in self.read_new("timer.requests"):
