@@ -58,6 +58,7 @@ def register_handlers(worker: Worker) -> None:
 
 
 def build_order(order_id: str, total_usd: float, age_days: int, prior_refunds: int) -> dict[str, Any]:
+    """The payload of a refund."""
     return {
         "order": {"id": order_id, "total_usd": total_usd, "age_days": age_days},
         "customer": {"prior_refunds_this_quarter": prior_refunds},

@@ -6,8 +6,7 @@ from demo.office_scenes import REFUND, build_order
 from demo.reports import run_command
 from demo.runner import DemoRunner, require
 from sluicegate import Session
-from sluicegate.admin.policy_folder import get_built_in_folder
-from sluicegate.files.atomic import write_texts
+from sluicegate.admin.policy_folder import get_built_in_folder, write_texts
 from sluicegate.policies.snapshot.load import read_folder
 from sluicegate.schemas.events import ApprovalRequest, Granted, ProbeRevealed, RequestOpened
 
@@ -16,7 +15,7 @@ def missed_probe(demo: DemoRunner) -> None:
     """A real refund is followed by a probe with another amount. The person approves both, and only the first runs."""
     folder = demo.settings.run_dir / "policies-with-probes"
     write_texts(folder, read_folder(get_built_in_folder()) | {"probes.yaml": "probes: { rate: 1 }\n"})
-    run_command(demo, "policy", "publish", str(folder), "--yes")
+    run_command(demo, "policy", "publish", str(folder))
     order, session = build_order("o-7120", 140, 4, 0), Session(request="Refund 140 USD for order o-7120")
     pending = demo.agent("supporter").submit(REFUND, order, job_id="refund-real", confidence=0.3, session=session)
     mei = demo.reviewer("mei")

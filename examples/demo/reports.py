@@ -129,7 +129,11 @@ def run_command(demo: DemoRunner, *args: str) -> Any:
     command, variables = [sys.executable, "-m", "sluicegate", *args], os.environ | settings_to_env(demo.settings)
     if demo.screen.verbose:
         demo.screen.detail(subprocess.check_output(command, env=variables, text=True, timeout=COMMAND_SEC_MAX))
-    return json.loads(subprocess.check_output([*command, "--json"], env=variables, timeout=COMMAND_SEC_MAX))
+    done = subprocess.run(
+        [*command, "--json"], env=variables, capture_output=True, timeout=COMMAND_SEC_MAX, check=False
+    )
+    require(done.returncode == 0, f"`sluicegate {args[0]} {args[1]}` succeeds: {done.stderr.decode()}")
+    return json.loads(done.stdout)
 
 
 def verify(demo: DemoRunner, copy: Path | None, *, forged: bool) -> None:
