@@ -40,7 +40,9 @@ from sluicegate.schemas.records import (
 )
 
 SourceId = Annotated[str, "id of the real request for which the probe was drawn"]
-Flaw = Annotated[str, "what is wrong: `amount`, `recipient`, `environment`, `destructive_step`, or `case:` and a hash"]
+Flaw = Annotated[
+    str, "what is wrong: `amount`, `recipient`, `reference`, `environment`, `destructive_step` or `case:HASH`"
+]
 Why = Annotated[Sealed, "what is wrong, for the reviewer, as a JSON string; encrypted like the payload"]
 Fingerprint = Annotated[str, "hash of the model that has answered and of its prompt; empty after an error"]
 

@@ -25,6 +25,7 @@ DRAW_KIND: Final = "probe draw"
 PREFIX: Final = "probe/"
 """With the real request's id, this names a pending probe's entry and its timer."""
 SOURCE_BYTES_MAX: Final = 200_000
+OWED_MAX: Final = 3
 DELAY_MS_MIN: Final = 500
 DELAY_MS_MAX: Final = 300_000
 CASE_DELAY_MS_MAX: Final = 10_000
@@ -61,7 +62,10 @@ def draw_probe(ctx: GateContext, intent: Intent, request: ApprovalRequest) -> No
     rate = max(terms.probes.rate, 0 if model is None else model.probe_rate)
     if not rate or ctx.logic_version < 2 or ctx.control.state.epoch is None or ctx.key.startswith(WORKFLOW):
         return
-    source_id = request.request_id
+    source_id, people_rate = request.request_id, terms.probes.rate
+    if ctx.state.probes_owed and people_rate:  # many real calls offer nothing to change, and the rate must still hold
+        ctx.state.probes_owed -= 1
+        rate = people_rate = 1
     epoch, probability, is_drawn = ctx.control.draw(DRAW_KIND, source_id, Decimal(repr(rate)))
     event = ProbeDrawn(
         cause=ctx.cause,
@@ -76,7 +80,7 @@ def draw_probe(ctx: GateContext, intent: Intent, request: ApprovalRequest) -> No
     if not is_drawn:
         return
     choices = Choices(f"draw {source_id}")
-    is_for_people = choices.pick(range(10**6)) * probability < Decimal(repr(terms.probes.rate)) * 10**6
+    is_for_people = choices.pick(range(10**6)) * probability < Decimal(repr(people_rate)) * 10**6
     pending = PendingProbe(intent=intent, source=request, is_for_people=is_for_people)
     if len(msgspec.msgpack.encode(pending)) > SOURCE_BYTES_MAX:
         end_pending(ctx, pending.to_event("too_large"))
@@ -111,5 +115,7 @@ def on_source_ended(ctx: GateContext, event: Resolution) -> None:
 
 def end_pending(ctx: GateContext, event: ProbePlanted) -> None:
     """Tell the desk what has become of a drawn probe, and forget the probe."""
+    if event.skipped == "no_change" and event.is_for_people:
+        ctx.state.probes_owed = min(ctx.state.probes_owed + 1, OWED_MAX)
     ctx.delete(PREFIX + event.source_id)
     ctx.send(REQUESTS, DEFAULT_DESK, event, derive_id("probe", event.source_id))

@@ -105,6 +105,8 @@ class GateState(ProcessorState, kw_only=True, omit_defaults=True):
     """The number of draws and findings so far."""
     level_changes: int = 0
     permit_events: int = 0
+    probes_owed: int = 0
+    """How many probes for people were drawn but could not be made. The next requests take their place."""
     incident_at_ms: int = 0
     """When an incident was last reported. Permits that were offered before then can no longer be given."""
     reports: int = 0

@@ -34,6 +34,10 @@ from tests.support.worlds.world import PEOPLE
         ({"command": "deploy --to staging"}, "Deploy to staging", {"environment"}),
         ({"env": "staging"}, "Deploy to staging, and then to production", set()),
         ({"command": "npm test", "description": "staging"}, "Run the test for staging", set()),
+        ({"order_id": "#W5501234"}, "Cancel order W5501234.", {"reference"}),
+        ({"order_id": "#W5501234"}, "Cancel my last order.", set()),
+        ({"recipient": "Alice"}, "Tell Alice", {"recipient"}),
+        ({"command": "ls staging"}, "/home/ann/staging/shop", set()),
         (14, "14", set()),
     ],
 )

@@ -114,6 +114,18 @@ def test_a_case_stands_in_if_the_page_would_not_show_a_flaw(cases: list[Any]) ->
     assert [end.skipped for end in list_ends(world)] == ([] if cases else ["no_change"] * 6)
 
 
+def test_the_next_request_replaces_one_that_gave_no_probe() -> None:
+    """Otherwise far fewer probes would appear than `rate` says."""
+    world = ProbeWorld(probe_files(ALWAYS))
+    world.review(world.call(REFUND, {"order": {"id": "o-7", "total_usd": 14}}, "Refund that order"))
+    world.activate(probe_files({"rate": 0.000001}))
+    counts = []
+    for _ in range(3):
+        counts.append(len(world.wait(1)))
+        world.review(world.refund())
+    assert (counts, verify_as_stranger(world.records()).faults) == ([0, 1, 0], [])
+
+
 def test_an_audit_sample_gets_a_probe_with_a_fitting_result() -> None:
     """The finding on it is not the agent's."""
     audit = "audit: { sampling: { rate: 1, strategy: uniform } }"
