@@ -35,6 +35,13 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 WAIT_SEC = 55.0
+ANSWERS = {"Handling": ("Handled", "Refused"), "Verdict": ("VerdictAccepted", "ProbeRevealed", "Refused")}
+"""The events that answer each kind of record. A record can cause other events too."""
+SHOWN_FIELDS = {
+    "VerdictAccepted": ("verdict", "approver_id", "shown_whole", "still_needed"),
+    "ProbeRevealed": ("probe", "caught", "why"),
+    "Refused": ("code", "message"),
+}
 
 
 def frame(*parts: bytes | str) -> bytes:
@@ -128,7 +135,7 @@ class Service:
             raise TimeoutError("Kafka did not take the record; check --bootstrap and --login")
         cause = {"topic": "approval.verdicts", "partition": written[0].partition(), "offset": written[0].offset()}
         for answer in self.read_events():
-            if answer[1].get("cause") == cause:
+            if answer[1].get("cause") == cause and answer[0] in ANSWERS[name]:
                 return answer
         raise TimeoutError("the desk has not answered")
 
@@ -140,7 +147,8 @@ def decide(service: Service, args: argparse.Namespace) -> tuple[str, Any]:
     name, answer = service.send("Handling", look_id, about | {"handling_id": look_id, "word": "look", "whole": True})
     if name == "Refused":
         return name, answer
-    texts = {name: service.decrypt(request[name], args.request) for name in ("payload", "context") if request[name]}
+    parts = ("payload", "context", "session")  # the session has what the user asked for
+    texts = {name: service.decrypt(request[name], args.request) for name in parts if request[name]}
     sys.stdout.write(json.dumps({name: request[name] for name in ("agent_id", "topic", "reason")} | texts) + "\n")
     sys.stdout.flush()
     word, _, reason = sys.stdin.readline().strip().partition(" ")
@@ -157,7 +165,10 @@ def decide(service: Service, args: argparse.Namespace) -> tuple[str, Any]:
         "shown_whole": True,
         "ticket": args.ticket,
     }
-    return service.send("Verdict", verdict_id, about | verdict)
+    name, answer = service.send("Verdict", verdict_id, about | verdict)
+    if name == "ProbeRevealed":  # the request had a planted problem, and nothing runs
+        answer |= {"probe": True, "why": service.decrypt(answer["why"], args.request)}
+    return name, answer
 
 
 def main() -> int:
@@ -180,8 +191,7 @@ def main() -> int:
     except (TimeoutError, urllib.error.URLError) as error:
         sys.stdout.write(json.dumps({"error": str(error)}) + "\n")
         return 3
-    shown = ("code", "message") if name == "Refused" else ("verdict", "approver_id", "shown_whole", "still_needed")
-    sys.stdout.write(json.dumps({field: answer[field] for field in shown}) + "\n")
+    sys.stdout.write(json.dumps({field: answer[field] for field in SHOWN_FIELDS[name]}) + "\n")
     return 2 if name == "Refused" else 0
 
 

@@ -23,6 +23,8 @@ from typing import Final
 
 from sluicegate.policies.trust.statistics import Cusum, compute_upper_bound
 
+RESULTS_MAX: Final = 200
+"""How many of the latest results a reported rate covers. The sequential tests are not limited to them."""
 _LN_1000: Final = Fraction("6.907755")
 _LN_20: Final = Fraction("2.995733")
 _CARELESS_ODDS: Final = Fraction(28, 3)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sluicegate.policies.probes.evidence import build_distrust_test, build_flag_test, build_trust_test
+from sluicegate.policies.probes.evidence import RESULTS_MAX, build_distrust_test, build_flag_test, build_trust_test
 from sluicegate.schemas.events import ApprovalRequest, Score, ScoreKind, ScoresRecorded
 from sluicegate.streams.contract.topics import DAY_MS
 
@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from sluicegate.policies.documents.probes import ModelEntry
     from sluicegate.processors.desk.state import DeskContext
 
-RESULTS_MAX: Final = 200
-"""How many of the latest results a reported rate covers. The sequential tests are not limited to them."""
 MISSING_RESULTS_MAX: Final = 20
 """A model is suspended when it has approved enough requests for this many probes or audits, and none had a result."""
 IDLE_RETENTION_MS: Final = 365 * DAY_MS

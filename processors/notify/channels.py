@@ -222,7 +222,8 @@ class WebhookChannel:
 
 def _to_webhook_data(notification: Notification) -> dict[str, Any]:
     fields: dict[str, Any] = msgspec.to_builtins(notification)
-    return {name: value for name, value in fields.items() if value is not None and name not in ("subject", "at_ms")}
+    internal = ("subject", "at_ms", "is_probe")
+    return {name: value for name, value in fields.items() if value is not None and name not in internal}
 
 
 class MailChannel:

@@ -5,6 +5,8 @@
     Resolved            "Approved", "Denied", "Expired" or "Withdrawn"
     Alarmed             "Alarm: queue unserved"
 
+A request that a model has first is announced only at `RequestPassedOn`. A probe is announced only in Slack.
+
 A notification names the topic, the agent and the reason. Some of that is untrusted text, so it is cleaned and
 shortened. A notification never contains the payload, which people read in the web UI. Only a channel that asks for job
 titles gets the payload values that appear in those titles.
@@ -26,10 +28,12 @@ from sluicegate.schemas.events import (
     Handled,
     RequestEscalated,
     RequestOpened,
+    RequestPassedOn,
     Resolved,
     Sealed,
     SecondReviewDrawn,
 )
+from sluicegate.schemas.ids import BY_MODEL, BY_PROBE
 from sluicegate.schemas.records import Journal, RequestKind, RiskTier
 from sluicegate.streams.views.requests import RequestsView
 from sluicegate.text.safe_text import strip_to_line
@@ -72,6 +76,8 @@ class Notification(msgspec.Struct, frozen=True, kw_only=True):
     url: str | None = None
     at_ms: int = 0
     """When the event happened, in ms since the epoch."""
+    is_probe: bool = False
+    """Whether it is about a probe. This selects the channels, and must not change the message."""
 
     @property
     def heading(self) -> str:
@@ -133,13 +139,23 @@ class NotificationBuilder:
         notification = self._describe(event, cause)
         if notification is None or not isinstance(event, Journal):
             return notification
-        return msgspec.structs.replace(notification, at_ms=event.at_ms)
+        state = self._requests.get(notification.request_id or "")
+        if state is not None and state.is_with_model and notification.subject != "alarm":
+            return None
+        is_probe = notification.is_probe or (state is not None and state.is_probe)
+        return msgspec.structs.replace(notification, at_ms=event.at_ms, is_probe=is_probe)
 
     def _describe(self, event: Event, cause: Cause) -> Notification | None:
         match event:
             case RequestOpened():
+                is_sign_off = event.kind == "level" and event.agent_id.startswith(BY_MODEL)
+                title = "A model needs a sign-off" if is_sign_off else _TITLES_BY_KIND[event.kind]
+                return self._build_for_request(event.request_id, "opened", cause, title, event.expires_at_ms)
+            case RequestPassedOn():
+                opened = self._get_opened_event(event.request_id)
+                deadline_ms = None if opened is None else opened.expires_at_ms
                 return self._build_for_request(
-                    event.request_id, "opened", cause, _TITLES_BY_KIND[event.kind], expires_at_ms=event.expires_at_ms
+                    event.request_id, "opened", cause, _TITLES_BY_KIND["intent"], deadline_ms
                 )
             case RequestEscalated():
                 title = f"Escalated to {strip_to_line(event.queue, NAME_CHARS_MAX)}"
@@ -172,6 +188,9 @@ class NotificationBuilder:
                 return None
 
     def _build_resolved(self, event: Resolved, cause: Cause) -> Notification:
+        if event.by == BY_PROBE:
+            notification = self._build_for_request(event.request_id, "resolved", cause, "This was a probe")
+            return msgspec.structs.replace(notification, is_probe=True)
         opened = self._get_opened_event(event.request_id)
         kind = event.kind or (opened.kind if opened is not None else None)
         # A second reviewer must not learn the first verdict, and the other way round.

@@ -156,7 +156,12 @@ class ChannelOutbox:
         self._next_at = 0.0
 
     def is_subscribed(self, notification: Notification) -> bool:
-        """Check whether this channel wants this notification, by its configuration."""
+        """Check whether this channel wants this notification, by its configuration.
+
+        A probe must wake nobody, so only Slack gets it. Its end only updates the messages that were posted.
+        """
+        if notification.is_probe and (self._entry.slack is None or notification.subject == "resolved"):
+            return False
         return self._entry.matches(notification.subject, notification.queue, notification.tier)
 
     def must_handle(self, notification: Notification) -> bool:

@@ -21,8 +21,9 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.schemas.events import Alarmed, Event, Refused, Resolved
+from sluicegate.schemas.ids import NOT_A_PERSON
 from sluicegate.schemas.records import RequestKind
-from sluicegate.streams.views.requests import RequestsView
+from sluicegate.streams.views.requests import RequestState, RequestsView
 
 BLOCKING_KINDS: Final[tuple[RequestKind, ...]] = ("intent", "lost_attempt", "output", "step")
 """The kinds of requests that block something. Audits, changes of autonomy level and second reviews do not."""
@@ -101,8 +102,8 @@ class ServiceLevels:
         """The waiting times by queue; `ALL` for all queues together."""
         self._requests = RequestsView("journal", closed_cached_max=0)
         self.people = self._requests.people
-        self.open = self._requests.open_requests
-        """By request id, the oldest first."""
+        self.open: dict[str, RequestState] = {}
+        """The requests that wait for people, by id, in the order in which people got them. Probes are left out."""
         self.disagreements: OrderedDict[str, Disagreement] = OrderedDict()
         """The disagreements of the last day, by request id."""
         self.alarmed: OrderedDict[tuple[str, str], int] = OrderedDict()
@@ -113,6 +114,12 @@ class ServiceLevels:
     def apply(self, event: Event) -> None:
         """Process one event of the desk's journal."""
         self._requests.apply(event)
+        if request_id := getattr(event, "request_id", None):
+            state = self._requests.open_requests.get(request_id)
+            if state is not None and state.is_real_work:
+                self.open[request_id] = state
+            else:
+                self.open.pop(request_id, None)
         match event:
             case Resolved():
                 self._on_resolved(event)
@@ -141,8 +148,8 @@ class ServiceLevels:
 
 
 def is_decided_by_person(event: Resolved) -> bool:
-    """Check whether a person decided, and not a deadline, a rule or a withdrawal."""
-    return event.outcome in ("approved", "denied") and event.by is not None and not event.by.startswith("policy:")
+    """Check whether a person decided, and not a deadline, a rule, a model or a withdrawal."""
+    return event.outcome in ("approved", "denied") and event.by is not None and not event.by.startswith(NOT_A_PERSON)
 
 
 def make_alarm_subject(code: str, queue: str | None, message: str) -> tuple[str, str]:

@@ -20,13 +20,14 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, Self, TypeVar
 
 import rfc8785
+from msgspec.structs import replace
 
 from sluicegate.clients.desk.permits import complete_permit
 from sluicegate.clients.desk.request import DEFAULT_DESK, Request, VerdictAnswer, decrypt_text
 from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.desk_actions import WAIT_SEC, DeskActions
 from sluicegate.clients.signing import AsyncClient
-from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.schemas.events import FindingKind, Permit, Severity, Verdict, VerdictKind, Viewed
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.paths import write_edits
@@ -39,6 +40,7 @@ from sluicegate.streams.keys.folder import load_person_signer
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.keys.keyrings import ServiceKeyring
 from sluicegate.streams.keys.titles import create_title_reader
+from sluicegate.text.safe_text import escape_text
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -443,7 +445,18 @@ class Reviewer(DeskActions):
         for position, verdict in zip(positions, verdicts, strict=True):
             remaining_sec = max(0.0, (until_ms - now_ms()) / 1000)
             answers.append(self._await_answer(position, verdict.verdict_id, verdict.request_id, remaining_sec))
-        return answers
+        return [self._explain_probe(answer) for answer in answers]
+
+    def _explain_probe(self, answer: VerdictAnswer) -> VerdictAnswer:
+        """Add what was wrong to the result of a probe. The verdict has counted, so a failure here raises no error."""
+        if answer.probe is None:
+            return answer
+        try:
+            self.record_access(answer.request_id, once=True)  # the explanation quotes the payload
+            why = (self._get_request(answer.request_id).probe or answer.probe).why
+        except SluicegateError as error:
+            why = f"(cannot be shown: {escape_text(str(error))})"
+        return replace(answer, probe=replace(answer.probe, why=why))
 
     def _decide(
         self,
@@ -482,7 +495,7 @@ class Reviewer(DeskActions):
             verdict.shown_whole = False
         elif verdict.shown_whole and summary_only:
             verdict.shown_whole = None
-        return self._send(verdict, verdict.verdict_id, request_id, at_ms, timeout_sec)
+        return self._explain_probe(self._send(verdict, verdict.verdict_id, request_id, at_ms, timeout_sec))
 
     def _build_verdict(self, request: Request, verdict_kind: VerdictKind, reason: str | None, at_ms: int) -> Verdict:
         """Build a verdict that names the policy snapshot and the payload that the reviewer saw."""

@@ -202,6 +202,11 @@ class RequestState(msgspec.Struct, omit_defaults=True):
         return self.opened is not None and self.opened.is_probe
 
     @property
+    def is_real_work(self) -> bool:
+        """Whether it counts in lists and statistics of people's work: it is no probe, and it has reached a person."""
+        return not self.is_probe and (not self.is_with_model or bool(self.votes))
+
+    @property
     def is_open(self) -> bool:
         """Whether it waits for a decision."""
         return self.opened is not None and self.resolved is None

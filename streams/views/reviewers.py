@@ -93,6 +93,11 @@ class ReviewerStats(msgspec.Struct):
             self.scores.clear()
         self.scores.update({f"{score.kind}/{score.name}/{score.rule}": score for score in event.scores})
 
+    def is_flagged(self, person: str) -> bool:
+        """Whether a person is shown to miss too many probes. A flag has an effect only while probes are on."""
+        score = self.scores.get(f"person/{person}/")
+        return score is not None and score.status == "flagged"
+
     def on_duty_changed(self, event: DutyChanged) -> None:
         """Process a break or a delegation."""
         state = self._people.setdefault(event.person, _ReviewerState())

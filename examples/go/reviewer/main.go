@@ -20,6 +20,10 @@ func main() {
 	if answer.Kind == "Refused" {
 		line = answer.Pick("code", "message")
 	}
+	if answer.Kind == "ProbeRevealed" {
+		line = answer.Pick("caught", "why")
+		line["probe"] = true
+	}
 	if err == nil {
 		err = protocol.Print(line)
 	}
@@ -32,7 +36,7 @@ func main() {
 	}
 }
 
-// run returns the desk's last answer: VerdictAccepted, or Refused for the look or the verdict.
+// run returns the desk's last answer: VerdictAccepted, ProbeRevealed, or Refused for the look or the verdict.
 func run() (answer protocol.Event, err error) {
 	flags := flag.NewFlagSet("reviewer", flag.ContinueOnError)
 	ticket := flags.String("ticket", "", "for a ticket system: where the person decided")
@@ -66,7 +70,11 @@ func run() (answer protocol.Event, err error) {
 	if *ticket != "" {
 		verdict["ticket"] = *ticket
 	}
-	return tell(c, "Verdict", "verdict_id", verdict, "VerdictAccepted")
+	answer, err = tell(c, "Verdict", "verdict_id", verdict, "VerdictAccepted", "ProbeRevealed")
+	if err == nil && answer.Kind == "ProbeRevealed" { // The request had a planted problem, and nothing runs.
+		answer.Fields["why"], err = c.Open(answer, "why", protocol.Fields{"request_id": request.Get("request_id"), "records_looks": true})
+	}
+	return answer, err
 }
 
 // findRequest returns the request, once the desk has opened it.
@@ -85,24 +93,24 @@ func findRequest(c *protocol.Client, id string) (request protocol.Event, err err
 }
 
 // tell writes an event to the desk, with a new id in idField, and returns the answer.
-func tell(c *protocol.Client, kind, idField string, fields protocol.Fields, accepted string) (protocol.Event, error) {
+func tell(c *protocol.Client, kind, idField string, fields protocol.Fields, accepted ...string) (protocol.Event, error) {
 	id := rand.Text()
 	fields[idField] = id
 	isAnswer, err := c.Send("approval.verdicts", fields["desk"].(string), id, protocol.Event{Kind: kind, Fields: fields})
 	if err != nil {
 		return protocol.Event{}, err
 	}
-	answer, err := c.Find("approval.events", protocol.Patience, isAnswer, accepted, "Refused")
+	answer, err := c.Find("approval.events", protocol.Patience, isAnswer, append(accepted, "Refused")...)
 	if err != nil {
 		err = fmt.Errorf("%w; check that the desk runs: it may still accept the %s", err, kind)
 	}
 	return answer, err
 }
 
-// show prints the request with its payload, and its context if it has one.
+// show prints the request with its payload, and its context and session if it has them.
 func show(c *protocol.Client, request protocol.Event) error {
 	line := request.Pick("agent_id", "topic", "reason")
-	for _, field := range []string{"payload", "context"} {
+	for _, field := range []string{"payload", "context", "session"} {
 		content, err := c.Open(request, field, protocol.Fields{"request_id": request.Get("request_id"), "records_looks": true})
 		if err != nil {
 			return err

@@ -68,7 +68,12 @@ def report_answers(out: Output, answers: Sequence[VerdictAnswer], success_text: 
 
 
 def _print_answer(out: Output, answer: VerdictAnswer, success_text: str, prefix: str) -> None:
-    if answer.status == "accepted":
+    from sluicegate.clients.desk.request import describe_probe_result
+
+    if answer.probe is not None:
+        for line in describe_probe_result(answer.probe):
+            out.say(f"{prefix}{escape_line(line, 2_000)}")
+    elif answer.status == "accepted":
         needed = ", ".join([escape_line(rule) or "another person" for rule in answer.still_needed])
         out.say(f"{success_text} {escape_line(answer.request_id)}{f'; still needed: {needed}' if needed else ''}")
     elif answer.status == "unanswered":

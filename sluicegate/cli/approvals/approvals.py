@@ -22,10 +22,11 @@ from sluicegate.cli import output
 from sluicegate.cli.approvals.answers import load_desk_terms, open_reviewer, report_answers
 from sluicegate.cli.approvals.autonomy import preview_level, print_preview
 from sluicegate.cli.approvals.permits import ConversationOption, LimitsOption, RememberOption, choose_permit
-from sluicegate.cli.approvals.request import print_block, print_request
+from sluicegate.cli.approvals.request import format_job_id, print_block, print_request
 from sluicegate.cli.options import AsPerson, JsonOption, ReasonOption
 from sluicegate.cli.output import Columns, Output, format_time_left
 from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.schemas.ids import BY_MODEL
 from sluicegate.schemas.records import Permit, RiskTier, Severity
 from sluicegate.streams.contract import wall_clock
 from sluicegate.text.safe_text import escape_line
@@ -48,7 +49,7 @@ REQUEST_COLUMNS: Final[Columns] = {
     "tier": "tier",
     "agent": "agent_id",
     "topic": "topic",
-    "job": "job_id",
+    "job": format_job_id,
     "time left": lambda request: format_time_left(request.expires_at_ms),
     "claimed by": lambda request: ", ".join([claim.person for claim in request.claims]) or "nobody",
     "reason": "reason",
@@ -107,10 +108,35 @@ def list_(
         ]
         if as_json:
             requests = reviewer.with_texts(requests)
+        _announce_probes(out, reviewer, requests)
     out.print_json(requests)
     out.print_entries(requests, REQUEST_COLUMNS, empty="no request is open")
     if requests:
         out.suggest(f"sluicegate approvals show {requests[0].request_id}")
+
+
+def _announce_probes(out: Output, reviewer: Reviewer, requests: Sequence[Request]) -> None:
+    """Say that probes are on if one of the open requests may be one, and warn a reviewer who is flagged."""
+    if not any(request.may_be_probe and request.outcome is None for request in requests):
+        return
+    from sluicegate.clients.desk.request import FLAG_NOTICE, PROBES_NOTICE
+    from sluicegate.clients.desk.scores import find_person_score
+
+    own = find_person_score(reviewer.desk_view.scores(), reviewer.person_id)
+    out.say(f"{PROBES_NOTICE} You have caught {own.caught} of {own.probes}." if own.probes else PROBES_NOTICE)
+    if own.is_flagged:
+        out.say(FLAG_NOTICE)
+
+
+def _add_colleagues_result(reviewer: Reviewer, request: Request) -> Request:
+    """Add the result to a probe that somebody else has decided, if the policy lets this reader see it."""
+    if not request.was_probe or request.probe is not None:
+        return request
+    from sluicegate.clients.desk.scores import may_see_all_results
+
+    if not may_see_all_results(load_desk_terms(), reviewer.person_id):
+        return request
+    return reviewer.desk_view.get_view_for(request.request_id).find(request.request_id, reviewer.keys) or request
 
 
 def _claim_next(out: Output, reviewer: Reviewer) -> None:
@@ -152,7 +178,8 @@ def show(
             out.print_json({"request_id": request, "output": raw})
             print_block(out, "output, unmasked", raw)
             return
-        approval_request = reviewer.show(request)
+        approval_request = _add_colleagues_result(reviewer, reviewer.show(request))
+        _announce_probes(out, reviewer, [approval_request])
     next_queue = None
     if approval_request.on_timeout == "escalate" and not as_json:
         next_queue = load_desk_terms().get_next_queue(approval_request.queue, approval_request.escalations)
@@ -170,6 +197,8 @@ def show(
         choices = sorted(approval_request.choices, key=lambda choice: choice != "release_redacted")
         choice = f" --choice {choices[0]}" if choices else ""
         out.suggest(f"sluicegate approvals approve {request}{choice}, or deny {request} --reason '...'")
+    elif approval_request.was_probe or approval_request.agent_id.startswith(BY_MODEL):
+        out.suggest("sluicegate reviewers list")
     else:
         level = f"sluicegate agents level {approval_request.agent_id}"
         out.suggest(level if approval_request.kind == "level" else f"sluicegate audit job {approval_request.job_id}")

@@ -22,6 +22,10 @@ if TYPE_CHECKING:
 
 _PAYLOAD_LABELS: Final = {"output": "output, masked", "level": "the agent's record"}
 """The label of the payload, for kinds of request whose payload is not a job to run."""
+BOUND_CAVEAT: Final = (
+    "The bound on misses holds with 95 % confidence for requests like the probes, "
+    "and not against an attacker who adapts to the model."
+)
 _TIMEOUT_TEXTS: Final = {
     "deny": "it expires",
     "escalate": "it expires",  # if there is no next queue
@@ -53,6 +57,8 @@ def print_request(out: Output, request: Request, next_queue: str | None = None) 
 
     ``next_queue`` is the queue to which the request escalates at its deadline, if it does.
     """
+    from sluicegate.clients.desk.request import is_model_sign_off
+
     for name, value in _list_fields(request, next_queue):
         out.say(f"{name:13}{escape_line(value, 600)}")
     if request.effects:
@@ -63,7 +69,11 @@ def print_request(out: Output, request: Request, next_queue: str | None = None) 
             f"{escape_line(marked.argument)}, with those parts between >> and <<",
             "".join(f">>{text}<<" if is_marked else text for text, is_marked in marked.pieces),
         )
-    if request.kind != "step" or request.chain is None:
+    if is_model_sign_off(request):
+        print_block(out, "the model's results", request.payload)
+        out.say("Once it is signed off, the model approves jobs under this rule without asking a person.")
+        out.say(BOUND_CAVEAT)
+    elif request.kind != "step" or request.chain is None:
         print_block(out, _PAYLOAD_LABELS.get(request.kind, "payload"), request.payload)
     for detail in request.details:
         out.say(f"    {escape_line(detail.field)}: {escape_line(detail.reason)}, {escape_line(detail.action)}")
@@ -89,6 +99,13 @@ def print_request(out: Output, request: Request, next_queue: str | None = None) 
         print_block(out, "the agent's answer (not verified)", inquiry.answer or "none yet")
     if len(request.history) > 1:
         print_block(out, "history", "\n".join([_format_history_entry(entry) for entry in request.history]))
+
+
+def format_job_id(request: Request) -> str:
+    """Return a request's job id, unless that could give a probe away."""
+    from sluicegate.clients.desk.request import get_shown_job_id
+
+    return get_shown_job_id(request) or ("hidden" if request.job_id else "")
 
 
 def print_block(out: Output, name: str, text: str) -> None:
@@ -118,16 +135,19 @@ def _list_fields(request: Request, next_queue: str | None) -> Iterator[tuple[str
 
     chosen = f" ({request.choice})" if request.choice else ""
     by = f" by {request.by}" if request.by else ""
-    ended = f"{request.outcome}{chosen}{by}"
+    ended = "closed; this was a probe, and nothing has run" if request.was_probe else f"{request.outcome}{chosen}{by}"
     if request.title is not None:
         yield "title", request.title.line
     yield "request", f"{request.request_id} ({request.kind}), queue {request.queue}"
     yield "state", "open" if request.outcome is None else ended
+    if request.probe is not None:
+        yield "result", f"{'caught' if request.probe.caught else 'missed'} by {request.probe.reviewer_id}"
+        yield "problem", request.probe.why
     if request.kind == "audit":
         yield "outcome", f"{request.ended}, approved by {', '.join(request.approved_by) or 'nobody'}"
     version = f", version {request.agent_version}" if request.agent_version else ""
     yield "agent", f"{request.agent_id}{version}, owned by {request.agent_owner or 'nobody'}"
-    yield "job", f"{request.job_id}, attempt {request.attempt}" if request.job_id else "none"
+    yield "job", f"{format_job_id(request)}, attempt {request.attempt}" if request.job_id else "none"
     yield "wants", f"{request.topic} [{', '.join(request.risk_tags)}]"
     yield "reason", f"{'; '.join((request.reason, *request.more_reasons))} ({', '.join(request.rules)})"
     for call in request.identical_calls:

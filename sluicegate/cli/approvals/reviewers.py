@@ -14,10 +14,11 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 from typer import Argument, Option
 
-from sluicegate.cli.approvals.answers import load_desk_terms
+from sluicegate.cli.approvals.answers import load_control, load_desk_terms
+from sluicegate.cli.approvals.request import BOUND_CAVEAT
 from sluicegate.cli.approvals.staffing import DEFAULT_SINCE, HandlingOption, PerHourOption, check_staff
-from sluicegate.cli.configuration import load_settings
-from sluicegate.cli.options import JsonOption, LogOption, PoliciesOption, SinceOption
+from sluicegate.cli.configuration import load_settings, resolve_actor
+from sluicegate.cli.options import AsPerson, JsonOption, LogOption, PoliciesOption, SinceOption
 from sluicegate.cli.output import Columns, Output, format_time_left
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.streams.contract import wall_clock
@@ -25,6 +26,7 @@ from sluicegate.text.safe_text import escape_line
 from sluicegate.web.login_link import create_login_link
 
 if TYPE_CHECKING:
+    from sluicegate.clients.desk.scores import Scoreboard
     from sluicegate.policies.people.terms import DeskTerms
     from sluicegate.streams.views.reviewers import ReviewerRecord
 
@@ -46,12 +48,16 @@ def list_(
     policies: PoliciesOption = None,
     since: SinceOption = DEFAULT_SINCE,
     log: LogOption = None,
+    reader: AsPerson = "",
     as_json: JsonOption = False,
 ) -> None:
     """List the reviewers with their queues, their availability and their decisions so far.
 
     The column `hurried` counts decisions that were made too quickly to have read the request. The column `second look`
     shows how often a second reviewer disagreed, with an upper bound at 95 % confidence.
+
+    While probes are on, the command also shows how many of them you have caught. Auditors see everybody's results. If a
+    model reviews first, the command shows its status under each rule.
 
     With --check, the command estimates whether the reviewers can meet the targets for waiting times, and exits with
     code 1 if they cannot. The estimate uses the log. If Kafka is unavailable, it uses only the numbers in the options.
@@ -60,20 +66,53 @@ def list_(
     if check:
         check_staff(out, policies, per_hour, handling_sec, since, log)
         return
-    terms = load_desk_terms()
+    control = load_control()
+    terms = control.desk
+    from sluicegate.clients.desk.scores import build_scoreboard
     from sluicegate.clients.desk.view import DeskView
 
     with DeskView(load_settings()) as view:
         view.refresh()
         claim_count = Counter([claim.person for request in view.requests() for claim in request.claims])
         records = {person.id: view.record(person.id) for person in terms.people}
+        scores = build_scoreboard(view.scores(), control.policy, terms, _identify_reader(reader))
     now_ms = wall_clock.now_ms()
     people = [
         _summarize_reviewer(terms, records[person.id], person.name, claim_count[person.id], now_ms)
         for person in terms.people
     ]
-    out.print_json(people)
+    if terms.probes.rate:
+        results = {score.person: score for score in scores.people}
+        people = [person | {"probes": results.get(person["record"].person)} for person in people]
+    out.print_json([*people, *({"name": score.model_id, "model": score} for score in scores.models)])
     out.print_entries(people, REVIEWER_COLUMNS, empty="nobody in `reviewers.yaml` has a key")
+    _print_scores(out, scores, terms)
+
+
+def _identify_reader(name_option: str) -> str:
+    """Return who asks for the results of probes; empty if that is not known. Raises BadInput."""
+    settings = load_settings()
+    subject = "" if settings.enrolment is None else settings.enrolment.subject
+    if subject and name_option not in ("", subject):
+        raise BadInput(f"this host is enrolled for `{subject}`; leave out --as")
+    with suppress(BadInput):
+        return resolve_actor(settings, "person", name_option)
+    return ""
+
+
+def _print_scores(out: Output, scores: Scoreboard, terms: DeskTerms) -> None:
+    if terms.probes.rate:
+        out.say("")
+        out.say(f"Probes are on. A reviewer must catch at least {terms.probes.catch_rate_min * 100:g} % of them.")
+        out.print_entries(scores.people, PROBE_COLUMNS, empty="to see your results, pass --as with your id")
+    if scores.models:
+        out.say("")
+        out.print_entries(scores.models, MODEL_COLUMNS)
+        out.say(BOUND_CAVEAT)
+
+
+def _format_progress(good: int, total: int, needed: int | None) -> str:
+    return f"{good} of {total}, needs {needed} more" if needed else f"{good} of {total}"
 
 
 def _summarize_reviewer(
@@ -120,6 +159,22 @@ REVIEWER_COLUMNS: Final[Columns] = {
     "hurried": lambda person: f"{person['record'].hurried} of {person['record'].timed}",
     "second look": lambda person: f"{person['record'].disagreements} of {person['record'].second_reviews}",
     "at most": lambda person: f"{person['disagreement_at_most']:.0%}",
+}
+PROBE_COLUMNS: Final[Columns] = {
+    "person": "person",
+    "probes caught": lambda score: f"{score.caught} of {score.probes}",
+    "catch rate": lambda score: f"{score.caught / score.probes:.0%}" if score.probes else None,
+    "flagged": lambda score: "yes" if score.is_flagged else "no",
+}
+MODEL_COLUMNS: Final[Columns] = {
+    "model": "model_id",
+    "rule": lambda score: score.rule or "not asked yet",
+    "status": lambda score: "waits for sign-off" if score.status == "earned" else score.status,
+    "probes caught": lambda score: _format_progress(score.caught, score.probes, score.catches_needed),
+    "people agreed": lambda score: _format_progress(score.agreed, score.compared, score.agreements_needed),
+    "failures in a row": "failures",
+    "questions saved": "saved",
+    "misses at most": lambda score: f"{score.miss_rate_at_most:.1%}",
 }
 
 

@@ -3,6 +3,8 @@
 Not everybody sees the same request. A second review is only worth something if it is independent. So if Ken has
 approved a request that is then drawn for a second review, Mei sees it with `blind=True`, without Ken's verdict or name.
 
+An open probe is built like any other request. Once it is closed, only the person who decided it sees who worked on it.
+
 The built request is cached until the state changes, or until a claim or a snooze expires.
 """
 
@@ -17,7 +19,7 @@ import msgspec
 from sluicegate.clients.desk.permits import build_conversation_scopes, build_scopes
 from sluicegate.clients.desk.request import Claim, Look, Request, SealedTexts
 from sluicegate.schemas.events import ApprovalRequest, Sealed
-from sluicegate.schemas.ids import RUN_BY_AGENT
+from sluicegate.schemas.ids import BY_MODEL, RUN_BY_AGENT
 from sluicegate.schemas.titles import Title, open_title
 from sluicegate.streams.views.requests import RequestState
 from sluicegate.text.safe_text import escape_text
@@ -81,6 +83,8 @@ class Entry:
         title = _get_title(self.edited_title if edited else self.title)
         if self._cached_view.title is not title:
             self._cached_view = msgspec.structs.replace(self._cached_view, title=title)
+        if self._cached_view.was_probe:
+            return self._show_closed_probe(self._cached_view, reader)
         is_open_second_review = state.second_review_draw is not None and state.resolved is None
         if is_open_second_review and reader not in (None, *self._cached_view.excluded):
             return msgspec.structs.replace(self._cached_view, excluded=())  # `excluded` would name the first reviewer
@@ -104,12 +108,24 @@ class Entry:
             offered_subjects=state.request.offered_subjects,
             conversation_offer=state.request.conversation_offer,
             answers=dict(state.answers),
+            why=None if state.revealed is None else state.revealed.why,
         )
+
+    def _show_closed_probe(self, view: Request, reader: str | None) -> Request:
+        """Return a closed probe. For other readers than its reviewer, remove everything that names a person."""
+        revealed = self._state.revealed
+        history = tuple(entry for entry in view.history if entry.what != "resolved")
+        view = msgspec.structs.replace(view, by=None, history=history)
+        if reader is None or (revealed is not None and reader == revealed.reviewer_id):
+            return view
+        opening = tuple(entry for entry in history if entry.what == "opened")
+        return msgspec.structs.replace(view, history=opening, looks=(), inquiries=(), claims=(), snoozed=())
 
     def _hide_verdicts(self, view: Request) -> Request:
         """Return the request without earlier verdicts and anything else that names their reviewers."""
         voters = self._state.voters
         history = [entry for entry in view.history if entry.by not in voters and entry.what != "second_review"]
+        history = [entry for entry in history if not (entry.by or "").startswith(BY_MODEL)]
         looks = tuple(look for look in view.looks if look.person not in voters)
         return msgspec.structs.replace(
             view,
@@ -192,6 +208,8 @@ class Entry:
             choice=None if ended is None else ended.choice,
             by=None if ended is None else ended.by,
             ended_at_ms=None if ended is None else ended.at_ms,
+            may_be_probe=opened is not None and opened.may_be_probe,
+            was_probe=state.revealed is not None,
         )
 
 

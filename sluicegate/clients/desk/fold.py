@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.clients.desk.entry import CachedTitle, Entry
-from sluicegate.clients.desk.request import Request, SealedTexts, VerdictAnswer
+from sluicegate.clients.desk.request import ProbeResult, Request, SealedTexts, VerdictAnswer
 from sluicegate.schemas.events import (
     Alarmed,
     Cause,
@@ -32,10 +32,12 @@ from sluicegate.schemas.events import (
     ProbeRevealed,
     Refused,
     RequestEscalated,
+    Score,
     Sealed,
     VerdictAccepted,
     ViewAccepted,
 )
+from sluicegate.schemas.ids import BY_PROBE
 from sluicegate.streams.contract.topics import VERDICTS
 from sluicegate.streams.views.requests import CLOSED_CACHED_MAX, RequestState, RequestsView
 from sluicegate.streams.views.reviewers import ReviewerRecord
@@ -85,12 +87,20 @@ class DeskFold(RequestsView):
         position = (cause.partition, cause.offset)
         if cause.topic != VERDICTS:
             return
+        if isinstance(event, ProbeRevealed):
+            answer = msgspec.structs.replace(answer, probe=self._build_probe_result(event))
         # A verdict may cause further events, such as a claim or a break. They must not replace its real answer.
-        if position in self._answers and not isinstance(event, VerdictAccepted | Refused):
+        if position in self._answers and not isinstance(event, VerdictAccepted | ProbeRevealed | Refused):
             return
         self._answers[position] = answer
         while len(self._answers) > ANSWERS_KEPT_MAX:
             self._answers.popitem(last=False)
+
+    def _build_probe_result(self, event: ProbeRevealed) -> ProbeResult | None:
+        if event.reviewer_id is None:
+            return None
+        is_flagged = self.people.is_flagged(event.reviewer_id)
+        return ProbeResult(reviewer_id=event.reviewer_id, caught=bool(event.caught), is_flagged=is_flagged)
 
     def answer(self, partition: int, offset: int) -> VerdictAnswer | None:
         """The desk's answer to this record of `approval.verdicts`; None if there is none yet."""
@@ -108,22 +118,32 @@ class DeskFold(RequestsView):
         """The cached closed requests, latest first, in the same form as `open` returns.
 
         With ``voter``, only the requests that this person gave a verdict on. With ``topic``, only those of this topic.
+        Probes are left out, and so are the requests that only a model had.
         """
         states: Iterator[RequestState] = reversed(self.closed_requests.values())
         if voter is not None:
             states = (state for state in states if voter in state.voters)
         if topic is not None:
             states = (state for state in states if state.request is not None and state.request.topic == topic)
+        states = (state for state in states if state.is_real_work)
         return filter(None, (self._entries[state.request_id].get_view(now_ms, reader) for state in states))
 
     def find(self, request_id: str, *, now_ms: int = 0, reader: str | None = None) -> Request | None:
         """One request, open or closed, without encrypted texts, as ``reader`` may see it."""
         entry = self._entry(request_id)
         view = None if entry is None else entry.get_view(now_ms, reader)
+        if view is not None and view.was_probe:
+            return self._add_probe_result(view, reader)
         if view is None or view.outcome is not None or view.kind != "intent":
             return view
         calls = self._list_identical_calls(view)
         return view if calls == view.identical_calls else msgspec.structs.replace(view, identical_calls=calls)
+
+    def _add_probe_result(self, view: Request, reader: str | None) -> Request:
+        state = self.get(view.request_id)
+        if state is None or state.revealed is None or reader not in (None, state.revealed.reviewer_id):
+            return view
+        return msgspec.structs.replace(view, probe=self._build_probe_result(state.revealed))
 
     def _list_identical_calls(self, view: Request) -> tuple[IdenticalCall, ...]:
         """Return the identical calls of an open request as they are now, including those that came after it."""
@@ -132,6 +152,7 @@ class DeskFold(RequestsView):
             for state in chain(self.open_requests.values(), self.closed_requests.values())
             if (other := state.request) is not None
             and other.identical_calls
+            and not state.is_probe  # nobody must deny a real job as the duplicate of a probe
             and any(call.request_id == view.request_id for call in other.identical_calls)
         ]
         calls = map(self._add_outcome, (*view.identical_calls, *later))
@@ -166,6 +187,26 @@ class DeskFold(RequestsView):
         waiting = [state.second_request_id or state.request_id for state in self.blind_requests.values()]
         return list(filter(None, (self.find(request_id, now_ms=now_ms, reader=reader) for request_id in waiting)))
 
+    def possible_probes(self, reader: str) -> set[tuple[str, str]]:
+        """The agent and job id of each open request that may be a probe, unless ``reader`` may never decide it."""
+        return {
+            (state.opened_event.agent_id, state.opened_event.job_id)
+            for state in self.open_requests.values()
+            if state.opened_event.may_be_probe
+            and (
+                (asked := state.request) is None
+                or reader not in (asked.agent_owner, asked.on_behalf_of, *asked.excluded)
+            )
+        }
+
+    def real_requests(self, now_ms: int = 0) -> list[Request]:
+        """As `open`, but without probes. Never show these, or their number, to somebody who decides."""
+        return [view for view in self.open(now_ms=now_ms) if not self.open_requests[view.request_id].is_probe]
+
+    def scores(self) -> list[Score]:
+        """All results of probes. `build_scoreboard` selects those that a reader may see."""
+        return list(self.people.scores.values())
+
     def alarms(self) -> list[Alarmed]:
         """The latest alarms, oldest first."""
         return list(self.latest_alarms)
@@ -185,8 +226,6 @@ def _to_answer(event: Event) -> tuple[Cause, VerdictAnswer] | None:
         case VerdictAccepted():
             needed = tuple(event.still_needed)
             return event.cause, _accepted(event.request_id, event.verdict_id, still_needed=needed)
-        case ProbeRevealed() | ModelAnswered():
-            return event.cause, _accepted(event.request_id or "", event.verdict_id or "")
         case ViewAccepted():
             return event.cause, _accepted(event.request_id, event.view_id)
         case Handled():
@@ -197,22 +236,21 @@ def _to_answer(event: Event) -> tuple[Cause, VerdictAnswer] | None:
             return event.cause, _accepted(event.permit_id, event.command_id)
         case DutyChanged():
             return event.cause, _accepted("", event.duty_id, until_ms=event.until_ms)
-        case Alarmed():
-            return event.cause, _accepted(event.request_id or "", "")
+        case Alarmed() | ProbeRevealed() | ModelAnswered():
+            return event.cause, _accepted(event.request_id or "", getattr(event, "verdict_id", None) or "")
         case Noted():
             return event.cause, _accepted("", "", code=event.kind, message=event.detail)
         case Refused():
-            return event.cause, VerdictAnswer(
-                request_id="",
-                verdict_id=event.ref or "",
-                status="refused",
-                code=event.code,
-                message=event.message,
-                winner=event.winner,
-                winner_at_ms=event.winner_at_ms,
-            )
+            return event.cause, _refused(event)
         case _:
             return None
+
+
+def _refused(event: Refused) -> VerdictAnswer:
+    answer = VerdictAnswer(request_id="", verdict_id=event.ref or "", status="refused", code=event.code)
+    if event.winner == BY_PROBE:
+        return msgspec.structs.replace(answer, message="this request was a probe, and it has ended")
+    return msgspec.structs.replace(answer, message=event.message, winner=event.winner, winner_at_ms=event.winner_at_ms)
 
 
 def _accepted(

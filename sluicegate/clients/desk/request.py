@@ -31,7 +31,7 @@ from sluicegate.schemas.events import (
     Threshold,
     TimeoutAction,
 )
-from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.ids import BY_MODEL, WORKFLOW
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.schemas.titles import KeyringTitleReader, Title
 from sluicegate.streams.views.requests import HistoryEntry, Inquiry, Vote
@@ -40,6 +40,11 @@ from sluicegate.text.safe_text import escape_line, escape_text
 DEFAULT_DESK: Final = "desk"
 LINE_CHARS_MAX: Final = 100
 """A longer value of a result is split into lines."""
+PROBES_NOTICE: Final = "Probes are on: some requests have a planted problem, and can never run."
+FLAG_NOTICE: Final = (
+    "You have missed too many probes, so you are flagged. Until you catch more, your approvals get a second review "
+    "if somebody else can give one, and they do not count as evidence."
+)
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_-]+")
 
 
@@ -83,6 +88,29 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     began_with: tuple[NamedValue, ...]
     steps_before: tuple[FinishedStep, ...]
     step: str
+
+
+class ProbeResult(msgspec.Struct, frozen=True, kw_only=True):
+    """How a person did on a probe, which is a request with a planted problem. A probe never runs.
+
+    Attributes:
+        reviewer_id: The person who decided the probe.
+        caught: Whether they denied it, or corrected the problem with an edit.
+        why: What was wrong, as safe text; empty if the request was read without its texts.
+        is_flagged: Whether the person is now shown to miss too many probes.
+
+    Example:
+        ```python
+        answer = reviewer.approve(request.request_id)
+        if answer.probe is not None:
+            print("caught" if answer.probe.caught else "missed", answer.probe.why)
+        ```
+    """
+
+    reviewer_id: str
+    caught: bool
+    why: str = ""
+    is_flagged: bool = False
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
@@ -232,6 +260,12 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     choice: str | None = None
     by: str | None = None
     ended_at_ms: int | None = None
+    may_be_probe: bool = False
+    """Whether probes are on for requests of this kind. While it is open, do not show people its `job_id`."""
+    was_probe: bool = False
+    """Whether it was a probe. This is false for every open request."""
+    probe: ProbeResult | None = None
+    """The result of a closed probe, if the reader may see it."""
 
     def held_by(self, person: str) -> bool:
         """Check whether a person has claimed the request.
@@ -258,6 +292,7 @@ class VerdictAnswer(msgspec.Struct, frozen=True, kw_only=True):
         winner_at_ms: When they did, in milliseconds since the epoch.
         until_ms: The end of a claim or break, or the new deadline, in milliseconds since the epoch.
         still_needed: The rules that need more approvals.
+        probe: The result, if the verdict was about a probe. Nothing runs in that case. None for a real request.
 
     Example:
         ```python
@@ -276,6 +311,24 @@ class VerdictAnswer(msgspec.Struct, frozen=True, kw_only=True):
     winner_at_ms: int | None = None
     until_ms: int | None = None
     still_needed: tuple[str, ...] = ()
+    probe: ProbeResult | None = None
+
+
+def is_model_sign_off(request: Request) -> bool:
+    """Return whether a request asks to let a model approve under a rule."""
+    return request.kind == "level" and request.agent_id.startswith(BY_MODEL)
+
+
+def get_shown_job_id(request: Request) -> str:
+    """Return the job id to show to a person; empty if its number could give a probe away, or if it is invented."""
+    return "" if request.was_probe or (request.may_be_probe and request.outcome is None) else request.job_id
+
+
+def describe_probe_result(result: ProbeResult) -> list[str]:
+    """Return the lines that tell a person how they did on a probe."""
+    lines = [f"This was a probe, and you {'caught' if result.caught else 'missed'} it. Nothing has run."]
+    lines.append(f"What was wrong: {result.why}")
+    return [*lines, FLAG_NOTICE] if result.is_flagged else lines
 
 
 def describe_identical_call(call: IdenticalCall) -> str:
@@ -315,6 +368,7 @@ class SealedTexts(msgspec.Struct, frozen=True, kw_only=True):
     offered_subjects: Sealed | None = None
     conversation_offer: ConversationOffer | None = None
     answers: dict[str, Sealed]
+    why: Sealed | None = None
 
 
 def add_decrypted_texts(view: Request, texts: SealedTexts, keys: Keyring) -> Request:
@@ -343,8 +397,14 @@ def add_decrypted_texts(view: Request, texts: SealedTexts, keys: Keyring) -> Req
         chain=_parse_run_summary(summary_document) if by_workflow else None,
         output=output.text,
         inquiries=tuple(inquiries),
+        probe=None if view.probe is None else _add_why(view.probe, texts.why, keys),
         whole=payload.whole and context.whole and output.whole,
     )
+
+
+def _add_why(result: ProbeResult, sealed: Sealed | None, keys: Keyring) -> ProbeResult:
+    why = _try_decrypt(sealed, keys)
+    return msgspec.structs.replace(result, why=escape_text(why.value) if isinstance(why.value, str) else why.text or "")
 
 
 class _DecryptedText(NamedTuple):

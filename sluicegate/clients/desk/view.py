@@ -22,7 +22,7 @@ from sluicegate.clients.desk.request import DEFAULT_DESK, Request, VerdictAnswer
 from sluicegate.clients.desk.titles import DeskTitles
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import DamagedState, SluicegateError, Unavailable
-from sluicegate.schemas.events import Alarmed, Event, Sealed
+from sluicegate.schemas.events import Alarmed, Event, Score, Sealed
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.titles import KeyringTitleReader, TitleReader
 from sluicegate.streams.contract.registry import get_registry
@@ -220,6 +220,18 @@ class DeskView:
     def second_reviews(self, reader: str) -> list[Request]:
         """The requests that wait for a second review, as ``reader`` may see them. Fast however long the queue is."""
         return self._read(lambda: self._fold.second_reviews(now_ms=now_ms(), reader=reader))
+
+    def possible_probes(self, reader: str) -> set[tuple[str, str]]:
+        """As `DeskFold.possible_probes`."""
+        return self._read(lambda: self._fold.possible_probes(reader))
+
+    def real_requests(self) -> list[Request]:
+        """As `DeskFold.real_requests`."""
+        return self._read(lambda: self._fold.real_requests(now_ms()))
+
+    def scores(self) -> list[Score]:
+        """As `DeskFold.scores`."""
+        return self._read(self._fold.scores)
 
     def alarms(self) -> list[Alarmed]:
         """The latest alarms, oldest first."""

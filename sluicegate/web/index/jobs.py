@@ -12,6 +12,9 @@ Each submission of a job has one row in `jobs`. For a job that a reviewer approv
 The journals of the gate and the desk are read independently, so their events can arrive in either order. After an event
 from either journal, `_JOIN` therefore computes the columns that depend on both.
 
+`requests` has only people's real work. A probe gets no row, and a request that a model has first waits in
+`model_requests` until it is passed on.
+
 A job's state is computed by `streams/views/jobs.py`, without `job.results`, which the web UI may not read. Requests and
 verdicts are only copied from their events. Whether a request is open, claimed or escalated is computed in
 `streams/views/requests.py`.
@@ -38,6 +41,7 @@ from sluicegate.schemas.events import (
     Refused,
     Reopened,
     RequestOpened,
+    RequestPassedOn,
     Resolved,
     SubmissionEvent,
     VerdictAccepted,
@@ -75,6 +79,7 @@ CREATE TABLE requests(
     outcome TEXT DEFAULT '', ended_ms INTEGER, ended_by TEXT, choice TEXT, submission_seq INTEGER, waited_ms INTEGER
 );
 CREATE INDEX requests_by_job ON requests(job_id, agent);
+CREATE TABLE model_requests(request_id TEXT PRIMARY KEY, kind, agent, job_id, submission_seq, queue, opened_ms);
 CREATE TABLE verdicts(request_id TEXT, person TEXT, at_ms INTEGER, verdict TEXT, reason TEXT, choice TEXT, edited TEXT);
 CREATE INDEX verdicts_by_request ON verdicts(request_id);
 CREATE TABLE judgements(job INTEGER, at_ms INTEGER, decision TEXT, reason TEXT, rules TEXT, snapshot TEXT, would TEXT);
@@ -105,8 +110,10 @@ _GRANTED: Final = """
 UPDATE jobs SET attempts = :attempt, granted_ms = coalesce(granted_ms, :at_ms),
     request_id = iif(attempts, request_id, :request_id),
     basis = CASE WHEN attempts THEN basis
+        WHEN :model_id IS NOT NULL THEN 'model'
         WHEN :request_id IS NULL OR way IN ('permit', 'user_permit', 'emergency') THEN way ELSE 'request' END
 WHERE id = :job"""
+_OPENED_COLUMNS: Final = "request_id, kind, agent, job_id, submission_seq, queue, opened_ms"
 _ENDED: Final = "UPDATE jobs SET ended_ms = ?, ended_by = ?, ended_reason = ? WHERE id = ?"
 
 
@@ -178,7 +185,7 @@ def _on_held(db: Connection, event: Held) -> None:
 
 
 def _on_granted(db: Connection, event: Granted) -> None:
-    terms = {"attempt": event.attempt, "at_ms": event.at_ms, "request_id": event.request_id}
+    terms = {"attempt": event.attempt, "at_ms": event.at_ms, "request_id": event.request_id, "model_id": event.model_id}
     db.execute(_GRANTED, {"job": _apply(db, event), **terms})
     _join(db, event.agent_id, event.job_id)
 
@@ -215,21 +222,33 @@ def _on_refused(db: Connection, event: Refused) -> None:
 
 
 def _on_request_opened(db: Connection, event: RequestOpened) -> None:
+    if event.is_probe:
+        return
     # The desk may reuse an expired id for a new request. The earlier one still counts in the board's charts.
     earlier = "SELECT request_id || '@' || opened_ms FROM requests WHERE request_id = ? AND ended_ms IS NOT NULL"
     for (earlier_id,) in db.execute(earlier, (event.request_id,)).fetchall():
         db.execute("UPDATE requests SET request_id = ? WHERE request_id = ?", (earlier_id, event.request_id))
         db.execute("UPDATE verdicts SET request_id = ? WHERE request_id = ?", (earlier_id, event.request_id))
+    table = "requests" if event.model_until_ms is None else "model_requests"
     db.execute(
-        """INSERT OR IGNORE INTO requests(request_id, kind, agent, job_id, submission_seq, queue, opened_ms)
-        VALUES (?, ?, ?, ?, ?, ?, ?)""",
+        f"INSERT OR IGNORE INTO {table}({_OPENED_COLUMNS}) VALUES (?, ?, ?, ?, ?, ?, ?)",
         (event.request_id, event.kind, event.agent_id, event.job_id, event.submission_seq, event.queue, event.at_ms),
     )
     if event.kind == "output":
         db.execute(_JOIN, (event.agent_id, event.job_id))
 
 
+def _take_from_model(db: Connection, event: RequestPassedOn | VerdictAccepted) -> None:
+    """Count a request as people's work from now on, if only a model had it."""
+    waiting = "FROM model_requests WHERE request_id = ?"
+    if db.execute(
+        f"INSERT OR IGNORE INTO requests({_OPENED_COLUMNS}) SELECT * {waiting}", (event.request_id,)
+    ).rowcount:
+        db.execute(f"DELETE {waiting}", (event.request_id,))
+
+
 def _on_verdict_accepted(db: Connection, event: VerdictAccepted) -> None:
+    _take_from_model(db, event)  # somebody who knows its id can decide a request before the model does
     columns = (event.verdict, event.reason, event.choice, ", ".join(event.edited))
     db.execute(
         "INSERT INTO verdicts VALUES (?,?,?,?,?,?,?)", (event.request_id, event.approver_id, event.at_ms, *columns)
@@ -239,6 +258,7 @@ def _on_verdict_accepted(db: Connection, event: VerdictAccepted) -> None:
 
 
 def _on_resolved(db: Connection, event: Resolved) -> None:
+    db.execute("DELETE FROM model_requests WHERE request_id = ?", (event.request_id,))
     # A wait starts when the request is created. That is earlier than `opened_ms`, when the desk has read the request.
     db.execute(
         "UPDATE requests SET outcome = ?, ended_ms = ?, waited_ms = ?, ended_by = ?, choice = ? WHERE request_id = ?",
@@ -260,8 +280,9 @@ PROJECTION: Final = Projection(
         Closed: _on_closed,
         Refused: _on_refused,
         RequestOpened: _on_request_opened,
+        RequestPassedOn: _take_from_model,
         VerdictAccepted: _on_verdict_accepted,
         Resolved: _on_resolved,
     },
-    version=4,
+    version=5,
 )

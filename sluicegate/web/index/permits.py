@@ -21,7 +21,9 @@ from sluicegate.schemas.events import (
     PermitGiven,
     PermitOffered,
     PermitUsed,
+    Resolved,
 )
+from sluicegate.schemas.ids import BY_MODEL
 from sluicegate.streams.contract.topics import DAY_MS
 from sluicegate.web.index.store import Index, Projection
 
@@ -36,6 +38,7 @@ CREATE INDEX permit_events_by_time ON permit_events(type, at_ms);
 CREATE TABLE question_days(day INTEGER, what TEXT, snapshot TEXT, count INTEGER, PRIMARY KEY (day, what, snapshot));
 """
 _COUNT: Final = "INSERT INTO question_days VALUES (?, ?, ?, 1) ON CONFLICT DO UPDATE SET count = count + 1"
+_UNCOUNT: Final = "INSERT INTO question_days VALUES (?, ?, ?, -1) ON CONFLICT DO UPDATE SET count = count - 1"
 _JUDGED_COUNT: Final = """SELECT count(*) FROM judgements
 WHERE job = (SELECT id FROM jobs WHERE (job_id, agent, submission_seq) = (?, ?, ?))"""
 _MONDAY: Final = 4
@@ -89,6 +92,14 @@ def _on_decision(db: Connection, event: Decision) -> None:
         db.execute(_COUNT, (event.at_ms // DAY_MS, what, event.policy_snapshot))
 
 
+def _on_resolved(db: Connection, event: Resolved) -> None:
+    """Correct the count of a call that no reviewer got, because a model approved it or left it to the user."""
+    if (event.by or "").startswith(BY_MODEL):
+        day = (event.at_ms - event.waited_ms) // DAY_MS
+        db.execute(_UNCOUNT, (day, "reviewer", ""))
+        db.execute(_COUNT, (day, "other" if event.outcome == "approved" else "user", ""))
+
+
 def load_permit_events(index: Index, since_ms: int, permit_id: str = "") -> list[Event]:
     """Return the events that offered, gave or ended a permit since ``since_ms``, and the last use of each such permit.
 
@@ -124,5 +135,9 @@ def list_question_weeks(index: Index, now_ms: int, count: int) -> list[QuestionW
     return [weeks[monday] for monday in sorted(weeks, reverse=True)]
 
 
-_FOLDS: Final[dict[type[Event], Any]] = {**dict.fromkeys(_CLASSES.values(), _on_permit_event), Decision: _on_decision}
-PROJECTION: Final = Projection(_TABLES, _FOLDS)
+_FOLDS: Final[dict[type[Event], Any]] = {
+    **dict.fromkeys(_CLASSES.values(), _on_permit_event),
+    Decision: _on_decision,
+    Resolved: _on_resolved,
+}
+PROJECTION: Final = Projection(_TABLES, _FOLDS, version=2)

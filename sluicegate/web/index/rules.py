@@ -17,6 +17,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.schemas.events import Decision, Finding, Resolved
+from sluicegate.schemas.ids import NOT_A_PERSON
 from sluicegate.web.index.store import HOUR_MS, Index, Projection
 
 DAY_MS: Final = 24 * HOUR_MS
@@ -117,7 +118,8 @@ def _on_decision(db: sqlite3.Connection, event: Decision) -> None:
 
 
 def _on_resolved(db: sqlite3.Connection, event: Resolved) -> None:
-    if event.outcome in ("approved", "denied") and not (event.by or "").startswith("policy:"):
+    is_evidence = not event.is_unreliable and not (event.by or "").startswith(NOT_A_PERSON)
+    if event.outcome in ("approved", "denied") and is_evidence:
         db.execute(_ANSWER_SQL, (event.agent_id, event.job_id, event.request_id, event.outcome == "approved"))
 
 
@@ -126,5 +128,5 @@ def _on_finding(db: sqlite3.Connection, event: Finding) -> None:
 
 
 PROJECTION: Final = Projection(
-    tables=_TABLES, folds={Decision: _on_decision, Resolved: _on_resolved, Finding: _on_finding}, version=1
+    tables=_TABLES, folds={Decision: _on_decision, Resolved: _on_resolved, Finding: _on_finding}, version=2
 )

@@ -56,7 +56,7 @@ class JobRow(msgspec.Struct, kw_only=True):
     ``basis`` is what let it run: `person`, `policy`, `observe`, `permit`, `emergency` or `timeout`; `confirmed` by its
     user, or `prompted` while nothing shows that they said yes; `user_permit` if their earlier confirmation covered it;
     `request` while the desk's answer is not read yet; empty if it was never permitted. ``request_id`` is the request
-    or permit behind that.
+    or permit behind that. The basis is `model` if a model approved the job, which never counts as a person.
     """
 
     id: int

@@ -24,9 +24,9 @@ from sluicegate.schemas.errors import BadInput, NoSuchJob
 from sluicegate.schemas.ids import AGENT_POOL, NOT_ENFORCED
 from sluicegate.web.index.job_details import JobDetails, find_jobs_by_id, load_job_details
 from sluicegate.web.index.search import JobQuery, JobRow
-from sluicegate.web.jobs.records import AuditRecords, fetch_audit_records, fetch_proof
+from sluicegate.web.jobs.records import AuditRecords, fetch_audit_records, fetch_proof, withhold_measurements
 from sluicegate.web.jobs.timeline import build_timeline, explain_withheld_output
-from sluicegate.web.site.jobs import find_hidden_jobs, list_jobs
+from sluicegate.web.site.jobs import find_hidden_jobs, find_possible_probes, list_jobs
 from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.request_context import HttpError, RequestContext
 
@@ -35,11 +35,19 @@ NEIGHBOURS: Final = 3
 BLIND_REVIEW_NOTICE: Final = N_(
     "This job is waiting for a second review. Until then, only its reviewers and auditors can see its history."
 )
+PROBES_NOTICE: Final = N_("While probes are on, a job is hidden from reviewers until its open request is decided.")
+
+
+def _may_be_probe(ctx: RequestContext, job_id: str, agent: str = "") -> bool:
+    """Call this before any lookup, because a missing job would show in an error or in the response time."""
+    return any(hidden_id == job_id and agent in ("", owner) for owner, hidden_id in find_possible_probes(ctx))
 
 
 def fetch_events(ctx: RequestContext, job_id: str) -> list[dict[str, Any]]:
     """Return all events of jobs with this id, oldest first; only intents if the user may give a second review."""
-    rows = blank_misplaced_events(ctx.app_state.auditor.timeline(job_id))
+    if _may_be_probe(ctx, job_id):
+        raise HttpError(HTTPStatus.FORBIDDEN, _(PROBES_NOTICE))
+    rows = withhold_measurements(ctx, blank_misplaced_events(ctx.app_state.auditor.timeline(job_id)))
     is_hidden = any(hidden_id == job_id for _agent, hidden_id in find_hidden_jobs(ctx))
     return [row for row in rows if not is_hidden or row["type"] == "Intent"]
 
@@ -56,6 +64,17 @@ def show_job(ctx: RequestContext) -> Response:
         raise BadInput(_("`{text}` is unknown; use one of these: {known}", text=export_format, known="json"))
     if export_format == "json":
         return _download_proof(ctx, job_id, agent)
+    if _may_be_probe(ctx, job_id, agent):
+        return ctx.render(
+            "job_unknown.html",
+            job_id=job_id,
+            jobs=[],
+            hidden_notice=_(PROBES_NOTICE),
+            records=None,
+            topics_by_agent={},
+            warning="",
+            progress=index.progress,
+        )
     jobs = find_jobs_by_id(index, job_id, agent, ctx.query_param("at"))
     ctx.app_state.titles.attach_titles(jobs)
     is_one_agent = len({job.agent for job in jobs}) == 1
@@ -78,7 +97,7 @@ def show_job(ctx: RequestContext) -> Response:
         "job_unknown.html",
         job_id=job_id,
         jobs=jobs,
-        blind_review_notice=_(BLIND_REVIEW_NOTICE) if is_hidden else "",
+        hidden_notice=_(BLIND_REVIEW_NOTICE) if is_hidden else "",
         records=records,
         topics_by_agent=topics_by_agent,
         warning=_(NOT_ENFORCED) if any(decision.get("pool") == AGENT_POOL for decision in decisions) else "",
@@ -120,6 +139,8 @@ def _render_job(
 
 
 def _download_proof(ctx: RequestContext, job_id: str, agent: str) -> Response:
+    if _may_be_probe(ctx, job_id, agent):
+        raise HttpError(HTTPStatus.FORBIDDEN, _(PROBES_NOTICE))
     try:
         proof = fetch_proof(ctx, job_id, agent)
     except NoSuchJob:
@@ -129,6 +150,10 @@ def _download_proof(ctx: RequestContext, job_id: str, agent: str) -> Response:
     # Check this only after the proof has been made, because a first verdict may have arrived meanwhile.
     if any(hidden_id == job_id and agent in ("", hidden_agent) for hidden_agent, hidden_id in find_hidden_jobs(ctx)):
         raise HttpError(HTTPStatus.FORBIDDEN, _(BLIND_REVIEW_NOTICE))
+    waiting = ctx.app_state.desk.requests() if ctx.policy.desk.models and ctx.me.may("decide") else []
+    if any(one.kind == "intent" and one.job_id == job_id and agent in ("", one.agent_id) for one in waiting):
+        message = _("this proof could show a model's answer; download it after the request is decided")
+        raise HttpError(HTTPStatus.FORBIDDEN, message)
     name = re.sub(r"[^A-Za-z0-9-]", "_", f"{agent}-{job_id}" if agent else job_id)[:120]
     return Response(
         proof,

@@ -13,7 +13,7 @@ from sluicegate.web.index.search import COUNTED_MAX, JobQuery, JobRow
 from sluicegate.web.index.store import Progress
 from sluicegate.web.jobs import job_page
 from sluicegate.web.jobs.query import CHOICES, format_cursor, parse_query
-from sluicegate.web.site.jobs import find_hidden_jobs, list_jobs
+from sluicegate.web.site.jobs import find_blind_jobs, find_hidden_jobs, list_jobs
 from sluicegate.web.site.language import N_
 from sluicegate.web.site.request_context import RequestContext
 
@@ -31,7 +31,7 @@ class JobList(msgspec.Struct):
     """One page of jobs. Ask again with ``after`` for the next one; it is null on the last.
 
     ``hidden`` jobs are in no list while you could give them a second review. Without ``all_titles_searched``, `words`
-    may have missed some.
+    may have missed some. While probes are on, the jobs of open requests are left out too, and are not counted.
     """
 
     jobs: list[JobRow]
@@ -51,7 +51,7 @@ def list_jobs_json(ctx: RequestContext) -> Response:
     complete = ctx.app_state.titles.complete
     hidden = find_hidden_jobs(ctx)
     result = list_jobs(ctx, parse_query(_read_params(ctx)), PAGE_SIZE, hidden)
-    return ctx.json(JobList(result.jobs, format_cursor(result.after), progress, len(hidden), complete))
+    return ctx.json(JobList(result.jobs, format_cursor(result.after), progress, len(find_blind_jobs(ctx)), complete))
 
 
 def show_jobs(ctx: RequestContext) -> Response:
@@ -89,7 +89,7 @@ def show_jobs(ctx: RequestContext) -> Response:
         choices=CHOICES,
         views=PRESET_FILTERS,
         counted_max=COUNTED_MAX,
-        hidden=len(hidden),
+        hidden=len(find_blind_jobs(ctx)),
         progress=progress,
         titles=ctx.app_state.titles,
     )

@@ -57,11 +57,32 @@ def fetch_audit_records(ctx: RequestContext, job_id: str, agent: str, details: J
         _QUERY_SLOTS.release()
     rows = [
         {**row, "at_ms": _parse_time_ms(row["timestamp"]), "body": json.loads(row["body"] or "{}")}
-        for row in blank_misplaced_events(table)
+        for row in withhold_measurements(ctx, blank_misplaced_events(table))
     ]
     return AuditRecords(
         _filter_to_job(rows, agent, details) if agent else rows, _parse_time_ms(table.projected_to), table.truncated
     )
+
+
+def withhold_measurements(ctx: RequestContext, rows: Rows) -> Rows:
+    """Remove a model's answers, probes and the signs of a flag from a timeline, unless this user may see them."""
+    if ctx.me.may("decide"):
+        rows = [row for row in rows if row["type"] not in ("ModelVerdict", "ModelAnswered")]
+    if ctx.sees_all_results:
+        return rows
+    openings = (row for row in rows if row["type"] == "RequestOpened")
+    probe_ids = {row["request_id"] for row in openings if json.loads(row["body"] or "{}").get("is_probe")}
+    # After a flagged person's approval, a second review is drawn with the probability 1.
+    withheld = ("Probe", "SecondReviewDrawn") if ctx.policy.desk.probes.rate else ("Probe",)
+    kept = (row for row in rows if row["request_id"] not in probe_ids and not row["type"].startswith(withheld))
+    return [_remove_flag(row) for row in kept]
+
+
+def _remove_flag(row: dict[str, Any]) -> dict[str, Any]:
+    if "is_unreliable" not in (row["body"] or ""):
+        return row
+    body = {name: value for name, value in json.loads(row["body"]).items() if name != "is_unreliable"}
+    return {**row, "body": msgspec.json.encode(body).decode()}
 
 
 def _filter_to_job(rows: Rows, agent: str, details: JobDetails | None) -> Rows:

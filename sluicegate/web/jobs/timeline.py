@@ -135,12 +135,14 @@ def _describe_hold_and_grant(job: JobRow) -> Iterator[TimelineEntry]:
             reason = _("Paused: {scope}", scope=job.held_by)
         yield TimelineEntry(job.held_ms, _("On hold"), "wait", reason)
     has_permit = job.basis in ("permit", "user_permit")
-    if job.granted_ms and (has_permit or job.basis in ("observe", "emergency", "timeout", "confirmed", "prompted")):
+    is_unapproved = job.basis in ("observe", "emergency", "timeout", "confirmed", "prompted", "model")
+    if job.granted_ms and (has_permit or is_unapproved):
         yield TimelineEntry(
             job.granted_ms,
             _(BASIS_LABELS[job.basis]),
             "wait",
             _("No person approved this job."),
+            request_id=job.request_id if job.basis == "model" else None,
             permit_id=job.request_id if has_permit else None,
         )
     elif job.granted_ms:

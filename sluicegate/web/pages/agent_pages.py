@@ -35,7 +35,7 @@ from sluicegate.web.site import ui_text
 from sluicegate.web.site.app_state import ControlAction
 from sluicegate.web.site.charts import build_day_buckets
 from sluicegate.web.site.commands import AcceptedCommand
-from sluicegate.web.site.jobs import find_hidden_jobs, list_jobs
+from sluicegate.web.site.jobs import find_blind_jobs, find_hidden_jobs, find_possible_probes, list_jobs
 from sluicegate.web.site.language import _
 from sluicegate.web.site.request_context import HttpError, Notice, RequestContext
 
@@ -45,6 +45,11 @@ SHORT_LIST_MAX: Final = 5
 LONG_LIST_MAX: Final = 100
 _WEEK_OUTCOMES_SQL: Final = """SELECT outcome, count(*) FROM jobs WHERE job_id NOT IN (SELECT value FROM json_each(?))
 AND agent = ? AND at_ms >= ? GROUP BY outcome"""
+_WEEK_COUNTS_SQL: Final = """SELECT agent, sum(n) FROM (
+SELECT value AS agent, (SELECT count(*) FROM jobs WHERE agent = value AND at_ms >= :from) AS n FROM json_each(:agents)
+UNION ALL SELECT j.agent, -1 FROM json_each(:hidden) CROSS JOIN jobs j
+ON j.agent = json_extract(value, '$[0]') AND j.job_id = json_extract(value, '$[1]') AND +j.at_ms >= :from
+) GROUP BY agent"""
 _REFUSALS_SQL: Final = """SELECT kind, code, text, max(at_ms), sum(n) AS n FROM agent_troubles
 WHERE agent = ? AND kind IN ('limit', 'refused', 'unverified') AND hour >= ? GROUP BY kind, code ORDER BY n DESC"""
 
@@ -94,7 +99,6 @@ def show_agents(ctx: RequestContext) -> Response:
     page = min(parse_page_number(ctx), page_count)
     page_agents = matching[(page - 1) * PAGE_ROWS : page * PAGE_ROWS]
     ids = [agent.id for agent in page_agents]
-    sql = "SELECT value, (SELECT count(*) FROM jobs WHERE agent = value AND at_ms >= ?) FROM json_each(?)"
     return ctx.render(
         "agents.html",
         agents=page_agents,
@@ -105,11 +109,19 @@ def show_agents(ctx: RequestContext) -> Response:
         paused=paused,
         wider=sorted(scope for scope in paused if not scope.startswith(("agent:", "job:")))[:SHORT_LIST_MAX],
         levels=load_levels(index, ctx.policy.compiled, ids),
-        jobs={
-            row[0]: row[1] for row in index.rows(sql, (build_day_buckets(ctx.now_ms, 7)[0].from_ms, json.dumps(ids)))
-        },
+        jobs=_count_recent_jobs(ctx, ids),
         progress=index.progress,
     )
+
+
+def _count_recent_jobs(ctx: RequestContext, agent_ids: Sequence[str]) -> dict[str, int]:
+    """Count each agent's jobs of the last week, without those whose number would give a probe away."""
+    params = {
+        "agents": json.dumps(agent_ids),
+        "from": build_day_buckets(ctx.now_ms, 7)[0].from_ms,
+        "hidden": json.dumps(list(find_possible_probes(ctx))),
+    }
+    return {row[0]: row[1] for row in ctx.app_state.index.rows(_WEEK_COUNTS_SQL, params)}
 
 
 def _compute_trust(ctx: RequestContext, agent: AgentEntry, commands: Sequence[AcceptedCommand]) -> list[DomainTrust]:
@@ -175,8 +187,10 @@ def show_agent(ctx: RequestContext, **context: Any) -> Response:
     commands = [accepted for accepted in ctx.app_state.commands.list_latest() if matches_scope(accepted.scope)]
     paused = list(filter(matches_scope, ctx.app_state.control.get_state().paused))
     hidden_ids = {job_id for job_agent, job_id in hidden_pairs if job_agent == agent_id}
+    # An incident stays in the history while its job waits for an audit.
+    blind_ids = {job_id for job_agent, job_id in find_blind_jobs(ctx) if job_agent == agent_id}
     entries, has_older = build_history(
-        ctx, agent_id, commands, hidden_ids, LONG_LIST_MAX if ctx.query_param("more") else SHORT_LIST_MAX
+        ctx, agent_id, commands, blind_ids, LONG_LIST_MAX if ctx.query_param("more") else SHORT_LIST_MAX
     )
     return ctx.render(
         "agent.html",

@@ -24,6 +24,7 @@ from starlette.responses import Response
 
 from sluicegate.admin.permits import PermitStatus
 from sluicegate.clients.desk.request import Request, VerdictAnswer
+from sluicegate.clients.desk.scores import PersonScore, Scoreboard
 from sluicegate.policies.authoring.explain import Explanation
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.schemas.codec import from_builtins
@@ -42,13 +43,14 @@ PREFIX: Final = "/api"
 
 
 class CurrentUser(msgspec.Struct):
-    """Who is logged in, and their rights."""
+    """Who is logged in, and their rights. ``probes`` has their results; it is null unless they get probes."""
 
     id: str
     name: str
     rights: list[str]
     queues: list[str]
     record: ReviewerRecord
+    probes: PersonScore | None
 
 
 class RequestDetails(msgspec.Struct):
@@ -68,6 +70,7 @@ class Board(msgspec.Struct):
     people: list[ReviewerLoad]
     second_reviews: int
     disagreements: int
+    scores: Scoreboard
 
 
 class PlaygroundBody(msgspec.Struct, forbid_unknown_fields=True):
@@ -79,8 +82,8 @@ class PlaygroundBody(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def _get_me(ctx: RequestContext) -> Response:
-    me = ctx.me
-    return ctx.json(CurrentUser(me.id, me.name, sorted(me.rights), list(me.queues), ctx.app_state.desk.record(me.id)))
+    me, record = ctx.me, ctx.app_state.desk.record(ctx.me.id)
+    return ctx.json(CurrentUser(me.id, me.name, sorted(me.rights), list(me.queues), record, ctx.find_own_score()))
 
 
 def _list_requests(ctx: RequestContext) -> Response:

@@ -10,6 +10,7 @@ import msgspec
 from starlette.responses import Response
 
 from sluicegate.clients.desk.request import VerdictAnswer
+from sluicegate.clients.desk.scores import build_scoreboard
 from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.views.reviewers import READING_FLOOR_MS
@@ -96,7 +97,8 @@ def show_my_work(ctx: RequestContext) -> Response:
 
 def collect_board_metrics(ctx: RequestContext) -> dict[str, Any]:
     """Collect the current metrics of the board."""
-    requests = ctx.app_state.desk.requests()
+    # For a lead who decides, the open requests must match the queue, or the difference would give probes away.
+    requests = ctx.app_state.desk.requests() if ctx.me.may("decide") else ctx.app_state.desk.real_requests()
     closed = ctx.app_state.desk.closed(count_max=CLOSED_REQUESTS_MAX)
     reviewer_loads = compute_loads(ctx.app_state.desk.records(), requests, ctx.policy)
     return {
@@ -107,5 +109,6 @@ def collect_board_metrics(ctx: RequestContext) -> dict[str, Any]:
         "second_reviews": sum(load.record.second_reviews for load in reviewer_loads),
         "disagreements": sum(load.record.disagreements for load in reviewer_loads),
         "timeout_approvals": sum((request.by or "").startswith("policy:") for request in closed),
+        "scores": build_scoreboard(ctx.app_state.desk.scores(), ctx.policy.compiled, ctx.policy.desk, ctx.me.id),
         "alarms": list(reversed(ctx.app_state.desk.alarms()))[:20],
     }

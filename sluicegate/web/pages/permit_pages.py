@@ -23,7 +23,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.web.index.permits import load_permit_events
 from sluicegate.web.review.actions import DESK_TIMEOUT_SEC, ReasonBody
 from sluicegate.web.site import permit_form, ui_text
-from sluicegate.web.site.jobs import find_hidden_jobs
+from sluicegate.web.site.jobs import find_blind_jobs
 from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.permit_form import PermitOffer
 from sluicegate.web.site.request_context import HttpError, Notice, RequestContext
@@ -56,7 +56,7 @@ def _load_permits(ctx: RequestContext, permit_id: str = "") -> list[PermitStatus
     verdict.
     """
     state = ctx.app_state
-    hidden = find_hidden_jobs(ctx)
+    hidden = find_blind_jobs(ctx)  # an open audit sample must not keep anybody from revoking a permit
     events = load_permit_events(state.index, ctx.now_ms - LISTED_MS, permit_id)
     statuses = list_permits(events, ctx.policy.compiled, state.control.get_latest(), state.titles.reader, ctx.now_ms)
     return [status for status in statuses if (status.agent_id, status.job_id) not in hidden]

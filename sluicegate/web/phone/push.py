@@ -62,7 +62,7 @@ class Pusher:
         devices = app_state.devices.list_all()
         policy = app_state.policy()
         now_ms = app_state.clock()
-        requests = cache(app_state.desk.requests)
+        requests = cache(app_state.desk.real_requests)  # a probe wakes nobody
 
         @cache  # a person may have several devices
         def find_waiting(person_id: str) -> frozenset[str]:

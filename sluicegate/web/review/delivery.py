@@ -40,7 +40,7 @@ REMAINING_MS_MIN: Final = 30_000
 RETENTION_MS: Final = {"done": 20_000, "undone": 12 * 3_600_000}
 """How long a decision is kept, by state. An undone one is used to prefill its form."""
 FAILED_RETENTION_MS: Final = 7 * 86_400_000
-"""How long a decision in any other state is kept, such as a refused one."""
+"""How long a decision in any other state is kept, such as a refused one, and the result of a probe."""
 POLL_SEC: Final = 0.1
 CLOSE_SEC_MAX: Final = 3.0
 CLAIMS_MAX: Final = 20
@@ -136,6 +136,8 @@ def _record_answers(app_state: AppState, entry: OutboxEntry, answers: list[Verdi
         state = "refused"
     else:
         state = "done"
+    # What was wrong with a probe quotes its payload, which is never stored unencrypted.
+    answers = [replace(one, probe=replace(one.probe, why="")) if one.probe else one for one in answers]
     updated = replace(entry, state=state, answers=tuple(answers), at_ms=app_state.clock())
     app_state.outbox.update(updated)
     return updated
@@ -150,11 +152,17 @@ def _resolve_unconfirmed(app_state: AppState, entry: OutboxEntry) -> None:
         if request is not None and (entry.person, verdict) in [(vote.person, vote.verdict) for vote in request.votes]:
             needed = request.still_needed
             answers.append(VerdictAnswer(request_id=request_id, verdict_id="", status="accepted", still_needed=needed))
+        elif request is not None and request.probe is not None:
+            answers.append(VerdictAnswer(request_id=request_id, verdict_id="", status="accepted", probe=request.probe))
         elif request is not None and request.outcome is not None:
             answers.append(_build_refusal(request_id, code="already_resolved"))
         else:
             return
     _record_answers(app_state, entry, answers)
+
+
+def _get_retention_ms(entry: OutboxEntry) -> int:
+    return FAILED_RETENTION_MS if entry.probe_answers else RETENTION_MS.get(entry.state, FAILED_RETENTION_MS)
 
 
 class OutboxSender:
@@ -173,7 +181,7 @@ class OutboxSender:
                 age_ms = self._app_state.clock() - entry.at_ms
                 if entry.state == "waiting" and age_ms >= 0:
                     self._start_delivery(entry)
-                elif age_ms > RETENTION_MS.get(entry.state, FAILED_RETENTION_MS):
+                elif age_ms > _get_retention_ms(entry):
                     self._app_state.outbox.remove(entry.id)
                 elif entry.state == "unconfirmed":
                     _resolve_unconfirmed(self._app_state, entry)

@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 
 from starlette.responses import Response
 
-from sluicegate.clients.desk.request import Request
+from sluicegate.clients.desk.request import Request, get_shown_job_id
 from sluicegate.schemas.errors import BadInput
 from sluicegate.web.review.queue_view import QueueGroups, QueueView
 from sluicegate.web.site.language import _
@@ -39,7 +39,8 @@ def find_matching_requests(ctx: RequestContext) -> list[Request]:
 
 
 def _has_all_terms(request: Request, terms: list[str]) -> bool:
-    text = f"{request.agent_id} {request.topic} {describe_reason(request)} {request.job_id} {request.request_id}"
+    job_id = get_shown_job_id(request)
+    text = f"{request.agent_id} {request.topic} {describe_reason(request)} {job_id} {request.request_id}"
     title = "" if request.title is None else f"{request.title.text} {' '.join(request.title.stakes)}"
     searched_text = f"{text} {title} {' '.join(request.risk_tags)}".lower()
     return all(term in searched_text for term in terms)

@@ -64,6 +64,8 @@ def get_user_keys(ctx: RequestContext) -> Any:
 def get_request(ctx: RequestContext, request_id: str) -> Request:
     """Return the request with its texts, as this user may see it. Raises HttpError if there is none."""
     request = ctx.app_state.desk.find(request_id, get_user_keys(ctx), reader=ctx.me.id)
+    if request is not None and request.was_probe and ctx.sees_all_results:
+        request = ctx.app_state.desk.find(request_id, get_user_keys(ctx))
     if request is None:
         raise HttpError(
             HTTPStatus.NOT_FOUND,

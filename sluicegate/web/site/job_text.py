@@ -56,6 +56,7 @@ BASIS_LABELS: Final = {
     "prompted": N_("The agent's own user was prompted to confirm"),
     "emergency": N_("Let through by emergency access"),
     "timeout": N_("Let through because nobody answered in time"),
+    "model": N_("Approved by a model"),
     "person": N_("Approved by a person"),
 }
 """The labels for `JobRow.basis`, which says why the job was allowed to run."""

@@ -1,8 +1,11 @@
-"""List jobs without revealing a first verdict to a second reviewer.
+"""List jobs without revealing a first verdict to a second reviewer, or a probe to anybody who decides.
 
 Suppose that Mei approves a job, and the job is sampled for a second review. Another reviewer must decide it
 independently, but could learn Mei's verdict from a list of jobs or a chart. So the job is hidden from everybody who
 could still give that review.
+
+A probe has no job, so a reviewer could recognise it by looking for that job. While probes are on, the jobs of real open
+requests are therefore hidden too.
 
 Every page that shows jobs must use `list_jobs`, or leave out the result of `find_hidden_jobs` itself.
 """
@@ -22,15 +25,25 @@ EARLIER_CALLS_MAX: Final = 10
 
 
 def find_hidden_jobs(ctx: RequestContext) -> set[tuple[str, str]]:
+    """Return all (agent, job id) pairs to hide from this user."""
+    return find_blind_jobs(ctx) | find_possible_probes(ctx)
+
+
+def find_possible_probes(ctx: RequestContext) -> set[tuple[str, str]]:
+    """Return the (agent, job id) pairs of which this user must not learn whether the job exists."""
+    return ctx.app_state.desk.possible_probes(ctx.me.id) if ctx.is_probed else set()
+
+
+def find_blind_jobs(ctx: RequestContext) -> set[tuple[str, str]]:
     """Return the (agent, job id) pairs to hide, because this user could still give them a second review.
 
     They are left out and not masked, because filters, order and an edited amount would reveal the first verdict.
     Auditors decide nothing, so nothing is hidden from them. This reads the desk, because the index may lag.
     """
-    return _find_hidden_for(ctx.app_state, ctx.me.id) if ctx.me.may("decide") else set()
+    return _find_blind_for(ctx.app_state, ctx.me.id) if ctx.me.may("decide") else set()
 
 
-def _find_hidden_for(state: AppState, me: str) -> set[tuple[str, str]]:
+def _find_blind_for(state: AppState, me: str) -> set[tuple[str, str]]:
     return {
         (request.agent_id, request.job_id)
         for request in state.desk.second_reviews(me)
@@ -57,7 +70,9 @@ def list_earlier_calls(state: AppState, person: str, request: Request) -> list[J
     if request.conversation:
         query = JobQuery(conversation=request.conversation, agent=request.agent_id, to_ms=request.created_at_ms + 1)
         with suppress(Unavailable):
-            hidden = _find_hidden_for(state, person) | {(request.agent_id, request.job_id)}
+            hidden = _find_blind_for(state, person) | {(request.agent_id, request.job_id)}
+            if state.policy().desk.probes.rate:
+                hidden |= state.desk.possible_probes(person)
             jobs = search_jobs(state.index, query, EARLIER_CALLS_MAX, now_ms=state.clock(), hidden=hidden).jobs
             state.titles.attach_titles(jobs)
     return jobs[::-1]

@@ -31,6 +31,8 @@ from sluicegate.web.site.language import _
 log = logging.getLogger(__name__)
 PER_PERSON_MAX: Final = 100
 """How many decisions are kept for one person."""
+PROBE_RESULTS_MAX: Final = 3
+"""How many decisions on probes stay on the screen when the person decides again without dismissing them."""
 EntryState = Literal["waiting", "sending", "done", "refused", "unconfirmed", "interrupted", "undone"]
 """An `unconfirmed` decision may have reached the desk. An `interrupted` one did not, because the web UI crashed."""
 PENDING_STATES: Final[tuple[EntryState, ...]] = ("waiting", "sending")
@@ -56,6 +58,11 @@ class OutboxEntry(msgspec.Struct, frozen=True, kw_only=True):
     def refusals(self) -> list[VerdictAnswer]:
         """The answers in which the desk refused a verdict."""
         return [answer for answer in self.answers if answer.status == "refused"]
+
+    @property
+    def probe_answers(self) -> list[VerdictAnswer]:
+        """The answers that reveal a probe. The person has usually moved on by then, so these stay until dismissed."""
+        return [answer for answer in self.answers if answer.probe is not None]
 
 
 class Outbox:
@@ -98,7 +105,10 @@ class Outbox:
         with self._lock:
             if self.find_pending_request_ids(entry.person) & set(entry.request_ids):
                 raise BadInput(_("you have just decided this, perhaps in another tab; undo that first"))
+            unread = [one.id for one in self.list_entries(entry.person) if one.probe_answers][:PROBE_RESULTS_MAX]
             for earlier in self.list_entries(entry.person):
+                if earlier.id in unread:
+                    continue
                 if earlier.state == "done" or set(earlier.request_ids) <= set(entry.request_ids):
                     self.remove(earlier.id)
             if len(self.list_entries(entry.person)) >= PER_PERSON_MAX:

@@ -20,8 +20,9 @@ from sluicegate.policies.documents.login import OidcEntry, WebHostEntry
 from sluicegate.policies.people.terms import AUDITOR, LEAD, DeskTerms
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_published
+from sluicegate.schemas.ids import BY_MODEL
 from sluicegate.schemas.snapshot_parts import Parts
-from sluicegate.web.site.language import N_
+from sluicegate.web.site.language import N_, _
 
 Right = Literal["read", "decide", "lead", "oversee", "operate"]
 """`lead` cancels the claims of others and gives them breaks; `oversee` sees everybody's statistics."""
@@ -105,7 +106,9 @@ class ActivePolicy:
         return Person(entry.id, entry.name, frozenset(rights), queues)
 
     def get_display_name(self, person_id: str) -> str:
-        """Return a person's name, or their id if they are unknown."""
+        """Return a person's name, or their id if they are unknown. A model is named as a model."""
+        if person_id.startswith(BY_MODEL):
+            return _("Model {name}", name=person_id.removeprefix(BY_MODEL))
         entry = self.desk.get_person(person_id)
         return person_id if entry is None else entry.name
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from sluicegate.clients.desk.request import Request
+from sluicegate.clients.desk.request import Request, is_model_sign_off
 from sluicegate.policies.trust.sampling import FIRST_USE_STRATUM, OTHER_STRATUM, PERMIT_STRATUM, UNIFORM_STRATUM
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.web.site.language import _, format_number
@@ -29,6 +29,8 @@ _AUDIT_REASON: Final = re.compile(
 
 def describe_reason(request: Request) -> str:
     """Return why a person must decide a request."""
+    if is_model_sign_off(request):
+        return _("The model has passed its tests under the rule {rule}.", rule=request.reason.rpartition(" under ")[2])
     return describe_audit_reason(request.reason) if request.kind == "audit" else request.reason
 
 

@@ -29,6 +29,8 @@ from starlette.concurrency import run_in_threadpool
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Response
 
+from sluicegate.clients.desk.request import Request as DeskRequest
+from sluicegate.clients.desk.scores import PersonScore, find_person_score, may_see_all_results
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.web.access import url_token
@@ -196,6 +198,26 @@ class RequestContext:
         assert self.person is not None, "a page that needs a login was reached without one"
         return self.person
 
+    @property
+    def is_probed(self) -> bool:
+        """Whether probes are on, and the user can get them."""
+        return self.policy.desk.probes.rate > 0 and self.person is not None and self.person.may("decide")
+
+    @property
+    def sees_all_results(self) -> bool:
+        """Whether the user may see how each colleague did on probes."""
+        return may_see_all_results(self.policy.desk, self.me.id)
+
+    def find_own_score(self) -> PersonScore | None:
+        """Return how the user did on probes; None unless `is_probed`."""
+        return find_person_score(self.app_state.desk.scores(), self.me.id) if self.is_probed else None
+
+    def _find_own_probe(self, request_id: str) -> DeskRequest | None:
+        """Return a probe that the user has decided. It is decrypted each time, so that an erasure takes effect."""
+        with suppress(SluicegateError):
+            return self.app_state.desk.find(request_id, self.app_state.reviewer_for(self.me.id).keys, reader=self.me.id)
+        return None
+
     @cached_property
     def form(self) -> Mapping[str, list[str]]:
         """The fields of the form by name. Raises HttpError if it cannot be read."""
@@ -273,6 +295,8 @@ class RequestContext:
             tenant=self.app_state.tenant,
             theme=theme if theme in THEMES else "",
             down_services=self.app_state.get_down_services() if self.person else (),
+            own_score=self.find_own_score(),
+            find_own_probe=self._find_own_probe,
             outbox=[
                 (entry, self.app_state.desk.find(entry.request_ids[0], reader=entry.person))
                 for entry in (self.app_state.outbox.list_entries(self.person.id) if self.person else ())

@@ -68,7 +68,28 @@ def parse_track_record(payload: str) -> TrackRecord | None:
         return None
 
 
-def format_percent(share: str) -> str:
+class ModelRecord(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The results with which a model has earned a rule. `processors/desk/model_review.py` writes them."""
+
+    model: str
+    rule: str
+    catch_rate_min: float
+    probes: int
+    probes_caught: int
+    miss_rate_at_most: float
+    approvals_compared: int
+    people_agreed: int
+
+
+def parse_model_record(payload: str) -> ModelRecord | None:
+    """Return the results in the payload of a model's sign-off; None if the payload has another form."""
+    try:
+        return msgspec.json.decode(payload, type=ModelRecord)
+    except msgspec.DecodeError:
+        return None
+
+
+def format_percent(share: str | float) -> str:
     """Format a share from 0 to 1 as a percentage. A small one keeps more digits, so that it does not read as zero."""
     percent = float(share) * 100
     return f"{format_number(percent, 4 if percent < 1 else 1)} %"

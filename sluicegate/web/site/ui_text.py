@@ -20,7 +20,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from sluicegate.clients.desk.request import Request, VerdictAnswer
+from sluicegate.clients.desk.request import Request, VerdictAnswer, is_model_sign_off
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.streams.views.requests import HistoryEntry
 from sluicegate.web.site.language import N_, _, format_number, ngettext
@@ -98,12 +98,21 @@ KIND_FILTER_LABELS: Final = {
 
 LEVEL_LABELS: Final = {"low": N_("low"), "medium": N_("medium"), "high": N_("high"), "critical": N_("critical")}
 """Risk tiers, and the severities of errors."""
+MODEL_STATUSES: Final = {
+    "shadow": (N_("shadow mode"), ""),
+    "earned": (N_("waits for sign-off"), "accent"),
+    "trusted": (N_("trusted"), "good"),
+    "suspended": (N_("suspended"), "wait"),
+}
+"""The label and the colour of a model's status under a rule."""
 FIGURES_MAX: Final = 2
 """How many facts `format_key_facts` returns."""
 
 
 def get_kind_label(request: Request) -> str:
     """Return the label of a request's kind."""
+    if is_model_sign_off(request):
+        return _("Sign-off of a model")
     return _(_KIND_LABELS.get(request.kind, request.kind))
 
 
@@ -186,6 +195,17 @@ _LEVEL_BUTTONS: Final = (
         "deny", N_("Not yet"), N_("The agent keeps its level and starts to earn the next one again."), needs_reason=True
     ),
 )
+_SIGN_OFF_BUTTONS: Final = (
+    AnswerButton(
+        "approve",
+        N_("Let the model approve"),
+        N_("The model approves jobs under this rule without asking a person. Probes and blind reviews continue."),
+        is_primary=True,
+    ),
+    AnswerButton(
+        "deny", N_("Not yet"), N_("People keep deciding, and the model must earn the rule again."), needs_reason=True
+    ),
+)
 _OUTPUT_BUTTONS: Final = {
     "release_redacted": AnswerButton(
         "release-redacted",
@@ -236,7 +256,7 @@ def list_answer_buttons(request: Request) -> tuple[AnswerButton, ...]:
         case "audit":
             return _AUDIT_BUTTONS
         case "level":
-            return _LEVEL_BUTTONS
+            return _SIGN_OFF_BUTTONS if is_model_sign_off(request) else _LEVEL_BUTTONS
         case "lost_attempt":
             return _LOST_ATTEMPT_BUTTONS
         case "break_glass":
@@ -263,6 +283,8 @@ def stops_work(request: Request, action: str) -> bool:
 
 def describe_timeout(request: Request, terms: DeskTerms) -> str:
     """Describe what happens if nobody answers in time."""
+    if is_model_sign_off(request):
+        return _("If nobody decides in time, the model stays in shadow mode, and you are asked again later.")
     if request.kind == "audit":
         return _("If nobody reviews it in time, it moves to another queue. It does not expire.")
     if request.kind == "break_glass":

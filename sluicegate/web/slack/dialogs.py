@@ -14,7 +14,7 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from sluicegate.clients.desk.request import Request, describe_identical_call
+from sluicegate.clients.desk.request import PROBES_NOTICE, Request, describe_identical_call
 from sluicegate.text.safe_text import escape_line
 
 Block = dict[str, Any]
@@ -52,9 +52,10 @@ def _iter_quotation(label: str, text: str | None) -> Iterator[Block]:
         yield {"type": "rich_text", "elements": [{"type": "rich_text_preformatted", "elements": [part]}]}
 
 
-def build_notice(text: str) -> Block:
+def build_notice(*paragraphs: str) -> Block:
     """Return a dialog that only says something."""
-    return {"type": "modal", "title": _to_text("Sluicegate"), "close": _to_text("Close"), "blocks": [_to_section(text)]}
+    blocks = [_to_section(text) for text in paragraphs]
+    return {"type": "modal", "title": _to_text("Sluicegate"), "close": _to_text("Close"), "blocks": blocks}
 
 
 def list_content(request: Request, earlier_calls: Sequence[str]) -> list[Block] | None:
@@ -74,6 +75,8 @@ def list_content(request: Request, earlier_calls: Sequence[str]) -> list[Block] 
     for inquiry in request.inquiries:
         blocks += _iter_quotation(escape_line(f"{inquiry.by} asked the agent"), inquiry.text)
         blocks += _iter_quotation("The agent's answer (not verified)", inquiry.answer)
+    if request.may_be_probe:
+        blocks.append({"type": "context", "elements": [_to_text(PROBES_NOTICE)]})
     return blocks if request.whole and len(blocks) <= BLOCKS_MAX else None
 
 

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 from slack_sdk import WebClient
 from slack_sdk.errors import SlackClientError
 
+from sluicegate.clients.desk.request import describe_probe_result
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.streams.process.slack import REVIEW
 from sluicegate.web.site.permit_form import describe_conversation_permit
@@ -130,6 +131,8 @@ class SlackInteractions:
         """Return the dialog of a request. Slack gets its payload only if the policy lets this person decide there."""
         reviewer, policy = self._find_reviewer(user), self._policy()
         request = reviewer.show(request_id, texts=False)
+        if request.was_probe:
+            return dialogs.build_notice("This request was a probe, and it has ended.")
         if request.outcome is not None:
             return dialogs.build_notice(f"This request has ended: {request.outcome}.")
         if not policy.compiled.may_decide_in_chat(request.kind, request.tier):
@@ -146,7 +149,7 @@ class SlackInteractions:
         reviewer = self._find_reviewer(user)
         if selected == "deny":
             answer = reviewer.deny(request_id, reason, DESK_TIMEOUT_SEC, in_chat=True)
-            return dialogs.build_notice(_describe_answer("denial", answer))
+            return _build_answer("denial", answer)
         permit, verdict_name = None, "approval"
         if selected == dialogs.APPROVE_CONVERSATION:
             permit = reviewer.show(request_id, texts=False).conversation_permit
@@ -154,11 +157,18 @@ class SlackInteractions:
             if permit is None:
                 raise BadInput("this request cannot be approved for its conversation; open it again")
         answer = reviewer.approve(request_id, reason or None, timeout_sec=DESK_TIMEOUT_SEC, permit=permit, in_chat=True)
-        return dialogs.build_notice(_describe_answer(verdict_name, answer))
+        return _build_answer(verdict_name, answer)
 
 
 def _to_update(text: str) -> Block:
     return {"response_action": "update", "view": dialogs.build_notice(text)}
+
+
+def _build_answer(verdict_name: str, answer: VerdictAnswer) -> Block:
+    """Return the dialog that follows a verdict. Only the reviewer sees it, so it can show the result of a probe."""
+    if answer.probe is not None:
+        return dialogs.build_notice(*describe_probe_result(answer.probe))
+    return dialogs.build_notice(_describe_answer(verdict_name, answer))
 
 
 def _describe_answer(verdict_name: str, answer: VerdictAnswer) -> str:

@@ -5,8 +5,16 @@ from __future__ import annotations
 import pytest
 
 from sluicegate.processors.oversight import service_levels
-from sluicegate.processors.oversight.service_levels import ALL, RECENT_WAITS_MAX, WaitStats, compute_wait_stats
+from sluicegate.processors.oversight.service_levels import (
+    ALL,
+    RECENT_WAITS_MAX,
+    ServiceLevels,
+    WaitStats,
+    compute_wait_stats,
+)
+from sluicegate.testing.tenant import CODEC
 from tests.support.worlds.desk_journal import MIN, DeskJournal, person, terms
+from tests.support.worlds.probe_world import ProbeWorld, probe_files
 
 
 def test_percentiles_are_observed_waits() -> None:
@@ -134,3 +142,20 @@ def test_memory_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     assert list(journal.levels.waits) == [ALL, "q0", "q1"]
     assert journal.levels.waits[ALL].summarize_latest() == WaitStats(5, 1_000, 1_000)
     assert list(journal.levels.disagreements) == ["second3", "second4"]
+
+
+def test_probes_and_a_models_work_are_not_counted() -> None:
+    """Alarms, moves and metrics use only the real requests that people have."""
+    world, levels = ProbeWorld(probe_files({"rate": 1}, {"catch_rate_min": 0.5, "audit_rate": 0.001})), ServiceLevels()
+    sign_off = world.earn()
+    assert world.next_probe().is_open
+    world.review(sign_off)
+    world.answer(world.refund())
+    world.answer(passed := world.refund(), "pass")
+    assert world.refund().is_with_model
+    for record in world.log.records("approval.events"):
+        levels.apply(CODEC.decode(record.value))
+    assert list(levels.open) == [passed.request_id]
+    waits = levels.waits[ALL].summarize_latest()
+    assert waits is not None
+    assert waits.count == world.score("screener").compared

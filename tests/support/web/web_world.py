@@ -32,6 +32,7 @@ from sluicegate.schemas.events import (
     RequestOpened,
     Resolved,
     RuleRef,
+    Score,
     SecondReviewDrawn,
     VerdictAccepted,
 )
@@ -241,6 +242,15 @@ class FoldedDesk:
     def second_reviews(self, reader: str) -> list[Request]:
         with self._changed:
             return self._fold.second_reviews(now_ms=time.time_ns() // 1_000_000, reader=reader)
+
+    def possible_probes(self, reader: str) -> set[tuple[str, str]]:
+        return self._fold.possible_probes(reader)
+
+    def real_requests(self) -> list[Request]:
+        return self._fold.real_requests(time.time_ns() // 1_000_000)
+
+    def scores(self) -> list[Score]:
+        return self._fold.scores()
 
     def alarms(self) -> list[Alarmed]:
         return self._fold.alarms()
