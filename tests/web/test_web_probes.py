@@ -84,6 +84,7 @@ def test_an_open_probe_differs_from_a_real_request_only_in_its_content(open_offi
     assert [real["job_id"] in office.get(person, "/jobs").text for person in ("ada", "rosa")] == [True, True]
     assert [office.get(person, "/api/board").json()["waiting"] for person in ("mia", "ada")] == [2, 1]
     assert ["Last fired" in office.get(person, "/policy").text for person in ("ken", "ada")] == [False, True]
+    assert "1 held" in office.get("ken", "/policy").text
     assert probe["user_request"] in office.get("ken", f"/several?id={probe['request_id']}").text
 
 
@@ -141,8 +142,8 @@ def test_a_timeline_has_no_probe_flag_or_shadow_answer(open_office: Open) -> Non
     office = open_office({"rate": 1})
     events = [
         ("RequestOpened", "p", '{"is_probe":true}'),
-        ("Verdict", "p", "{}"),
-        ("ModelVerdict", "r", "{}"),
+        ("Handled", "p", "{}"),
+        ("ModelAnswered", "r", "{}"),
         ("SecondReviewDrawn", "r", "{}"),
         ("Resolved", "r", '{"is_unreliable":true}'),
     ]

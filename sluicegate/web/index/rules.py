@@ -56,6 +56,9 @@ _SUMS_SQL: Final = """SELECT rule, sum(held), sum(allowed), sum(denied), sum(obs
   UNION ALL SELECT rule, 0, 0, 0, 0, -1, -agreed FROM json_each(?)
     CROSS JOIN rule_answers a ON a.agent = json_extract(value, '$[0]') AND a.job_id = json_extract(value, '$[1]')
     CROSS JOIN rule_jobs USING (agent, job_id, request_id) WHERE day >= ?
+  UNION ALL SELECT rule, -1, 0, 0, 0, 0, 0 FROM json_each(?)
+    CROSS JOIN rule_jobs ON agent = json_extract(value, '$[0]') AND job_id = json_extract(value, '$[1]')
+    WHERE request_id != '' AND day >= ?
 ) GROUP BY rule"""
 
 
@@ -86,15 +89,21 @@ def query_last_fired(index: Index, rules: Iterable[str]) -> dict[str, int]:
 
 
 def query_rule_stats(
-    index: Index, rules: Collection[str], now_ms: int, hidden: Iterable[tuple[str, str]]
+    index: Index,
+    rules: Collection[str],
+    now_ms: int,
+    hidden: Iterable[tuple[str, str]],
+    possible_probes: Iterable[tuple[str, str]] = (),
 ) -> dict[str, RuleStats]:
     """Return the statistics of each rule for the last `WINDOW_DAYS` days. Raises Unavailable.
 
-    People's answers about the ``hidden`` jobs, each (agent, job id), are not counted.
+    People's answers about the ``hidden`` jobs, each (agent, job id), are not counted. The ``possible_probes`` do not
+    count as held, because that number would show which of them are real.
     """
     index.require_jobs()
     day = compute_window_start_ms(now_ms) // DAY_MS
-    rows = index.rows(_SUMS_SQL, (json.dumps(list(rules)), day, json.dumps(list(hidden)), day))
+    names, unanswered, unheld = (json.dumps(list(group)) for group in (rules, hidden, possible_probes))
+    rows = index.rows(_SUMS_SQL, (names, day, unanswered, day, unheld, day))
     stats = {rule: RuleStats(*counts) for rule, *counts in rows}
     return {rule: stats.get(rule, RuleStats()) for rule in rules}
 

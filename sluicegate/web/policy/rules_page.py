@@ -21,7 +21,7 @@ from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.web.index.rules import compute_window_start_ms, query_last_fired, query_rule_stats
 from sluicegate.web.policy import wording
-from sluicegate.web.site.jobs import find_hidden_jobs
+from sluicegate.web.site.jobs import find_hidden_jobs, find_possible_probes
 from sluicegate.web.site.language import _
 from sluicegate.web.site.request_context import RequestContext
 
@@ -43,12 +43,19 @@ def build_rule_context(ctx: RequestContext, rules: Iterable[ListedRule]) -> dict
     """Build the context that `policy_parts.html` needs for these rules. Without the index it has no statistics."""
     index, names = ctx.app_state.index, {rule.name for rule in rules}
     try:
-        stats = query_rule_stats(index, names, ctx.now_ms, find_hidden_jobs(ctx))
+        stats = query_rule_stats(index, names, ctx.now_ms, find_hidden_jobs(ctx), find_possible_probes(ctx))
         last_fired_ms = query_last_fired(index, names)
     except Unavailable:
         stats, last_fired_ms = {}, {}
     since_ms = compute_window_start_ms(ctx.now_ms)
-    return {"used": stats, "last": last_fired_ms, "since_ms": since_ms, "progress": index.progress, "wording": wording}
+    return {
+        "used": stats,
+        "last": last_fired_ms,
+        "since_ms": since_ms,
+        "progress": index.progress,
+        "wording": wording,
+        "shows_latest": not ctx.is_probed,  # a request that is newer than its rule's last decision would be a probe
+    }
 
 
 def show_rules(ctx: RequestContext) -> Response:
