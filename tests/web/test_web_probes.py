@@ -88,6 +88,16 @@ def test_an_open_probe_differs_from_a_real_request_only_in_its_content(open_offi
     assert probe["user_request"] in office.get("ken", f"/several?id={probe['request_id']}").text
 
 
+def test_a_probe_is_not_compared_with_its_source(open_office: Open) -> None:
+    """Real requests and probes are both compared only with older approvals."""
+    office = open_office({"rate": 1})
+    states = [office.world.next_probe(), office.world.refund()]
+    office.world.wait(601)
+    states.append(office.world.refund())
+    pages = [office.get("ken", f"/requests/{state.request_id}").text for state in states]
+    assert ["Compared with" in page for page in pages] == [False, False, True]
+
+
 def test_only_its_reviewer_and_auditors_learn_how_a_probe_ended(open_office: Open) -> None:
     """A lead sees only that it was a probe, and it is in no list or statistic."""
     office = open_office({"rate": 1})
@@ -150,9 +160,11 @@ def test_a_timeline_has_no_probe_flag_or_shadow_answer(open_office: Open) -> Non
     office.ui.auditor.rows = [
         ["", "approval.events", 0, 0, kind, name, "", "", "", body] for kind, name, body in events
     ]
+    assert office.get("mia", "/api/jobs/j/timeline").json() == []
+    office.ui.auditor.rows.append(["", "job.decisions", 0, 0, "Decision", "r", "", "", "", "{}"])
     rows = office.get("mia", "/api/jobs/j/timeline").json()
-    assert [(row["type"], row["body"]) for row in rows] == [("Resolved", "{}")]
-    assert len(office.get("ada", "/api/jobs/j/timeline").json()) == len(events)
+    assert [(row["type"], row["body"]) for row in rows] == [("Resolved", "{}"), ("Decision", "{}")]
+    assert len(office.get("ada", "/api/jobs/j/timeline").json()) == len(events) + 1
 
 
 def test_the_board_says_how_far_a_model_is_from_its_sign_off(open_office: Open) -> None:

@@ -72,6 +72,8 @@ def withhold_measurements(ctx: RequestContext, rows: Rows) -> Rows:
         return rows
     openings = (row for row in rows if row["type"] == "RequestOpened")
     probe_ids = {row["request_id"] for row in openings if json.loads(row["body"] or "{}").get("is_probe")}
+    if probe_ids and not any(row["type"] == "Decision" for row in rows):
+        return []  # the id was invented, so even a refusal without a request id is about the probe
     # After a flagged person's approval, a second review is drawn with the probability 1.
     withheld = ("Probe", "SecondReviewDrawn") if ctx.policy.desk.probes.rate else ("Probe",)
     kept = (row for row in rows if row["request_id"] not in probe_ids and not row["type"].startswith(withheld))

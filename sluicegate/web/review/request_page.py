@@ -38,6 +38,8 @@ HISTORY_MAX: Final = 500
 """How many closed requests of a topic are searched for similar ones."""
 TEXT_CHARS_MAX: Final = 300_000
 """A longer text is not shown in full, so a request with one cannot be approved in the web UI."""
+SOURCE_AGE_MS_MAX: Final = 600_000
+"""A probe appears within this time after the real request from which it was made has ended."""
 NUMBER: Final = re.compile(r"[0-9]{1,15}")
 FIELDS: Final = ("reason", "note", "error_class", "severity")
 """The fields of the form, besides limits and edits."""
@@ -107,6 +109,9 @@ def find_similar_requests(ctx: RequestContext, request: Request) -> SimilarReque
     )
     # A request keeps its original payload. If a reviewer edited it, the original is not what was approved.
     unedited = (other for other in similar if not any(vote.edited for vote in other.votes))
+    if request.may_be_probe:  # a comparison with its source would give a probe away, and highlight its problem
+        ended_before_ms = request.created_at_ms - SOURCE_AGE_MS_MAX
+        unedited = (other for other in unedited if (other.ended_at_ms or 0) < ended_before_ms)
     last_approved = next((other for other in unedited if other.outcome == "approved"), None)
     before = None
     if last_approved is not None and request.kind in ("intent", "second_review"):
