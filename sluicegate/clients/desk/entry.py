@@ -191,11 +191,7 @@ class Entry:
             queues=tuple(state.queues),
             claims=_list_active_claims(state.claims, now_ms),
             snoozed=_list_active_claims(state.snoozed, now_ms),
-            looks=tuple(
-                Look(person=person, at_ms=reading.looked_at_ms, shown_ms=reading.shown_ms, whole=reading.whole)
-                for person, reading in state.readings.items()
-                if reading.looked_at_ms
-            ),
+            looks=_list_looks(state),
             votes=tuple(state.votes),
             still_needed=state.still_needed,
             inquiries=tuple(
@@ -211,6 +207,14 @@ class Entry:
             may_be_probe=opened is not None and opened.may_be_probe,
             was_probe=state.revealed is not None,
         )
+
+
+def _list_looks(state: RequestState) -> tuple[Look, ...]:
+    return tuple(
+        Look(person=person, at_ms=reading.looked_at_ms, shown_ms=reading.shown_ms, whole=reading.whole)
+        for person, reading in state.readings.items()
+        if reading.looked_at_ms
+    )
 
 
 def _list_active_claims(expiry_by_person: dict[str, int], now_ms: int) -> tuple[Claim, ...]:
