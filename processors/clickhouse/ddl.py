@@ -50,7 +50,7 @@ These views end at the retention. Otherwise, a job whose grant has been deleted 
 FREE_TEXTS: Final = tuple(
     """job_id agent_id run_id request_id grant_id command_id worker_id on_behalf_of topic job_topic job_hash kind scope
     outcome reason note why body choice error_class ticket ticket_system by person approver_id acting_for activated_by
-    publisher git_commit policy_snapshot previous source domain stratum""".split()
+    publisher git_commit policy_snapshot previous source domain stratum reviewer_id""".split()
 )
 FREE_TEXT_LISTS: Final = ("references", "risk_tags", "edited", "difference")
 """`FREE_TEXTS` and these lists are the columns of auditors' views whose text an agent, handler or person can choose.

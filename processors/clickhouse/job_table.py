@@ -134,6 +134,7 @@ PACKED_FIELDS: Final = {
         )""",
         "was_edited": "toString(submitted_hash IS NOT NULL)",
         "observed_decision": "ifNull(toString(observed_decision), '')",
+        "needs_nobody": "toString(decision IN ('ALLOW', 'ALLOW_WITH_CONSTRAINTS'))",
     },
     "last_content": {
         "pool": "toJSONString(pool)",
@@ -193,7 +194,7 @@ JOB_COLUMNS: Final = (
     JobColumn("last_review", "max", "String", _REVIEWS, "one event"),
     JobColumn("reference_ids", "groupUniqArrayArray", _TEXTS, {"decisions": "`references`"}, "the business ids"),
     JobColumn("request_ids", "groupUniqArrayArray", _TEXTS, _REQUEST_IDS, "the requests that its decisions made"),
-    JobColumn("approved_by", "groupUniqArrayArray", _TEXTS, {"resolutions": _APPROVERS}, "people and rules"),
+    JobColumn("approved_by", "groupUniqArrayArray", _TEXTS, {"resolutions": _APPROVERS}, "people, rules and models"),
 )
 """No column has the name of a field of its sources, so that an alias cannot hide a field."""
 

@@ -15,7 +15,7 @@ from typing import Final
 
 from sluicegate.processors.clickhouse.job_table import unpack
 from sluicegate.processors.clickhouse.tables import JOB_STATES
-from sluicegate.schemas.ids import AGENT_POOL, BY_POLICY
+from sluicegate.schemas.ids import AGENT_POOL, BY_MODEL, BY_POLICY
 
 _ANSWERS: Final = " UNION ALL ".join(
     f"SELECT cause_partition, cause_offset, {answer} AS kind FROM {{db}}.{table} WHERE cause_topic = 'job.intents'"
@@ -23,6 +23,7 @@ _ANSWERS: Final = " UNION ALL ".join(
 )
 
 # A row without `submitted_ms` is no job: it is a resolution, or a result that was copied before the gate's events.
+# A model's approval ends when the job is judged again, so it does not count if a new policy has allowed the job.
 JOBS: Final = f"""
 WITH {unpack("exemption")} AS exemption, JSONExtractString({unpack("pool")}) AS pool,
     {unpack("outcome")} AS closed_as
@@ -30,10 +31,14 @@ SELECT
     escaped_job_id AS job_id, agent_id, CAST(job_topic, 'String') AS topic, {unpack("decision")} AS decision,
     toDecimal128OrNull({unpack("amount_usd")}, 6) AS amount_usd,
     arraySort(CAST(reference_ids, 'Array(String)')) AS `references`,
-    arraySort(arrayFilter(who -> NOT startsWith(who, '{BY_POLICY}'), CAST(approved_by, 'Array(String)'))) AS approvers,
+    arraySort(arrayFilter(
+        who -> NOT startsWith(who, '{BY_POLICY}') AND NOT startsWith(who, '{BY_MODEL}'),
+        CAST(approved_by, 'Array(String)')
+    )) AS approvers,
     multiIf(
         granted_ms IS NULL, '', exemption != '', exemption, notEmpty(approvers), 'people',
-        notEmpty(approved_by), 'timeout', asked_user, 'user', 'policy'
+        arrayExists(who -> startsWith(who, '{BY_POLICY}'), approved_by), 'timeout',
+        notEmpty(approved_by) AND {unpack("needs_nobody")} = '0', 'model', asked_user, 'user', 'policy'
     ) AS allowed_by,
     multiIf(closed_as != '', closed_as, decision = 'DENY', 'denied', 'open') AS outcome,
     fromUnixTimestamp64Milli(assumeNotNull(submitted_ms), 'UTC') AS submitted_at,
@@ -63,6 +68,8 @@ SELECT
 FROM {db}.verdict_accepted AS v
 LEFT ANY JOIN (
     SELECT request_id, job_id, agent_id, agent_owner, kind, job_hash, policy_snapshot FROM {db}.approval_requests
+    UNION ALL
+    SELECT request_id, '', concat('model:', model_id), NULL, 'level', '', policy_snapshot FROM {db}.sign_off_requested
 ) AS q ON q.request_id = v.request_id AND q.job_id = v.job_id
 LEFT ANY JOIN (SELECT request_id, job_id, toString(outcome) AS outcome FROM {db}.resolved) AS s
     ON s.request_id = v.request_id AND s.job_id = v.job_id

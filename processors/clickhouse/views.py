@@ -33,6 +33,7 @@ _TIMELINE_COLUMNS: Final = """
         e.type = 'Decision', JSONExtractString(e.body, 'decision'),
         e.type IN ('Refused', 'GrantRefused'), JSONExtractString(e.body, 'code'),
         e.type IN ('Verdict', 'VerdictAccepted'), JSONExtractString(e.body, 'verdict'),
+        e.type IN ('ModelVerdict', 'ModelAnswered'), JSONExtractString(e.body, 'answer'),
         e.type = 'Result', JSONExtractString(e.body, 'output_safety_decision'),
         e.type = 'AuditDrawn', if(JSONExtractBool(e.body, 'drawn'), 'drawn', 'not drawn'),
         e.type = 'Finding', JSONExtractString(e.body, 'finding'),
@@ -44,6 +45,7 @@ _TIMELINE_COLUMNS: Final = """
     multiIf(
         e.type IN ('Verdict', 'VerdictAccepted'), JSONExtractString(e.body, 'approver_id'),
         e.type IN ('Resolved', 'Closed', 'Finding', 'LevelChanged', 'Handled'), JSONExtractString(e.body, 'by'),
+        e.type IN ('ModelAnswered', 'RequestPassedOn'), concat('model:', JSONExtractString(e.body, 'model_id')),
         JSONExtractString(e.body, 'worker_id')
     ) AS by,
     coalesce(
@@ -55,15 +57,29 @@ _TIMELINE_COLUMNS: Final = """
 # A verdict names a request but no job, so its job must be looked up among the requests. The timeline is therefore a
 # UNION: the first half finds events by job id through the skip index, and the second half reads only three topics.
 _IS_ABOUT_REQUEST: Final = """e.request_id != '' AND (
-        (e.topic IN ('approval.requests', 'approval.verdicts') AND e.job_id = '') OR e.type = 'VerdictAccepted'
+        (e.topic IN ('approval.requests', 'approval.verdicts') AND e.job_id = '')
+        OR e.type IN ('VerdictAccepted', 'ModelAnswered', 'RequestPassedOn')
     )"""
+_PROBE_IDS: Final = "SELECT assumeNotNull(request_id) FROM {db}.probe_planted AS e WHERE e.request_id IS NOT NULL"
+_PROBE_JOBS: Final = f"SELECT agent_id, job_id FROM {{db}}.approval_requests WHERE request_id IN ({_PROBE_IDS})"
 
 
 def _build_timeline(request_condition: str) -> str:
+    # The desk's refusals and notes name only a probe's job id. No other event is left out by that id, because an agent
+    # could then hide a job by giving it the id of a probe.
+    probe_ids = f"{_PROBE_IDS} AND {request_condition}"
+    is_about_probe = f"""e.request_id IN ({probe_ids}) OR (
+        e.topic = 'approval.events' AND e.request_id = ''
+        AND (e.agent_id, e.job_id) IN ({_PROBE_JOBS.replace(_PROBE_IDS, probe_ids)})
+    )"""
+    # The web UI shows the timeline to reviewers, who must decide without the answer of a model in shadow mode.
+    answered_and_ended = f"""SELECT request_id FROM {{db}}.resolved
+        WHERE request_id IN (SELECT request_id FROM {{db}}.model_answered AS e WHERE {request_condition})"""
     return f"""
 SELECT * FROM (
     SELECT e.job_id AS job_id, {_TIMELINE_COLUMNS.format(agent="e.agent_id")}
     FROM {{db}}.events AS e WHERE e.job_id != '' AND e.topic != 'workflow.replies' AND NOT ({_IS_ABOUT_REQUEST})
+        AND NOT ({is_about_probe})
     UNION ALL
     SELECT r.job_id AS job_id, {_TIMELINE_COLUMNS.format(agent="r.agent_id")}
     FROM {{db}}.events AS e
@@ -71,7 +87,8 @@ SELECT * FROM (
         SELECT DISTINCT request_id, job_id, agent_id FROM {{db}}.approval_requests
     ) AS r ON e.request_id = r.request_id
     WHERE e.topic IN ('approval.requests', 'approval.verdicts', 'approval.events') AND {_IS_ABOUT_REQUEST}
-        AND {request_condition}
+        AND {request_condition} AND e.request_id NOT IN ({probe_ids})
+        AND (e.type NOT IN ('ModelVerdict', 'ModelAnswered') OR e.request_id IN ({answered_and_ended}))
 )
 ORDER BY job_id, timestamp, topic, partition, offset"""
 
@@ -429,29 +446,33 @@ LEFT JOIN (
 ) AS s ON s.control_offset = c.log_offset
 ORDER BY commanded_at, c.log_offset"""
 
-_ALL_INCIDENTS: Final = """
+# A forged verdict on a probe is a real attack, but it concerns no agent and no job.
+_ALL_INCIDENTS: Final = f"""
 SELECT * FROM (
     SELECT log_timestamp AS at, 'reported' AS found_by, agent_id, ifNull(job_id, '') AS job_id, kind, note,
         log_topic, log_partition, log_offset
-    FROM {db}.incidents
+    FROM {{db}}.incidents
     UNION ALL
     SELECT log_timestamp,
         transform(
             log_topic, ['job.decisions', 'job.results', 'workflow.runs'], ['gate', 'outputs', 'workflows'], 'desk'
         ),
-        agent_id, job_id, code, message, log_topic, log_partition, log_offset
-    FROM {db}.refused WHERE incident
+        if(is_probe, '', agent_id), if(is_probe, '', job_id), code, message, log_topic, log_partition, log_offset
+    FROM (
+        SELECT *, log_topic = 'approval.events' AND (agent_id, job_id) IN ({_PROBE_JOBS}) AS is_probe
+        FROM {{db}}.refused WHERE incident
+    )
     UNION ALL
     SELECT log_timestamp, 'worker', agent_id, job_id, code, message, log_topic, log_partition, log_offset
-    FROM {db}.grant_refused
+    FROM {{db}}.grant_refused
     UNION ALL
     SELECT log_timestamp, 'worker', agent_id, job_id, constraint, detail, log_topic, log_partition, log_offset
-    FROM {db}.breached
+    FROM {{db}}.breached
 )
 ORDER BY at, log_topic, log_partition, log_offset"""
 
 # A view is recorded twice: when it begins and, with its duration, when it ends.
-_WHO_LOOKED: Final = """
+_WHO_LOOKED: Final = f"""
 SELECT
     l.person AS person, if(q.request_id = '', l.job_id, q.job_id) AS job_id, q.agent_id AS agent_id,
     toString(q.kind) AS kind, l.request_id AS request_id, countIf(l.how = 'look' AND l.shown_ms IS NULL) AS looks,
@@ -460,13 +481,14 @@ SELECT
 FROM (
     SELECT log_timestamp AS at, replaceRegexpOne(by, '^person/', '') AS person, request_id, job_id, 'look' AS how,
         shown_ms, whole
-    FROM {db}.handled WHERE word = 'look'
+    FROM {{db}}.handled WHERE word = 'look'
     UNION ALL
-    SELECT log_timestamp, approver_id, request_id, job_id, 'unmasked', NULL, false FROM {db}.view_accepted
+    SELECT log_timestamp, approver_id, request_id, job_id, 'unmasked', NULL, false FROM {{db}}.view_accepted
     UNION ALL
-    SELECT log_timestamp, person, request_id, '', 'key', NULL, false FROM {db}.key_issued WHERE NOT records_looks
+    SELECT log_timestamp, person, request_id, '', 'key', NULL, false FROM {{db}}.key_issued WHERE NOT records_looks
 ) AS l
-LEFT ANY JOIN {db}.approval_requests AS q ON q.request_id = l.request_id
+LEFT ANY JOIN {{db}}.approval_requests AS q ON q.request_id = l.request_id
+WHERE l.request_id NOT IN ({_PROBE_IDS})
 GROUP BY person, job_id, agent_id, kind, request_id
 ORDER BY first_at, person"""
 
@@ -505,6 +527,15 @@ FROM (SELECT agent_id, job_id, argMax(outcome, seq) AS outcome FROM {{db}}.close
 WHERE (agent_id, job_id) IN (SELECT agent_id, job_id FROM {{db}}.granted WHERE pool = '{AGENT_POOL}')
 GROUP BY agent_id ORDER BY unreported DESC, agent_id"""
 
+# Only the probes that a person has decided are rows, so that `count()` and `avg(caught)` need no condition.
+_PROBES: Final = """
+SELECT
+    p.log_timestamp AS decided_at, assumeNotNull(p.reviewer_id) AS reviewer_id, assumeNotNull(p.caught) AS caught,
+    p.queue AS queue, toString(p.kind) AS kind, p.flaw AS flaw, p.agent_id AS agent_id, p.topic AS job_topic,
+    assumeNotNull(p.request_id) AS request_id, p.source_id AS source_id
+FROM (SELECT * FROM {db}.probe_revealed WHERE caught IS NOT NULL) AS p
+ORDER BY decided_at, request_id"""
+
 AUDITOR_VIEWS: Final[dict[str, tuple[str, str]]] = {
     "jobs": ("one row for each job: what was decided, who approved it, and how it ended", JOBS),
     "job_timeline": ("every event about a job, oldest first; filter by job_id", _JOB_TIMELINE),
@@ -528,6 +559,10 @@ AUDITOR_VIEWS: Final[dict[str, tuple[str, str]]] = {
         _AUTONOMY_HISTORY,
     ),
     "samples": ("each finished job that was drawn for audit, and the finding", _SAMPLES),
+    "probes": (
+        "each probe that a person decided, and whether they caught it; the raw table probe_revealed has all probes",
+        _PROBES,
+    ),
     "policy_changes": ("each activated policy: what changed, who published it, who signed it off", _POLICY_CHANGES),
     "commands_obeyed": ("each control command, how many gates applied it, and how soon", _COMMANDS_OBEYED),
 }

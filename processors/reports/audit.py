@@ -25,13 +25,18 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.policies.trust.statistics import StratumCounts, count_actions_to_detect, estimate_error_rate
+from sluicegate.policies.trust.statistics import (
+    StratumCounts,
+    correct_for_misses,
+    count_actions_to_detect,
+    estimate_error_rate,
+)
 from sluicegate.processors.reports.allocation import Allocation, compute_allocation, compute_current_rates
 from sluicegate.processors.reports.control import BreakGlassCommand, ControlSummary, EpochSummary, summarize_control
 from sluicegate.processors.reports.impact import LISTED_MAX, rank_counts
 from sluicegate.processors.reports.samples import AuditLog, BreakGlassJob, FinishedJob, TimeoutApproval, read_audits
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.events import FindingKind
+from sluicegate.schemas.events import FindingKind, ProbeRevealed
 from sluicegate.schemas.records import Severity
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.keys.identity import Ed25519Verifier
@@ -66,6 +71,19 @@ class ErrorRate(msgspec.Struct, frozen=True, kw_only=True):
     waiting: int
     wrong: int
     harmful: int
+    rate: float | None
+    low: float
+    high: float
+
+
+class CorrectedRate(msgspec.Struct, frozen=True, kw_only=True):
+    """The error rate of all jobs, corrected by the share of ``probes`` that auditors have ``caught``.
+
+    ``rate`` is None if no sample was reviewed, or no probe was caught.
+    """
+
+    probes: int
+    caught: int
     rate: float | None
     low: float
     high: float
@@ -147,6 +165,8 @@ class AuditReport(msgspec.Struct, frozen=True, kw_only=True):
     break_glass: list[BreakGlassUse]
     agent_id: str | None
     whole: ErrorRate
+    corrected: CorrectedRate | None
+    """None if people decided no audit probe in the period."""
     agents: list[ErrorRate]
     topics: list[ErrorRate]
     strata: list[ErrorRate]
@@ -200,6 +220,7 @@ def build_audit_report(
         break_glass=break_glass_uses[:LISTED_MAX],
         agent_id=agent_id,
         whole=_estimate_rate("all", finished),
+        corrected=_correct_rate(finished, [probe for probe in log.probes if agent_id in (None, probe.agent_id)]),
         agents=_estimate_rates_by(finished, lambda job: job.event.agent_id),
         topics=_estimate_rates_by(finished, lambda job: job.event.topic),
         strata=_estimate_rates_by(finished, lambda job: job.event.stratum),
@@ -227,13 +248,24 @@ def _estimate_rates_by(finished: Sequence[FinishedJob], group_by: Callable[[Fini
     return [_estimate_rate(name, jobs) for name, jobs in sorted(groups.items())]
 
 
-def _estimate_rate(name: str, finished: Sequence[FinishedJob]) -> ErrorRate:
+def _count_strata(finished: Sequence[FinishedJob]) -> list[tuple[Decimal, StratumCounts]]:
     by_probability: defaultdict[Decimal, list[FinishedJob]] = defaultdict(list)
     for job in finished:
         by_probability[job.probability].append(job)
-    estimated = estimate_error_rate(
-        [(probability, _count_sample(group)) for probability, group in sorted(by_probability.items())], CONFIDENCE
-    )
+    return [(probability, _count_sample(group)) for probability, group in sorted(by_probability.items())]
+
+
+def _correct_rate(finished: Sequence[FinishedJob], probes: Sequence[ProbeRevealed]) -> CorrectedRate | None:
+    if not probes:
+        return None
+    caught = sum(bool(probe.caught) for probe in probes)
+    found = correct_for_misses(_count_strata(finished), caught, len(probes), CONFIDENCE)
+    rate = None if found.rate is None else float(found.rate)
+    return CorrectedRate(probes=len(probes), caught=caught, rate=rate, low=float(found.low), high=float(found.high))
+
+
+def _estimate_rate(name: str, finished: Sequence[FinishedJob]) -> ErrorRate:
+    estimated = estimate_error_rate(_count_strata(finished), CONFIDENCE)
     return ErrorRate(
         name=name,
         jobs=estimated.population,

@@ -37,7 +37,8 @@ HOUR_MS: Final = 3_600_000
 ImpactDecision = DecisionKind | Literal["REFUSED"]
 """The decision on an intent. REFUSED: the gate would not have accepted the intent at all."""
 ShareRating = Literal["below", "within", "above"]
-RequestEnding = Literal["approved", "denied", "expired", "withdrawn", "open", "nobody_asked"]
+RequestEnding = Literal["approved", "denied", "expired", "withdrawn", "open", "nobody_asked", "not_counted"]
+"""An approval is `not_counted` if it came from a model, or only from people who miss too many probes."""
 _HELD: Final = "REQUIRE_APPROVAL"
 
 

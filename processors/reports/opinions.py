@@ -5,7 +5,7 @@ Each job gets one `Opinion`. The first line that applies decides:
     wrong        the job had an incident, or a later review such as an audit objected to it
     denied       a reviewer denied the intent, or the agent's user declined it
     permitted    the job ran under a permit, from a reviewer or from the agent's user
-    approved     people saw the full request and approved it unchanged
+    approved     people saw the full request and approved it unchanged; a model or flagged people do not count
     confirmed    the agent's user confirmed the job
     none         nobody said anything that counts
 
@@ -91,7 +91,9 @@ class _Opinions:
     def _is_plain_approval(self, resolution: Resolution) -> bool:
         """Return whether people approved the job without edits or constraints, and each of them saw all of it."""
         is_unchanged = (resolution.kind, resolution.outcome, resolution.edits) == ("intent", "approved", None)
-        return is_unchanged and all(
+        if not is_unchanged or resolution.is_unreliable:
+            return False
+        return all(
             (resolution.request_id, verdict.verdict_id) in self._seen_whole and verdict.constraints == "{}"
             for verdict in resolution.verdicts
         )

@@ -71,6 +71,7 @@ from sluicegate.schemas.events import (
     Resolution,
     Result,
 )
+from sluicegate.schemas.ids import BY_MODEL
 from sluicegate.schemas.payload import SALT_BYTES, parse_strict, wrap_unencrypted
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.session import Session
@@ -276,7 +277,7 @@ class _LogIndex:
         for record in self._records.iter_records(RESOLUTIONS, AUTONOMY, COMMANDS):
             event = self._codec.decode_or_none(record.value)
             if record.topic == RESOLUTIONS and isinstance(event, Resolution) and event.origin == "gate":
-                self.requests[event.request_id] = event.outcome
+                self.requests[event.request_id] = _to_ending(event)
                 if event.kind == "break_glass":
                     self.reviews[event.agent_id, event.job_id] = event.outcome
             elif record.topic == AUTONOMY and isinstance(event, LevelChanged) and event.change != "requested":
@@ -320,6 +321,13 @@ class _LogIndex:
         record = self._get_input(cause, RESULTS)
         event = None if record is None else self._codec.decode_or_none(record.value)
         return event if isinstance(event, Result) else None
+
+
+def _to_ending(event: Resolution) -> RequestEnding:
+    if event.is_passed_on:  # as for any other job that goes to the agent's user
+        return "nobody_asked"
+    is_by_model = any(verdict.approver_id.startswith(BY_MODEL) for verdict in event.verdicts)
+    return "not_counted" if is_by_model or event.is_unreliable else event.outcome
 
 
 class _JournalPass:

@@ -26,6 +26,7 @@ from sluicegate.schemas.events import (
     AuditDrawn,
     Decision,
     Finding,
+    ProbeRevealed,
     RequestEscalated,
     RequestKind,
     RequestOpened,
@@ -104,6 +105,8 @@ class AuditLog(msgspec.Struct, frozen=True, kw_only=True):
 
     drawn: list[FinishedJob]
     """The jobs that finished in the period, in the order in which they ended."""
+    probes: list[ProbeRevealed]
+    """The probes among the audit samples that people decided in the period."""
     timed_out: list[TimeoutApproval]
     break_glass_jobs: dict[str, list[BreakGlassJob]]
     """The jobs that ran under each emergency access command."""
@@ -119,6 +122,7 @@ class _AuditCollector:
     def __init__(self, period: tuple[int, int]) -> None:
         self._period = range(*period)
         self.drawn: list[AuditDrawn] = []
+        self.probes: list[ProbeRevealed] = []
         self.findings: dict[str, Finding] = {}
         self.overdue: dict[str, int] = {}
         self.topics: dict[str, str] = {}
@@ -130,6 +134,9 @@ class _AuditCollector:
     def add(self, event: object) -> None:
         if isinstance(event, AuditDrawn) and event.at_ms in self._period:
             self.drawn.append(event)
+        elif isinstance(event, ProbeRevealed) and event.at_ms in self._period:
+            if event.kind == "audit" and event.caught is not None:
+                self.probes.append(event)
         elif isinstance(event, Finding):
             self.findings[event.request_id] = event
         elif isinstance(event, RequestEscalated):
@@ -177,6 +184,7 @@ def read_audits(records: Iterable[Record], codec: Codec, period: tuple[int, int]
     approved = sorted(collector.approved, key=lambda resolution: (resolution.resolved_at_ms, resolution.request_id))
     return AuditLog(
         drawn=[_to_finished_job(collector, draw) for draw in drawn],
+        probes=collector.probes,
         timed_out=[_to_timeout_approval(collector, resolution) for resolution in approved],
         break_glass_jobs=_group_break_glass_jobs(collector),
         control_records=control_records,

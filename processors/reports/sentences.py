@@ -18,7 +18,7 @@ from typing import Any, Final, Self
 
 from sluicegate.processors.notify.delivery_state import BEGIN, CHANNEL, GIVEN_UP
 from sluicegate.schemas import events as ev
-from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.ids import AGENT_POOL, BY_MODEL, BY_PROBE
 from sluicegate.streams.contract.topics import SNAPSHOTS
 from sluicegate.text.formatting import format_time
 from sluicegate.text.safe_text import escape_line
@@ -35,7 +35,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     "{observed.decision:; only observed, otherwise @}{break_glass:; under emergency access @}"
     "{permit_ids:; under permit @}{asks_user:; its user is asked}",
     ev.Granted: f"the gate grants {JOB}, attempt {{attempt}}, to pool {{pool}}{{constraints: within @}}; "
-    "it must start by {start_by_ms}",
+    "it must start by {start_by_ms}{model_id:; the model @ approved it}",
     ev.Repeated: f"{JOB} was submitted again; it is {{state}}{{decision:, and the decision @ still applies}}",
     ev.Held: f"{JOB} is held, because {{scope}} is paused",
     ev.AttemptLost: f"the worker of {JOB} was lost; request {{request_id}} asks whether to try again",
@@ -100,7 +100,6 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     "{dropped_approvers: (no longer counted, since their key or login is no longer valid: @)}"
     "{still_needed: (still needed: @)}{reason:: @}",
     ev.ViewAccepted: "{approver_id} sees the unmasked output of job {job_id}",
-    ev.Resolved: "request {request_id}{job_id: (job @)} of {agent_id} is {outcome}{choice: (@)}{by:, closed by @}",
     ev.Resolution: f"{REQUEST} was {{outcome}}{{choice: (@)}}{{verdicts: by @}}{{constraints: within @}}",
     ev.Question: f"a reviewer asks about {JOB}: {{text}}",
     ev.Questioned: "{agent_id} is asked about job {job_id}: {text}",
@@ -120,6 +119,13 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.DutyChanged: "duty of {person}: {action}{to: to @}{queues: in @}{until_ms: until @}{reason:, @}",
     ev.Alarm: "oversight raises alarm {code}{queue: in queue @}: {message}",
     ev.Alarmed: "alarm {code}{queue: in queue @}: {message}",
+    # probes, and a model that reviews first
+    ev.ProbePlanted: "the gate plants {skipped:no }probe{request_id: @} for request {source_id} ({kind})"
+    "{flaw:, with the flaw @}{skipped:: @}",
+    ev.ScoresRecorded: "the desk records {replaces_all:all }scores{scores:: @}",
+    ev.ModelVerdict: "a model's answer to request {request_id} arrives, for the desk to check: {answer}",
+    ev.RequestPassedOn: "request {request_id} (job {job_id}) goes from the model {model_id} to people",
+    ev.SignOffRequested: "the model {model_id} has earned the rule {rule}; request {request_id} asks for a sign-off",
     # workflows
     ev.Trigger: "{agent_id} reports {trigger}, to start run {run_id}",
     ev.RunCommand: "request to {action} run {run_id}{step: from step @}{reason:: @}",
@@ -216,6 +222,33 @@ def _choose_second_review(event: ev.SecondReviewDrawn) -> str:
     return f"the approval of {JOB} {drawn}, drawn with probability {{probability}}"
 
 
+def _choose_resolved(event: ev.Resolved) -> str:
+    if event.by == BY_PROBE:
+        return "request {request_id} was a probe, and has ended; nothing has run"
+    request = "request {request_id}{job_id: (job @)} of {agent_id}"
+    if event.outcome == "withdrawn" and (event.by or "").startswith(BY_MODEL):
+        return f"{request} is not approved by {{by}}, and is left to the agent's user"
+    return f"{request} is {{outcome}}{{choice: (@)}}{{by:, closed by @}}"
+
+
+def _choose_probe_drawn(event: ev.ProbeDrawn) -> str:
+    return f"request {{source_id}} gets {'a' if event.drawn else 'no'} probe, drawn with probability {{probability}}"
+
+
+def _choose_probe_revealed(event: ev.ProbeRevealed) -> str:
+    if event.skipped:
+        return "the probe for request {source_id} ({kind}) is skipped: {skipped}"
+    answers = (("{reviewer_id}", event.caught), ("the model {model_id}", event.model_caught))
+    results = [f"{who} {'caught' if caught else 'missed'} it" for who, caught in answers if caught is not None]
+    return f"probe{{request_id: @}} ({{kind}}) had the flaw {{flaw}}: {', '.join(results) or 'nobody decided it'}"
+
+
+def _choose_model_answered(event: ev.ModelAnswered) -> str:
+    if event.sign_off_ids:
+        return "the model {model_id} decides request {request_id}: {answer}, under sign-off {sign_off_ids}"
+    return "the model {model_id} answers request {request_id}: {answer}; this decides nothing"
+
+
 def _choose_acknowledged(event: ev.Acknowledged) -> str:
     subject = "snapshot" if event.topic == SNAPSHOTS else "command"
     if not event.accepted:
@@ -241,12 +274,16 @@ _TEMPLATE_CHOOSERS: Final[Mapping[type[ev.Event], Callable[[Any], str]]] = {
     ev.Result: _choose_result,
     ev.AuditDrawn: _choose_audit_drawn,
     ev.SecondReviewDrawn: _choose_second_review,
+    ev.Resolved: _choose_resolved,
+    ev.ProbeDrawn: _choose_probe_drawn,
+    ev.ProbeRevealed: _choose_probe_revealed,
+    ev.ModelAnswered: _choose_model_answered,
     ev.Acknowledged: _choose_acknowledged,
     ev.Notice: _choose_notice,
 }
 """Events whose template depends on a field."""
 _ENUM_FIELDS: Final = frozenset(
-    ("kind", "outcome", "state", "word", "action", "status", "change", "answer", "code", "end")
+    ("kind", "outcome", "state", "word", "action", "status", "change", "answer", "code", "end", "flaw", "skipped")
 )
 """Fields that hold enum values, whose underscores are printed as spaces."""
 
@@ -292,6 +329,8 @@ def format_field(name: str, value: Any) -> str:
         return ", ".join([format_field("", item) for item in value])
     if isinstance(value, ev.RuleRef):
         return escape_line(f"{value.layer}/{value.id}")
+    if isinstance(value, ev.Score):
+        return escape_line(f"{value.kind} {value.name} caught {value.caught} of {value.probes} ({value.status})")
     if isinstance(value, ev.VerdictRef):
         return escape_line(value.approver_id)
     return escape_line(value.replace("_", " ") if name in _ENUM_FIELDS else str(value))

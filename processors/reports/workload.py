@@ -7,6 +7,7 @@ from the reviewer's claim or from their previous verdict, whichever is later. Fo
     10:03    verdict on A: took 3 minutes
     10:05    verdict on B: took 2 minutes, not 5
 
+Probes do not count, and a request that a model has first counts only when it reaches people.
 `staffing.py` uses these measurements.
 """
 
@@ -22,7 +23,16 @@ from sluicegate.policies.people.terms import REST_GAP_MS
 from sluicegate.processors.oversight.service_levels import HOUR_MS, is_decided_by_person
 from sluicegate.processors.reports.impact import ShareRating, compute_share, rate_share
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.events import Decision, Handled, RequestOpened, Resolved, VerdictAccepted
+from sluicegate.schemas.events import (
+    Decision,
+    Handled,
+    ProbeRevealed,
+    RequestOpened,
+    RequestPassedOn,
+    Resolved,
+    VerdictAccepted,
+)
+from sluicegate.schemas.ids import BY_MODEL
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import APPROVAL_EVENTS, DECISIONS
 from sluicegate.streams.views.requests import to_person_id
@@ -133,9 +143,14 @@ class _DeskStats:
         self._shown_ms: Counter[tuple[str, str]] = Counter()
 
     def add(self, event: object) -> None:
-        if isinstance(event, RequestOpened):
-            self.arrivals[event.queue].append(event.at_ms)
+        if isinstance(event, RequestOpened) and not event.is_probe:
             self._queues[event.request_id] = event.queue
+            if event.model_until_ms is None:
+                self.arrivals[event.queue].append(event.at_ms)
+        elif isinstance(event, RequestPassedOn) and event.request_id in self._queues:
+            self.arrivals[self._queues[event.request_id]].append(event.at_ms)
+        elif isinstance(event, ProbeRevealed) and event.reviewer_id is not None:
+            self._last_verdict_at[event.reviewer_id] = event.at_ms  # the next decision does not include this time
         elif isinstance(event, Handled):
             request_person = (event.request_id, to_person_id(event.by))
             if event.action == "claim":
@@ -151,7 +166,7 @@ class _DeskStats:
             # After a longer gap, the reviewer has rested in between, so the time for this decision is unknown.
             self._elapsed_ms[request_person] = took_ms if took_ms <= REST_GAP_MS else None
             self._last_verdict_at[event.approver_id] = event.at_ms
-        elif isinstance(event, Resolved) and is_decided_by_person(event):
+        elif isinstance(event, Resolved) and _is_evidence(event):
             self.outcomes[event.request_id] = event.outcome
 
     def collect_durations(self) -> dict[str, list[float]]:
@@ -175,6 +190,10 @@ class _DeskStats:
             )
             for queue, arrivals in sorted(self.arrivals.items())
         }
+
+
+def _is_evidence(event: Resolved) -> bool:
+    return is_decided_by_person(event) and not event.is_unreliable and not (event.by or "").startswith(BY_MODEL)
 
 
 def _compute_rule_stats(gate: _GateStats, desk: _DeskStats) -> list[RuleStats]:

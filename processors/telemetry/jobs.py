@@ -34,6 +34,7 @@ from sluicegate.streams.views.jobs import JobView, apply, get_outcome
 
 STAGES_MAX: Final = 40
 PERSON: Final = "wait for a person"
+MODEL: Final = "wait for a model"
 QUEUED: Final = "wait for a worker"
 WORKER: Final = "worker"
 Value = str | int | list[str]
@@ -77,6 +78,13 @@ class TracedJob(msgspec.Struct):
         self.end_stage(at_ms)
         self.current_stage = Stage(name, self.reached_ms, self.reached_ms, attributes)
         self.waited_for_person = self.waited_for_person or name == PERSON
+
+    def attribute_wait_to_model(self) -> None:
+        """Rename the job's wait. Only its grant shows that a model approved it before any person was asked."""
+        self.waited_for_person = False
+        for stage in self.stages:
+            if stage.name == PERSON:
+                stage.name = MODEL
 
     def end_stage(self, at_ms: int) -> None:
         """End the current stage."""
@@ -145,6 +153,8 @@ def _time_stages(job: TracedJob, seen: JournalEntry, *, has_moved: bool) -> None
         case Granted():
             if event.cause != job.judged:  # a later input caused the grant, such as an approval
                 job.enter("gate", input_ms)
+            if event.model_id is not None and event.attempt == 1:
+                job.attribute_wait_to_model()
             job.pool = event.pool
             job.enter(QUEUED, written_ms, pool=event.pool, attempt=event.attempt)
         case Parked(event_type="Started" | "Output"):

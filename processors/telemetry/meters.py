@@ -27,12 +27,15 @@ from sluicegate.schemas.events import (
     Resolved,
     Result,
 )
+from sluicegate.schemas.ids import BY_MODEL, BY_PROBE
 from sluicegate.schemas.records import AttemptOutcome, DecisionKind, JobOutcome, ResolutionOutcome, SafetyDecision
 from sluicegate.streams.process.metrics import OTHER, BoundedMetric
 from sluicegate.streams.views.jobs import get_outcome
 
 BUCKETS_SEC: Final = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 900, 1800, 3600, 14_400, 86_400)
-ALARMS: Final = "median_wait p95_wait queue_unserved disagreement nobody_there nobody_may_take top_of_ladder".split()
+ALARMS: Final = (
+    "median_wait p95_wait queue_unserved disagreement nobody_there nobody_may_take top_of_ladder probes_missed".split()
+)
 
 
 def _get_literal_values(annotated: Any) -> tuple[str, ...]:
@@ -87,9 +90,10 @@ class JobMetrics:
                 self._outputs(event.output_safety_decision).inc()
             case AttemptEnded():
                 self._attempts(event.outcome).inc()
-            case Resolved():
+            case Resolved() if event.by != BY_PROBE:
                 self._requests(event.outcome).inc()
-                self._request_wait(event.queue or OTHER).observe(event.waited_ms / 1000)
+                if not (event.by or "").startswith(BY_MODEL):  # its quick answers would hide how long people take
+                    self._request_wait(event.queue or OTHER).observe(event.waited_ms / 1000)
             case Refused() if step := JOURNALS.get(entry.record.topic):
                 self._refusals(step, OTHER if step == "outputs" else event.code).inc()  # a worker gives its own code
                 self._incidents(step).inc(event.incident)

@@ -120,10 +120,12 @@ def _name_step_event(record: Record, event: ev.Event) -> Iterator[str]:
     job_id = getattr(event, "job_id", None)
     if job_id and not is_unverified:
         yield f"job/{job_id}"
-    if isinstance(event, (ev.RequestOpened, ev.RequestEscalated, ev.VerdictAccepted, ev.Resolved)):
+    if isinstance(event, (ev.RequestOpened, ev.RequestEscalated, ev.VerdictAccepted, ev.Resolved, ev.SignOffRequested)):
         yield f"approval/{event.request_id}"
     elif isinstance(event, (ev.PermitOffered, ev.PermitGiven, ev.PermitEnded, ev.PermitCommandAccepted)):
         yield f"approval/{event.permit_id}"
+    elif isinstance(event, ev.ModelAnswered):
+        yield f"model/{event.request_id}"
     elif isinstance(event, ev.DutyChanged) and event.action == "delegate":
         yield f"delegation/{event.person}/{event.to}"
     elif isinstance(event, ev.LoginAccepted):

@@ -30,6 +30,7 @@ from sluicegate.schemas.catalogue import load_schema
 from sluicegate.schemas.codec import read_schema_id
 from sluicegate.schemas.errors import BadInput, NoSuchJob, Unavailable
 from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.model_sign_off import build_sign_off_request
 from sluicegate.schemas.payload import NONE
 from sluicegate.schemas.snapshot_parts import Manifest, read_manifest
 from sluicegate.streams.contract.engine import Position, Record, get_position
@@ -223,7 +224,8 @@ class _Selection:
         """Add what steps wrote about a job, and return its agent."""
         self._add(self._find(f"job/{job_id}"))
         agents = {event.agent_id for event in self._list(ev.SubmissionEvent)}
-        if not agents:  # A job that was only ever refused has a proof, too.
+        probe_ids = {event.request_id for event in self._list(ev.RequestOpened) if event.is_probe}
+        if not agents and not probe_ids:  # A job that was only ever refused has a proof, too.
             agents = {event.agent_id for event in self._list(ev.Refused) if event.authenticated}
         if not agent_id and len(agents) > 1:
             names = escape_line(", ".join(sorted(agents)))
@@ -241,6 +243,7 @@ class _Selection:
             position: (record, event)
             for position, (record, event) in self.found.items()
             if getattr(event, "agent_id", None) == agent_id or getattr(event, "request_id", None) in requests
+            if getattr(event, "request_id", None) not in probe_ids
         }
         return agent_id
 
@@ -249,8 +252,14 @@ class _Selection:
 
         The order matters, because each stage looks at the records that the earlier stages have added.
         """
+        # While a request is open, its reviewers must not learn what a model in shadow mode has answered.
+        ended = {event.request_id for event in self._list(ev.Resolved)}
+        for opened in self._list(ev.RequestOpened):
+            if opened.model_id is not None and opened.request_id in ended:
+                self._add(self._find(f"model/{opened.request_id}"))
         decisions = self._list(ev.Decision)
         names = [f"approval/{permit_id}" for decision in decisions for permit_id in decision.permit_ids]
+        names += [f"approval/{name}" for answer in self._list(ev.ModelAnswered) for name in answer.sign_off_ids]
         names += [f"command/{decision.break_glass}" for decision in decisions if decision.break_glass]
         names += [f"scope/job:{job_id}", f"scope/{format_job_scope(agent_id, job_id)}"]
         named_positions = [position for name in names for position in self._find(name)]
@@ -321,9 +330,12 @@ class _Selection:
         """Yield the input that caused each event.
 
         Raw outputs are left out because they have not been reviewed. Refused inputs are left out because they can
-        contain anything.
+        contain anything. The input with which a model earned its sign-off is left out because it is about another job.
         """
+        sign_off_ids = {event.request_id for event in self._list(ev.SignOffRequested)}
         for _, event in self.found.values():
+            if isinstance(event, (ev.SignOffRequested, ev.RequestOpened)) and event.request_id in sign_off_ids:
+                continue
             cause = getattr(event, "cause", None)
             if cause is not None and cause.topic != OUTPUTS and not isinstance(event, ev.Refused):
                 yield cause.topic, cause.partition, cause.offset
@@ -342,7 +354,7 @@ class _Selection:
             if isinstance(event, ev.Command) and event.kind == "break_glass":
                 # The policy at that time limits how long emergency access may last.
                 yield from self._find_last(ACTIVATIONS, 1, record.offset)
-            elif isinstance(event, (ev.DutyChanged, ev.PermitCommandAccepted, ev.RequestEscalated)):
+            elif isinstance(event, (ev.DutyChanged, ev.PermitCommandAccepted, ev.RequestEscalated, ev.ModelAnswered)):
                 # The policy at that time has the signer's key, and names the queue to which a request escalates.
                 yield from self._find_last(ACTIVATIONS, 1, event.control_offset)
             elif isinstance(event, (ev.Held, ev.Compared)) and event.cause.topic == RESULTS:
@@ -354,7 +366,8 @@ class _Selection:
     def _iter_verdict_activations(self, verdict: ev.VerdictAccepted) -> Iterator[Position]:
         """Yield the activation of the request's policy, and the last activations between that and the verdict."""
         all_requests = self._list(ev.ApprovalRequest)
-        requests = [request for request in all_requests if request.request_id == verdict.request_id]
+        sign_offs = map(build_sign_off_request, self._list(ev.SignOffRequested))
+        requests = [request for request in (*all_requests, *sign_offs) if request.request_id == verdict.request_id]
         if not requests:  # A second review has no request record of its own.
             requests = all_requests
         for request in requests:

@@ -14,13 +14,14 @@ from __future__ import annotations
 import hmac
 import zlib
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
 from sluicegate.processors.verify.report import RecordIdentity
 from sluicegate.processors.verify.tree import TreeProgress
 from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.events import Score
 from sluicegate.schemas.payload import join_framed
 from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract.engine import Record
@@ -50,6 +51,38 @@ class ProcessorCheckpoint(msgspec.Struct):
     """Inputs that are not answered yet."""
 
 
+class PlantedProbe(NamedTuple):
+    """A probe as the gate has announced it, and when the desk revealed it, in ms since the epoch."""
+
+    source_id: str
+    flaw: str
+    revealed_ms: int | None = None
+
+
+class ModelRequest(NamedTuple):
+    """An open request that the gate has offered to a model."""
+
+    model_id: str
+    rules: list[str]
+    needs_person: bool
+
+
+class SignOff(NamedTuple):
+    """The latest request for the sign-off of one model under one rule."""
+
+    request_id: str
+    is_approved: bool = False
+
+
+class ProbeProgress(msgspec.Struct):
+    """What `probe_invariants.py` needs to continue. The keys are ids of requests, or a model's id with a rule."""
+
+    planted: dict[str, PlantedProbe] = {}
+    requests: dict[str, ModelRequest] = {}
+    scores: dict[tuple[str, str], Score] = {}
+    sign_offs: dict[tuple[str, str], SignOff] = {}
+
+
 class Checkpoint(msgspec.Struct):
     """Where the next run resumes. ``ends`` are the offsets up to which everything was read."""
 
@@ -68,6 +101,7 @@ class Checkpoint(msgspec.Struct):
     """Timers that a step has requested and that have not fired yet."""
     reported_offsets: list[int] = []
     """The offsets of the policy snapshots that a gate has acknowledged."""
+    probes: ProbeProgress = msgspec.field(default_factory=ProbeProgress)
 
 
 def encode_checkpoint(checkpoint: Checkpoint, secret: bytes) -> bytes:

@@ -7,9 +7,10 @@ For example, a rule needs two approvals. A dishonest gate writes a request that 
 in good faith. Her signature is valid, and the desk has counted correctly. The check still fails, because the request
 "asks for other people, or fewer, than its policy does".
 
-A rule can be met in four ways:
+A rule can be met in five ways:
 
 - Reviewers approve a request (`_check_request`).
+- A model approves a request, under rules for which a person has signed it off (`_check_model_approval`).
 - The agent reports that its user has confirmed the job, where the policy accepts that (`_list_confirmations`).
 - People have given a *permit* earlier, which is an approval for several similar jobs (`_is_permitted`).
 - Somebody has opened emergency access that covers the job (`_find_emergency_access`).
@@ -34,6 +35,7 @@ from sluicegate.policies.snapshot.reasons import (
     Reasons,
     can_user_confirm,
     find_conversation_limits,
+    find_first_reviewer,
     find_permit_limits,
     find_reasons,
 )
@@ -43,9 +45,10 @@ from sluicegate.processors.gate.permit_store import StoredPermit, list_chosen_sc
 from sluicegate.processors.gate.permits import compute_share
 from sluicegate.processors.gate.requests import GATE_LAYER, derive_request_id, resolve_terms
 from sluicegate.processors.tree.proof import RECORDS_MAX
+from sluicegate.processors.verify.proven_model import find_approving_answer, find_sign_off
 from sluicegate.processors.verify.proven_records import ProvenRecords
 from sluicegate.schemas import events as ev
-from sluicegate.schemas.ids import AGENT_POOL, is_in_conversation
+from sluicegate.schemas.ids import AGENT_POOL, BY_MODEL, is_in_conversation
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.control.fold import can_break_glass
 from sluicegate.streams.control.scopes import is_covered
@@ -81,6 +84,7 @@ class _Submission:
         self.constraints: list[str] = []
         """The constraints that people have signed, each as JSON."""
         self.edits: list[Edit] = []
+        self.is_approved_by_model = False
 
 
 class ApprovalChecker:
@@ -107,11 +111,17 @@ class ApprovalChecker:
         """By the ``seq`` of a decision: when the emergency access that it names ends."""
         self._approvals: dict[str, str] = {}
         """By the id of a correctly approved request: a sentence that says who approved it."""
+        self._models: dict[str, str] = {}
+        """By the id of a request that a model has correctly approved: that model."""
         self.faults: list[str] = []
 
     def get_approval(self, request_id: str) -> str | None:
         """Return in words why a request of this job counts as approved; None if it does not."""
         return self._approvals.get(request_id)
+
+    def get_model(self, decision: ev.Decision) -> str | None:
+        """Return the model that has approved the request of a decision; None if no model has."""
+        return self._models.get(decision.request_id or "")
 
     def list_constraints(self, decision: ev.Decision) -> list[str]:
         """Return the constraints of the approvals and permits that a decision rests on, each as JSON."""
@@ -142,6 +152,8 @@ class ApprovalChecker:
         """Find out what met the rules of a decision. Call it in the order of the decisions."""
         decision = judged.decision
         submission = self._submissions.setdefault(decision.submission_seq, _Submission())
+        if submission.is_approved_by_model:  # A model's approval does not outlast its decision.
+            submission.met, submission.is_approved_by_model = {}, False
         if decision.decision == "REQUIRE_APPROVAL":
             ways = self._list_ways(judged, submission)
         elif decision.observed is not None and decision.observed.decision in ("REQUIRE_APPROVAL", "DENY"):
@@ -186,6 +198,8 @@ class ApprovalChecker:
             self._desks = self._records.list_desks(decision)
             way = AFTER_APPROVAL
             met_rules = self._check_request(judged, unmet, reasons, submission)
+            if submission.is_approved_by_model:
+                way = "WITHOUT A PERSON, after the model's approval"
         elif decision.asks_user:
             self._desks = self._records.list_desks()
             reports = self._list_confirmations(decision)
@@ -228,10 +242,18 @@ class ApprovalChecker:
         if request is None or outcomes != {"approved"}:
             return []
         counted = self._list_counted(request_id)
-        fault = _find_request_fault(judged, unmet, reasons, request) or self._find_vote_fault(request, counted)
+        resolved = next((end for end in self._records.list_all(ev.Resolved) if end.request_id == request_id), None)
+        fault = _find_request_fault(judged, unmet, reasons, request)
+        if resolved is not None and (resolved.by or "").startswith(BY_MODEL):
+            fault = fault or self._check_model_approval(judged, reasons, request, resolved)
+            submission.is_approved_by_model = not fault
+        else:
+            fault = fault or self._find_vote_fault(request, counted)
         if fault:
             self.faults.append(f"request {request_id} {fault}")
             return []
+        if submission.is_approved_by_model:
+            return request.rules
         people = ", ".join(_describe_voter(verdict) for verdict in counted if verdict.verdict == "approve")
         if people:
             self._approvals[request_id] = f"the approval by {people} meets what the rules ask for"
@@ -244,6 +266,33 @@ class ApprovalChecker:
             if sent.edited:
                 submission.edits.append(Edit(accepted.approver_id, request.job_hash, sent.edited_sha256))
         return request.rules
+
+    def _check_model_approval(
+        self, judged: JudgedIntent, reasons: Reasons, request: ev.ApprovalRequest, resolved: ev.Resolved
+    ) -> str | None:
+        """Accept a model's approval, or return why it does not count. The request's terms must have been checked."""
+        decision, policy = judged.decision, judged.control.policy
+        model = policy.desk.models.get(find_first_reviewer(policy, judged.subject, reasons) or "")
+        is_first = request.request_id == derive_request_id(judged.intent, 1, decision.seq - 1)
+        is_routine = is_first and not (decision.errors or request.identical_calls or request.thresholds)
+        if model is None or resolved.by != BY_MODEL + model.id or request.tier == "high" or not is_routine:
+            return f"was approved by {resolved.by}, but its policy needs a person"
+        answered = find_approving_answer(self._records, resolved, policy, model)
+        if answered is None:
+            return "has no approval that the model in its policy has signed"
+        self._desks = self._records.list_desks()  # A sign-off may have been given under an earlier policy.
+        signed = []
+        for key, rule in {rule.key: rule for rule in (*request.rules, *reasons.rules)}.items():
+            sign_off = find_sign_off(self._records, answered, model, key)
+            counted = [] if sign_off is None else self._list_counted(sign_off.request_id)
+            if sign_off is None or not counted or self._find_vote_fault(sign_off, counted):
+                return f"was approved by a model that no reviewer has signed off under {rule.layer}/{rule.id}"
+            signed.append(f"{_describe_voter(counted[-1])} signed it off under {rule.layer}/{rule.id}")
+        self._models[request.request_id] = model.id
+        self._approvals[request.request_id] = (
+            f"NO PERSON approved: the policy lets the model {model.id} ({model.model}) approve, and {', '.join(signed)}"
+        )
+        return None
 
     def _list_counted(self, request_id: str) -> list[ev.VerdictAccepted]:
         """Return the verdicts on a request in the desk's order, without approvals whose key was replaced."""
@@ -310,7 +359,9 @@ class ApprovalChecker:
         last_draw = max(draws, key=lambda draw: draw.seq, default=None)
         later = [verdict for verdict in counted if last_draw is not None and verdict.seq > last_draw.seq]
         # At a rate of 100 %, the second review is needed whatever the desk has recorded about the draw.
-        if request.tier == "high" and all(desk.second_review_rate >= 1 for desk in self._desks):
+        if (request.kind, request.tier) == ("intent", "high") and all(
+            desk.second_review_rate >= 1 for desk in self._desks
+        ):
             return later
         if last_draw is None or not last_draw.drawn or not last_draw.before_grant:
             return None

@@ -32,6 +32,7 @@ from sluicegate.processors.verify.proven_approval import (
     may_stand_in,
 )
 from sluicegate.processors.verify.proven_decision import is_denied_before, is_within, recompute_decision
+from sluicegate.processors.verify.proven_model import find_answer_fault
 from sluicegate.processors.verify.proven_order import GATE_EVENTS, REVIEW_EVENTS, iter_order_faults
 from sluicegate.processors.verify.proven_records import Entry, ProvenRecords
 from sluicegate.processors.verify.proven_requests import iter_request_faults
@@ -52,7 +53,14 @@ _SIGNED_FIELDS: Final = (
     *("error_class", "severity", "ticket"),
 )
 """The fields that the desk's `VerdictAccepted` must copy unchanged from the reviewer's signed `Verdict`."""
-_CHECKED: Final = (ev.SnapshotPublished, ev.Command, ev.MemberEnrolled, ev.MemberRevoked, ev.VerdictAccepted)
+_CHECKED: Final = (
+    ev.SnapshotPublished,
+    ev.Command,
+    ev.MemberEnrolled,
+    ev.MemberRevoked,
+    ev.VerdictAccepted,
+    ev.ModelAnswered,
+)
 _CHECKED_IF_OWN: Final = (*GATE_EVENTS, *REVIEW_EVENTS, ev.Resolved, ev.Finding)
 _VERDICT_SUBJECTS: Final = {
     "output": " on the held output",
@@ -125,6 +133,8 @@ class JobChecker:
             self._check_decision(decision)
         for accepted in self._records.list_all(ev.VerdictAccepted):
             self._check_verdict(accepted)
+        for answered in self._records.list_all(ev.ModelAnswered):
+            self._check_model_answer(answered)
         for fault in self._approvals.faults:
             self._fail(fault)
         for resolution in self._records.list_own(ev.Resolution):
@@ -358,6 +368,8 @@ class JobChecker:
         kind = request.kind if request.request_id == verdict.request_id else "second_review"
         if is_own:
             about, which_job = _VERDICT_SUBJECTS.get(kind, ""), "the job"
+        elif request.kind == "level":
+            about, which_job = f" on the sign-off of the model {request.model_id}", "the model's results"
         else:  # The verdict has given a permit that this job uses.
             about, which_job = f" on ANOTHER job, {request.job_id},", "that job"
         sentence = f"{name} ({verdict.verdict}){about} is signed by {self._records.describe_signer(record)}"
@@ -371,6 +383,24 @@ class JobChecker:
         if first_decision is not None and key_sources and first_decision.policy_snapshot not in key_sources:
             sentence += f"; the key is from ANOTHER POLICY, {key_sources[0]}, than the one that first judged the job"
         self._report.checked.append(sentence)
+
+    def _check_model_answer(self, answered: ev.ModelAnswered) -> None:
+        """Check that a model has signed its answer, and say whether that answer has decided anything."""
+        name = f"the answer of the model {answered.model_id} ({answered.answer})"
+        decisions = [one for one in self._records.list_own(ev.Decision) if one.request_id == answered.request_id]
+        has_approved = any(map(self._approvals.get_model, decisions))
+        if fault := find_answer_fault(self._records, answered):
+            self._fail(f"{name} {fault}")
+        elif has_approved:
+            self._report.checked.append(f"{name} is signed with its key, over the hash of the job")
+            self._report.not_proven += [
+                "that the model had earned its sign-off, and had not lost its authority since; `verify` shows that",
+                "which model really answered, and what it saw: the operator runs the service that has its key",
+            ]
+        elif answered.sign_off_ids:
+            self._fail(f"{name} is recorded as the job's approval, but does not count as one")
+        else:
+            self._report.checked.append(f"{name} is signed with its key, and did not decide the job")
 
     def _check_resolution(self, resolution: ev.Resolution) -> None:
         """Check that a resolution has the job hash of its request, and only edits that a reviewer has signed."""
@@ -410,6 +440,9 @@ class JobChecker:
         reason = self._approvals.find_grant_reason(decision, granted)
         if reason is None:
             self._fail(f"{name} without the approval that its decision asks for")
+            return
+        if granted.model_id != self._approvals.get_model(decision):
+            self._fail(f"{name} with a false statement about which model, if any, approved the job")
             return
         if not self._keeps_constraints(decision, granted):
             self._fail(f"{name} with wider constraints than its decision or a reviewer set")

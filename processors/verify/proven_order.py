@@ -147,6 +147,8 @@ class _Submission:
     def _accept_resolution(self, resolution: ev.Resolution, events: Sequence[ev.SubmissionEvent]) -> bool:
         if resolution.is_erased:
             return resolution.outcome == "withdrawn" and self._accept_close(events, "withdrawn", "gate")
+        if resolution.is_passed_on:  # The gate judges the job again, to ask the agent's user.
+            return resolution.outcome == "withdrawn" and self._accept_progress(events)
         if resolution.outcome == "approved":
             if self._accept_progress(events):
                 return True

@@ -20,6 +20,7 @@ from sluicegate.processors.base.control import Control, load_policy, load_snapsh
 from sluicegate.processors.tree.proof import Proof
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.model_sign_off import build_sign_off_request
 from sluicegate.schemas.snapshot_parts import Manifest, compute_digest, name_part, read_manifest
 from sluicegate.streams.contract.engine import Record, get_position
 from sluicegate.streams.contract.topics import is_allowed_on_topic, to_kafka_name
@@ -107,7 +108,10 @@ class ProvenRecords:
             if draw.second_request_id == request_id:
                 request_id = draw.request_id
                 break
-        requests = self.list_all(ev.ApprovalRequest)
+        requests = [
+            *map(build_sign_off_request, self.list_all(ev.SignOffRequested)),
+            *self.list_all(ev.ApprovalRequest),
+        ]
         return next((request for request in requests if request.request_id == request_id), None)
 
     def list_verdicts(self) -> list[tuple[ev.VerdictAccepted, ev.Verdict]]:

@@ -17,7 +17,7 @@ from sluicegate.processors.gate.requests import derive_request_id
 from sluicegate.processors.tree.proof import RECORDS_MAX
 from sluicegate.processors.verify.proven_records import ProvenRecords
 from sluicegate.schemas import events as ev
-from sluicegate.schemas.ids import BY_POLICY, derive_id
+from sluicegate.schemas.ids import BY_MODEL, BY_POLICY, derive_id
 
 _OPENED_FIELDS: Final = ("agent_id", "topic", "queue", "tier", "reason", "expires_at_ms")
 
@@ -33,7 +33,7 @@ def iter_request_faults(records: ProvenRecords) -> Iterator[str]:
             yield f"request {resolved.request_id} {fault}"
     # The desk writes `Resolved` to its journal, and sends a `Resolution` to the step that has asked.
     for resolution in records.list_own(ev.Resolution):
-        if not any(_agree(resolved, resolution, "request_id", "outcome", "choice", "kind") for resolved in ends):
+        if not any(_is_same_end(resolved, resolution) for resolved in ends):
             yield f"request {resolution.request_id} was acted on with a resolution that the desk has not recorded"
     findings = records.list_own(ev.Finding)
     for finding in findings:
@@ -48,6 +48,12 @@ def _count_for_request(events: Iterable[ev.ApprovalRequest | ev.Resolved | ev.Fi
 def _agree(first: Any, second: Any, *fields: str) -> bool:
     """Return whether two events have the same values in these fields."""
     return all(getattr(first, field) == getattr(second, field) for field in fields)
+
+
+def _is_same_end(resolved: ev.Resolved, resolution: ev.Resolution) -> bool:
+    is_passed_on = resolved.outcome == "withdrawn" and (resolved.by or "").startswith(BY_MODEL)
+    is_same = _agree(resolved, resolution, "request_id", "outcome", "choice", "kind", "is_unreliable")
+    return is_same and resolution.is_passed_on == is_passed_on
 
 
 def _iter_origin_faults(records: ProvenRecords) -> Iterator[str]:
@@ -123,6 +129,8 @@ def _find_end_fault(records: ProvenRecords, resolved: ev.Resolved) -> str | None
     """Return why a request cannot have ended like this, or None."""
     request = records.find_request(resolved.request_id)
     last_verdict = records.find_last_verdict(resolved.request_id)
+    if request is not None and (resolved.by or "").startswith(BY_MODEL):
+        return _find_model_end_fault(request, resolved, last_verdict)
     is_approved_by_timeout = resolved.outcome == "approved" and (resolved.by or "").startswith(BY_POLICY)
     if resolved.outcome in ("approved", "denied") and not is_approved_by_timeout:
         needed_verdict = "approve" if resolved.outcome == "approved" else "deny"
@@ -143,6 +151,19 @@ def _find_end_fault(records: ProvenRecords, resolved: ev.Resolved) -> str | None
     if last_verdict is not None and _is_final(records, request, last_verdict):
         return f"was decided by {last_verdict.approver_id}, but is recorded as {resolved.outcome} without them"
     return None
+
+
+def _find_model_end_fault(
+    request: ev.ApprovalRequest, resolved: ev.Resolved, last_verdict: ev.VerdictAccepted | None
+) -> str | None:
+    """Return why a model cannot have ended a request like this. `proven_approval.py` checks its authority."""
+    if last_verdict is not None:
+        return f"was decided by {last_verdict.approver_id}, but is recorded as ended by a model"
+    is_named = (resolved.kind, resolved.by, resolved.choice) == ("intent", f"{BY_MODEL}{request.model_id}", None)
+    is_left_to_user = resolved.outcome == "withdrawn" and request.user_can_confirm
+    if is_named and (resolved.outcome == "approved" or is_left_to_user):
+        return None
+    return f"cannot be {resolved.outcome} by {resolved.by}"
 
 
 def _is_final(records: ProvenRecords, request: ev.ApprovalRequest, last: ev.VerdictAccepted) -> bool:

@@ -178,15 +178,20 @@ def get_class_name(codec: Codec, record: Record) -> str:
 
 
 def iter_events(codec: Codec, records: Iterable[Record], cls: type[E]) -> Iterator[E]:
-    """Yield the events of one class in these records. To save time, other schemas are decoded only once each."""
+    """Yield the events of one class in these records."""
+    return (event for _, event in iter_entries(codec, records, (cls,)))
+
+
+def iter_entries(codec: Codec, records: Iterable[Record], classes: tuple[type[E], ...]) -> Iterator[tuple[Record, E]]:
+    """Yield the events of some classes with their records. To save time, other schemas are decoded only once each."""
     other_schemas: set[bytes] = set()
     for record in records:
         schema = record.value[:SCHEMA_BYTES]
         if schema in other_schemas:
             continue
         event = codec.decode_or_none(record.value)
-        if isinstance(event, cls):
-            yield event
+        if isinstance(event, classes):
+            yield record, event
         elif event is not None:
             other_schemas.add(schema)
 

@@ -29,7 +29,7 @@ from sluicegate.processors.base.context import Processor, decode_key
 from sluicegate.processors.desk import step as desk
 from sluicegate.processors.gate import step as gate
 from sluicegate.processors.outputs import step as outputs
-from sluicegate.processors.verify.checkpoint import Checkpoint, Offsets, ProcessorCheckpoint, TimerKey
+from sluicegate.processors.verify.checkpoint import Checkpoint, Offsets, ProbeProgress, ProcessorCheckpoint, TimerKey
 from sluicegate.processors.verify.control import CLOCK_SKEW_MS_MAX, ControlHistory
 from sluicegate.processors.verify.draws import EpochKeys
 from sluicegate.processors.verify.journal import (
@@ -41,6 +41,7 @@ from sluicegate.processors.verify.journal import (
 )
 from sluicegate.processors.verify.parallel import run_tasks
 from sluicegate.processors.verify.payloads import Erasures, Replayer, TrackingKeyring
+from sluicegate.processors.verify.probe_invariants import ProbeChecker
 from sluicegate.processors.verify.report import (
     ExpectedRecord,
     RecordIdentity,
@@ -106,6 +107,7 @@ class _CheckResult(msgspec.Struct):
     pending_records: list[tuple[RecordIdentity, str]] = []
     timers: list[TimerKey] = []
     tree: TreeProgress | None = None
+    probes: ProbeProgress | None = None
 
 
 class Verifier:
@@ -194,6 +196,7 @@ class Verifier:
             self._next_checkpoint.pending_records += checked.pending_records
             self._next_checkpoint.timers += checked.timers
             self._next_checkpoint.tree = checked.tree or self._next_checkpoint.tree
+            self._next_checkpoint.probes = checked.probes or self._next_checkpoint.probes
             report.tree = checked.report.tree or report.tree
         report.can_upgrade = self._history.latest.can_upgrade
         return report
@@ -321,7 +324,7 @@ class Verifier:
             for topic, partitions in present.items():
                 if topic.startswith(GRANTS_PREFIX):
                     checks += [partial(self._check_grants, topic, partition) for partition in partitions]
-        checks += [self._check_started, self._check_timers]
+        checks += [self._check_started, self._check_timers, self._check_probes]
         return checks
 
     def _check_tree(self) -> _CheckResult:
@@ -329,6 +332,10 @@ class Verifier:
         checker = TreeChecker(self._codec, self._log_keys, self._records, self._starts, report, before)
         checker.run(self._earlier, keep_unsigned=self._newest_ms is not None)
         return _CheckResult(report, tree=checker.progress)
+
+    def _check_probes(self) -> _CheckResult:
+        report, deferred = VerifyReport(), {*map(get_position, self._next_checkpoint.events_ahead)}
+        return _CheckResult(report, probes=ProbeChecker(self._codec, self._log, report).run(deferred))
 
     def _check_erasures(self) -> _CheckResult:
         """Report each key that was erased without a command, at the first event that needed it."""

@@ -33,6 +33,7 @@ FILE_BYTES_MAX: Final = 256 * 1024 * 1024
 _OMITTED_EVENTS: Final = (
     "ApprovalRequest",
     "Verdict",
+    "ModelVerdict",
     "Viewed",
     "Handling",
     "Resolution",

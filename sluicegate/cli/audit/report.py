@@ -17,7 +17,7 @@ import typer
 
 from sluicegate.admin.reporter import LINES_MAX
 from sluicegate.cli import output
-from sluicegate.cli.audit.report_wording import REVIEW_TEXTS, describe_open_samples, describe_rate
+from sluicegate.cli.audit.report_wording import REVIEW_TEXTS, describe_correction, describe_open_samples, describe_rate
 from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.log.since import find_newest_ms, parse_period, read_tenant, read_topics
 from sluicegate.cli.output import JOB_COLUMNS, Columns, Output
@@ -140,6 +140,7 @@ def print_error_report(out: Output, report: AuditReport) -> None:
         return
     if describe_open_samples(report.whole):
         out.say(f"note: {describe_open_samples(report.whole)}")
+    out.say(describe_correction(report.corrected))
     for noun, rates in (("agents", report.agents), ("topics", report.topics), ("strata", report.strata)):
         out.print_list(noun, len(rates), rates, RATE_COLUMNS)
     out.print_list("errors", report.errors_count, report.errors, ERROR_COLUMNS)

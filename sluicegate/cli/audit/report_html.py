@@ -55,6 +55,7 @@ def render_report(audit_report: AuditReport, *, source: str, tenant: str) -> str
         source=source,
         tenant=tenant,
         describe_rate=_with_no_break_percent(report_wording.describe_rate),
+        describe_correction=_with_no_break_percent(report_wording.describe_correction),
         describe_open_samples=report_wording.describe_open_samples,
         review_texts=report_wording.REVIEW_TEXTS,
         advice=build_sampling_advice(audit_report.allocation, audit_report.agent_id),

@@ -12,7 +12,7 @@ from sluicegate.text.formatting import (
 )
 
 if TYPE_CHECKING:
-    from sluicegate.processors.reports.audit import ErrorRate
+    from sluicegate.processors.reports.audit import CorrectedRate, ErrorRate
 
 _UNITS: Final = ((86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"))
 
@@ -40,6 +40,16 @@ def describe_rate(rate: ErrorRate) -> str:
     if rate.wrong == 0:
         return f"none found; at most {format_upper_bound(rate.high)} at 95 %"
     return f"an estimated {format_percent(rate.rate)} were wrong or harmful; {interval}"
+
+
+def describe_correction(rate: CorrectedRate | None) -> str:
+    """Describe the error rate that is corrected for what auditors miss, or say why there is none."""
+    if rate is None:
+        return "not corrected for what auditors miss: nobody decided an audit probe in this period"
+    basis = f"corrected for what auditors miss (they caught {rate.caught} of {format_count(rate.probes, 'probe')})"
+    estimate = f"an estimated {format_percent(rate.rate)}; " if rate.rate else ""
+    interval = f"at least {format_lower_bound(rate.low)} and at most {format_upper_bound(rate.high)} at 95 %"
+    return f"{basis}: {estimate}{interval}, for errors like those in the probes"
 
 
 def describe_open_samples(rate: ErrorRate) -> str:

@@ -37,6 +37,7 @@ HIDDEN_EVENTS = (
     *("Handling", "Duty", "Alarm", "Question", "RequestAnswered"),
     *("Compared", "Comparison", "ComparisonAnswered", "ActionEnded"),
     *("RequestTitle", "RequestTitled", "KeyIssued"),
+    *("ProbeDrawn", "ProbePlanted", "ScoresRecorded", "ModelVerdict"),
 )
 """Events that are hidden without --all: internal events, and those that repeat another event."""
 REQUESTS_MAX = 100_000
@@ -56,7 +57,9 @@ class EventFilter:
         """Whether to show an event. Call it for every event, in order."""
         if not self._everything:
             is_view = getattr(event, "action", None) == "look"  # a reviewer only viewed a request
-            if is_view or type(event).__name__ in HIDDEN_EVENTS:
+            # People must decide without the answer of a model in shadow mode.
+            is_undecisive_answer = getattr(event, "sign_off_ids", None) == []
+            if is_view or is_undecisive_answer or type(event).__name__ in HIDDEN_EVENTS:
                 return False
         if self._agent and getattr(event, "agent_id", None) != self._agent:
             return False

@@ -123,7 +123,8 @@ class Checker:
         for record, event in self.events("Decision", "job.decisions"):
             job, cause = (event["agent_id"], event["job_id"]), self.cause(event)
             self.decided[job].append(event)
-            if event["again_after"] is None:
+            is_passed_on = cause and cause["name"] == "Resolution" and cause["event"].get("is_passed_on")
+            if event["again_after"] is None and not is_passed_on:
                 firsts[job] += 1
                 if firsts[job] > 1:
                     self.fault(record, "a second decision for one intent")
@@ -136,6 +137,15 @@ class Checker:
     def resolutions(self) -> None:
         requests = {e["request_id"]: e for _, e in self.events("ApprovalRequest")}
         reply = {e["verdict_id"]: (r, e) for r, e in reversed(list(self.events("Verdict")))}
+        for _, event in self.events("ProbePlanted"):
+            requests.pop(event["request_id"], None)  # a probe must have no resolution
+        for _, event in self.events("SecondReviewDrawn"):
+            if event["second_request_id"] and (first := requests.get(event["request_id"])):
+                requests[event["second_request_id"]] = first | {"expires_at_ms": event["expires_at_ms"]}
+        for _, event in self.events("ModelAnswered"):
+            sent = self.cause(event)
+            if event["sign_off_ids"] and sent and (sent["event"] or {}).get("answer") == "approve":
+                reply[event["verdict_id"]] = sent, {"approver_id": f"model:{event['model_id']}"}
         self.approved: dict[str, Any] = {}
         seen: Counter[str] = Counter()
         for record, event in self.events("Resolution"):
