@@ -34,11 +34,12 @@ def test_bounds_cover_the_true_rate(jobs: int, wrong: int, share: str, catch_rat
 def test_bounds_are_narrow_with_much_evidence() -> None:
     """If auditors find 2 % wrong and catch half of the probes, the rate is shown to be near 4 %."""
     estimate = correct_for_misses([(Decimal(1), StratumCounts(50_000, 50_000, 1_000))], 500, 1_000, CONFIDENCE)
-    assert Decimal("0.033") < estimate.low < Decimal("0.04") == estimate.rate < estimate.high < Decimal("0.048")
+    assert Decimal("0.033") < estimate.low < Decimal("0.04") < estimate.high < Decimal("0.048")
+    assert estimate.rate == Decimal("0.04")
 
 
 @pytest.mark.parametrize("probes", [0, 10])
 def test_no_catch_gives_no_upper_bound(probes: int) -> None:
     """Auditors who have caught no probe may have missed everything."""
     estimate = correct_for_misses([(Decimal(1), StratumCounts(100, 100, 0))], 0, probes, CONFIDENCE)
-    assert (estimate.rate, estimate.low, estimate.high) == (None, 0, 1)
+    assert (estimate.rate, estimate.low, estimate.high) == (None, Decimal(0), Decimal(1))

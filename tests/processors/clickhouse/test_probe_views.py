@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from sluicegate.processors.clickhouse.answers import AuditQueries
+from sluicegate.processors.clickhouse.ddl import build_ddl
 from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS, DETAIL_VIEWS
 from sluicegate.schemas import events as ev
@@ -12,7 +13,11 @@ from tests.support.worlds.probe_world import ProbeWorld, get_request, probe_file
 
 
 def test_only_decided_probes_count(audit_store: AuditStore) -> None:
-    """A probe that expired or was skipped is only in the raw table."""
+    """A probe that expired or was skipped is only in the raw table. An upgrade adds the tables and columns."""
+    for table in ("probe_planted", "probe_revealed", "model_answered", "sign_off_requested"):
+        audit_store._writer.command(f"DROP TABLE `{audit_store.raw_database}`.{table}")
+    audit_store._writer.command(f"ALTER TABLE `{audit_store.raw_database}`.request_opened DROP COLUMN is_probe")
+    audit_store.prepare(build_ddl(audit_store.database))
     world = ProbeWorld(probe_files({"rate": 1}))
     for word, person in (("deny", "ken"), ("approve", "ken"), ("deny", "mia")):
         world.review(world.next_probe(), word, person)

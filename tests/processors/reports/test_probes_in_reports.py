@@ -16,7 +16,7 @@ from sluicegate.processors.telemetry.meters import JobMetrics
 from sluicegate.processors.telemetry.order import JOURNALS, JournalEntry
 from sluicegate.schemas import events as ev
 from tests.support.policies.audits import find
-from tests.support.worlds.model_jobs import build_flagged_world, build_model_jobs
+from tests.support.worlds.model_jobs import build_flagged_world, build_model_jobs, look
 from tests.support.worlds.probe_world import ProbeWorld, build_measured_world, get_request, probe_files
 from tests.support.worlds.world import CODEC, OPERATORS, TENANT
 
@@ -47,7 +47,8 @@ def test_a_flagged_persons_approval_is_no_evidence() -> None:
     """Ken and Mia have each seen the whole request."""
     world = build_flagged_world()
     for person in ("ken", "mia"):
-        world.review(world.refund(), person=person, shown_whole=True)
+        look(world, state := world.refund(), person)
+        world.review(state, person=person, shown_whole=True)
     opinions = _Opinions(CODEC.decode(record.value) for record in world.records())
     assert [*map(opinions.find, world.events("job.decisions", ev.Decision)[-2:])] == ["none", "approved"]
     impact = compute_log_impact(world.records(), CODEC, ProbeWorld(ALLOWING).policy)
