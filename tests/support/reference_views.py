@@ -31,10 +31,13 @@ SELECT
     j.job_id AS job_id, j.agent_id AS agent_id, if(j.judged_topic = '', i.topic, j.judged_topic) AS topic,
     j.judged.1 AS decision, toDecimal128OrNull(toString(j.amount), 6) AS amount_usd,
     j.named AS `references`,
-    arraySort(arrayDistinct(arrayFilter(who -> NOT startsWith(who, '{BY_POLICY}'), a.people))) AS approvers,
+    arraySort(arrayDistinct(arrayFilter(who -> who NOT LIKE '%:%', a.people))) AS approvers,
     multiIf(
         j.granted_at IS NULL, '', j.exemption != '', j.exemption, notEmpty(approvers), 'people',
-        notEmpty(a.people), 'timeout', j.asked_user, 'user', 'policy'
+        arrayExists(who -> startsWith(who, '{BY_POLICY}'), a.people), 'timeout',
+        (j.agent_id, j.job_id, j.submission_seq) IN (
+            SELECT {_JOB} FROM {{db}}.granted GROUP BY {_JOB} HAVING argMax(model_id IS NOT NULL, seq)
+        ), 'model', j.asked_user, 'user', 'policy'
     ) AS allowed_by,
     multiIf(j.closed != '', j.closed, j.judged.1 = 'DENY', 'denied', 'open') AS outcome,
     j.submitted_at AS submitted_at, j.granted_at AS granted_at, s.started_at AS started_at,
@@ -110,6 +113,7 @@ SELECT
 FROM {db}.verdict_accepted AS v
 LEFT ANY JOIN (
     SELECT request_id, agent_id, agent_owner, kind, job_hash, policy_snapshot FROM {db}.approval_requests
+    UNION ALL SELECT request_id, 'model:' || model_id, NULL, 'level', '', policy_snapshot FROM {db}.sign_off_requested
 ) AS q ON q.request_id = v.request_id
 LEFT ANY JOIN (SELECT request_id, toString(outcome) AS outcome FROM {db}.resolved) AS s ON s.request_id = v.request_id
 ORDER BY decided_at"""
