@@ -419,13 +419,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         earlier_grant_id=find_earlier_grant(ctx, intent),
     )
     if not ctx.control.can_write(GRANTS_PREFIX + action.pool, _estimate_record_bytes(ctx, grant_event)):
-        topic = to_kafka_name(ctx.control.tenant, GRANTS_PREFIX + action.pool)
-        reason = (
-            f"the Kafka topic `{topic}` does not exist, the gate lacks a right on it, or its `max.message.bytes` is "
-            "too small for this job; an operator must publish the policy again, which creates a missing topic, or "
-            "run `sluicegate kafka check`, which says what Kafka's administrator must do"
-        )
-        close_job(ctx, intent, job, "lapsed", reason, BY_KAFKA)
+        close_job(ctx, intent, job, "lapsed", _explain_unwritable_grant(ctx, action.pool), BY_KAFKA)
         return
     mark_in_flight(ctx, job)
     job.phase, job.by_agent = "granted", by_agent
@@ -447,6 +441,15 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     route = GRANTS_PREFIX + action.pool, _choose_grant_key(ctx, grant_event)
     job.grant_route = route if intent.call_hash and not by_agent and ctx.logic_version >= 2 else None
     ctx.send(*route, grant_event, grant_id)
+
+
+def _explain_unwritable_grant(ctx: GateContext, pool: str) -> str:
+    topic = to_kafka_name(ctx.control.tenant, GRANTS_PREFIX + pool)
+    return (
+        f"the Kafka topic `{topic}` does not exist, the gate lacks a right on it, or its `max.message.bytes` is "
+        "too small for this job; an operator must publish the policy again, which creates a missing topic, or "
+        "run `sluicegate kafka check`, which says what Kafka's administrator must do"
+    )
 
 
 def withdraw_grant(ctx: GateContext, intent: Intent, job: JobEntry) -> None:

@@ -373,8 +373,7 @@ class Replayer:
             isinstance(event, _WITH_FINDINGS) for event in events
         )
         lacks_content = bool(first.erased or tainted or is_output_removed)
-        needs_recorded_answers = lacks_key or has_other_detectors or (lacks_content and not matches)
-        if not needs_recorded_answers:
+        if not (lacks_key or has_other_detectors or (lacks_content and not matches)):
             return first
 
         # The second run takes what it cannot read from the journal.
@@ -386,8 +385,7 @@ class Replayer:
         answers.has_older_findings = has_other_detectors
         replay.substitutes = {**replay.substitutes, **answers.substitutes}
         is_input_removed = is_output_removed and bool(source.original_sha256)
-        replay.accepts_signature = is_input_removed
-        answers.used_recorded = is_input_removed
+        replay.accepts_signature = answers.used_recorded = is_input_removed
         rerun = self._run_once(step, store, source, replay, RECOMPUTED)
 
         if answers.judged_by_facts:

@@ -71,8 +71,6 @@ def list_earlier_calls(state: AppState, person: str, request: Request) -> list[J
         query = JobQuery(conversation=request.conversation, agent=request.agent_id, to_ms=request.created_at_ms + 1)
         with suppress(Unavailable):
             hidden = _find_blind_for(state, person) | {(request.agent_id, request.job_id)}
-            if state.policy().desk.probes.rate:
-                hidden |= state.desk.possible_probes(person)
             jobs = search_jobs(state.index, query, EARLIER_CALLS_MAX, now_ms=state.clock(), hidden=hidden).jobs
             state.titles.attach_titles(jobs)
     return jobs[::-1]
