@@ -471,24 +471,29 @@ SELECT * FROM (
 )
 ORDER BY at, log_topic, log_partition, log_offset"""
 
-# A view is recorded twice: when it begins and, with its duration, when it ends.
-_WHO_LOOKED: Final = f"""
+# A view is recorded twice: when it begins and, with its duration, when it ends. A probe shows data of the job that
+# it was made from, and has that job's key, so its views are listed under that job.
+_WHO_LOOKED: Final = """
 SELECT
     l.person AS person, if(q.request_id = '', l.job_id, q.job_id) AS job_id, q.agent_id AS agent_id,
-    toString(q.kind) AS kind, l.request_id AS request_id, countIf(l.how = 'look' AND l.shown_ms IS NULL) AS looks,
+    if(p.request_id = '', toString(q.kind), 'probe') AS kind, l.request_id AS request_id,
+    countIf(l.how = 'look' AND l.shown_ms IS NULL) AS looks,
     max(l.whole) AS whole, countIf(l.how = 'unmasked') AS unmasked, countIf(l.how = 'key') AS keys_taken,
     ifNull(sum(l.shown_ms), 0) / 1000 AS shown_sec, min(l.at) AS first_at, max(l.at) AS last_at
 FROM (
     SELECT log_timestamp AS at, replaceRegexpOne(by, '^person/', '') AS person, request_id, job_id, 'look' AS how,
         shown_ms, whole
-    FROM {{db}}.handled WHERE word = 'look'
+    FROM {db}.handled WHERE word = 'look'
     UNION ALL
-    SELECT log_timestamp, approver_id, request_id, job_id, 'unmasked', NULL, false FROM {{db}}.view_accepted
+    SELECT log_timestamp, approver_id, request_id, job_id, 'unmasked', NULL, false FROM {db}.view_accepted
     UNION ALL
-    SELECT log_timestamp, person, request_id, '', 'key', NULL, false FROM {{db}}.key_issued WHERE NOT records_looks
+    SELECT log_timestamp, person, request_id, '', 'key', NULL, false FROM {db}.key_issued WHERE NOT records_looks
 ) AS l
-LEFT ANY JOIN {{db}}.approval_requests AS q ON q.request_id = l.request_id
-WHERE l.request_id NOT IN ({_PROBE_IDS})
+LEFT ANY JOIN (
+    SELECT assumeNotNull(e.request_id) AS request_id, e.source_id AS source_id
+    FROM {db}.probe_planted AS e WHERE e.request_id IS NOT NULL
+) AS p ON p.request_id = l.request_id
+LEFT ANY JOIN {db}.approval_requests AS q ON q.request_id = if(p.request_id = '', l.request_id, p.source_id)
 GROUP BY person, job_id, agent_id, kind, request_id
 ORDER BY first_at, person"""
 

@@ -30,8 +30,8 @@ def test_only_decided_probes_count(audit_store: AuditStore) -> None:
     assert rows(audit_store, "SELECT count(), count(skipped) FROM probe_revealed") == [[5, 1]]
 
 
-def test_a_probe_is_in_no_other_view(audit_store: AuditStore) -> None:
-    """It was viewed, and got a forged verdict, a valid one and a late one."""
+def test_a_probe_is_in_no_view_of_real_work(audit_store: AuditStore) -> None:
+    """It was viewed, and got a forged verdict, a valid one and a late one. Its viewer saw a real job's data."""
     world = ProbeWorld(probe_files({"rate": 1}))
     look(world, probe := world.next_probe())
     job_id = get_request(probe).job_id
@@ -40,7 +40,12 @@ def test_a_probe_is_in_no_other_view(audit_store: AuditStore) -> None:
     world.review(probe, person="mia")
     project(audit_store, world.records())
     texts = {view: str(rows(audit_store, f"SELECT * FROM {view}")) for view in (*AUDITOR_VIEWS, *DETAIL_VIEWS)}
-    assert [view for view, text in texts.items() if job_id in text or probe.request_id in text] == ["probes"]
+    assert [view for view, text in texts.items() if job_id in text or probe.request_id in text] == [
+        "who_looked",
+        "probes",
+    ]
+    (source,) = world.events("job.decisions", ev.Decision)
+    assert rows(audit_store, "SELECT job_id, kind FROM who_looked") == [[source.job_id, "probe"]]
     assert rows(audit_store, "SELECT agent_id, kind FROM all_incidents") == [["", "hash_mismatch"]]
     assert AuditQueries(audit_store).get_timeline(job_id).rows == []
 
