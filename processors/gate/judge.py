@@ -82,6 +82,7 @@ class _ApprovalPath(msgspec.Struct, frozen=True):
     break_glass: BreakGlass | None = None
     scopes: list[CallScope] = []
     asks_user: bool = False
+    model_until_ms: int | None = None
     effects: Sealed | None = None
     conversation_scopes: list[ConversationScope] = []
 
@@ -275,6 +276,8 @@ def _obtain_approval(
         effects=subject.effects,
         first_review=FirstReview(model_id, [rule.key for rule in reasons.rules], asks_user) if model_id else None,
     )
+    if asks_user and model_id:
+        path = replace(path, model_until_ms=ctx.at_ms + int(policy.desk.models[model_id].timeout_sec * 1000))
     return replace(path, request_id=request_id)
 
 
@@ -328,6 +331,7 @@ def _journal_decision(
         scopes=path.scopes,
         permit_ids=job.permit_ids if is_exempt else [],
         asks_user=path.asks_user,
+        model_until_ms=path.model_until_ms,
         is_confirmed=is_exempt and job.is_confirmed,
         effects=path.effects,
         after_lost_attempt=job.lost,
