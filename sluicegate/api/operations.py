@@ -23,6 +23,7 @@ from sluicegate.api.jobs.agent_jobs import STEP_SEC_MAX, AgentJobs, Call
 from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.large_review import LargeReviews
 from sluicegate.api.models import (
+    WAIT_SEC_MAX,
     CallLookup,
     Cancellation,
     ConversationEnd,
@@ -62,6 +63,8 @@ from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.schemas.tool_definitions import definition_hash, definition_text, describe_changes
 
 FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "on_behalf_of", "user_can_confirm")
+MODEL_EXTRA_SEC: Final = 10.0
+"""How much longer than its `wait_sec` a call waits for a model. Our clients give up on a response after 15 s more."""
 PAYLOAD_TYPES_KEY: Final = "payload_types"
 CALL_PREFIX: Final = CallLookup.model_fields["prefix"].default
 PARTS_MISSING: Final = "the call has not run: the log has only the hash of a large argument; make the call again"
@@ -273,7 +276,7 @@ async def start_job(ctx: RequestContext, params: Start) -> JobStatus:
 
 
 async def _take_permission(ctx: RequestContext, params: Start, claim: str, payload: LoggableValue | None) -> JobStatus:
-    await ctx.jobs.require_job(ctx.job_id)
+    model_until_ms = (await ctx.jobs.require_job(ctx.job_id)).model_until_ms
     deadline = ctx.started_at + params.wait_sec
 
     def has_folders(judged: Session, granted: Any) -> bool:
@@ -285,6 +288,9 @@ async def _take_permission(ctx: RequestContext, params: Start, claim: str, paylo
     names_folders = params.session is not None and _FOLDER_FIELDS & params.session.model_fields_set
     call = Call(params.topic, has_folders=has_folders if names_folders else None)
     with ctx.calls.waiting(ctx.job_id, claim):
+        if model_until_ms is not None:
+            latest = min(deadline + MODEL_EXTRA_SEC, ctx.started_at + WAIT_SEC_MAX)
+            await ctx.jobs.wait_for_model(ctx.job_id, model_until_ms, latest)
         job, permission = await ctx.jobs.take_permission(ctx.job_id, claim, call, deadline, ctx.check_not_revoked)
     status = await ctx.build_status(job, permission, claim=claim)
     if permission is None or job.grant is None:

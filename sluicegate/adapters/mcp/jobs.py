@@ -46,6 +46,7 @@ RESULT_DEFINITION: Final[Message] = {
 TOOLS_SEC_MAX: Final = 5.0
 """How long a list of tools waits for the agent API. Clients give a server little time to start."""
 ASKED_CHARS_MAX: Final = 4_000
+ASK_AGAIN: Final = "This call has not run, and needs the user's confirmation. To ask them, make the same call again."
 WAITING_MAX: Final = 1_000
 NO_HANDLE: Final = "This server has no call with this handle. Give the handle exactly as you got it."
 LOST: Final = "An equal call has started before, and its result is lost. Do not repeat it. Ask the user to check."
@@ -213,13 +214,18 @@ class ToolJobs:
         status = await self._submit(
             params, await callbacks.get_definition(tool, call in self._waiting), callbacks, claim
         )
+
+        async def wait(status: Status, wait_sec: float) -> Status:
+            if status.done:
+                return status
+            callbacks.report_progress(status.message.partition(". ")[0])
+            return await self._wait(status.job_id, tool, callbacks, wait_sec, claim) if wait_sec > 0 else status
+
+        if not status.user_question:  # the question can still come, if a model that reviews first passes the call on
+            status = await wait(status, deadline - time.monotonic())
         if status.user_question:
             status = await self._ask_user(status, params, callbacks)
-            deadline = time.monotonic() + (self.wait_sec or (1 if status.state in ("queued", "ready") else 0))
-        if not status.done:
-            callbacks.report_progress(status.message.partition(". ")[0])
-            if (remaining_sec := deadline - time.monotonic()) > 0:
-                status = await self._wait(status.job_id, tool, callbacks, remaining_sec, claim)
+            status = await wait(status, self.wait_sec or (1 if status.state in ("queued", "ready") else 0))
         self.claims.release(claim)  # not after an error, because the job may then still count as running
         await self._withdraw_outdated(call, status)
         return self._build_answer(status, tool)
@@ -279,6 +285,8 @@ class ToolJobs:
         )
 
     def _build_answer(self, status: Status, tool: str) -> Message:
+        if status.user_question:  # a handle lacks the arguments, which the user must see
+            return make_error_result(ASK_AGAIN)
         if not status.done:
             handle = f"{status.job_id}/{tool}"
             if status.state == "output_held" and not handle.startswith(self._make_id_prefix(tool)):

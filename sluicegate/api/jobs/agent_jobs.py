@@ -92,6 +92,8 @@ from sluicegate.text.safe_text import escape_line
 
 STEP_SEC_MAX: Final = 10.0
 """The timeout for the gate or `outputs` to answer a call's event, even if the call's own wait is shorter."""
+PASS_ON_SEC_MAX: Final = 5.0
+"""How long the timers, the desk and the gate may need to ask the user after a model's time has ended."""
 INDEX_LAG_SEC_MAX: Final = 1.0
 """How long a call waits for the index to catch up with what another API instance may have read."""
 RECHECK_SEC: Final = 1.0
@@ -222,6 +224,15 @@ class AgentJobs:
                     async with asyncio.timeout(deadline - time.monotonic()):
                         await changed.wait()
                 changed.clear()
+
+    async def wait_for_model(self, job_id: str, until_ms: int, deadline: float) -> TrackedJob:
+        """Wait while a job has its `model_until_ms`, but not beyond the deadline.
+
+        A caller that does not wait for reviewers still expects its user's question in the first response.
+        """
+        remaining_sec = (until_ms - wall_clock.now_ms()) / 1000 + PASS_ON_SEC_MAX
+        deadline = min(deadline, time.monotonic() + remaining_sec)
+        return await self.wait_until(job_id, lambda job: job.model_until_ms is None, deadline)
 
     @contextmanager
     def recording_faults(self) -> Iterator[None]:

@@ -165,6 +165,11 @@ class TrackedJob:
             self.state == "waiting" and self.decision is not None and self.decision.asks_user and not self.confirmation
         )
 
+    @property
+    def model_until_ms(self) -> int | None:
+        """While the job waits for a model, after which its user may be asked: when the model's time ends."""
+        return self.decision.model_until_ms if self.state == "waiting" and self.decision is not None else None
+
     def accepts_report(self, now_ms: int) -> bool:
         """Whether `outputs` would review a report now: the job is running, or recently timed out without a report."""
         is_late = self.succeeded is None and now_ms < self._overdue_at_ms + LATE_REPORT_MS_MAX

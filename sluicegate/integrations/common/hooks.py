@@ -61,6 +61,8 @@ BAD_ARGUMENTS: Final = "This call has not run, because of its arguments: "
 REMEMBER_ADVICE: Final = "After a yes, `sluicegate permits list` or the page Permits may offer to remember it."
 UNUSABLE_EDIT: Final = "This call has not run: a reviewer has changed it in a way that this tool cannot carry out."
 UNDECIDED: Final = ("waiting", "paused", "queued")
+MODEL_WAIT_SEC_MAX: Final = 50.0
+"""How long a hook waits for a model before its user's prompt, whatever `--wait` is. Its script gives up after 59 s."""
 _BAD_ARGUMENT_CODES: Final = ("unfit_payload", "not_json", "too_large")
 _TOOL_ERROR: Final = "ToolError"
 _ID: Final = re.compile(r"[!-~]{1,150}")
@@ -220,6 +222,8 @@ async def _request_permission(ctx: RequestContext, call: HookCall, payload: Logg
 
 async def _wait_for_decision(ctx: RequestContext, job_id: str, deadline: float, *, can_prompt: bool) -> TrackedJob:
     job = await ctx.jobs.wait_until(job_id, lambda job: job.asks_user or job.state not in UNDECIDED, deadline)
+    if can_prompt and job.model_until_ms is not None:
+        job = await ctx.jobs.wait_for_model(job_id, job.model_until_ms, ctx.started_at + MODEL_WAIT_SEC_MAX)
     if not job.asks_user:
         return job
     # After its prompt, the program runs the call without another hook, so it needs the grant now.
