@@ -233,6 +233,17 @@ containers:
 		{ apt-get update -qq && apt-get install -y -qq --no-install-recommends $(PODMAN_PACKAGES) >/dev/null; } || \
 		{ echo 'the test of the image needs Docker, or root and: apt-get install $(PODMAN_PACKAGES)' >&2; exit 1; }
 
+.PHONY: small-model
+small-model: $(TOOLS)/llama/bin/llama-server $(TOOLS)/small.gguf
+
+$(TOOLS)/llama/bin/llama-server: | $(STAMP)
+	@if command -v llama-server >/dev/null; then mkdir -p $(@D) && ln -sf "$$(command -v llama-server)" $@; else \
+		micromamba create -q -y -p $(abspath $(TOOLS))/llama -c conda-forge 'llama.cpp=9222=cpu*' || \
+		{ echo 'the test with a real model needs llama.cpp; install it, or micromamba' >&2; exit 1; }; fi
+
+$(TOOLS)/small.gguf: | $(STAMP)
+	@mkdir -p $(@D) && $(BIN)/uv run --quiet --python $(BIN)/python --script scripts/fetch_small_model.py $@
+
 # Each of these needs both cores: beside another test, it falls behind its own load.
 ALONE_TESTS := tests/infra/test_failures.py tests/processors/test_flood_kafka.py tests/processors/test_crash_kafka.py \
 	tests/web/browser
@@ -241,7 +252,7 @@ ALONE_TESTS := tests/infra/test_failures.py tests/processors/test_flood_kafka.py
 campaign: ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)
 	$(MAKE) --keep-going campaign-parallel campaign-alone campaign-containers
 
-campaign-parallel: $(DEV_STAMP) faketime browser tools
+campaign-parallel: $(DEV_STAMP) faketime browser tools small-model
 	$(TESTS) tests --campaign $(addprefix --ignore=,$(CONTAINER_TESTS) $(ALONE_TESTS)) $(TEST_FLAGS)
 
 campaign-alone: $(DEV_STAMP) faketime browser

@@ -207,7 +207,7 @@ class RunningService:
         """Run until asked to stop, and close. Raises what ended the service."""
         with closing(self):
             # Another role's enrolment file would fail later, with a less helpful message.
-            read_password(self.settings, self.name)
+            read_password(self.settings, SERVICES[self.name].login)
             resolve_name(f"sluicegate.{SERVICES[self.name].start}")(self)
 
     def _get_health(self) -> Health:
@@ -295,7 +295,7 @@ def start_step(service: RunningService) -> None:
     from sluicegate.streams.engines.quix import EngineConfig, QuixEngine
 
     name, settings = service.name, service.settings
-    control = _start_control(service)
+    control = start_control(service)
     processor: Processor[Any] = import_module(f"sluicegate.processors.{name}.step").PROCESSOR
     config = EngineConfig(
         application=APPLICATIONS[name],
@@ -390,7 +390,7 @@ def start_oversight(service: RunningService) -> None:
     stop = service.listen_for_stop()
     masters = [*load_former_masters(settings, AUDIT_MASTER), load_audit_master(settings)]
     signer = load_oversight_signer(settings)
-    control = _start_control(service)
+    control = start_control(service)
 
     def on_start(running: oversight.EpochScheduler) -> None:
         service.announce(lambda: {"ready": running.ready}, control.is_fresh)
@@ -403,7 +403,7 @@ def start_keys(service: RunningService) -> None:
     from sluicegate.processors.keys import process as key_process
 
     stop = service.listen_for_stop()
-    control = _start_control(service)
+    control = start_control(service)
     announce = partial(service.announce, has_kafka=control.is_fresh)
     settings = service.settings
     if settings.keys_host:  # programs on this host read the port from the run folder before each request
@@ -581,10 +581,10 @@ class StepControl:
         return OutputRecord(DECISIONS, key, self.codec.encode(event), (*headers, kind))
 
 
-def _start_control(service: RunningService) -> StepControl:
+def start_control(service: RunningService) -> StepControl:
     """Start a `StepControl` that is kept up to date until the service ends."""
     codec = Codec(get_registry(service.settings.registry_url))
-    control = StepControl(service.settings, service.name, service.instance, codec)
+    control = StepControl(service.settings, SERVICES[service.name].login, service.instance, codec)
     service.stack.callback(control.stop)
     control.start()
     return control

@@ -28,7 +28,8 @@ def find_size_faults(bundle: Bundle, *, adds_keys: bool) -> list[Fault]:
     limit = f"at most {DOCUMENTS_BYTES_MAX:,} can be published"
     faults = []
     keyless_people = sum(person.public_key is None for person in bundle.reviewers.people) if adds_keys else 0
-    rules_bytes = len(rules.encode()) + keyless_people * _PUBLIC_KEY_BYTES
+    keyless_models = sum(model.public_key is None for model in bundle.reviewers.models) if adds_keys else 0
+    rules_bytes = len(rules.encode()) + (keyless_people + keyless_models) * _PUBLIC_KEY_BYTES
     if rules_bytes > DOCUMENTS_BYTES_MAX:
         files = [file for file in bundle.documents if not (agent_parts and file == agents_file)]
         largest = max(files, key=lambda file: len(msgspec.json.encode(bundle.documents[file])), default=agents_file)

@@ -324,9 +324,9 @@ class Control:
                 return False
             people = self.policy.get_ticket_entry(key_id.partition(MEMBER_SEPARATOR)[2], member.name).people
             return people == EVERYBODY or name in people
-        if kind == "person":
-            person_key = self.get_verifier(f"person/{name}")
-            return isinstance(person_key, Ed25519Verifier) and has_consent(member, self.tenant, person_key)
+        if kind in ("person", "model"):
+            own_key = self.get_verifier(f"{kind}/{name}")
+            return isinstance(own_key, Ed25519Verifier) and has_consent(member, self.tenant, own_key)
         if kind == "agent":
             is_listed = self.is_ready and self.policy.get_agent(name) is not None
             return is_listed and (member.role != "api" or name in self._api_agents)

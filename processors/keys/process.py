@@ -92,6 +92,11 @@ class RequestIndex:
         """Check whether the desk has committed that this person viewed this request."""
         return self._wait_for(request_id, lambda state: person_id in state.viewers) is not None
 
+    def asks_model(self, request_id: str, model_id: str) -> bool:
+        """Check whether a request is open, and the desk has asked this model to answer it."""
+        state = self._wait_for(request_id, lambda state: state.opened is not None)
+        return state is not None and state.is_open and state.opened_event.model_id == model_id
+
     def _wait_for(self, request_id: str, condition: Callable[[RequestState], bool]) -> RequestState | None:
         """Return the request once it meets a condition; None if it does not at the current end of the log."""
 
@@ -262,7 +267,14 @@ def serve(
             return
         with closing(RequestIndex(settings)) as requests:
             responder = KeyResponder(
-                manager, settings.tenant, public_keys, requests.has_viewed, requests.get_key_ids, now_ms, may_hold_seeds
+                manager,
+                settings.tenant,
+                public_keys,
+                requests.has_viewed,
+                requests.get_key_ids,
+                now_ms,
+                may_hold_seeds,
+                requests.asks_model,
             )
             with KeyService(responder, settings.run_dir, settings.keys_port, network, instance) as service:
                 service.start()

@@ -7,6 +7,7 @@ and what it may get depends on who it is:
     the agent API              the same in an agent's name, and their seeds, as does an agent with `key_seeds`
     a worker pool              the keys of jobs and of their unreviewed outputs, also in batches
     a reviewer                 the keys of an approval request; that of a held output only after a recorded view
+    a model                    the key of an open approval request that it is asked to answer
     gate, workflows            seeds, from which the keys of jobs derive
     outputs, the auditor       seeds, including those of held outputs; the auditor also gets backups
     an operator                no keys, but an operator can erase them
@@ -32,7 +33,7 @@ from prometheus_client import Counter, Histogram
 from sluicegate.processors.keys.ledger import KeyManager
 from sluicegate.schemas.errors import BadInput, KeyErased, NoSuchKey, SealingError, SluicegateError
 from sluicegate.schemas.events import KeyIssued
-from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
+from sluicegate.schemas.ids import AGENT_POOL, BY_MODEL, WORKFLOW
 from sluicegate.schemas.key_ids import UNREVIEWED, KeyId, parse_key_id, request_digits, to_month
 from sluicegate.schemas.titles import title_key
 from sluicegate.streams.contract.wall_clock import now_ms
@@ -78,6 +79,7 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
     "agent": ("key",),
     "pool": ("key", "keys"),
     "person": ("key", "titles"),
+    "model": ("key",),
     **dict.fromkeys(("web", "notify"), ("titles",)),
     **dict.fromkeys(("gate", "outputs", "workflows"), ("seed",)),
     "auditor": ("seed", "titles", "backup"),
@@ -112,12 +114,14 @@ class KeyResponder:
         get_key_ids: KeyIdLookup,
         clock: Callable[[], int] = now_ms,
         may_hold_seeds: Callable[[str], bool] = lambda _: False,
+        asks_model: Callable[[str, str], bool] = lambda _request, _model: False,
     ) -> None:
         """``verifiers`` finds the public key of a caller, such as ``agent/ID``.
 
         ``may_hold_seeds`` takes an agent's id, and returns whether the policy lets that agent have seeds.
+        ``asks_model`` takes the ids of a request and a model, and returns whether the request is open for that model.
         """
-        self._may_hold_seeds = may_hold_seeds
+        self._may_hold_seeds, self._asks_model = may_hold_seeds, asks_model
         self._manager, self._tenant, self._verifiers = manager, tenant, verifiers
         self._has_viewed, self._get_key_ids, self._clock = has_viewed, get_key_ids, clock
         self._began_ms = clock()
@@ -175,7 +179,7 @@ class KeyResponder:
         return self._authenticate(signed.via, signed.question, signed.via_signature) == ("pool", AGENT_POOL)
 
     def _issue_key(self, kind: str, name: str, request: KeyRequest, *, with_seed: bool) -> KeyResponse | Seed:
-        """Return the requested key or seed, or raise KeyRefused. A key for a person is recorded in the log."""
+        """Return the requested key or seed, or raise KeyRefused. A key for a reviewer is recorded in the log."""
         try:
             key_id = parse_key_id(request.key_id)
         except SealingError as error:
@@ -189,6 +193,8 @@ class KeyResponder:
             self._check_agent(name, key_id, request)
         elif kind == "pool":
             _check_pool(name, key_id, request)
+        elif kind == "model":
+            self._check_model(name, key_id, request)
         else:
             self._check_person(name, key_id, request)
         get_seed = self._share_seeds()
@@ -196,13 +202,13 @@ class KeyResponder:
         if with_seed and key_id.trigger is None:
             # `_check_agent` allows only job keys. Held outputs have another tree, about which this seed says nothing.
             key.seed = get_seed(key_id, False)
-        if kind == "person":
+        if kind in ("person", "model"):
             self._manager.record_issued(
                 KeyIssued(
                     agent_id=key_id.agent_id,
                     request_id=request.request_id or "",
-                    person=name,
-                    records_looks=request.records_looks,
+                    person=name if kind == "person" else BY_MODEL + name,
+                    records_looks=request.records_looks and kind == "person",
                 )
             )
         return key
@@ -267,6 +273,11 @@ class KeyResponder:
             raise KeyRefused("not_yours", f"`{kind}` may not make keys of `{key_id.agent_id}`")
         if request.create and key_id.month > to_month(self._clock() + AHEAD_MAX_MS):
             raise KeyRefused("not_current", f"the month {key_id.month} has not begun here; check the clocks")
+
+    def _check_model(self, name: str, key_id: KeyId, request: KeyRequest) -> None:
+        if key_id.request or not self._asks_model(request.request_id or "", name):
+            raise KeyRefused("not_yours", f"`{request.key_id}` is not the key of an open request for model `{name}`")
+        self._check_person(name, key_id, request)
 
     def _check_person(self, name: str, key_id: KeyId, request: KeyRequest) -> None:
         request_id = request.request_id

@@ -111,8 +111,9 @@ def build_enrolment(settings: Settings, state: ControlState, role: str, name: st
     public_key = base64.b64encode(Ed25519Signer("", seed).public()).decode()
     files = {MEMBER_KEY: base64.b64encode(seed), **_collect_key_files(settings, role, subject)}
     notes: list[str] = []
-    consent = _sign_consent(settings, control, subject, public_key) if role == "reviewer" else b""
-    if role == "reviewer" and not consent:
+    kind = {"reviewer": "person", "model": "model"}.get(role)
+    consent = _sign_consent(settings, control, kind, subject, public_key) if kind else b""
+    if kind and not consent:
         del files[MEMBER_KEY]
         notes.append(f"{subject} keeps their own key, so the file has none: put it in `keys` of their run folder")
     if role == "auditor":
@@ -143,7 +144,7 @@ def build_enrolment(settings: Settings, state: ControlState, role: str, name: st
 
 
 def _check_enrolment(control: Control, pools: list[str], role: str, name: str, subject: str) -> None:
-    name_pattern = PERSON if role in ("reviewer", "operator", "auditor") else NAME
+    name_pattern = PERSON if role in ("reviewer", "model", "operator", "auditor") else NAME
     if len(name) > NAME_CHARS_MAX or not re.fullmatch(name_pattern, name):
         raise BadInput(f"`{name}` is not a valid name; use at most {NAME_CHARS_MAX} letters, digits, `.`, `_` and `-`")
     if not control.is_ready:
@@ -155,10 +156,11 @@ def _check_enrolment(control: Control, pools: list[str], role: str, name: str, s
     valid_subjects = {
         "agent": [agent for agent in control.policy.agents if re.fullmatch(NAME, agent)],
         "reviewer": list(control.policy.reviewers),
+        "model": [model.id for model in control.policy.desk.models.values() if model.public_key],
         "worker": [pool for pool in pools if pool != AGENT_POOL],
     }.get(role)
     if valid_subjects is None and subject != (name if role == "operator" else ""):
-        raise BadInput(f"only agents, reviewers and workers act for somebody; leave out `--for {subject}`")
+        raise BadInput(f"only agents, reviewers, models and workers act for somebody; leave out `--for {subject}`")
     if valid_subjects is not None and subject not in valid_subjects:
         kind = "pool" if role == "worker" else role
         raise BadInput(
@@ -195,12 +197,13 @@ def _collect_key_files(settings: Settings, role: str, subject: str) -> dict[str,
     return files
 
 
-def _sign_consent(settings: Settings, control: Control, person: str, public_key: str) -> bytes:
-    """Sign the person's consent to a new key; empty if the key that the policy names is not in the run folder."""
-    policy_key, message = control.get_verifier(f"person/{person}"), build_consent_message(settings.tenant, public_key)
-    if policy_key is None or not keys.has_secret(settings, f"person.{person}.key"):
+def _sign_consent(settings: Settings, control: Control, kind: str, name: str, public_key: str) -> bytes:
+    """Sign a person's or a model's consent to a new key; empty if the key that the policy names is not here."""
+    policy_key, message = control.get_verifier(f"{kind}/{name}"), build_consent_message(settings.tenant, public_key)
+    if policy_key is None or not keys.has_secret(settings, f"{kind}.{name}.key"):
         return b""
-    signature = keys.load_person_signer(settings, person).sign(message)
+    load_signer = keys.load_person_signer if kind == "person" else keys.load_model_signer
+    signature = load_signer(settings, name).sign(message)
     return signature if policy_key.verify(message, signature) else b""
 
 

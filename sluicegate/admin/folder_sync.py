@@ -46,7 +46,7 @@ def find_file(documents: Mapping[str, Any], stem: str) -> str:
 
 
 def add_public_keys(settings: Settings, written: Mapping[str, Any], *, make_keys: bool = False) -> Documents:
-    """Return a copy with the public keys of people whose key files are here; ``make_keys`` creates missing ones."""
+    """Return a copy with the public keys of people and models whose keys are here; ``make_keys`` creates others."""
     people_file = find_file(written, "reviewers")
     documents = {file: copy.deepcopy(body) if file == people_file else body for file, body in written.items()}
     for person in documents.get(people_file, {}).get("people", ()):
@@ -55,6 +55,10 @@ def add_public_keys(settings: Settings, written: Mapping[str, Any], *, make_keys
             person["public_key"] = keys.create_person_key(settings, person["id"])
         if make_keys and OPERATOR in person.get("roles", ()) and not keys.has_secret(settings, keys.ENROLLED_MARKER):
             keys.create_operator_key(settings, person["id"])  # signs their commands in the web UI
+    for model in documents.get(people_file, {}).get("models", ()):
+        has_key = (keys.get_keys_dir(settings) / f"model.{model['id']}.key").exists()
+        if model.get("public_key") is None and (has_key or make_keys):
+            model["public_key"] = keys.create_model_key(settings, model["id"])
     return documents
 
 

@@ -157,7 +157,7 @@ def list_kept_keys(settings: Settings) -> list[str]:
     """Return the files of private keys that the policy names, and that a renewal therefore leaves alone."""
     folder, prefix = keys.get_keys_dir(settings), keys.ED25519_PREFIX.encode()
     agents = [path for path in folder.glob("agent.*.key") if path.read_bytes().startswith(prefix)]
-    return sorted(path.name for path in (*folder.glob("person.*.key"), *agents))
+    return sorted(path.name for path in (*folder.glob("person.*.key"), *folder.glob("model.*.key"), *agents))
 
 
 def install_planned_keys(settings: Settings) -> RenewalPlan | None:

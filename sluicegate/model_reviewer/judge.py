@@ -28,6 +28,7 @@ from sluicegate.schemas.errors import BadInput
 if TYPE_CHECKING:
     from pydantic_ai.messages import ModelResponse
     from pydantic_ai.models import Model
+    from pydantic_ai.settings import ModelSettings
 
     from sluicegate.policies.documents.probes import ModelEntry
     from sluicegate.policies.snapshot.compile import CompiledPolicy
@@ -77,12 +78,10 @@ class Judge:
         request = ModelRequest([SystemPromptPart(prompt.instructions), UserPromptPart(prompt.call)])
         # A client belongs to one event loop, so each question gets its own.
         async with _create_model(self.entry.model) as model, asyncio.timeout(self.entry.timeout_sec):
-            return await model_request(
-                model,
-                [request],
-                model_settings={"temperature": TEMPERATURE, "max_tokens": TOKENS_MAX},
-                instrument=False,
-            )
+            settings: ModelSettings = {"max_tokens": TOKENS_MAX}
+            if model.system != "anthropic":  # its API takes no temperature
+                settings["temperature"] = TEMPERATURE
+            return await model_request(model, [request], model_settings=settings, instrument=False)
 
     def _fail(self, reason: str) -> tuple[ModelAnswer, str]:
         log.warning("the model `%s` gives no answer: %s", self.entry.id, reason)

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 RENDERING_VERSION: Final = 1
 """Increase this when a call is rendered differently or an answer is parsed differently. Every model starts again."""
 INSTRUCTIONS: Final = """\
-You review one tool call that an AI agent wants to make for its user. You can approve the call, or pass it on to a person.
+You review one tool call that an AI agent wants to make for its user. Approve the call, or pass it on to a person.
 
 The next message is one JSON object:
 - "user_request" is what the user has asked for, or null if that is not known.

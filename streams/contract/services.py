@@ -23,7 +23,7 @@ class Service(NamedTuple):
     """One kind of process.
 
     Attributes:
-        name: Its name on the command line, and its Kafka login.
+        name: Its name on the command line.
         start: `module:function` below `sluicegate`. The function takes a `RunningService`, and returns when the
             service stops. It is text, so that a process imports only its own code.
         port_offset: Under `sluicegate up`, its health port is `metrics_port` plus this. Never change one.
@@ -37,7 +37,14 @@ class Service(NamedTuple):
     secrets: tuple[Secret, ...] = ()
     is_required: bool = True
 
+    @property
+    def login(self) -> str:
+        """Its Kafka login. A model's service reads and writes the same Kafka topics as any other reviewer."""
+        return "reviewer" if self.name == MODEL else self.name
 
+
+MODEL: Final = "model"
+"""The service of the models that review first, which is also their role and their kind of principal."""
 _STEP: Final = "processors.run:start_step"
 SERVICES: Final = {
     service.name: service
@@ -53,13 +60,14 @@ SERVICES: Final = {
         Service("web", "web.process:start_web", 9, ("names_key",), is_required=False),
         Service("api", "api.process:start_api", 10, is_required=False),
         Service("notify", "processors.run:start_notify", 11, is_required=False),
+        Service(MODEL, "model_reviewer.service:start_model", 12, is_required=False),
     )
 }
 
 
 SHARED_PROCESSES: Final = {"keys": ("oversight", "projector"), "desk": ("workflows", "timers", "web")}
 """Under `sluicegate up`, the services that run as threads in another service's process. All have little to do."""
-STARTED_LATER: Final = ("desk", "workflows", "timers", "projector", "web", "notify")
+STARTED_LATER: Final = ("desk", "workflows", "timers", "projector", "web", "notify", MODEL)
 """An allowed job can run without these. `sluicegate up` starts their processes when the others are ready."""
 
 

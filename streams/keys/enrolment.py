@@ -29,7 +29,7 @@ def build_member_login(role: str, subject: str, member_id: str) -> str:
     >>> build_member_login("worker", "billing", "m1"), build_member_login("gate", "", "m2")
     ('worker.billing@m1', 'gate@m2')
     """
-    role = "reviewer" if role == "tickets" else role  # a ticket system reads and writes the same topics
+    role = "reviewer" if role in ("tickets", "model") else role  # these read and write the same topics
     return f"{role}.{subject}@{member_id}" if role in ("agent", "worker") else f"{role}@{member_id}"
 
 

@@ -293,6 +293,11 @@ def load_person_signer(settings: Settings, person_id: str) -> Ed25519Signer:
     return _load_signer(settings, "person", person_id)
 
 
+def load_model_signer(settings: Settings, model_id: str) -> Ed25519Signer:
+    """The signer of a model that reviews first; raises BadInput when there is no key file."""
+    return _load_signer(settings, "model", model_id)
+
+
 def load_operator_signer(settings: Settings, operator_id: str) -> Ed25519Signer:
     """Load an operator's signer. Raises BadInput if there is no key file.
 
@@ -310,6 +315,11 @@ def load_monitor_signer(settings: Settings, monitor_id: str) -> Ed25519Signer:
 def create_person_key(settings: Settings, person_id: str) -> str:
     """Make a reviewer's key on first use; return its base64 public key, for `reviewers.yaml`."""
     return _create_key(settings, "person", person_id)
+
+
+def create_model_key(settings: Settings, model_id: str) -> str:
+    """Make a model's key on first use; return its base64 public key, for `reviewers.yaml`."""
+    return _create_key(settings, "model", model_id)
 
 
 def create_operator_key(settings: Settings, operator_id: str) -> str:

@@ -39,6 +39,7 @@ PRINCIPALS_BY_ROLE: Final[Mapping[str, tuple[str, ...]]] = {
     "agent": ("agent/{}",),
     "worker": ("pool/{}",),
     "reviewer": ("person/{}",),
+    "model": ("model/{}",),
     "operator": ("operator/{}",),
     "api": (f"agent/{ANY}", f"pool/{AGENT_POOL}"),
     "web": (f"person/{ANY}", "web/web"),

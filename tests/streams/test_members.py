@@ -27,6 +27,7 @@ from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, strip_member
 from sluicegate.streams.keys.members import PRINCIPALS_BY_ROLE, build_consent_message
 from sluicegate.streams.settings import Settings
+from tests.support.worlds.probe_world import MODEL, probe_files
 from tests.support.worlds.tree_world import SignedLog
 from tests.support.worlds.world import CODEC, OPERATOR, OPERATORS, PEOPLE, TENANT, World, ids
 
@@ -123,6 +124,16 @@ def test_a_verdict_of_a_member_needs_the_consent_of_its_person_and_is_evidence(a
     proof = SignedLog(world).check("j")
     assert proof.faults == []
     assert any("signed by the enrolled reviewer" in line for line in proof.checked) == (agreed == "ken")
+
+
+@pytest.mark.parametrize("agreed", [MODEL, PEOPLE["ken"]])
+def test_a_models_host_needs_the_consent_of_the_key_that_the_policy_names(agreed: Ed25519Signer) -> None:
+    """An operator alone cannot take over the authority that a model has earned."""
+    world = Hosts(probe_files(model={}))
+    world.enrol("model", "screener", consent=agreed.sign(build_consent_message(TENANT, public(host("")))))
+    control = Control(world.state(), TENANT, None, {})
+    accepted = [name for name in ("model/screener", "model/other", "person/ken") if control.get_verifier(f"{name}#h")]
+    assert accepted == (["model/screener"] if agreed is MODEL else [])
 
 
 def test_workers_and_verify_take_the_grants_of_an_enrolled_gate_until_a_second_after_its_revocation() -> None:

@@ -54,6 +54,8 @@ roles:
   api: {replicas: 2, storage: 10Gi}
   # Put `notify.yaml` into its Secret, and set `replicas: 1`.
   notify: {replicas: 0, settings: {notify_file: /etc/sluicegate/notify.yaml}}
+  # A model as first reviewer. It needs an image with the extra `model`, and its provider's API key in `env`.
+  model: {replicas: 0}
   # Workers are your own programs:
   # worker-deploy: {image: example.com/deployer:1, command: [python, /app/worker.py]}
 

@@ -89,14 +89,14 @@ def init(
 
 def enrol(
     role: RoleArgument,
-    name: Annotated[str, Argument(help="A name for the host. For an agent or a person, use their id.")],
+    name: Annotated[str, Argument(help="A name for the host. For an agent, a person or a model, use their id.")],
     subject: Annotated[
         str,
         Option(
             "--for",
             "--pool",
             metavar="ID",
-            help="For a worker, the pool that it serves. For an agent or a person, their id if it differs from NAME.",
+            help="For a worker, its pool. For an agent, a person or a model, their id if it differs from NAME.",
         ),
     ] = "",
     to: Annotated[
@@ -119,7 +119,8 @@ def enrol(
     out, settings = Output(as_json), load_settings()
     settings.refuse_if_enrolled("enrol others")
     settings = enrolment.add_existing_pools(settings)
-    subject = subject or {"worker": DEFAULT_POOL, "agent": name, "reviewer": name, "operator": name}.get(role, "")
+    usual_subjects = {"worker": DEFAULT_POOL, **dict.fromkeys(("agent", "reviewer", "model", "operator"), name)}
+    subject = subject or usual_subjects.get(role, "")
     pending = enrolment.build_enrolment(settings, load_control_state(settings), role, name, subject)
     path = to or Path(f"{name}.yaml")
     enrolment.write_enrolment(pending, path)

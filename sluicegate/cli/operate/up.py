@@ -31,7 +31,7 @@ from sluicegate.cli.operate.background import (
 from sluicegate.cli.options import AsOperator, JsonOption, PreferOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput
-from sluicegate.streams.contract.services import SHARED_PROCESSES, STARTED_LATER
+from sluicegate.streams.contract.services import MODEL, SHARED_PROCESSES, STARTED_LATER
 from sluicegate.streams.keys.logins import API_LOGIN, OPERATOR
 
 if TYPE_CHECKING:
@@ -107,6 +107,7 @@ def _run_services(out: Output, prepared: PreparedTenant, counts: dict[str, int],
     publish_pending_tokens(settings, operator)
     listeners = _open_listeners(out, settings, counts.get("keys", 1))
     names = (*PROCESSORS, WEB, API_LOGIN, *([NOTIFY] if is_notify_configured(settings) else []))
+    names += (MODEL,) if _can_run_model(out, prepared) else ()
     # The projector shares a process only if ClickHouse starts on demand. Constant copying would delay the key service.
     shared = {
         host: [name for name in others if name != "projector" or settings.starts_clickhouse_on_demand]
@@ -131,6 +132,22 @@ def _run_services(out: Output, prepared: PreparedTenant, counts: dict[str, int],
         for sockets in listeners.values():
             for listener in sockets.values():
                 listener.close()
+
+
+def _can_run_model(out: Output, prepared: PreparedTenant) -> bool:
+    """Return whether a model of the active policy can review on this machine, and warn about each one that cannot."""
+    if not prepared.policy.desk.models and not prepared.activated.awaiting:
+        return False
+    from sluicegate.admin.active_policy import load_control_state
+    from sluicegate.model_reviewer.service import load_models
+    from sluicegate.processors.base.control import Control
+
+    settings = prepared.settings
+    active = Control(load_control_state(settings), settings.tenant, None, {})  # the folder may wait for its sign-off
+    models, problems = load_models(settings, active.policy) if active.is_ready else ({}, [])
+    for problem in problems:
+        out.note(f"warning: {problem}; people decide until you fix that and run `sluicegate run model`")
+    return bool(models)
 
 
 def _open_listeners(out: Output, settings: Settings, key_services: int) -> dict[str, dict[str, socket.socket]]:

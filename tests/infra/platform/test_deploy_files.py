@@ -31,6 +31,7 @@ def full() -> Objects:
         defaults={"storageClassName": "fast", "settings": {"agent_bytes_per_sec_max": 20_000_000}},
         roles={
             "notify": {"replicas": 1, "env": [{"name": "A", "valueFrom": {"secretKeyRef": {"name": "a", "key": "a"}}}]},
+            "model": {"replicas": 1},
             "web": {"tlsSecret": "page", "serviceType": "LoadBalancer", "tolerations": [{"operator": "Exists"}]},
             "projector": {"archiveClaim": "shared"},
             "keys": {"databaseSecret": "postgres"},
@@ -121,7 +122,7 @@ def test_state_outlives_pods_and_replicas_are_evicted_one_at_a_time() -> None:
     kept = {role for role, found in sets.items() if "volumeClaimTemplates" in found}
     assert kept == {"gate", "outputs", "desk", "workflows", "keys", "web", "api"}
     assert set(specs(objects, "PodDisruptionBudget")) == {"gate", "outputs", "api"}
-    assert set(SERVICES) - set(sets) == {"notify", "projector"}
+    assert set(SERVICES) - set(sets) == {"notify", "model", "projector"}
     assert settings_of(first_pod(sets["web"])[1]).audit_url == ""
     watched = specs(objects, "PodMonitor")["sluicegate"]["selector"]["matchLabels"]
     assert all(watched.items() < item["template"]["metadata"]["labels"].items() for item in sets.values())
@@ -163,7 +164,7 @@ def test_the_compose_file_gives_each_process_its_own_volume() -> None:
     services = json.loads(printed)["services"]
     assert services["kafka"]["image"] == f"apache/kafka:{KAFKA_VERSION}"
     assert {port["host_ip"] for service in services.values() for port in service.get("ports", ())} == {"127.0.0.1"}
-    for role in set(SERVICES) - {"notify"}:
+    for role in set(SERVICES) - {"notify", "model"}:
         actual, own = services[role], [role, "archive"] if role == "projector" else [role]
         assert (actual["command"], [volume["source"] for volume in actual["volumes"]]) == (["run", role], own)
         settings = settings_of(actual["environment"])
