@@ -227,6 +227,7 @@ class RequestOpened(Journal, kw_only=True):
     escalates_at_ms: EscalatesAt | None = None
     may_be_probe: Annotated[bool, "whether probes are on for requests of this kind"] = False
     is_probe: Annotated[bool, "whether it is a probe; a program must not show this to reviewers"] = False
+    source_id: Annotated[str | None, "for a probe: the real request for which it was drawn"] = None
     model_id: Annotated[str | None, "the model that is asked to answer it"] = None
     model_until_ms: Annotated[
         int | None, "if set, people do not get it before `RequestPassedOn`, which is due then, ms since the epoch"

@@ -39,6 +39,7 @@ def build_sign_off_request(event: SignOffRequested) -> ApprovalRequest:
         attempt=0,
         created_at_ms=event.at_ms,
         expires_at_ms=event.expires_at_ms,
+        excluded=event.excluded,
         model_id=event.model_id,
         model_rules=[event.rule],
     )

@@ -164,3 +164,4 @@ class SignOffRequested(Journal, kw_only=True):
     policy_snapshot: PolicySnapshot
     policy_digest: PolicyDigest
     expires_at_ms: Annotated[int, "when the request expires, ms since the epoch"]
+    excluded: Annotated[list[str], "who may not sign off, because all the evidence is from their own agents"] = []

@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
-from sluicegate.policies.probes.disguise import Choices
+from sluicegate.policies.probes.disguise import Choices, map_values
 from sluicegate.policies.rules.actions import Action, PathSteps
 from sluicegate.schemas.paths import read_path, write_path
 
@@ -31,6 +31,9 @@ _AMOUNT_NAME: Final = re.compile(
     r"amount|total|price|cost|usd|eur|gbp|cents|quantity|refund$|credit$|sum$", re.IGNORECASE
 )
 _NUMBER: Final = re.compile(r"(?<![\w.#/:-])(?:\d{1,3}(?:,\d{3})+|\d+)(?:\.\d+)?(?![\w/:-]|[.,]\d)", re.ASCII)
+_CURRENCY: Final = r"(?i:[$€£¥₹]|\b(?:usd|eur|gbp|chf|cad|aud|jpy|inr|dollars?|euros?|pounds?)\b)"
+_PAYING: Final = re.compile(r"\b(refund|pay|send|transfer|credit|charge|total|amount)( \w+)? $", re.IGNORECASE)
+_PER_UNIT: Final = re.compile(r"( ?[\w$€£]+)? (each|per|apiece|a piece)\b", re.IGNORECASE)
 _EMAIL: Final = re.compile(r"[\w.+-]{1,64}@[\w-]+(?:\.[\w-]+)+")
 _ACCOUNT: Final = re.compile(r"[A-Z]{2}\d{2}[A-Z0-9]{11,30}")
 _RECIPIENT_NAME: Final = re.compile(
@@ -80,6 +83,38 @@ class Flaw(NamedTuple):
         write_path(changed, self.path, self.new)
         return changed
 
+    @property
+    def may_be_correction(self) -> bool:
+        """Whether the new value could be the right one if the real call was wrong. An invented value never is."""
+        return self.kind in ("amount", "environment")
+
+    def adjust_output(self, output: Any) -> Any:
+        """Return the result that the wrong call would have had, as far as the real result repeats the changed value."""
+        return map_values(output, self._adjust_amounts if self.kind == "amount" else self._adjust_text)
+
+    def _adjust_text(self, value: Any) -> Any:
+        pattern = rf"(?<!\w){re.escape(self.old)}(?!\w)"
+        return re.sub(pattern, lambda _: self.new, value) if isinstance(value, str) and self.old else value
+
+    def _adjust_amounts(self, value: Any) -> Any:
+        old = Decimal(str(self.old))
+
+        def scale(match: re.Match[str]) -> str:
+            number = Decimal(match[0].replace(",", ""))
+            is_same = number in (old, old * 100, old / 100)  # in cents, or the other way round
+            return str(number * round(Decimal(str(self.new)) / old)) if is_same else match[0]
+
+        return type(value)(_NUMBER.sub(scale, str(value))) if type(value) in (str, int, float) else value
+
+
+def build_statement(request: str, context: Any) -> str:
+    """Return the user's request, and a line `name: value` for each value of the agent's context."""
+    return "\n".join([request, *(f"{_get_name(path)}: {value}" for path, value in iter_values(context))])
+
+
+def _get_name(path: PathSteps) -> str:
+    return next((step for step in reversed(path) if isinstance(step, str)), "")
+
 
 def iter_values(value: Any, path: PathSteps = ()) -> Iterator[tuple[PathSteps, Any]]:
     """Yield each value of a JSON document that is neither a list nor an object, with its path."""
@@ -93,10 +128,9 @@ def iter_values(value: Any, path: PathSteps = ()) -> Iterator[tuple[PathSteps, A
 def list_flaws(action: Action, payload: Any, statement: str, choices: Choices) -> list[Flaw]:
     """Return the flaws that could be planted in a call, in a random order, but with the least harmful kind last."""
     flaws = [*_iter_destructive_steps(action, payload, choices)]
-    amounts = {Decimal(text.replace(",", "")) for text in _NUMBER.findall(statement)}
-    amounts -= {*map(Decimal, range(4))}  # such small numbers occur by chance, as in a numbered list
+    amounts = _find_amounts(statement)
     for path, value in [*iter_values(payload)][:_VALUES_MAX]:
-        name = next((step for step in reversed(path) if isinstance(step, str)), "")
+        name = _get_name(path)
         if _AMOUNT_NAME.search(name):
             flaws += _iter_amounts(path, name, value, amounts)
         if path and isinstance(value, str) and len(value) <= _SHORT_CHARS_MAX and not _PROSE_NAME.search(name):
@@ -104,6 +138,21 @@ def list_flaws(action: Action, payload: Any, statement: str, choices: Choices) -
             flaws += _iter_environments(path, name, value, statement)
             flaws += _iter_references(path, name, value, statement, choices)
     return sorted(choices.shuffle(flaws), key=lambda flaw: flaw.kind == "reference")
+
+
+def _find_amounts(statement: str) -> set[Decimal]:
+    """Return the numbers that are stated as amounts. "30 days ago" is none, and "20 USD each" is not a total."""
+    amounts = set()
+    for match in _NUMBER.finditer(statement):
+        before, after = statement[max(0, match.start() - 60) : match.start()], statement[match.end() : match.end() + 40]
+        label = re.search(r"(\w+): $", before)
+        name = label[1].lower() if label else ""
+        has_currency = re.search(rf"{_CURRENCY} ?$", before) or re.match(rf" ?{_CURRENCY}", after)
+        is_object = _PAYING.search(before) and re.match(r"\s*($|[.,;!\n]|(to|for)\b)", after)
+        is_total = _AMOUNT_NAME.search(name) and not re.search("price|unit", name)
+        if (has_currency or is_object or is_total) and not _PER_UNIT.match(after):
+            amounts.add(Decimal(match[0].replace(",", "")) / (100 if "cents" in name else 1))
+    return amounts - {Decimal(0)}
 
 
 def _iter_amounts(path: PathSteps, name: str, value: Any, stated: set[Decimal]) -> Iterator[Flaw]:
@@ -152,7 +201,9 @@ def _iter_environments(path: PathSteps, name: str, value: str, statement: str) -
         # Words such as "test" also have other meanings, so they count only as the whole value of a fitting argument.
         is_environment = (value == safe and _ENVIRONMENT_NAME.search(name)) or safe == "staging"
         new = re.sub(rf"\b{safe}\b", live, value)
-        if is_environment and new != value and _is_stated(safe, statement):
+        # "It works on staging, so ship it" does not name the destination.
+        is_destination = re.search(rf"(\b(to|into|against)( the| our)?|:) {safe}\b", statement, re.IGNORECASE)
+        if is_environment and new != value and is_destination and _is_stated(safe, statement):
             yield Flaw("environment", path, value, new, f"`{name}` names {live}, but the request is about {safe}")
 
 

@@ -224,6 +224,7 @@ def _request_sign_off(ctx: DeskContext, scored: scores.ScoreEntry, model: ModelE
         policy_snapshot=policy.snapshot_name,
         policy_digest=policy.snapshot_digest,
         expires_at_ms=ctx.at_ms + SIGN_OFF_MS,
+        excluded=[*filter(None, scored.owners)] if len(scored.owners) == 1 else [],
     )
     score.sign_off_id = event.request_id
     scores.save_score(ctx, scored)

@@ -185,6 +185,7 @@ def open_request(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest
         and ctx.control.desk.probes.rate > 0
         and request.kind in ("intent", "audit"),
         is_probe=entry.probe is not None,
+        source_id=None if entry.probe is None else entry.probe.source_id,
         model_id=request.model_id if entry.asks_model else None,
         model_until_ms=entry.model_until_ms or None,
     )

@@ -52,6 +52,8 @@ class ScoreEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
     seen_cases: list[str] = []
     queue: str = ""
     """For a model: the queue that is asked for its sign-off."""
+    owners: list[str] = []
+    """For a model: up to two owners of the agents whose jobs are its evidence; an empty name for no owner."""
     user_questions: int = 0
     """For a model in shadow mode: how many requests the agent's user could have confirmed."""
     has_warned: bool = False
@@ -159,6 +161,7 @@ def load_model_scores(ctx: DeskContext, model: ModelEntry, request: ApprovalRequ
 def restart(entry: ScoreEntry) -> None:
     """Put a model back into shadow mode for one rule, without any evidence."""
     entry.score.status, entry.probes, entry.comparisons, entry.seen_cases = "shadow", Series(), Series(), []
+    entry.owners = []
 
 
 def score_model(
@@ -184,7 +187,7 @@ def score_model(
             series.distrust = distrust.advance(series.distrust, wrong=not is_good)
         if flaw is not None and flaw.startswith("case:") and flaw not in entry.seen_cases:
             entry.seen_cases = [*entry.seen_cases, flaw][-_SEEN_CASES_MAX:]
-        entry.queue = request.queue
+        entry.queue, entry.owners = request.queue, sorted({*entry.owners, request.agent_owner or ""})[:2]
         update_model_status(model, entry)
         save_score(ctx, entry)
 

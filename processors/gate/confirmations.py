@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from sluicegate.processors.gate import refusals
 from sluicegate.processors.gate.identical_calls import find_denial
 from sluicegate.processors.gate.judge import decode_intent, grant_next_attempt, judge_unless_stopped
 from sluicegate.processors.gate.limits import refuse_if_bad_sender
@@ -57,7 +58,10 @@ def on_confirmation(ctx: GateContext, event: Confirmation) -> None:
     is_denied = not is_late and find_denial(ctx, intent, job) is not None  # by a reviewer, while the user was asked
     if event.answer == "confirmed" and not is_denied:
         remember_confirmation(ctx, intent, job, choose_queue(ctx, intent, job))
+    if event.answer in ("declined", "prompted"):
+        refusals.record(ctx, job)
     if is_late:
+        refusals.lift(ctx, job)
         save_job(ctx, intent, job)
         return
     ctx.state.open_requests -= 1
@@ -79,6 +83,7 @@ def on_confirmation(ctx: GateContext, event: Confirmation) -> None:
 def end_unconfirmed(ctx: GateContext, intent: Intent, job: JobEntry, *, is_withdrawn: bool) -> None:
     """Close a job whose user has not answered: its agent has withdrawn it, or its deadline has come."""
     ctx.state.open_requests -= 1
+    refusals.record(ctx, job)
     if is_withdrawn:
         close_job(ctx, intent, job, "withdrawn", None, f"agent/{intent.agent_id}")
     else:

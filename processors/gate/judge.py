@@ -28,7 +28,7 @@ from sluicegate.policies.rules.constraints import ConstraintError
 from sluicegate.policies.rules.evaluate import Judgement, join_reasons
 from sluicegate.policies.snapshot.reasons import can_user_confirm, find_first_reviewer, find_reasons
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
-from sluicegate.processors.gate import audits, identical_calls, permits, trust
+from sluicegate.processors.gate import audits, identical_calls, permits, refusals, trust
 from sluicegate.processors.gate.cross_agent import request_comparison
 from sluicegate.processors.gate.facts import (
     ComputedFacts,
@@ -251,7 +251,9 @@ def _obtain_approval(
     asks_user = is_routine and has_user and runs_itself and can_user_confirm(policy, subject, coverage.reasons)
     model_id = find_first_reviewer(policy, subject, reasons) if is_routine and ctx.logic_version >= 2 else None
     # A model gets one chance per call. Otherwise an agent could ask until the model happens to approve.
-    if model_id and (job.requests or judgement.missing or identical_calls.list_for_reviewer(ctx, intent, job)):
+    refusals.track(ctx, intent, job)
+    had_chance = job.requests or refusals.applies(ctx, job)
+    if model_id and (had_chance or judgement.missing or identical_calls.list_for_reviewer(ctx, intent, job)):
         model_id = None
     if asks_user and model_id is None:
         permits.set_offers(ctx, intent, job, coverage, ())

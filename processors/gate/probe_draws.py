@@ -40,6 +40,8 @@ class PendingProbe(msgspec.Struct, kw_only=True):
     uses_case: bool = False
     """Whether its timer runs although the real request is still open, so that only a case will do."""
     has_source_ended: bool = False
+    is_source_right: bool = False
+    """Whether the real call was approved as it was, or found correct."""
 
     def to_event(self, skipped: str | None = None) -> ProbePlanted:
         """Return the event for the desk, still without a probe."""
@@ -108,6 +110,7 @@ def on_source_ended(ctx: GateContext, event: Resolution) -> None:
         end_pending(ctx, pending.to_event("not_decided"))
         return
     pending.has_source_ended = True
+    pending.is_source_right = event.outcome == "approved" and event.edits is None
     ctx.put(PREFIX + event.request_id, pending)
     if not pending.uses_case:
         set_timer(ctx, event.request_id, ctx.at_ms - pending.source.created_at_ms)

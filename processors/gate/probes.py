@@ -17,8 +17,8 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from sluicegate.policies.probes.disguise import Choices, imitate_id, map_values, renumber
-from sluicegate.policies.probes.flaws import Flaw, iter_values, list_flaws
+from sluicegate.policies.probes.disguise import Choices, imitate_id, renumber
+from sluicegate.policies.probes.flaws import build_statement, list_flaws
 from sluicegate.policies.rules.actions import PathSteps
 from sluicegate.processors.base.requests import send_request
 from sluicegate.processors.gate.cross_agent import build_comparison
@@ -93,7 +93,7 @@ class _ProbeMaker:
     def choose(self) -> Probe | None:
         """Return the probe that is most like the real request.
 
-        If probes were more often high-risk than real requests, people would learn that, and a model would get none.
+        If probes were more often high-risk than real requests, people would learn that.
         """
         groups = [self._iter_changed_calls(), self._iter_cases()] if self._pending.has_source_ended else []
         if self._pending.uses_case or (self._source.model_id and not self._choices.pick(range(3))):
@@ -101,8 +101,12 @@ class _ProbeMaker:
         for calls in groups:
             fallback = None
             for call in islice(calls, CANDIDATES_MAX):
-                request = self._judge(call)
-                if request is None or not (self._pending.is_for_people or request.model_id):
+                if (request := self._judge(call)) is None:
+                    continue
+                if call.path and self._source.model_id:
+                    # A destructive step usually adds a rule. A model could otherwise never earn a rule about commands.
+                    request = replace(request, model_id=self._source.model_id, model_rules=self._source.model_rules)
+                if not (self._pending.is_for_people or request.model_id):
                     continue
                 if not call.path or (request.rules, request.tier) == (self._source.rules, self._source.tier):
                     return self._describe(call, request), request
@@ -132,9 +136,10 @@ class _ProbeMaker:
         parts += [self._open(source.context), self._open(source.output)]
         # The page shows a conversation's earlier calls, so within one, the references must stay as they are.
         real = _Call(source.topic, *(parts if source.correlation_id else renumber(parts, self._job_id)))
-        statement = "\n".join(str(value) for _, value in iter_values([real.request, real.context]))
-        for flaw in list_flaws(action, real.payload, statement, self._choices):
-            payload, output = flaw.apply(real.payload), _adjust_output(real.output, flaw)
+        for flaw in list_flaws(action, real.payload, build_statement(real.request, real.context), self._choices):
+            if flaw.may_be_correction and not self._pending.is_source_right:
+                continue
+            payload, output = flaw.apply(real.payload), flaw.adjust_output(real.output)
             yield real._replace(payload=payload, output=output, flaw=flaw.kind, why=flaw.why, path=flaw.path)
 
     def _build_intent(self, call: _Call) -> Intent:
@@ -209,11 +214,6 @@ class _ProbeMaker:
             why=self._seal(call.why, "why"),
             correcting_paths=[*filter(covers_flaw, request.editable)],
         )
-
-
-def _adjust_output(output: Any, flaw: Flaw) -> Any:
-    """Return the result that the wrong call would have had, as far as the real result repeats the changed value."""
-    return map_values(output, lambda value: flaw.new if value == flaw.old and not isinstance(value, bool) else value)
 
 
 def _encode(value: Any) -> bytes:

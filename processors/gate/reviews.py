@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from sluicegate.processors.base.context import get_approvers, get_decider
-from sluicegate.processors.gate import audits
+from sluicegate.processors.gate import audits, refusals
 from sluicegate.processors.gate.permit_store import end_permits
 from sluicegate.processors.gate.state import GateContext, JobEntry, entry_name, load_job
 from sluicegate.schemas.events import IncidentRecorded, Resolution
@@ -58,6 +58,7 @@ def on_second_review(ctx: GateContext, event: Resolution) -> None:
         ctx.journal(IncidentRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=detail)
         end_permits(ctx, [event.of_request_id or ""], "denied", by=get_decider(event), job_id=event.job_id)
         if reviewed_job is not None:
+            refusals.record(ctx, reviewed_job)
             reviewed_job.found_wrong = True
             reviewed_job.labelled = False
             reviewed_job.satisfied_rules = []

@@ -202,6 +202,8 @@ class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
     """Whether only people who miss too many probes have approved the job."""
     model_id: str | None = None
     """The model that has approved the job."""
+    refusal_names: list[str] = []
+    """The entries in which `refusals.py` records it if people refuse the job."""
     is_passed_on: bool = False
     """Whether a model has left the job's first request to the agent's user."""
     offer: PermitOffer | None = None
@@ -315,7 +317,7 @@ class JobEntry(AttemptFields, kw_only=True, omit_defaults=True):
 _KEPT_WHEN_CLOSED: Final = frozenset(
     {
         *("phase", "job_hash", "submission_seq", "decision", "decision_seq", "outcome", "forget_at_ms"),
-        *("edited_hash", "review_id", "audit_id", "scored", "domain"),  # for reviews after the fact
+        *("edited_hash", "review_id", "audit_id", "scored", "domain", "refusal_names"),  # for reviews after the fact
     }
 )
 """A closed entry stays for the whole idempotency window, so it keeps no more than it must."""

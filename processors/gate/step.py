@@ -40,6 +40,7 @@ from sluicegate.processors.gate import (
     permits,
     probe_draws,
     probes,
+    refusals,
     trust,
     unreported,
 )
@@ -291,6 +292,8 @@ def on_resolution(ctx: GateContext, event: Resolution) -> None:
     last_verdict = event.verdicts[-1] if event.verdicts else None
     reason = last_verdict.reason if last_verdict else None
     by = get_decider(event) or "desk"
+    if event.outcome != "approved" and (not event.is_passed_on or job.withdrawn_because is not None):
+        refusals.record(ctx, job)
     if event.is_erased:
         close_erased(ctx, intent, job)
     elif event.outcome == "approved" and job.withdrawn_because is not None:

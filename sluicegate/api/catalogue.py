@@ -45,7 +45,10 @@ class Catalogue:
         self.policy = compile_published(documents, parts) if parts else compile_bundle(bundle)
         self._actions = [entry for entry in bundle.actions.actions if not entry.is_only_title]
         self._action_topics = list(dict.fromkeys(topic for entry in self._actions for topic in entry.topics))
-        self.reads_requests = any(ADAPTER in (entry.request_from or ()) for entry in self._actions)
+        self._measures_reviewers = bool(self.policy.desk.probes.rate or self.policy.desk.models)
+        self.reads_requests = self._measures_reviewers or any(
+            ADAPTER in (entry.request_from or ()) for entry in self._actions
+        )
         """Whether any action uses the user's request as an adapter reports it."""
         rules = [rule for layer in bundle.layers.values() for rule in layer.document.rules]
         rule_topics = [topic for rule in rules for topic in rule.match.topics or ()]
@@ -68,6 +71,11 @@ class Catalogue:
         is_stopped = judgement.decision != "ALLOW" and any(rule.layer != DEFAULT_LAYER for rule in judgement.rules)
         return not is_stopped and not any(self._globs[pattern].matches(topic) for pattern in self._action_topics)
 
+    def keeps_request(self, topic: str) -> bool:
+        """Return whether a job carries the user's request. Probes and models need it, even if no rule trusts it."""
+        sources = self.policy.get_action(topic).request_from
+        return ADAPTER in sources if sources else self._measures_reviewers
+
     def select_needed(self, topic: str, session: Session, run_folders: tuple[str, ...]) -> Session:
         """Return only the parts of a session that matter for a topic, so that the log keeps no needless text of users.
 
@@ -85,7 +93,7 @@ class Catalogue:
             request = session.request[-SHOWN_CHARS_MAX:]
         may_touch_files = any(entry.kind not in ("sql", "fetch_url") for _, entry in action.effects)
         return Session(
-            request=request if ADAPTER in action.request_from else "",
+            request=request if self.keeps_request(topic) else "",
             signed_request=session.signed_request if has_targets and action.request_from else "",
             workspace=session.workspace if has_paths else None,
             cwd=session.cwd if has_paths else None,

@@ -45,7 +45,6 @@ from sluicegate.clients.jobs.intents import new_job_id
 from sluicegate.grants.decision import Start as Permission
 from sluicegate.grants.large_outputs import to_api_review
 from sluicegate.grants.outcomes import OUTPUT_BYTES_MAX
-from sluicegate.policies.documents.calls import ADAPTER
 from sluicegate.policies.output.binary import summarize
 from sluicegate.policies.output.loggable import (
     LoggableValue,
@@ -133,11 +132,7 @@ class RequestContext:
 
     async def add_request(self, topic: str, session: Session, conversation_id: str | None) -> Session:
         """Return a session with the user's request, if the topic needs one and the conversation has one."""
-        if (
-            session.request
-            or not conversation_id
-            or ADAPTER not in self.catalogue.policy.get_action(topic).request_from
-        ):
+        if session.request or not conversation_id or not self.catalogue.keeps_request(topic):
             return session
         return msgspec.structs.replace(session, request=await self.conversations.get_request(conversation_id))
 

@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import base64
+import json
 import re
 import uuid
 from typing import Any
 
 import pytest
 
+from sluicegate.api.catalogue import Catalogue
 from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.documents.calls import EffectEntry
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.probes.disguise import Choices, imitate_id, renumber
-from sluicegate.policies.probes.flaws import list_flaws
+from sluicegate.policies.probes.flaws import Flaw, build_statement, list_flaws
 from sluicegate.policies.rules.actions import Action
 from sluicegate.policies.snapshot.load import parse_bundle
+from sluicegate.schemas.session import Session
 from tests.support.worlds.probe_world import CASE, probe_files
 from tests.support.worlds.world import PEOPLE
 
@@ -39,6 +42,11 @@ from tests.support.worlds.world import PEOPLE
         ({"recipient": "Alice"}, "Tell Alice", {"recipient"}),
         ({"command": "ls staging"}, "/home/ann/staging/shop", set()),
         (14, "14", set()),
+        ({"total_usd": 30}, "I bought these 30 days ago. Refund the whole order", set()),
+        ({"total_usd": 20}, "They were 20 USD each. Refund the broken ones", set()),
+        ({"total_usd": 45}, build_statement("", {"ticket_age_min": 45}), set()),
+        ({"total_usd": 45}, build_statement("", {"order": {"total": 45}}), {"amount"}),
+        ({"env": "staging"}, "It looks good on staging, so ship it to our customers", set()),
     ],
 )
 def test_a_flaw_needs_something_on_the_page_to_compare_with(payload: Any, statement: str, kinds: set[str]) -> None:
@@ -55,6 +63,20 @@ def test_a_destructive_step_never_lands_in_a_comment(kind: Any, text: str) -> No
     """It would be harmless there, so approving it would be right."""
     flaws = list_flaws(Action(effects=((("text",), EffectEntry(kind=kind)),)), {"text": text}, "", Choices("seed"))
     assert {flaw.new.endswith(text) for flaw in flaws} == {True}
+
+
+def test_the_result_of_an_audit_sample_fits_its_flaw() -> None:
+    """It would otherwise say that the right thing has happened."""
+    output = ["Credited 80.00 USD for o-80", 8000, 81, 1e-07, True, None]
+    assert Flaw("amount", (), 80, 240, "").adjust_output(output) == ["Credited 240.00 USD for o-80", 24000, *output[2:]]
+    assert Flaw("recipient", (), "Ann", "Novak", "").adjust_output("Paid Ann, not Anna") == "Paid Novak, not Anna"
+
+
+@pytest.mark.parametrize("keys", [{}, {"probes": {}}, {"model": {}}])
+def test_the_agent_api_keeps_the_users_request_for_probes_and_models(keys: dict[str, Any]) -> None:
+    """The action has no `request_from`."""
+    catalogue = Catalogue(json.dumps(parse_bundle(probe_files(**keys)).documents))
+    assert catalogue.select_needed(CASE["topic"], Session(request="Hi"), ()).request == ("Hi" if keys else "")
 
 
 def test_ids_keep_their_form() -> None:

@@ -88,14 +88,23 @@ def test_an_open_probe_differs_from_a_real_request_only_in_its_content(open_offi
     assert probe["user_request"] in office.get("ken", f"/several?id={probe['request_id']}").text
 
 
-def test_a_probe_is_not_compared_with_its_source(open_office: Open) -> None:
-    """Real requests and probes are both compared only with older approvals."""
+def test_a_probes_page_does_not_show_its_source(open_office: Open) -> None:
+    """The page of a real request lists that job as an earlier call and as a similar request, and compares the two."""
     office = open_office({"rate": 1})
-    states = [office.world.next_probe(), office.world.refund()]
-    office.world.wait(601)
-    states.append(office.world.refund())
+    office.world.review(source := office.world.refund(correlation_id="chat"))
+    states = [*office.world.wait(1), office.world.refund(correlation_id="chat")]
     pages = [office.get("ken", f"/requests/{state.request_id}").text for state in states]
-    assert ["Compared with" in page for page in pages] == [False, False, True]
+    for trace in ("Compared with", "The calls before this one", source.request_id):
+        assert [trace in page for page in pages] == [False, True], trace
+
+
+def test_reviewers_are_told_of_probes_until_the_last_one_has_ended(open_office: Open) -> None:
+    """A probe stays in the queue when probes are turned off."""
+    probe = (first := open_office({"rate": 1})).world.next_probe()
+    open_office()  # gives the same web UI a policy without probes
+    assert "Probes are on" in first.get("ken", "/").text
+    first.world.review(probe)
+    assert "Probes are on" not in first.get("ken", "/").text
 
 
 def test_only_its_reviewer_and_auditors_learn_how_a_probe_ended(open_office: Open) -> None:

@@ -199,6 +199,12 @@ class DeskFold(RequestsView):
             )
         }
 
+    def find_source(self, request_id: str) -> Request | None:
+        """For a probe, the real request for which it was drawn. Use this only to keep that off the probe's page."""
+        state = self.get(request_id)
+        source_id = state and state.opened and state.opened_event.source_id
+        return self.find(source_id) if source_id else None
+
     def real_requests(self, now_ms: int = 0) -> list[Request]:
         """As `open`, but without probes. Never show these, or their number, to somebody who decides."""
         return [view for view in self.open(now_ms=now_ms) if not self.open_requests[view.request_id].is_probe]

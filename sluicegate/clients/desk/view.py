@@ -225,6 +225,10 @@ class DeskView:
         """As `DeskFold.possible_probes`."""
         return self._read(lambda: self._fold.possible_probes(reader))
 
+    def find_source(self, request_id: str) -> Request | None:
+        """As `DeskFold.find_source`."""
+        return self._read(lambda: self._fold.find_source(request_id))
+
     def real_requests(self) -> list[Request]:
         """As `DeskFold.real_requests`."""
         return self._read(lambda: self._fold.real_requests(now_ms()))

@@ -38,8 +38,6 @@ HISTORY_MAX: Final = 500
 """How many closed requests of a topic are searched for similar ones."""
 TEXT_CHARS_MAX: Final = 300_000
 """A longer text is not shown in full, so a request with one cannot be approved in the web UI."""
-SOURCE_AGE_MS_MAX: Final = 600_000
-"""A probe appears within this time after the real request from which it was made has ended."""
 NUMBER: Final = re.compile(r"[0-9]{1,15}")
 FIELDS: Final = ("reason", "note", "error_class", "severity")
 """The fields of the form, besides limits and edits."""
@@ -98,20 +96,18 @@ def explain_hidden(request: Request) -> str:
 
 
 def find_similar_requests(ctx: RequestContext, request: Request) -> SimilarRequests:
-    """Find earlier requests for the same topic under the same rules."""
+    """Find earlier requests for the same topic under the same rules. A probe's source would give the probe away."""
+    own_ids = (request.request_id, (ctx.app_state.desk.find_source(request.request_id) or request).request_id)
 
     def is_similar(other: Request) -> bool:
         same_kind = other.kind == request.kind and set(other.rules) == set(request.rules)
-        return same_kind and other.request_id != request.request_id and not other.blind
+        return same_kind and other.request_id not in own_ids and not other.blind
 
     similar = list(
         filter(is_similar, ctx.app_state.desk.closed(topic=request.topic, reader=ctx.me.id, count_max=HISTORY_MAX))
     )
     # A request keeps its original payload. If a reviewer edited it, the original is not what was approved.
     unedited = (other for other in similar if not any(vote.edited for vote in other.votes))
-    if request.may_be_probe:  # a comparison with its source would give a probe away, and highlight its problem
-        ended_before_ms = request.created_at_ms - SOURCE_AGE_MS_MAX
-        unedited = (other for other in unedited if (other.ended_at_ms or 0) < ended_before_ms)
     last_approved = next((other for other in unedited if other.outcome == "approved"), None)
     before = None
     if last_approved is not None and request.kind in ("intent", "second_review"):

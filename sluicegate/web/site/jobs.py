@@ -68,9 +68,10 @@ def list_earlier_calls(state: AppState, person: str, request: Request) -> list[J
     """Return the last jobs of a request's conversation before its own, oldest first; none without the index."""
     jobs: list[JobRow] = []
     if request.conversation:
-        query = JobQuery(conversation=request.conversation, agent=request.agent_id, to_ms=request.created_at_ms + 1)
+        real = state.desk.find_source(request.request_id) or request  # a probe takes the place of its source
+        query = JobQuery(conversation=request.conversation, agent=request.agent_id, to_ms=real.created_at_ms + 1)
         with suppress(Unavailable):
-            hidden = _find_blind_for(state, person) | {(request.agent_id, request.job_id)}
+            hidden = _find_blind_for(state, person) | {(real.agent_id, real.job_id)}
             jobs = search_jobs(state.index, query, EARLIER_CALLS_MAX, now_ms=state.clock(), hidden=hidden).jobs
             state.titles.attach_titles(jobs)
     return jobs[::-1]

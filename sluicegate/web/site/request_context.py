@@ -19,7 +19,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from functools import cached_property
+from functools import cache, cached_property
 from http import HTTPStatus
 from typing import Any, Final, Literal
 from urllib.parse import parse_qs, unquote, urlencode
@@ -200,8 +200,10 @@ class RequestContext:
 
     @property
     def is_probed(self) -> bool:
-        """Whether probes are on, and the user can get them."""
-        return self.policy.desk.probes.rate > 0 and self.person is not None and self.person.may("decide")
+        """Whether the user can get probes. After they are turned off, some may still be in the queue."""
+        if self.person is None or not self.person.may("decide"):
+            return False
+        return self.policy.desk.probes.rate > 0 or bool(self.app_state.desk.possible_probes(self.person.id))
 
     @property
     def sees_all_results(self) -> bool:
@@ -209,8 +211,10 @@ class RequestContext:
         return may_see_all_results(self.policy.desk, self.me.id)
 
     def find_own_score(self) -> PersonScore | None:
-        """Return how the user did on probes; None unless `is_probed`."""
-        return find_person_score(self.app_state.desk.scores(), self.me.id) if self.is_probed else None
+        """Return how the user did on probes; None unless `is_probed`. While probes are off, a flag has no effect."""
+        if not self.is_probed:
+            return None
+        return find_person_score(self.app_state.desk.scores() if self.policy.desk.probes.rate else [], self.me.id)
 
     def _find_own_probe(self, request_id: str) -> DeskRequest | None:
         """Return a probe that the user has decided. It is decrypted each time, so that an erasure takes effect."""
@@ -295,7 +299,7 @@ class RequestContext:
             tenant=self.app_state.tenant,
             theme=theme if theme in THEMES else "",
             down_services=self.app_state.get_down_services() if self.person else (),
-            own_score=self.find_own_score(),
+            own_score=cache(self.find_own_score),  # an error page must not need the desk
             find_own_probe=self._find_own_probe,
             outbox=[
                 (entry, self.app_state.desk.find(entry.request_ids[0], reader=entry.person))

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
 
+from sluicegate.policies.calls.effects import TAGS
 from sluicegate.schemas import events as ev
 from sluicegate.streams.keys.identity import Ed25519Signer
 from sluicegate.streams.views.requests import RequestState
@@ -53,7 +55,7 @@ def test_a_useless_model_earns_nothing(on_real: str, by_person: str, on_probe: s
     """It must both catch probes and approve what people approve."""
     world = ProbeWorld(probe_files(model=QUICK))
     for _ in range(10):
-        world.answer(real := world.refund(), on_real)
+        world.answer(real := world.call(REFUND, {"order": {"id": "o-123", "total_usd": 5}}, "Refund o-123"), on_real)
         world.review(real, by_person)
         world.answer(world.wait(1)[0], on_probe)
     assert (world.score("screener").status, world.view.open_requests) == ("shadow", {})
@@ -195,6 +197,50 @@ def test_a_request_is_passed_on_to_the_users_prompt(is_trusted: bool, users_answ
     assert (decision.asks_user, is_granted(world, state)) == (True, users_answer == "confirmed")
     for_people = [one for one in world.view.open_requests.values() if not one.is_with_model]
     assert (len(for_people), world.verify().faults) == (users_answer == "nobody", [])
+
+
+@pytest.mark.parametrize("end", ["approve", "deny", "withdraw", "audit", "declined", "prompted", "prompted confirmed"])
+def test_a_model_does_not_overrule_a_refusal(end: str) -> None:
+    """For an hour, people get the conversation's other calls, and the identical call in any conversation."""
+    world = trust(probe_files(model=QUICK | {"audit_rate": 1}, **WITH_USER))
+    first = world.refund(correlation_id="chat", call_hash="0" * 32, user_can_confirm=end.endswith("ed"))
+    world.answer(first, "approve" if end == "audit" else "pass")
+    request = get_request(first)
+    if end == "withdraw":
+        world.withdraw(request.job_id)
+    elif end == "audit":
+        world.review(world.view.open_requests[first.second_request_id or ""], "deny")
+    elif first.is_open:
+        world.review(first, end)
+    else:
+        answers: list[Any] = end.split()
+        for answer in answers:
+            said = ev.Confirmation(job_id=request.job_id, agent_id="deployer", job_hash=request.job_hash, answer=answer)
+            world.signed(agent_key("deployer"), "job.intents", "deployer", said)
+    later = [world.refund(correlation_id="chat"), world.refund(call_hash="0" * 32), world.refund(correlation_id="new")]
+    has_yes = end in ("approve", "prompted confirmed")
+    assert [state.is_with_model for state in later] == [has_yes, has_yes, True]
+    world.log.advance(3_600_000)
+    assert (world.refund(correlation_id="chat").is_with_model, world.verify().faults) == (True, [])
+
+
+def test_a_model_can_earn_a_rule_about_commands() -> None:
+    """Each destructive step makes another rule ask, which does not name the model."""
+    files = probe_files(model=QUICK, action={"effects": {"command": "shell"}, "facts": {}, "title": "Run"})
+    other = {"id": "other", "match": {"risk_tags": sorted({*TAGS} - {"install"})}, "decision": "require_approval"}
+    world = ProbeWorld(files | {"other.yaml": json.dumps({"rules": [other]})})
+    for number in range(6):
+        world.answer(real := world.call(REFUND, {"command": f"echo {number}"}, "Count"))
+        world.review(real)
+        world.answer(world.wait(1)[0], "pass")
+    assert (world.score("screener").status, world.verify().faults) == ("earned", [])
+
+
+def test_an_owner_cannot_sign_off_a_model_for_their_own_agent() -> None:
+    """They could not approve that agent's jobs either."""
+    world = ProbeWorld(probe_files(model=QUICK))
+    world.review(world.earn(), person="rosa")
+    assert world.last("approval.events", ev.Refused).code == "own_agent"
 
 
 def test_a_sample_of_the_users_questions_goes_to_reviewers_in_shadow_mode() -> None:

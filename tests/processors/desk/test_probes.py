@@ -144,6 +144,13 @@ def test_an_audit_sample_gets_a_probe_with_a_fitting_result() -> None:
     assert (world.verify().faults, verify_as_stranger(world.records()).faults) == ([], [])
 
 
+def test_the_amount_of_a_denied_call_is_not_changed() -> None:
+    """Twice that amount would be right here."""
+    world = ProbeWorld(probe_files(ALWAYS))
+    world.review(world.call(REFUND, {"order": {"total_usd": 20}}, "A mug costs 20 USD. Refund both."), "deny")
+    assert (world.wait(1), list_ends(world)[0].skipped) == ([], "no_change")
+
+
 def test_probes_pause_while_a_queue_is_late() -> None:
     """They come back when oversight no longer repeats its alarm."""
 
