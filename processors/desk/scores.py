@@ -83,6 +83,8 @@ def save_score(ctx: DeskContext, entry: ScoreEntry) -> None:
     name, before = _entry_name(score.kind, score.name, score.rule), load_score(ctx, score.kind, score.name, score.rule)
     if not before.changed_at_ms:
         ctx.put(_INDEX, _Index([*(ctx.get(_INDEX, _Index) or _Index([])).names, name]))
+    if score.kind == "model" and not ctx.state.models_checked_for:
+        ctx.state.models_checked_for = ctx.control.policy.snapshot_digest
     entry.changed_at_ms = ctx.at_ms
     ctx.put(name, entry)
     if score != before.score:
@@ -162,6 +164,17 @@ def restart(entry: ScoreEntry) -> None:
     """Put a model back into shadow mode for one rule, without any evidence."""
     entry.score.status, entry.probes, entry.comparisons, entry.seen_cases = "shadow", Series(), Series(), []
     entry.owners = []
+
+
+def restart_changed_models(ctx: DeskContext) -> None:
+    """Discard the evidence for each model and rule that a new policy has changed, so that a revert cannot restore it."""
+    if not ctx.state.models_checked_for or ctx.state.models_checked_for == ctx.control.policy.snapshot_digest:
+        return
+    ctx.state.models_checked_for = ctx.control.policy.snapshot_digest
+    for entry in list_scores(ctx, "model/").values():
+        if not ctx.control.policy.is_score_current(entry.score):
+            restart(entry)
+            save_score(ctx, entry)
 
 
 def score_model(

@@ -144,6 +144,8 @@ class DeskState(ProcessorState, kw_only=True):
     """For each day on which breaks or delegations began, when the last of them ends."""
     last_asked_on_day: int = 0
     """The day of the latest request. Requests that the desk has not read yet cannot be older."""
+    models_checked_for: str = ""
+    """The digest of the last policy with which the models' scores were compared; empty if no model has had a score."""
     late_queues: dict[str, int] = msgspec.field(default_factory=dict)
     """Until when each queue gets no probes, because it misses its service level. The name "" stands for all."""
 

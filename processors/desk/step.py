@@ -289,6 +289,7 @@ def on_alarm(ctx: DeskContext, event: Alarm) -> None:
 
 def finish(ctx: DeskContext) -> None:
     """End a step: open or withdraw the sign-offs of models, and journal what encrypted names have shown."""
+    scores.restart_changed_models(ctx)
     model_review.update_sign_offs(ctx)
     journal_alias_matches(ctx)
 

@@ -138,6 +138,17 @@ def test_a_change_starts_again(change: str) -> None:
     assert (world.score("screener").status, world.score("screener").probes) == ("shadow", 0)
 
 
+@pytest.mark.parametrize("other", [None, QUICK | {"instructions": "other"}])
+def test_undoing_a_change_does_not_restore_the_authority(other: dict[str, Any] | None) -> None:
+    """The audits that were denied in between would be lost."""
+    world = trust(files := probe_files(model=QUICK | {"audit_rate": 1}))
+    world.answer(real := world.refund())
+    world.activate(probe_files(model=other))
+    world.review(world.view.open_requests[real.second_request_id or ""], "deny")
+    world.activate(files)
+    assert (can_approve(world), world.verify().faults) == (False, [])
+
+
 @pytest.mark.parametrize("end", ["denied", "lost", "changed", "expired"])
 def test_a_sign_off_can_fail(end: str) -> None:
     """Only after nobody has answered does the model keep its evidence."""
