@@ -216,9 +216,6 @@ class Decision(SubmissionEvent, kw_only=True):
     scopes: Annotated[list[CallScope], "what permits must name for the job to run without a question"] = []
     permit_ids: Annotated[list[str], "the permits that replaced the approval"] = []
     asks_user: Annotated[bool, "whether the job waits for its user's confirmation, and for no reviewer"] = False
-    model_until_ms: Annotated[
-        int | None, "if the user may be asked after a model: when the model's time ends, ms since the epoch"
-    ] = None
     is_confirmed: Annotated[bool, "whether an earlier confirmation of its user replaced the approval"] = False
     effects: Annotated[Sealed | None, "if the user is asked: JSON list of what the gate has read, encrypted"] = None
     after_lost_attempt: Annotated[bool, "whether a worker was lost before; then `Closed` follows a denial"] = False
@@ -232,6 +229,9 @@ class Decision(SubmissionEvent, kw_only=True):
     file_marks: Annotated[
         list[int], "keyed hashes by which later jobs of its conversation find the files it writes"
     ] = []
+    model_until_ms: Annotated[
+        int | None, "if the user may be asked after a model: when the model's time ends, ms since the epoch"
+    ] = None
 
 
 # Also written if the grant follows its decision at once, so that readers find the terms of all grants in one place.

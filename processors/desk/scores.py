@@ -167,7 +167,7 @@ def restart(entry: ScoreEntry) -> None:
 
 
 def restart_changed_models(ctx: DeskContext) -> None:
-    """Discard the evidence for each model and rule that a new policy has changed, so that a revert cannot restore it."""
+    """Discard the evidence for each model and rule that a new policy has changed. A revert must not restore it."""
     if not ctx.state.models_checked_for or ctx.state.models_checked_for == ctx.control.policy.snapshot_digest:
         return
     ctx.state.models_checked_for = ctx.control.policy.snapshot_digest

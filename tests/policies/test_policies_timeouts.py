@@ -71,6 +71,7 @@ def test_explain_says_what_becomes_of_a_request(workspace: PolicyWorkspace) -> N
         "permit": {"uses_max": 3, "lasts_sec": 600, "budget_usd": 50.0, "scopes": [], "conversation_only": False},
         "editable": [],
         "user_confirms": False,
+        "first_reviewer": None,
     }
     assert run(["policy", "explain", "--policies", "p", "--intent", "intent.json"]) == 0
     out = workspace.capsys.readouterr().out

@@ -75,7 +75,7 @@ def test_bytes_above_the_limit_are_not_forwarded() -> None:
         sending.start()
         assert len(read_all(actual)) <= 100_000
         sending.join()
-        assert len(server.received[0]) <= 100_000
+        assert sum(map(len, server.received)) <= 100_000  # its thread may not have accepted the connection yet
         assert status(tunnel(made, server, stack)) == 403
         assert made.refusals == ["transfer: more than 100000 bytes"]
 

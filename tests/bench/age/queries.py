@@ -89,6 +89,7 @@ EXPECTED: Final[dict[str, Callable[[Subject], Rows]]] = {
     "FROM approvers": lambda _: [[person, "policy"] for person in sorted(policy.PEOPLE)],
     "has(references,": _expect_order,
     "FROM reconciliation": lambda subject: [[1, len(subject.known.list_others("garbage")), 0]],
+    "FROM probe": lambda _: [],  # the generated tenant has default settings, so probes are off
     "FROM job_timeline": _expect_timeline,
     "FROM who_looked": _from_jobs(f"SELECT reviewer, job_id, agent_id, 'output', 1 FROM jobs WHERE {_HELD}"),
     "WHERE output_review IN": _from_jobs(
@@ -136,7 +137,8 @@ def _to_text(row: list[Any]) -> tuple[str, ...]:
 
 
 def _check_query(part: str, sql: str, subject: Subject) -> None:
-    answer = subject.ask("audit query", _adapt(subject, sql), label=f"query {part}")
+    command = "audit query --raw" if "FROM probe_revealed" in sql else "audit query"
+    answer = subject.ask(command, _adapt(subject, sql), label=f"query {part}")
     expected = [_to_text(row) for row in EXPECTED[part](subject)]
     width = len(expected[0]) if expected else None
     rows = [_to_text(list(row.values())[:width]) for row in answer["rows"]]

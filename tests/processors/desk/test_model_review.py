@@ -145,7 +145,7 @@ def test_undoing_a_change_does_not_restore_the_authority(other: dict[str, Any] |
     world.answer(real := world.refund())
     world.activate(probe_files(model=other))
     world.review(world.view.open_requests[real.second_request_id or ""], "deny")
-    world.activate(files)
+    world.activate(files | LEVELS)  # this world gives equal policies the same command id
     assert (can_approve(world), world.verify().faults) == (False, [])
 
 
