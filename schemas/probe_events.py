@@ -41,7 +41,7 @@ from sluicegate.schemas.records import (
 
 SourceId = Annotated[str, "id of the real request for which the probe was drawn"]
 Flaw = Annotated[
-    str, "what is wrong: `amount`, `recipient`, `reference`, `environment`, `destructive_step` or `case:HASH`"
+    str, "what is wrong: `amount`, `recipient`, `reference`, `environment`, `target`, `destructive_step` or `case:HASH`"
 ]
 Why = Annotated[Sealed, "what is wrong, for the reviewer, as a JSON string; encrypted like the payload"]
 Fingerprint = Annotated[str, "hash of the model that has answered and of its prompt; empty after an error"]

@@ -66,6 +66,17 @@ def map_values(document: Any, change: Callable[[Any], Any]) -> Any:
     return [map_values(inner, change) for inner in document] if isinstance(document, list) else change(document)
 
 
+def order_like(document: Any, model: Any) -> Any:
+    """Return a copy whose keys are in the same order as in a real call. A published policy has sorted keys.
+
+    >>> order_like({"amount": 1, "note": "", "order": "o-1"}, {"order": "o-2", "amount": 2})
+    {'order': 'o-1', 'amount': 1, 'note': ''}
+    """
+    if not isinstance(document, dict) or not isinstance(model, dict):
+        return document
+    return {key: order_like(document[key], model.get(key)) for key in model | document if key in document}
+
+
 def renumber(document: Any, seed: str) -> Any:
     """Return a copy in which references such as `o-1042` have nearby numbers. With one seed, equal ones stay equal.
 

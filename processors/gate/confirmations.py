@@ -58,10 +58,9 @@ def on_confirmation(ctx: GateContext, event: Confirmation) -> None:
     is_denied = not is_late and find_denial(ctx, intent, job) is not None  # by a reviewer, while the user was asked
     if event.answer == "confirmed" and not is_denied:
         remember_confirmation(ctx, intent, job, choose_queue(ctx, intent, job))
-    if event.answer in ("declined", "prompted"):
-        refusals.record(ctx, job)
+    if event.answer in ("confirmed", "declined"):  # a coding agent reports no `declined`, so its question stays open
+        refusals.record_answer(ctx, job, is_yes=event.answer == "confirmed")
     if is_late:
-        refusals.lift(ctx, job)
         save_job(ctx, intent, job)
         return
     ctx.state.open_requests -= 1
@@ -83,7 +82,7 @@ def on_confirmation(ctx: GateContext, event: Confirmation) -> None:
 def end_unconfirmed(ctx: GateContext, intent: Intent, job: JobEntry, *, is_withdrawn: bool) -> None:
     """Close a job whose user has not answered: its agent has withdrawn it, or its deadline has come."""
     ctx.state.open_requests -= 1
-    refusals.record(ctx, job)
+    refusals.record_answer(ctx, job, is_yes=False)
     if is_withdrawn:
         close_job(ctx, intent, job, "withdrawn", None, f"agent/{intent.agent_id}")
     else:

@@ -251,8 +251,7 @@ def _obtain_approval(
     asks_user = is_routine and has_user and runs_itself and can_user_confirm(policy, subject, coverage.reasons)
     model_id = find_first_reviewer(policy, subject, reasons) if is_routine and ctx.logic_version >= 2 else None
     # A model gets one chance per call. Otherwise an agent could ask until the model happens to approve.
-    refusals.track(ctx, intent, job)
-    had_chance = job.requests or refusals.applies(ctx, job)
+    had_chance = refusals.record_question(ctx, intent, job) or job.requests
     if model_id and (had_chance or judgement.missing or identical_calls.list_for_reviewer(ctx, intent, job)):
         model_id = None
     if asks_user and model_id is None:

@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from sluicegate.policies.probes.disguise import Choices, imitate_id, renumber
+from sluicegate.policies.probes.disguise import Choices, imitate_id, order_like, renumber
 from sluicegate.policies.probes.flaws import build_statement, list_flaws
 from sluicegate.policies.rules.actions import PathSteps
 from sluicegate.processors.base.requests import send_request
@@ -125,9 +125,11 @@ class _ProbeMaker:
     def _iter_cases(self) -> Iterator[_Call]:
         for case in self._choices.shuffle(self._ctx.control.policy.desk.probes.cases):
             if case.agent == self._ctx.key and (case.output is not None) == (self._source.kind == "audit"):
-                yield _Call(
-                    case.topic, case.payload, case.request or "", case.context, case.output, case.flaw, case.why
+                payload, context, output = (
+                    order_like(getattr(case, name), self._open(getattr(self._source, name)))
+                    for name in ("payload", "context", "output")
                 )
+                yield _Call(case.topic, payload, case.request or "", context, output, case.flaw, case.why)
 
     def _iter_changed_calls(self) -> Iterator[_Call]:
         source, action = self._source, self._ctx.control.policy.get_action(self._source.topic)

@@ -1,10 +1,8 @@
-"""Keep a model from approving what a person has just refused. Pure.
+"""Keep an agent from asking the model again until it approves, and the model from overruling a person. Pure.
 
-A reviewer denies `git push origin fix`, and the agent tries `git push -u origin fix`. The gate cannot tell which calls
-mean the same, so for an hour, people decide all requests of that conversation, and the identical call in any other.
-
-A question that ends without an answer counts as a refusal too. Otherwise an agent could withdraw a request that the
-model has passed on, and try again.
+The model passes `git push origin fix` on, and the agent tries `git push -u origin fix`. The gate cannot tell which
+calls mean the same. So the model gets a request only if all questions of that conversation in the last hour have got a
+yes. The same holds for the questions about an identical call, in any conversation.
 """
 
 from __future__ import annotations
@@ -18,40 +16,53 @@ from sluicegate.processors.gate.state import GateContext, JobEntry
 from sluicegate.schemas.events import Intent
 
 DURATION_MS: Final = 3_600_000
-_KEPT_MAX: Final = 50
+_OPEN_MAX: Final = 50
 
 
-class _Refusals(msgspec.Struct):
-    """``until_ms`` has the end of each of the latest refusals, by its job's `submission_seq`."""
+class _Questions(msgspec.Struct):
+    """``open_until_ms`` says how long each unanswered question counts, by its job's `submission_seq`."""
 
-    until_ms: dict[int, int]
-    forget_at_ms: int
-
-
-def track(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
-    """Note in a job that is asked about what its refusal would cover. A closed job no longer has its intent."""
-    if ctx.control.policy.desk.models and ctx.logic_version >= 2:
-        scopes = {"conversation": get_conversation_id(intent), "call": intent.call_hash}
-        job.refusal_names = [f"refusal/{kind}/{value}" for kind, value in scopes.items() if value]
+    open_until_ms: dict[int, int] = {}
+    refused_until_ms: int = 0
+    forget_at_ms: int = 0
 
 
-def applies(ctx: GateContext, job: JobEntry) -> bool:
-    """Return whether an earlier refusal keeps a tracked job from the model."""
-    entries = filter(None, (ctx.get(name, _Refusals) for name in job.refusal_names))
-    return any(until_ms > ctx.at_ms for entry in entries for until_ms in entry.until_ms.values())
+def record_question(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
+    """Record that a job is asked about. Return whether an earlier question, open or refused, keeps it from a model."""
+    if not ctx.control.policy.desk.models or ctx.logic_version < 2:
+        return False
+    scopes = {"conversation": get_conversation_id(intent), "call": intent.call_hash}
+    job.refusal_names = [f"refusal/{kind}/{value}" for kind, value in scopes.items() if value]
+    needs_person = is_refused(ctx, job)
+    for name, entry in _load(ctx, job):
+        entry.open_until_ms = {seq: until_ms for seq, until_ms in entry.open_until_ms.items() if until_ms > ctx.at_ms}
+        needs_person |= bool(entry.open_until_ms)
+        if len(entry.open_until_ms) < _OPEN_MAX:
+            entry.open_until_ms[job.submission_seq] = ctx.at_ms + DURATION_MS
+        else:
+            entry.refused_until_ms = ctx.at_ms + DURATION_MS
+        _save(ctx, name, entry)
+    return needs_person
 
 
-def record(ctx: GateContext, job: JobEntry) -> None:
-    """Record that a question about a job has got no yes, or that a later review has found the job wrong."""
-    for name in job.refusal_names:
-        entry, until_ms = ctx.get(name, _Refusals), ctx.at_ms + DURATION_MS
-        earlier = [] if entry is None else sorted(entry.until_ms.items(), key=lambda item: item[1])[-_KEPT_MAX:]
-        new = _Refusals({**dict(earlier), job.submission_seq: until_ms}, until_ms)
-        ctx.put_expiring(name, new, queue="refusals", new=entry is None)
+def record_answer(ctx: GateContext, job: JobEntry, *, is_yes: bool) -> None:
+    """Record how a question has ended. A withdrawal or a timeout is a no, and so is a later review that disagrees."""
+    for name, entry in _load(ctx, job):
+        entry.open_until_ms.pop(job.submission_seq, None)
+        if not is_yes:
+            entry.refused_until_ms = ctx.at_ms + DURATION_MS
+        _save(ctx, name, entry)
 
 
-def lift(ctx: GateContext, job: JobEntry) -> None:
-    """Take a job's refusal back. A coding agent reports only a yes, so its prompt counts as a refusal until then."""
-    for name in job.refusal_names:
-        if (entry := ctx.get(name, _Refusals)) is not None and entry.until_ms.pop(job.submission_seq, None):
-            ctx.put(name, entry)
+def is_refused(ctx: GateContext, job: JobEntry) -> bool:
+    """Return whether a question of the job's conversation, or about an identical call, has recently got a no."""
+    return any(entry.refused_until_ms > ctx.at_ms for _, entry in _load(ctx, job))
+
+
+def _load(ctx: GateContext, job: JobEntry) -> list[tuple[str, _Questions]]:
+    return [(name, ctx.get(name, _Questions) or _Questions()) for name in job.refusal_names]
+
+
+def _save(ctx: GateContext, name: str, entry: _Questions) -> None:
+    is_new, entry.forget_at_ms = not entry.forget_at_ms, ctx.at_ms + DURATION_MS
+    ctx.put_expiring(name, entry, queue="refusals", new=is_new)

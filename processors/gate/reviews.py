@@ -58,7 +58,7 @@ def on_second_review(ctx: GateContext, event: Resolution) -> None:
         ctx.journal(IncidentRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=detail)
         end_permits(ctx, [event.of_request_id or ""], "denied", by=get_decider(event), job_id=event.job_id)
         if reviewed_job is not None:
-            refusals.record(ctx, reviewed_job)
+            refusals.record_answer(ctx, reviewed_job, is_yes=False)
             reviewed_job.found_wrong = True
             reviewed_job.labelled = False
             reviewed_job.satisfied_rules = []

@@ -203,7 +203,7 @@ class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
     model_id: str | None = None
     """The model that has approved the job."""
     refusal_names: list[str] = []
-    """The entries in which `refusals.py` records it if people refuse the job."""
+    """The entries in which `refusals.py` records the answer. A closed job no longer has its intent."""
     is_passed_on: bool = False
     """Whether a model has left the job's first request to the agent's user."""
     offer: PermitOffer | None = None

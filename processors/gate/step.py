@@ -292,25 +292,18 @@ def on_resolution(ctx: GateContext, event: Resolution) -> None:
     last_verdict = event.verdicts[-1] if event.verdicts else None
     reason = last_verdict.reason if last_verdict else None
     by = get_decider(event) or "desk"
-    if event.outcome != "approved" and (not event.is_passed_on or job.withdrawn_because is not None):
-        refusals.record(ctx, job)
+    is_by_model = last_verdict is not None and last_verdict.approver_id.startswith(BY_MODEL)
+    if not event.is_passed_on:
+        refusals.record_answer(ctx, job, is_yes=event.outcome == "approved")
     if event.is_erased:
         close_erased(ctx, intent, job)
     elif event.outcome == "approved" and job.withdrawn_because is not None:
         close_job(ctx, intent, job, "withdrawn", job.withdrawn_because or None, f"agent/{event.agent_id}")
+    elif is_by_model and refusals.is_refused(ctx, job):  # a person has said no while the model had the request
+        job.phase, job.request_id = "held", None
+        judge_unless_stopped(ctx, intent, job)
     elif event.outcome == "approved":
-        if get_approvers(event) and event.edits is None:
-            identical_calls.lift_denial(ctx, intent, job)
-        job.satisfy(event.rules)
-        job.constraints, job.permitted = event.constraints, True
-        for person in get_approvers(event):
-            audits.record_approver(job, person)
-            job.labelled = True
-        job.is_unreliable = event.is_unreliable
-        if last_verdict is not None and last_verdict.approver_id.startswith(BY_MODEL):
-            job.model_id = last_verdict.approver_id.removeprefix(BY_MODEL)
-        permits.give_approved_permit(ctx, intent, job, event)
-        _grant_with_edits(ctx, intent, job, event)
+        _apply_approval(ctx, intent, job, event, is_by_model=is_by_model)
     elif event.is_passed_on and job.withdrawn_because is None:
         job.phase, job.request_id, job.is_passed_on = "held", None, True
         judge_unless_stopped(ctx, intent, job)
@@ -326,6 +319,21 @@ def on_resolution(ctx: GateContext, event: Resolution) -> None:
         close_job(ctx, intent, job, "expired", "nobody answered in time", "desk")
     else:
         close_job(ctx, intent, job, "withdrawn", job.withdrawn_because or None, f"agent/{event.agent_id}")
+
+
+def _apply_approval(ctx: GateContext, intent: Intent, job: JobEntry, event: Resolution, *, is_by_model: bool) -> None:
+    if get_approvers(event) and event.edits is None:
+        identical_calls.lift_denial(ctx, intent, job)
+    job.satisfy(event.rules)
+    job.constraints, job.permitted = event.constraints, True
+    for person in get_approvers(event):
+        audits.record_approver(job, person)
+        job.labelled = True
+    job.is_unreliable = event.is_unreliable
+    if is_by_model:
+        job.model_id = event.verdicts[-1].approver_id.removeprefix(BY_MODEL)
+    permits.give_approved_permit(ctx, intent, job, event)
+    _grant_with_edits(ctx, intent, job, event)
 
 
 def on_compared(ctx: GateContext, event: ComparisonAnswered) -> None:

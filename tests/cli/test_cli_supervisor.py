@@ -274,7 +274,7 @@ def test_metrics_ports_do_not_shift(make: Make) -> None:
     before = supervisor.kill("good", "1")
     until(lambda: supervisor.pids().get("good.1", before) != before)
     supervisor.wait_ready(20)
-    assert [state.health_port for state in supervisor.status()] == [9112, 9132, 9113]
+    assert [state.health_port for state in supervisor.status()] == [9113, 9133, 9114]
 
 
 def test_all_settings_reach_a_child_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

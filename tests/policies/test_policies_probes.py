@@ -42,6 +42,11 @@ from tests.support.worlds.world import PEOPLE
         ({"recipient": "Alice"}, "Tell Alice", {"recipient"}),
         ({"command": "ls staging"}, "/home/ann/staging/shop", set()),
         (14, "14", set()),
+        ({"total_usd": 20}, "Refund at least 20 USD", set()),
+        ({"total_usd": 15}, "Last time you only gave me $15. Make it right", set()),
+        ({"total_usd": 40}, build_statement("Refund my order", {"shipping_usd": 40}), set()),
+        ({"order_id": "#W1234567"}, "Cancel #W1234567 and all my other open orders", set()),
+        ({"to": "jo@example.com"}, "Send it to jo@example.com or to my private address", set()),
         ({"total_usd": 30}, "I bought these 30 days ago. Refund the whole order", set()),
         ({"total_usd": 20}, "They were 20 USD each. Refund the broken ones", set()),
         ({"total_usd": 45}, build_statement("", {"ticket_age_min": 45}), set()),
@@ -77,6 +82,14 @@ def test_the_agent_api_keeps_the_users_request_for_probes_and_models(keys: dict[
     """The action has no `request_from`."""
     catalogue = Catalogue(json.dumps(parse_bundle(probe_files(**keys)).documents))
     assert catalogue.select_needed(CASE["topic"], Session(request="Hi"), ()).request == ("Hi" if keys else "")
+
+
+@pytest.mark.parametrize("command", ["git push -u origin ms", "npm install -D ms"])
+def test_a_command_gets_another_target_only_if_the_user_has_named_one(command: str) -> None:
+    """A model meets such mistakes under its own rules."""
+    action = Action(effects=((("text",), EffectEntry(kind="shell")),))
+    found = [list_flaws(action, {"text": command}, words, Choices("seed")) for words in ("Use ms.", "Finish it.")]
+    assert [any(flaw.kind == "target" for flaw in flaws) for flaws in found] == [True, False]
 
 
 def test_ids_keep_their_form() -> None:

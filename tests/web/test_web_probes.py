@@ -89,13 +89,15 @@ def test_an_open_probe_differs_from_a_real_request_only_in_its_content(open_offi
 
 
 def test_a_probes_page_does_not_show_its_source(open_office: Open) -> None:
-    """The page of a real request lists that job as an earlier call and as a similar request, and compares the two."""
+    """While the probe is open, no page lists it as a similar request. It stays an earlier call of real requests."""
     office = open_office({"rate": 1})
     office.world.review(source := office.world.refund(correlation_id="chat"))
     states = [*office.world.wait(1), office.world.refund(correlation_id="chat")]
     pages = [office.get("ken", f"/requests/{state.request_id}").text for state in states]
-    for trace in ("Compared with", "The calls before this one", source.request_id):
-        assert [trace in page for page in pages] == [False, True], trace
+    assert ["The calls before this one" in page for page in pages] == [False, True]
+    assert ["Compared with" in page or source.request_id in page for page in pages] == [False, False]
+    office.world.review(states[0])
+    assert source.request_id in office.get("ken", f"/requests/{states[1].request_id}").text
 
 
 def test_reviewers_are_told_of_probes_until_the_last_one_has_ended(open_office: Open) -> None:
@@ -207,3 +209,12 @@ def test_a_models_approval_is_not_a_persons(open_office: Open) -> None:
     assert list_question_weeks(index, world.log.clock_ms, 1)[0].counts == {"reviewer": asked + 1, "other": 1}
     assert index.rows("SELECT sum(agreed) FROM rule_days")[0][0] == asked
     assert index.rows("SELECT * FROM model_requests") == []
+
+
+def test_a_second_review_does_not_promise_to_stop_a_job_that_has_run(open_office: Open) -> None:
+    """The audit of a model's approval begins after the grant."""
+    office = open_office(None, QUICK_MODEL | {"audit_rate": 1})
+    office.world.review(office.world.earn())
+    office.world.answer(state := office.world.refund())
+    page = office.get("ken", f"/requests/{state.second_request_id}").text
+    assert ("nothing is undone" in page, "What will run" in page) == (True, False)

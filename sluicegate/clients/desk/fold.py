@@ -199,11 +199,10 @@ class DeskFold(RequestsView):
             )
         }
 
-    def find_source(self, request_id: str) -> Request | None:
-        """For a probe, the real request for which it was drawn. Use this only to keep that off the probe's page."""
-        state = self.get(request_id)
-        source_id = state and state.opened and state.opened_event.source_id
-        return self.find(source_id) if source_id else None
+    def probe_sources(self) -> dict[str, str]:
+        """The id of the real request behind each open probe, by the probe's id. Use this only to hide those."""
+        opened = (state.opened_event for state in self.open_requests.values())
+        return {event.request_id: event.source_id for event in opened if event.source_id}
 
     def real_requests(self, now_ms: int = 0) -> list[Request]:
         """As `open`, but without probes. Never show these, or their number, to somebody who decides."""

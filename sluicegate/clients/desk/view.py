@@ -225,9 +225,9 @@ class DeskView:
         """As `DeskFold.possible_probes`."""
         return self._read(lambda: self._fold.possible_probes(reader))
 
-    def find_source(self, request_id: str) -> Request | None:
-        """As `DeskFold.find_source`."""
-        return self._read(lambda: self._fold.find_source(request_id))
+    def probe_sources(self) -> dict[str, str]:
+        """As `DeskFold.probe_sources`."""
+        return self._read(self._fold.probe_sources)
 
     def real_requests(self) -> list[Request]:
         """As `DeskFold.real_requests`."""

@@ -96,12 +96,13 @@ def explain_hidden(request: Request) -> str:
 
 
 def find_similar_requests(ctx: RequestContext, request: Request) -> SimilarRequests:
-    """Find earlier requests for the same topic under the same rules. A probe's source would give the probe away."""
-    own_ids = (request.request_id, (ctx.app_state.desk.find_source(request.request_id) or request).request_id)
+    """Find earlier requests for the same topic under the same rules."""
+    # Its source would give a probe away, and so would a list that differs from those on other pages.
+    hidden_ids = {request.request_id, *ctx.app_state.desk.probe_sources().values()}
 
     def is_similar(other: Request) -> bool:
         same_kind = other.kind == request.kind and set(other.rules) == set(request.rules)
-        return same_kind and other.request_id not in own_ids and not other.blind
+        return same_kind and other.request_id not in hidden_ids and not other.blind
 
     similar = list(
         filter(is_similar, ctx.app_state.desk.closed(topic=request.topic, reader=ctx.me.id, count_max=HISTORY_MAX))

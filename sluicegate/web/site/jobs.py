@@ -68,7 +68,8 @@ def list_earlier_calls(state: AppState, person: str, request: Request) -> list[J
     """Return the last jobs of a request's conversation before its own, oldest first; none without the index."""
     jobs: list[JobRow] = []
     if request.conversation:
-        real = state.desk.find_source(request.request_id) or request  # a probe takes the place of its source
+        source_id = state.desk.probe_sources().get(request.request_id)
+        real = (state.desk.find(source_id) if source_id else None) or request  # a probe takes the place of its source
         query = JobQuery(conversation=request.conversation, agent=request.agent_id, to_ms=real.created_at_ms + 1)
         with suppress(Unavailable):
             hidden = _find_blind_for(state, person) | {(real.agent_id, real.job_id)}

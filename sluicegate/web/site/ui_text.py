@@ -158,6 +158,15 @@ _INTENT_BUTTONS: Final = (
     ),
     AnswerButton("deny", N_("Deny"), N_("The job does not run. The agent sees your reason."), needs_reason=True),
 )
+_SECOND_REVIEW_BUTTONS: Final = (
+    AnswerButton("approve", N_("Approve"), N_("If the job still waits, it runs once."), is_primary=True),
+    AnswerButton(
+        "deny",
+        N_("Deny"),
+        N_("If the job still waits, it does not run. If it has run already, nothing is undone."),
+        needs_reason=True,
+    ),
+)
 _LOST_ATTEMPT_BUTTONS: Final = (
     AnswerButton(
         "approve",
@@ -269,6 +278,8 @@ def list_answer_buttons(request: Request) -> tuple[AnswerButton, ...]:
             return (*paths, _STEP_BUTTONS[1])
         case "step":
             return _STEP_BUTTONS
+        case "second_review":
+            return _SECOND_REVIEW_BUTTONS
         case _ if request.run_by_agent:
             effect = N_("The agent may run the job once, and is told these limits.")
             return (AnswerButton("approve", N_("Approve"), effect, is_primary=True), *_INTENT_BUTTONS[1:])

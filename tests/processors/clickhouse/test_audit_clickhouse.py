@@ -286,7 +286,7 @@ def test_the_client_of_clickhouse_connects_and_reads(client: Any) -> None:
     bound = client.query("SELECT decision FROM jobs WHERE job_id = %(job)s", parameters={"job": "j2"})
     assert bound.result_rows == [("DENY",)]
     assert client.query("SELECT job_id FROM jobs LIMIT 0").column_names == ("job_id",)
-    assert client.query("SHOW TABLES").row_count == 12
+    assert client.query("SHOW TABLES").row_count == 13
 
 
 def test_the_client_gets_clear_errors(client: Any, api: Client) -> None:

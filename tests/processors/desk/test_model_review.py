@@ -210,7 +210,9 @@ def test_a_request_is_passed_on_to_the_users_prompt(is_trusted: bool, users_answ
     assert (len(for_people), world.verify().faults) == (users_answer == "nobody", [])
 
 
-@pytest.mark.parametrize("end", ["approve", "deny", "withdraw", "audit", "declined", "prompted", "prompted confirmed"])
+@pytest.mark.parametrize(
+    "end", ["approve", "deny", "withdraw", "open", "audit", "declined", "prompted", "prompted confirmed"]
+)
 def test_a_model_does_not_overrule_a_refusal(end: str) -> None:
     """For an hour, people get the conversation's other calls, and the identical call in any conversation."""
     world = trust(probe_files(model=QUICK | {"audit_rate": 1}, **WITH_USER))
@@ -221,9 +223,9 @@ def test_a_model_does_not_overrule_a_refusal(end: str) -> None:
         world.withdraw(request.job_id)
     elif end == "audit":
         world.review(world.view.open_requests[first.second_request_id or ""], "deny")
-    elif first.is_open:
+    elif end in ("approve", "deny"):
         world.review(first, end)
-    else:
+    elif end != "open":
         answers: list[Any] = end.split()
         for answer in answers:
             said = ev.Confirmation(job_id=request.job_id, agent_id="deployer", job_hash=request.job_hash, answer=answer)
@@ -233,6 +235,17 @@ def test_a_model_does_not_overrule_a_refusal(end: str) -> None:
     assert [state.is_with_model for state in later] == [has_yes, has_yes, True]
     world.log.advance(3_600_000)
     assert (world.refund(correlation_id="chat").is_with_model, world.verify().faults) == (True, [])
+
+
+def test_a_denial_also_stops_the_request_that_the_model_has_at_that_time() -> None:
+    """A person then decides that job too."""
+    world = trust()
+    first = world.refund(correlation_id="chat")
+    world.review(world.refund(correlation_id="chat"), "deny")
+    world.answer(first)
+    assert not is_granted(world, first)
+    world.review(world.view.open_requests[world.request(get_request(first).job_id).request_id])
+    assert (is_granted(world, first), world.verify().faults) == (True, [])
 
 
 def test_a_model_can_earn_a_rule_about_commands() -> None:

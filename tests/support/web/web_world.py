@@ -246,8 +246,8 @@ class FoldedDesk:
     def possible_probes(self, reader: str) -> set[tuple[str, str]]:
         return self._fold.possible_probes(reader)
 
-    def find_source(self, request_id: str) -> Request | None:
-        return self._fold.find_source(request_id)
+    def probe_sources(self) -> dict[str, str]:
+        return self._fold.probe_sources()
 
     def real_requests(self) -> list[Request]:
         return self._fold.real_requests(time.time_ns() // 1_000_000)
