@@ -19,7 +19,7 @@ from sluicegate.policies.probes.flaws import Flaw, build_statement, list_flaws
 from sluicegate.policies.rules.actions import Action
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.schemas.session import Session
-from tests.support.worlds.probe_world import CASE, probe_files
+from tests.support.worlds.probe_world import CASE, REFUND, probe_files
 from tests.support.worlds.world import PEOPLE
 
 
@@ -81,7 +81,7 @@ def test_the_result_of_an_audit_sample_fits_its_flaw() -> None:
 def test_the_agent_api_keeps_the_users_request_for_probes_and_models(keys: dict[str, Any]) -> None:
     """The action has no `request_from`."""
     catalogue = Catalogue(json.dumps(parse_bundle(probe_files(**keys)).documents))
-    assert catalogue.select_needed(CASE["topic"], Session(request="Hi"), ()).request == ("Hi" if keys else "")
+    assert catalogue.select_needed(REFUND, Session(request="Hi"), ()).request == ("Hi" if keys else "")
 
 
 @pytest.mark.parametrize("command", ["git push -u origin ms", "npm install -D ms"])
