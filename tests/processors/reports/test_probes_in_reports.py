@@ -28,6 +28,7 @@ def test_the_audit_report_is_corrected_by_audit_probes() -> None:
     world = ProbeWorld(
         probe_files({"rate": 1}) | {"audit-policy.yaml": "audit: {sampling: {rate: 1.0, strategy: uniform}}"}
     )
+    world.numbers = 1_000  # a wrong job's amount is never changed, so its probe needs a longer order number
     for number in range(4):
         world.review(world.next_probe("ken"), "deny")
         world.start(grant := world.last("job.grants.default", ev.Grant))
