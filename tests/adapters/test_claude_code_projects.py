@@ -233,3 +233,10 @@ def test_an_agent_cannot_edit_the_hooks_unasked(
     capsys.readouterr()
     run("policy impact --policies mine --traces trace.jsonl --json".split())
     assert json.loads(capsys.readouterr().out)["reasons"] == {"It changes the gate's own settings": 3}
+
+
+def test_an_empty_git_folder_is_no_repository(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The sandbox of Codex leaves one in `/tmp` when it is killed. All projects below it would become one project."""
+    machine.shell("mkdir -p ../work/.git ../work/notes ../work/other")
+    move_hooks(notes := machine.shop.parent / "work/notes", monkeypatch)
+    assert (machine.is_gated(notes), machine.is_gated(notes.parent / "other")) == (True, False)

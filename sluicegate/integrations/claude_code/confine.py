@@ -36,7 +36,7 @@ from sluicegate.integrations.claude_code.sandbox_settings import (
     read_confinement,
 )
 from sluicegate.integrations.claude_code.settings_file import load_settings
-from sluicegate.integrations.common.install import get_own_file
+from sluicegate.integrations.common.install import get_own_file, is_checkout
 from sluicegate.schemas.constraints import CONFINED
 from sluicegate.schemas.errors import BadInput
 
@@ -244,7 +244,7 @@ def list_used_projects() -> list[Path]:
         state = json.loads(Path(os.environ.get("CLAUDE_CONFIG_DIR") or Path.home(), ".claude.json").read_bytes())
         folders += [Path(name) for name, one in state["projects"].items() if one.get("hasTrustDialogAccepted")]
     checkouts = {_list_checkouts(folder)[0] for folder in folders if os.access(folder, os.W_OK | os.X_OK)}
-    return sorted(one for one in checkouts if (one / ".git").exists() and one != Path.home().resolve())
+    return sorted(one for one in checkouts if is_checkout(one) and one != Path.home().resolve())
 
 
 def _has_own_sandbox(folder: Path, settings: Path | None = None) -> bool:

@@ -206,7 +206,7 @@ go_up() {
   folder=$start
   while :; do
     git_folder=$folder/.git
-    [ -e "$git_folder" ] && checkout=${checkout:-$folder}
+    { [ -f "$git_folder" ] || [ -e "$git_folder/config" ]; } && checkout=${checkout:-$folder}
     if [ -f "$git_folder" ]; then
       read -r _ git_folder <"$folder/.git"  # "gitdir: /home/ann/shop/.git/worktrees/fix"
       case $git_folder in /*) ;; *) git_folder=$folder/$git_folder ;; esac

@@ -32,7 +32,7 @@ from sluicegate.integrations.claude_code.hook_script import (
 )
 from sluicegate.integrations.claude_code.sandbox_settings import undo_in_moved_project, update_sandbox
 from sluicegate.integrations.claude_code.settings_file import build_settings_error, load_settings, save_settings
-from sluicegate.integrations.common.install import write_file
+from sluicegate.integrations.common.install import is_checkout, write_file
 from sluicegate.schemas.errors import BadInput
 
 __all__ = ["EVENTS", "PATH", "build_hook", "install", "read_projects", "remove", "write_hooks"]
@@ -231,7 +231,7 @@ def find_repository(folder: Path) -> str:
     """Return the `.git` folder that the worktrees of a project share, or will share after `git init`."""
     # A repository of dotfiles in the home folder would make every other project a part of this one.
     places = (folder, *(parent for parent in folder.parents if parent != Path.home().resolve()))
-    marker = next((place / ".git" for place in places if (place / ".git").exists()), folder / ".git")
+    marker = next(filter(is_checkout, places), folder) / ".git"
     if marker.is_file():  # a worktree or a submodule
         marker = marker.parent / os.fsdecode(marker.read_bytes()).removeprefix("gitdir: ").rstrip("\r\n")
     return str((marker.parent.parent if marker.parent.name == "worktrees" else marker).resolve())

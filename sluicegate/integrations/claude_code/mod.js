@@ -153,6 +153,12 @@ async function readWorktree($, entry) {
   return (await resolvePath($, await readPointer($, `${folder}/.git`))) === entry ? folder : undefined;
 }
 
+// The sandbox of Codex can leave an empty `.git` behind, which is no repository.
+async function isCheckout($, folder) {
+  const marker = `${folder}/.git`;
+  return (await $.fs.exists(marker)) && ((await $.fs.stat(marker)).kind !== "dir" || $.fs.exists(`${marker}/config`));
+}
+
 // Returns the `.git` folder that the project's worktrees share, and the part of a checkout that is the workspace, such
 // as "/web". Returns nothing outside a repository, and in a project that is not gated.
 async function findRepository($) {
@@ -165,7 +171,7 @@ async function findRepository($) {
   const workspace = await resolvePath($, encoded ? decodeURIComponent(encoded) : startFolder);
   const home = await resolvePath($, await $.env.get("HOME"));
   let checkout = await resolvePath($, startFolder);
-  while (checkout && !(await $.fs.exists(`${checkout}/.git`))) checkout = parentOf(checkout);
+  while (checkout && !(await isCheckout($, checkout))) checkout = parentOf(checkout);
   if (!checkout || checkout === home) return undefined; // a repository of dotfiles is no project
   const part = workspace.startsWith(`${checkout}/`) ? workspace.slice(checkout.length) : "";
   const marker = `${checkout}/.git`;

@@ -32,6 +32,11 @@ def get_own_file(name: str, suffix: str) -> Path:
     return own_gate.get_path(f"hooks/{name}{suffix}")
 
 
+def is_checkout(folder: Path) -> bool:
+    """Return whether a folder is the top of a git checkout. The sandbox of Codex can leave an empty `.git` behind."""
+    return (folder / ".git").is_file() or os.access(folder / ".git/config", os.F_OK)
+
+
 def write_file(file: Path, content: bytes) -> None:
     """Replace a file atomically, because a running agent may read it. A new file is for the user only."""
     file = file.resolve()  # a symlink stays a symlink
