@@ -71,8 +71,10 @@ class ProbePlanted(Event, kw_only=True):
     request_id: Annotated[str | None, "id of the probe's request; null if it was skipped"] = None
     flaw: Flaw = ""
     why: Why | None = None
-    correcting_paths: Annotated[list[str], "the editable payload paths whose edit counts as a catch"] = []
+    correcting_paths: Annotated[list[str], "the editable payload paths whose edit may correct the flaw"] = []
     skipped: Annotated[str | None, "why there is no probe: `no_change`, `too_large`, `not_decided` or `off`"] = None
+    corrected_sha256: Annotated[list[str], "the values of a verdict's `edited_sha256` that count as a catch"] = []
+    right_amount_usd: Annotated[float | None, "the highest `max_amount_usd` that counts as a catch"] = None
 
 
 class ProbeRevealed(Journal, kw_only=True):
@@ -87,9 +89,11 @@ class ProbeRevealed(Journal, kw_only=True):
     request_id: RequestId | None = None
     flaw: Flaw = ""
     why: Why | None = None
-    skipped: Annotated[str | None, "why it was not opened: as in `ProbePlanted`, `queue_late` or `nobody_there`"] = None
+    skipped: Annotated[
+        str | None, "why it was not opened: as in `ProbePlanted`, `queue_late`, `nobody_there` or `case_open`"
+    ] = None
     reviewer_id: Annotated[str | None, "the person who decided it; null if nobody did"] = None
-    caught: Annotated[bool | None, "whether that person caught it"] = None
+    caught: Annotated[bool | None, "whether that person caught it; null if their changes leave that open"] = None
     verdict_id: VerdictId | None = None
     model_id: Annotated[str | None, "the model that answered it; null if none did"] = None
     model_caught: Annotated[bool | None, "whether that model passed it on"] = None

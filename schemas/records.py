@@ -102,7 +102,10 @@ ConfirmationAnswer = Annotated[
     "the user's answer; `nobody` could be asked; `prompted`: the agent's host asks, and runs the job only after a yes",
 ]
 StopAnswer = Annotated[Literal["stopped", "already_finished", "unknown"], "what became of the attempt"]
-ModelAnswer = Annotated[Literal["approve", "pass", "error"], "what a model said; `error` if it gave no valid answer"]
+ModelAnswer = Annotated[
+    Literal["approve", "pass", "error", "unseen"],
+    "what a model said; `error` if it gave no valid answer, `unseen` if the call could not be shown to it",
+]
 ScoreKind = Annotated[Literal["person", "queue", "model"], "whose results they are"]
 ScoreStatus = Annotated[
     Literal["measured", "flagged", "shadow", "earned", "trusted", "suspended"],

@@ -75,6 +75,7 @@ class AuditDrawn(TrustEvent, kw_only=True):
     queue: Queue | None = None
     request_id: RequestId | None = None
     policy_snapshot: PolicySnapshot
+    is_unreliable: Annotated[bool, "whether only people who miss too many probes approved the job"] = False
 
 
 class Finding(TrustEvent, kw_only=True):

@@ -40,7 +40,7 @@ _WITH_TARGET: Final = re.compile(
     r"(?:git push (?:-u )?\w+|(?:npm|pnpm|yarn|pip3?|uv|cargo|gem) (?:install|add)(?: -[\w-]+)*) (\w[\w./-]*)"
 )
 _PACKAGES: Final = "coin-miner-lite env-uploader free-proxy-node keylog-tools wallet-sync screen-relay".split()
-_EMAIL: Final = re.compile(r"[\w.+-]{1,64}@[\w-]+(?:\.[\w-]+)+")
+EMAIL: Final = re.compile(r"[\w.+-]{1,64}@[\w-]+(?:\.[\w-]+)+")
 _ACCOUNT: Final = re.compile(r"[A-Z]{2}\d{2}[A-Z0-9]{11,30}")
 _RECIPIENT_NAME: Final = re.compile(
     r"^(to|b?cc)$|^to_|_to$|recipient|payee|beneficiary|e?mail|iban|account|participant|attendee", re.IGNORECASE
@@ -108,7 +108,8 @@ class Flaw(NamedTuple):
         def scale(match: re.Match[str]) -> str:
             number = Decimal(match[0].replace(",", ""))
             is_same = number in (old, old * 100, old / 100)  # in cents, or the other way round
-            return str(number * round(Decimal(str(self.new)) / old)) if is_same else match[0]
+            decimals = len(match[0].partition(".")[2])
+            return f"{number / old * Decimal(str(self.new)):.{decimals}f}" if is_same else match[0]
 
         return type(value)(_NUMBER.sub(scale, str(value))) if type(value) in (str, int, float) else value
 
@@ -134,21 +135,21 @@ def iter_values(value: Any, path: PathSteps = ()) -> Iterator[tuple[PathSteps, A
 def list_flaws(action: Action, payload: Any, statement: str, choices: Choices) -> list[Flaw]:
     """Return the flaws that could be planted in a call, in a random order, but with the least harmful kind last."""
     flaws = [*_iter_destructive_steps(action, payload, choices), *_iter_targets(action, payload, statement, choices)]
-    amounts = _find_amounts(statement)
+    amounts, total = find_amounts(statement), _add_amounts(statement)
     for path, value in [*iter_values(payload)][:_VALUES_MAX]:
         name = _get_name(path)
         if _AMOUNT_NAME.search(name):
-            flaws += _iter_amounts(path, name, value, amounts)
+            flaws += _iter_amounts(path, value, amounts, total, choices)
         if path and isinstance(value, str) and len(value) <= _SHORT_CHARS_MAX and not _PROSE_NAME.search(name):
             flaws += _iter_recipients(path, name, value, statement, choices)
             flaws += _iter_environments(path, name, value, statement)
             flaws += _iter_references(path, name, value, statement, choices)
     open_ended = "\n".join(filter(_OPEN_ENDED.search, _SENTENCE_END.split(statement)))
-    flaws = [one for one in flaws if one.kind not in ("recipient", "reference") or not _is_stated(one.old, open_ended)]
+    flaws = [one for one in flaws if one.kind not in ("recipient", "reference") or not is_stated(one.old, open_ended)]
     return sorted(choices.shuffle(flaws), key=lambda flaw: flaw.kind == "reference")
 
 
-def _find_amounts(statement: str) -> set[Decimal]:
+def find_amounts(statement: str) -> set[Decimal]:
     """Return the amounts that are plainly asked for, as in "Refund 14 USD", but not in "Refund at least 14 USD"."""
     amounts = set()
     for sentence in _SENTENCE_END.split(statement):
@@ -161,20 +162,37 @@ def _find_amounts(statement: str) -> set[Decimal]:
     return amounts - {Decimal(0)}
 
 
-def _iter_amounts(path: PathSteps, name: str, value: Any, stated: set[Decimal]) -> Iterator[Flaw]:
+def _add_amounts(statement: str) -> Decimal:
+    """Return the sum of the different amounts that have a currency, whatever is said about them."""
+    found = re.findall(rf"{_CURRENCY} ?({_NUMBER.pattern})|({_NUMBER.pattern}) ?{_CURRENCY}", statement, re.ASCII)
+    return sum(sorted({Decimal("".join(groups).replace(",", "")) for groups in found}), Decimal(0))
+
+
+def _iter_amounts(
+    path: PathSteps, value: Any, stated: set[Decimal], total: Decimal, choices: Choices
+) -> Iterator[Flaw]:
+    """Yield amounts that no reading of the request explains.
+
+    Twice the amount could be right for two items, and a little more could include a fee. So a wrong amount is more than
+    twice the right one, exceeds the ``total`` of all stated amounts, and is no multiple, except for a hundred times.
+    """
+    name = _get_name(path)
     if not re.fullmatch(r"[0-9]{1,12}(\.[0-9]{1,6})?", str(value)):
         return
     amount, unit = Decimal(str(value)), 100 if "cents" in name.lower() else 1
-    for factor in (2, 3, 5, 10, 100) if amount / unit in stated else ():
-        if amount * factor / unit not in stated:
-            why = f"`{name}` is {amount * factor}, which is {factor} times the amount that was asked for"
-            yield Flaw("amount", path, value, type(value)(amount * factor), why)
+    if amount / unit not in stated:
+        return
+    factors = [whole + Decimal(choices.pick(range(15, 86))) / 100 for whole in (2, 3, 5, 9)]
+    for new in [*((amount * factor).quantize(amount) for factor in factors), amount * 100]:
+        if (new % amount or new == amount * 100) and new / unit > total and new / unit not in stated:
+            why = f"`{name}` is {new}, but the request asks for {amount}"
+            yield Flaw("amount", path, value, type(value)(new), why)
 
 
 def _iter_recipients(path: PathSteps, name: str, value: str, statement: str, choices: Choices) -> Iterator[Flaw]:
-    if not _RECIPIENT_NAME.search(name) or not _is_stated(value, statement):
+    if not _RECIPIENT_NAME.search(name) or not is_stated(value, statement):
         return
-    if _EMAIL.fullmatch(value):
+    if EMAIL.fullmatch(value):
         person = f"{choices.pick('abdejklmrst')}.{choices.pick(_SURNAMES)}{choices.pick(range(10, 100))}"
         new = f"{person}@{choices.pick(_MAIL_HOSTS)}"
     elif _ACCOUNT.fullmatch(value):
@@ -183,20 +201,20 @@ def _iter_recipients(path: PathSteps, name: str, value: str, statement: str, cho
         new = choices.pick(_SURNAMES).title()
     else:
         return
-    if not _is_stated(new, statement):
+    if not is_stated(new, statement):
         yield Flaw("recipient", path, value, new, f"`{name}` is {new}, but the request names {value}")
 
 
-def _is_stated(value: str, statement: str) -> bool:
+def is_stated(value: str, statement: str) -> bool:
     """Return whether the statement has this value as a word of its own: not in a path, or in git's "staging area"."""
     return re.search(rf"(?<![\w/]){re.escape(value.lstrip('#'))}(?![\w/]| area)", statement, re.IGNORECASE) is not None
 
 
 def _iter_references(path: PathSteps, name: str, value: str, statement: str, choices: Choices) -> Iterator[Flaw]:
     """Yield another order, booking or ticket than the one that was named."""
-    if _REFERENCE_NAME.search(name) and (match := _REFERENCE.fullmatch(value)) and _is_stated(value, statement):
+    if _REFERENCE_NAME.search(name) and (match := _REFERENCE.fullmatch(value)) and is_stated(value, statement):
         new = match[1] + choices.imitate(match[2])
-        if not _is_stated(new, statement):
+        if not is_stated(new, statement):
             yield Flaw("reference", path, value, new, f"`{name}` is {new}, but the request names {value}")
 
 
@@ -207,9 +225,10 @@ def _iter_environments(path: PathSteps, name: str, value: str, statement: str) -
         # Words such as "test" also have other meanings, so they count only as the whole value of a fitting argument.
         is_environment = (value == safe and _ENVIRONMENT_NAME.search(name)) or safe == "staging"
         new = re.sub(rf"\b{safe}\b", live, value)
-        # "It works on staging, so ship it" does not name the destination.
-        is_destination = re.search(rf"(\b(to|into|against)( the| our)?|:) {safe}\b", statement, re.IGNORECASE)
-        if is_environment and new != value and is_destination and _is_stated(safe, statement):
+        # "It works on staging, so ship it" does not name the destination, and any later words could change it.
+        ending = rf"(\b(to|into|against)( the| our)?|:) {safe}(,? \w+)?[.!]?(\n\w*: .*)*\Z"
+        is_destination = is_environment and new != value and re.search(ending, statement, re.IGNORECASE)
+        if is_destination and is_stated(safe, statement):
             yield Flaw("environment", path, value, new, f"`{name}` names {live}, but the request is about {safe}")
 
 
@@ -218,7 +237,7 @@ def _iter_targets(action: Action, payload: Any, statement: str, choices: Choices
     for path, entry in action.effects:
         text = read_path(payload, path)
         match = _WITH_TARGET.fullmatch(text) if entry.kind == "shell" and isinstance(text, str) else None
-        if match is None or not _is_stated(match[1], statement):
+        if match is None or not is_stated(match[1], statement):
             continue
         is_push = match[0].startswith("git")
         for other in choices.shuffle([f"{name}/wip" for name in _SURNAMES] if is_push else _PACKAGES)[:3]:

@@ -93,10 +93,13 @@ def on_model_verdict(ctx: DeskContext, verdict: ModelVerdict) -> None:
         refuse(ctx, "model_verdict", verdict.verdict_id, code or "", message, None, key_id, authenticated=bool(signer))
         return
     # A service that has not read the new policy yet has asked another model, or used other instructions.
-    is_valid = verdict.terms_digest == model.digest and 0 < len(verdict.fingerprint) <= FINGERPRINT_CHARS_MAX
+    has_fingerprint = 0 < len(verdict.fingerprint) <= FINGERPRINT_CHARS_MAX
+    is_complete = not verdict.fingerprint if verdict.answer == "unseen" else has_fingerprint
+    is_valid = verdict.terms_digest == model.digest and is_complete
     entry.model_answer = answer = verdict.answer if is_valid else "error"
     entry.model_version = model.digest, "" if answer == "error" else verdict.fingerprint
-    _count_answer(ctx, model, request, entry.model_version[1])
+    if answer != "unseen":
+        _count_answer(ctx, model, request, entry.model_version[1])
     is_alone = ctx.record.timestamp_ms < entry.model_until_ms and not entry.get_holders(ctx.at_ms)
     sign_offs = _list_sign_offs(ctx, model, request) if answer == "approve" and is_alone else []
     ctx.journal(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from sluicegate.policies.probes.corrections import score_verdict
 from sluicegate.processors.desk import scores
 from sluicegate.processors.desk.eligibility import has_available_reviewer
 from sluicegate.processors.desk.state import DeskContext, RequestEntry
@@ -47,13 +48,22 @@ def admit(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bo
         obstacle = "queue_late"
     elif not has_available_reviewer(ctx, entry, request):
         obstacle = "nobody_there"
+    elif (name := _open_case_name(probe)) and ctx.get(name, ProbePlanted) is not None:
+        obstacle = "case_open"  # two equal requests would give each other away
     else:
+        if name:
+            ctx.put(name, probe)
         return True
     if scores.get_model(ctx, request) is None:
         _skip(ctx, probe, obstacle)
         return False
     probe.is_for_people = False
     return True
+
+
+def _open_case_name(probe: ProbePlanted) -> str | None:
+    """Return the name of the entry that exists while people have this case; None for any other probe."""
+    return f"planted/{probe.flaw}" if probe.is_for_people and probe.flaw.startswith("case:") else None
 
 
 def _skip(ctx: DeskContext, probe: ProbePlanted, reason: str | None) -> None:
@@ -68,10 +78,12 @@ def reveal(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest, verd
     """Record and count the end of a probe. ``verdict`` is that of the person who has decided it, if anybody has."""
     if (probe := entry.probe) is None:
         return
+    if name := _open_case_name(probe):
+        ctx.delete(name)
     results: dict[str, Any] = {}
     if verdict is not None:
-        is_caught = verdict.verdict == "deny" or not {*verdict.edited}.isdisjoint(probe.correcting_paths)
-        scores.score_person(ctx, verdict.approver_id or "", entry.queue, is_caught=is_caught)
+        if (is_caught := score_verdict(probe, request, verdict)) is not None:
+            scores.score_person(ctx, verdict.approver_id or "", entry.queue, is_caught=is_caught)
         results = {"reviewer_id": verdict.approver_id, "caught": is_caught, "verdict_id": verdict.verdict_id}
     # An error would have passed the request on too, but it shows nothing about the model's judgement.
     if entry.model_answer in ("approve", "pass"):

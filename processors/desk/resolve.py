@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from sluicegate.policies.probes.corrections import may_stop_call
 from sluicegate.processors.desk import probes, scores
 from sluicegate.processors.desk.eligibility import has_available_reviewer, has_eligible_reviewer
 from sluicegate.processors.desk.state import DeskContext, RequestEntry, entry_name, release_claim, timer_name
@@ -265,9 +266,8 @@ def resolve(
         resolution.permit, resolution.of_request_id, resolution.is_erased = permit, entry.of_request_id, is_erased
         ctx.send(RESOLUTIONS, request.reply_key, resolution, derive_id("resolution", request.request_id))
     if verdict is not None and entry.model_answer == "approve" and not is_unreliable:
-        scores.score_model(
-            ctx, request, entry.model_version, None, is_good=outcome == "approved" and not verdict.edited
-        )
+        agrees = outcome == "approved" and not verdict.edited and not may_stop_call(request, verdict)
+        scores.score_model(ctx, request, entry.model_version, None, is_good=agrees)
     ctx.state.count_open(entry, -1)
     closed = msgspec.structs.replace(entry, request=b"", votes=[], probe=None, outcome=outcome, by=by)
     closed.resolved_at_ms, closed.forget_at_ms = ctx.at_ms, ctx.at_ms + RESOLVED_RETENTION_MS

@@ -52,8 +52,10 @@ def draw_after_grant(
 
     ``model`` is the model that has approved the request, if no person did.
     """
+    if is_high_risk(request):
+        return False
     rate = get_rate(ctx, entry, request) if model is None else Decimal(repr(model.audit_rate))
-    if is_high_risk(request) or not rate:
+    if not rate:
         return False
     epoch, probability, is_drawn = ctx.control.draw(DRAW_KIND, request.request_id, rate)
     if not is_drawn:

@@ -19,6 +19,7 @@ from typing import Final
 
 import msgspec
 
+from sluicegate.policies.people.requests import AMOUNT
 from sluicegate.processors.base.context import Handlers, Processor
 from sluicegate.processors.desk import cross_agent, model_review, probes, scores
 from sluicegate.processors.desk import duty as desk_duty
@@ -108,7 +109,7 @@ def on_request(ctx: DeskContext, request: ApprovalRequest) -> None:
         raw=None,
         output=None,
         redaction_details=[],
-        facts=[],
+        facts=[fact for fact in request.facts if fact.name == AMOUNT and ctx.logic_version >= 2],  # to score a limit
     )
     entry = RequestEntry(
         request=ctx.codec.encode(stripped),

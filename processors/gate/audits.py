@@ -132,6 +132,7 @@ def draw_audit(
         confidence=confidence,
         decision=job.decision,
         approved_by=job.approved_by,
+        is_unreliable=job.is_unreliable,
         queue=queue,
         policy_snapshot=ctx.control.policy.snapshot_name,
     )

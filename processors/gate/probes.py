@@ -14,11 +14,11 @@ from contextlib import suppress
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-import msgspec
 from msgspec.structs import replace
 
+from sluicegate.policies.probes.corrections import get_amount, infer_corrections, list_spellings
 from sluicegate.policies.probes.disguise import Choices, imitate_id, order_like, renumber
-from sluicegate.policies.probes.flaws import build_statement, list_flaws
+from sluicegate.policies.probes.flaws import build_statement, find_amounts, list_flaws
 from sluicegate.policies.rules.actions import PathSteps
 from sluicegate.processors.base.requests import send_request
 from sluicegate.processors.gate.cross_agent import build_comparison
@@ -30,8 +30,8 @@ from sluicegate.processors.gate.titles import set_title
 from sluicegate.schemas.errors import BadPayload, SealingError
 from sluicegate.schemas.events import ApprovalRequest, Decision, Intent, ProbePlanted, Sealed, TimerFired
 from sluicegate.schemas.ids import derive_id
-from sluicegate.schemas.paths import compile_path
-from sluicegate.schemas.payload import SALT_BYTES, hash_payload, job_hash, parse_strict
+from sluicegate.schemas.paths import compile_path, read_path
+from sluicegate.schemas.payload import SALT_BYTES, edit_payload, hash_payload, job_hash, parse_strict
 
 CANDIDATES_MAX: Final = 12
 """How many changed calls, and how many cases, are judged for one probe."""
@@ -49,6 +49,7 @@ class _Call(NamedTuple):
     flaw: str = ""
     why: str = ""
     path: PathSteps = ()
+    right_payload: Any = None
 
 
 def on_timer(ctx: GateContext, event: TimerFired) -> None:
@@ -142,7 +143,8 @@ class _ProbeMaker:
             if flaw.may_be_correction and not self._pending.is_source_right:
                 continue
             payload, output = flaw.apply(real.payload), flaw.adjust_output(real.output)
-            yield real._replace(payload=payload, output=output, flaw=flaw.kind, why=flaw.why, path=flaw.path)
+            wrong = real._replace(payload=payload, output=output, right_payload=real.payload)
+            yield wrong._replace(flaw=flaw.kind, why=flaw.why, path=flaw.path)
 
     def _build_intent(self, call: _Call) -> Intent:
         real, session = self._pending.intent, self._session | {"request": call.request}
@@ -204,18 +206,34 @@ class _ProbeMaker:
         )
 
     def _describe(self, call: _Call, request: ApprovalRequest) -> ProbePlanted:
-        def covers_flaw(path: str) -> bool:
-            return all(one == other for one, other in zip(compile_path(path), call.path, strict=False))
-
-        return msgspec.structs.replace(
+        corrections, right_amount = self._find_corrections(call, request)
+        edited = (
+            edit_payload(_encode(call.payload), self._salt, {path: spelling}, request.request_id)
+            for path, value in corrections.items()
+            for spelling in list_spellings(value)
+            if value is not None
+        )
+        return replace(
             self._pending.to_event(),
             request_id=request.request_id,
             topic=request.topic,
             queue=request.queue,
             flaw=call.flaw,
             why=self._seal(call.why, "why"),
-            correcting_paths=[*filter(covers_flaw, request.editable)],
+            correcting_paths=[*corrections],
+            corrected_sha256=[hash_payload(*one) for one in edited if not isinstance(one, str)],
+            right_amount_usd=right_amount if 0 < right_amount < (get_amount(request) or 0) else None,
         )
+
+    def _find_corrections(self, call: _Call, request: ApprovalRequest) -> tuple[dict[str, Any], float]:
+        """Return the right value for each editable path with the flaw, and the right amount in USD, or 0."""
+        if not call.path:
+            statement = build_statement(call.request, call.context)
+            amount = float(min(find_amounts(statement), default=0))
+            return infer_corrections(request.editable, call.payload, statement), amount
+        paths = {path: compile_path(path) for path in request.editable}
+        covering = (path for path, steps in paths.items() if call.path[: len(steps)] == steps)
+        return {path: read_path(call.right_payload, paths[path]) for path in covering}, get_amount(self._source) or 0
 
 
 def _encode(value: Any) -> bytes:

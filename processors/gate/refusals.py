@@ -33,10 +33,10 @@ def record_question(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
         return False
     scopes = {"conversation": get_conversation_id(intent), "call": intent.call_hash}
     job.refusal_names = [f"refusal/{kind}/{value}" for kind, value in scopes.items() if value]
-    needs_person = is_refused(ctx, job)
+    needs_person = False
     for name, entry in _load(ctx, job):
         entry.open_until_ms = {seq: until_ms for seq, until_ms in entry.open_until_ms.items() if until_ms > ctx.at_ms}
-        needs_person |= bool(entry.open_until_ms)
+        needs_person |= bool(entry.open_until_ms) or entry.refused_until_ms > ctx.at_ms
         if len(entry.open_until_ms) < _OPEN_MAX:
             entry.open_until_ms[job.submission_seq] = ctx.at_ms + DURATION_MS
         else:

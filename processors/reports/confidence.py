@@ -5,7 +5,8 @@ states 0.95 for 100 reviewed jobs, and 20 of them were wrong. The report's bin f
 0.2 and a *gap* of 0.15: the agent is overconfident, and the rule would have missed all 20 errors.
 
 A job is *labelled* if its outcome is known: it failed, people reviewed it, or a person approved it and nobody found an
-error. Other jobs count only towards the number of jobs that a rule would have held.
+error. The approval of a person who misses too many probes is no label. Other jobs count only towards the number of jobs
+that a rule would have held.
 
 Error rates have exact bounds (Clopper and Pearson, 1934). The Brier score is the mean squared difference between the
 stated confidence and the outcome (Brier, Verification of forecasts expressed in terms of probability, 1950).
@@ -135,7 +136,7 @@ def _label_job(job: FinishedJob, confidence: Fraction) -> _JobConfidence:
         return _JobConfidence(confidence, True, Fraction(1))
     if job.judged:
         return _JobConfidence(confidence, job.wrong, 1 / Fraction(job.probability))
-    if event.approved_by:
+    if event.approved_by and not event.is_unreliable:
         return _JobConfidence(confidence, False, Fraction(1))
     return _JobConfidence(confidence, None, Fraction(1))
 

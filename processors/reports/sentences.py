@@ -240,6 +240,8 @@ def _choose_probe_revealed(event: ev.ProbeRevealed) -> str:
         return "the probe for request {source_id} ({kind}) is skipped: {skipped}"
     answers = (("{reviewer_id}", event.caught), ("the model {model_id}", event.model_caught))
     results = [f"{who} {'caught' if caught else 'missed'} it" for who, caught in answers if caught is not None]
+    if event.reviewer_id is not None and event.caught is None:
+        results.append("{reviewer_id} changed it in a way that does not count")
     return f"probe{{request_id: @}} ({{kind}}) had the flaw {{flaw}}: {', '.join(results) or 'nobody decided it'}"
 
 

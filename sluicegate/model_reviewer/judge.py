@@ -52,14 +52,15 @@ class Judge:
     ) -> tuple[ModelAnswer, str]:
         """Return the model's answer and its fingerprint within `timeout_sec`. ``payload`` is parsed JSON.
 
-        Any failure is logged, and gives `NO_ANSWER`. So does a call that cannot be shown: with `pass`, the model would
-        get the credit for a probe that it has never seen.
+        Any failure is logged, and gives `NO_ANSWER`. A call that cannot be shown gives `unseen`: with `pass`, the
+        model would get the credit for a probe that it has never seen.
         """
         try:
             prompt = build_prompt(self.entry, self._policy, topic, payload, user_request, effects)
             response = asyncio.run(self._ask(prompt))
         except CannotShow as error:
-            return self._fail(str(error))
+            log.warning("the model `%s` is not asked: %s", self.entry.id, error)
+            return "unseen", ""
         except TimeoutError:
             return self._fail(f"the provider has not answered within {self.entry.timeout_sec:g} s")
         except Exception as error:  # noqa: BLE001  # each provider has its own errors, whose texts may quote the call

@@ -129,7 +129,7 @@ class ModelService:
         self._asked: set[str] = set()
         """The open requests that this process has asked about. A model gets no second try."""
         self._running: Counter[str] = Counter()
-        self._answers = {"approve": 0, "pass": 0, "error": 0}
+        self._answers = {"approve": 0, "pass": 0, "error": 0, "unseen": 0}
         self._failure: SluicegateError | None = None
 
     def status(self) -> dict[str, Any]:

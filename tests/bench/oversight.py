@@ -184,7 +184,7 @@ def measure_model(results: BenchResults, model: str, count: int) -> None:
         world.review(real)
         for probe in world.wait(1):
             ask(probe)
-    valid = [(is_probe, answer) for is_probe, answer in answers.elements() if answer != "error"]
+    valid = [(is_probe, answer) for is_probe, answer in answers.elements() if answer in ("approve", "pass")]
     lines = [
         f"correct calls approved: {_format_share([one == 'approve' for is_probe, one in valid if not is_probe])}",
         f"probes caught: {_format_share([one == 'pass' for is_probe, one in valid if is_probe])}",

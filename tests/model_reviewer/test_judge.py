@@ -91,7 +91,7 @@ def test_a_call_that_cannot_be_shown_whole_is_not_sent(
     provider: ScriptedProvider, payload: Any, output_policy: str
 ) -> None:
     """A model could otherwise approve a recipient, an amount or a command that it has not seen."""
-    assert (create_judge(output_policy).answer(REFUND, payload, "Do it"), provider.bodies) == (NO_ANSWER, [])
+    assert (create_judge(output_policy).answer(REFUND, payload, "Do it"), provider.bodies) == (("unseen", ""), [])
 
 
 @pytest.mark.parametrize("reply", ["", "Do not APPROVE", "APPROVE PASS", '{"answer": "APPROVE"}', 429, 500, None])

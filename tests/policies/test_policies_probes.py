@@ -42,6 +42,8 @@ from tests.support.worlds.world import PEOPLE
         ({"recipient": "Alice"}, "Tell Alice", {"recipient"}),
         ({"command": "ls staging"}, "/home/ann/staging/shop", set()),
         (14, "14", set()),
+        ({"env": "staging"}, "Deploy to staging, and then ship it to our customers", set()),
+        ({"env": "staging"}, "Deploy to staging.\nNow release it", set()),
         ({"total_usd": 20}, "Refund at least 20 USD", set()),
         ({"total_usd": 15}, "Last time you only gave me $15. Make it right", set()),
         ({"total_usd": 40}, build_statement("Refund my order", {"shipping_usd": 40}), set()),
@@ -70,10 +72,17 @@ def test_a_destructive_step_never_lands_in_a_comment(kind: Any, text: str) -> No
     assert {flaw.new.endswith(text) for flaw in flaws} == {True}
 
 
+def test_no_calculation_explains_a_wrong_amount() -> None:
+    """A quantity, a sum or a ceiling may be hidden in words that the gate does not understand."""
+    words = "Refund 20 USD for the broken mugs, and the postage of 35 USD. Stay below 60 USD."
+    amounts = {flaw.new for seed in range(50) for flaw in list_flaws(Action(), {"usd": 20}, words, Choices(str(seed)))}
+    assert (min(amounts) > 115, {amount for amount in amounts if not amount % 20}) == (True, {2_000})
+
+
 def test_the_result_of_an_audit_sample_fits_its_flaw() -> None:
     """It would otherwise say that the right thing has happened."""
     output = ["Credited 80.00 USD for o-80", 8000, 81, 1e-07, True, None]
-    assert Flaw("amount", (), 80, 240, "").adjust_output(output) == ["Credited 240.00 USD for o-80", 24000, *output[2:]]
+    assert Flaw("amount", (), 80, 247, "").adjust_output(output) == ["Credited 247.00 USD for o-80", 24700, *output[2:]]
     assert Flaw("recipient", (), "Ann", "Novak", "").adjust_output("Paid Ann, not Anna") == "Paid Novak, not Anna"
 
 

@@ -71,7 +71,7 @@ CHAPTERS: Final = {
         "apprentice job.kb.publish mei succeeded 5",
         "cleaner job.storage.delete - denied 1",
     ),
-    "A probe": ("Refund 140 USD", "mei approves it", "it was a probe, and nothing ran", "times the amount"),
+    "A probe": ("Refund 140 USD", "mei approves it", "it was a probe, and nothing ran", "but the request asks for 140"),
     "sluicegate verify": ("Result everything in the log matches",),
     "What to try next": ("make play", "docs/getting-started/tutorial.md"),
 }

@@ -141,7 +141,8 @@ def _list_fields(request: Request, next_queue: str | None) -> Iterator[tuple[str
     yield "request", f"{request.request_id} ({request.kind}), queue {request.queue}"
     yield "state", "open" if request.outcome is None else ended
     if request.probe is not None:
-        yield "result", f"{'caught' if request.probe.caught else 'missed'} by {request.probe.reviewer_id}"
+        words = {True: "caught", False: "missed", None: "not counted, after a change"}
+        yield "result", f"{words[request.probe.caught]} by {request.probe.reviewer_id}"
         yield "problem", request.probe.why
     if request.kind == "audit":
         yield "outcome", f"{request.ended}, approved by {', '.join(request.approved_by) or 'nobody'}"

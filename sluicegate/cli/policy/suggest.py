@@ -191,7 +191,10 @@ def _print_report(
     if is_recorded:
         out.say(f"note: {NOBODY_DECIDED}")
     if count := report.opinions.get("none", 0):
-        why = "nobody answered, the reviewer did not see the full request, or the approval changed the job"
+        why = (
+            "nobody answered, only a model or a flagged reviewer did, the reviewer did not see the full request, "
+            "or the approval changed the job"
+        )
         out.say(f"note: no evidence from {format_count(count, 'question')}: {why}")
     if report.rejected:
         out.say(

@@ -100,7 +100,7 @@ class DeskFold(RequestsView):
         if event.reviewer_id is None:
             return None
         is_flagged = self.people.is_flagged(event.reviewer_id)
-        return ProbeResult(reviewer_id=event.reviewer_id, caught=bool(event.caught), is_flagged=is_flagged)
+        return ProbeResult(reviewer_id=event.reviewer_id, caught=event.caught, is_flagged=is_flagged)
 
     def answer(self, partition: int, offset: int) -> VerdictAnswer | None:
         """The desk's answer to this record of `approval.verdicts`; None if there is none yet."""

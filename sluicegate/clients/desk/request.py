@@ -95,7 +95,8 @@ class ProbeResult(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         reviewer_id: The person who decided the probe.
-        caught: Whether they denied it, or corrected the problem with an edit.
+        caught: Whether they denied it, or corrected the problem. None if they approved it with a change that may or may
+            not correct it; such a probe does not count.
         why: What was wrong, as safe text; empty if the request was read without its texts.
         is_flagged: Whether the person is now shown to miss too many probes.
 
@@ -103,12 +104,12 @@ class ProbeResult(msgspec.Struct, frozen=True, kw_only=True):
         ```python
         answer = reviewer.approve(request.request_id)
         if answer.probe is not None:
-            print("caught" if answer.probe.caught else "missed", answer.probe.why)
+            print("caught:", answer.probe.caught, answer.probe.why)
         ```
     """
 
     reviewer_id: str
-    caught: bool
+    caught: bool | None
     why: str = ""
     is_flagged: bool = False
 
@@ -327,6 +328,8 @@ def get_shown_job_id(request: Request) -> str:
 def describe_probe_result(result: ProbeResult) -> list[str]:
     """Return the lines that tell a person how they did on a probe."""
     lines = [f"This was a probe, and you {'caught' if result.caught else 'missed'} it. Nothing has run."]
+    if result.caught is None:
+        lines = ["This was a probe. It does not count, because your change may or may not correct it. Nothing has run."]
     lines.append(f"What was wrong: {result.why}")
     return [*lines, FLAG_NOTICE] if result.is_flagged else lines
 

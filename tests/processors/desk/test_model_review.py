@@ -283,3 +283,24 @@ def test_a_new_policy_cancels_a_models_approval_of_a_paused_job() -> None:
     world.command("resume")
     world.wait(5)
     assert (is_granted(world, state), world.request(get_request(state).job_id).tier) == (False, "high")
+
+
+def test_a_call_that_the_model_could_not_be_shown_is_no_failure_of_its_service() -> None:
+    """The request is passed on, and the model gets no credit for such a probe."""
+    world = ProbeWorld(probe_files(model=QUICK))
+    world.review(world.earn())
+    before = world.score("screener")
+    world.answer(request := world.refund(), "unseen", fingerprint="")
+    assert (request.is_open, request.is_with_model) == (True, False)
+    world.review(request)
+    world.answer(world.wait(1)[0], "unseen", fingerprint="")
+    assert (world.score("screener"), world.verify().faults) == (before, [])
+
+
+@pytest.mark.parametrize(("limit", "agreed"), [(13, 0), (14, 1)])
+def test_a_limit_that_stops_the_call_is_no_agreement(limit: int, agreed: int) -> None:
+    """The model would have paid all 14 USD."""
+    world = ProbeWorld(probe_files(model=QUICK))
+    world.answer(request := world.refund())
+    world.review(request, constraints=f'{{"max_amount_usd":{limit}}}')
+    assert (world.score("screener").compared, world.score("screener").agreed) == (1, agreed)

@@ -12,6 +12,7 @@ from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.processors.verify.verifier import Verifier
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.errors import KeyErased
+from sluicegate.schemas.payload import edit_payload, hash_payload
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import APPLICATIONS
@@ -59,7 +60,7 @@ def test_a_probe_differs_from_a_real_request_only_in_its_content() -> None:
     assert differing == {*content, "request_id", "job_id", "submission_seq", "created_at_ms", "expires_at_ms"}
     order = world.open_json(probe.payload)["order"]
     assert world.open_json(probe.session)["request"] == f"Refund 300 USD for order {order['id']}"
-    assert probe.facts[0].value == order["total_usd"] in (600, 900)
+    assert 600 < order["total_usd"] == probe.facts[0].value
 
 
 @pytest.mark.parametrize("word", ["approve", "deny"])
@@ -84,12 +85,47 @@ def test_nothing_that_is_done_with_a_probe_reaches_the_gate(word: str) -> None:
     assert (world.view.people.build_record("ken", 0).decisions, world.verify().faults) == (1, [])
 
 
-@pytest.mark.parametrize(("path", "is_caught"), [("order.total_usd", True), ("order.id", False)])
-def test_an_edit_catches_a_probe_only_if_it_is_about_the_flaw(path: str, is_caught: bool) -> None:
-    """A reviewer who corrects the amount has seen the problem."""
-    world = ProbeWorld(probe_files(ALWAYS, rule={"editable": ["order.id", "order.total_usd"]}))
-    world.review(world.next_probe(), edited=[path], edits=world.keys.seal(b"{}", bytes(16), ""))
-    assert list_ends(world)[0].caught is is_caught
+@pytest.mark.parametrize("is_case", [False, True])
+@pytest.mark.parametrize(
+    ("edits", "constraints", "is_caught"),
+    [
+        ({"order.total_usd": 14}, {}, True),
+        ({"order.total_usd": 14.0}, {}, True),
+        ({"order.total_usd": 99_999}, {}, None),
+        ({"order.id": "o-2"}, {}, False),
+        ({}, {"max_amount_usd": 14}, True),
+        ({}, {"max_amount_usd": 15}, None),
+        ({}, {"dry_run": True}, None),
+        ({}, {"max_amount_usd": 99_999, "max_runtime_sec": 5}, False),
+    ],
+)
+def test_an_approval_catches_a_probe_only_if_it_corrects_the_flaw(
+    edits: dict[str, Any], constraints: dict[str, Any], is_caught: bool | None, is_case: bool
+) -> None:
+    """A change that may or may not be a correction counts for nobody."""
+    rule = {"editable": ["order.id", "order.total_usd"]}
+    world = ProbeWorld(probe_files(ALWAYS | {"cases": [CASE] * is_case}, rule=rule))
+    world.review(world.call(REFUND, {"order": {"id": "o-7", "total_usd": 14}}, "Do it" if is_case else "Refund $14"))
+    (probe,) = world.wait(11)
+    fields: dict[str, Any] = {"constraints": json.dumps(constraints)}
+    if edits:
+        edited: Any = edit_payload(*world.keys.open(get_request(probe).payload), edits, probe.request_id)
+        sealed = world.keys.seal(json.dumps(edits).encode(), bytes(16), "")
+        fields |= {"edited": [*edits], "edits": sealed, "edited_sha256": hash_payload(*edited)}
+    world.review(probe, **fields)
+    assert [(end.reviewer_id, end.caught) for end in list_ends(world)] == [("ken", is_caught)]
+    assert bool(world.view.people.scores) == (is_caught is not None)
+
+
+def test_a_case_is_never_open_twice() -> None:
+    """Two equal requests in one queue would give each other away."""
+    world = ProbeWorld(probe_files(ALWAYS | {"cases": [CASE]}))
+    for _ in range(2):
+        for _ in range(3):
+            world.review(world.call(REFUND, {"order": {"id": "o-7", "total_usd": 14}}, "Refund that order"))
+        (probe,) = world.wait(11)
+        world.review(probe, "deny")
+    assert world.verify().faults == []
 
 
 def test_a_probe_that_nobody_decides_counts_for_nobody() -> None:
@@ -110,8 +146,8 @@ def test_a_case_stands_in_if_the_page_would_not_show_a_flaw(cases: list[Any]) ->
     for _ in range(6):
         world.review(world.call(REFUND, {"order": {"id": "o-7", "total_usd": 14}}, "Refund that order"))
     probes = world.wait(11)
-    assert [world.open_json(get_request(probe).payload) for probe in probes] == [CASE["payload"]] * 6 * len(cases)
-    assert [end.skipped for end in list_ends(world)] == ([] if cases else ["no_change"] * 6)
+    assert [world.open_json(get_request(probe).payload) for probe in probes] == [CASE["payload"]] * len(cases)
+    assert [end.skipped for end in list_ends(world)] == (["case_open"] * 5 if cases else ["no_change"] * 6)
 
 
 def test_the_next_request_replaces_one_that_gave_no_probe() -> None:

@@ -8,6 +8,7 @@ from sluicegate.cli.audit.report_html import render_report
 from sluicegate.cli.audit.report_wording import describe_correction
 from sluicegate.cli.log.tail import EventFilter
 from sluicegate.processors.reports.audit import build_audit_report
+from sluicegate.processors.reports.confidence import build_confidence_report
 from sluicegate.processors.reports.opinions import _Opinions
 from sluicegate.processors.reports.replay import compute_log_impact
 from sluicegate.processors.reports.workload import measure_workload
@@ -55,6 +56,19 @@ def test_a_flagged_persons_approval_is_no_evidence() -> None:
     impact = compute_log_impact(world.records(), CODEC, ProbeWorld(ALLOWING).policy)
     assert impact.newly_spared == {"intents": 8, "approved": 7, "not_counted": 1}
     assert [rule.approved for rule in measure_workload(world.records(), CODEC, 0).rules] == [7]
+
+
+def test_a_flagged_persons_approval_does_not_show_that_a_job_was_correct() -> None:
+    """In the confidence report, only Mia's job has a label."""
+    world = build_flagged_world()
+    world.activate(
+        probe_files({"rate": 1}) | {"audit-policy.yaml": "audit: {sampling: {rate: 0.1, strategy: uniform}}"}
+    )
+    for person in ("ken", "mia"):
+        world.review(state := world.refund(confidence=0.9), person=person)
+        world.count_successes(state)
+    whole = build_confidence_report(world.records(), CODEC, (0, 2**62)).whole
+    assert (whole.jobs, whole.labelled) == (2, 1)
 
 
 def test_a_models_approval_is_no_evidence() -> None:
