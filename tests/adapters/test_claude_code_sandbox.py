@@ -273,7 +273,7 @@ def test_the_settings_follow_the_policy(tmp_path: Path, monkeypatch: pytest.Monk
     assert entries["permissions"]["disableBypassPermissionsMode"] == "disable"
     files = entries["sandbox"]["filesystem"]
     assert files["denyWrite"] == [f"{tmp_path}/CLAUDE.md"]
-    assert f"Edit(/{tmp_path}/CLAUDE.md)" in entries["permissions"]["ask"]
+    assert {f"Edit(/{tmp_path}/CLAUDE.md)", "Read(~/.ssh)"} < {*entries["permissions"]["ask"]}
     assert files["denyRead"][:3] == ["./.env.local", "./.netrc", "./*/.env"]
 
 

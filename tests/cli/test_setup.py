@@ -9,11 +9,12 @@ import json
 import os
 import pty
 import re
+import shutil
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, chdir, suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
@@ -297,6 +298,80 @@ def test_the_sandbox_is_offered_checked_and_repaired(
             assert check() == expected
     write_file(get_path(own_gate.START_SCRIPT), b"")
     assert (cli("setup", "--remove", "--delete-data", "--yes").code, read_tree(blog)) == (0, before)
+    assert (home / ".claude/settings.json").read_text() == CLAUDE_SETTINGS
+
+
+@pytest.fixture
+def confine_here(home: Path, api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
+    """Confine the current folder, which is no repository yet. Return a function that does it again."""
+    monkeypatch.setattr(confine, "find_confinement_problem", lambda: None)
+    install_for(api_tenant.url, api_tenant.token, "claude", "codex")
+    terms = confine.fetch_terms(api_tenant.url, api_tenant.token)
+    confine.confine_project(terms, Path.cwd())
+    return lambda: confine.confine_project(terms, Path.cwd())
+
+
+@pytest.mark.kafka
+@pytest.mark.usefixtures("confine_here")
+@pytest.mark.parametrize(
+    ("settings", "code"),
+    [
+        ({"permissions": {"additionalDirectories": ["~"]}}, 1),
+        ({"permissions": {"allow": ["Edit(~/**)"]}}, 1),
+        ({"permissions": {"allow": ["Edit(//**)"]}}, 1),
+        ({"sandbox": {"filesystem": {"allowWrite": ["~/.config/git"]}}}, 1),
+        ({"sandbox": {"network": {"allowAllUnixSockets": True}}}, 1),
+        ({"sandbox": {"excludedCommands": ["git *"]}}, 1),
+        ({"sandbox": {"aKeyOfNextYear": {"on": True}}}, 1),
+        ({"sandbox": {"excludedCommands": [], "network": {"allowedDomains": ["a.example"]}}}, 0),
+        ({"permissions": {"additionalDirectories": ["~/notes"], "allow": ["Edit", "Edit(/**)", "Read(~/**)"]}}, 0),
+    ],
+)
+def test_status_vouches_only_for_settings_that_it_knows(cli: Cli, settings: object, code: int) -> None:
+    """Claude Code's permissions widen its sandbox too."""
+    Path(".claude/settings.json").write_text(json.dumps(settings))
+    assert cli("status").code == code
+
+
+@pytest.mark.kafka
+def test_new_settings_in_a_subfolder_are_reported(home: Path, cli: Cli, confine_here: Callable[[], None]) -> None:
+    """A session that starts there would run their hooks outside the sandbox. A worktree's copy is nothing new."""
+
+    def check() -> tuple[bool, bool]:
+        hook = ["/bin/sh", str(home / ".claude/hooks/sluicegate.sh"), "Stop"]
+        answer = json.loads(subprocess.check_output(hook, input=b'{"session_id": "a"}'))
+        return "subfolder" in answer.get("systemMessage", ""), "web/.claude/settings.json" in cli("status").out
+
+    for folder in (".", ".claude/worktrees/fix"):
+        write_file(Path(folder, ".claude/settings.json"), b'{"model": "ours"}')
+    for text in (b'{"model": "mine"}', b'{"hooks": {}}'):
+        assert check() == (False, False)
+        write_file(Path("my\napps/web/.claude/settings.json"), text)
+        assert check() == (True, True)
+        confine_here()
+
+
+@pytest.mark.kafka
+def test_a_repository_that_is_newer_than_its_sandbox_is_reported(cli: Cli, confine_here: Callable[[], None]) -> None:
+    """`git add -A` would fail there. An empty `.git` is no repository, and stays empty."""
+    Path(".git").mkdir()
+    confine_here()
+    assert ([*Path(".git").iterdir()], cli("status").code) == ([], 0)
+    subprocess.run(["git", "init", "-q"], check=True)
+    assert cli("status").code == 1
+    confine_here()
+    assert cli("status").code == 0
+
+
+@pytest.mark.kafka
+def test_removal_works_after_a_project_was_deleted(home: Path, cli: Cli, confine_here: Callable[[], None]) -> None:
+    """The gate and all hooks used to stay."""
+    (gone := Path.cwd().with_name("gone")).mkdir()
+    with chdir(gone):
+        confine_here()
+    shutil.rmtree(gone)
+    write_file(get_path(own_gate.START_SCRIPT), b"")
+    assert cli("setup", "--remove", "--delete-data", "--yes").code == 0
     assert (home / ".claude/settings.json").read_text() == CLAUDE_SETTINGS
 
 

@@ -49,6 +49,8 @@ OLD: Final = os.environ.get("UPGRADE_FROM", "HEAD")
 """Give it the commit of the last release."""
 SIDE_BY_SIDE_SEC: Final = float(os.environ.get("UPGRADE_SEC", "600"))
 WAIT_SEC: Final = 180.0
+VERIFY_SEC: Final = 900 + SIDE_BY_SIDE_SEC
+"""`verify` repeats all the work of the run, so its time grows with the run's length."""
 AGENTS: Final = agent_names()[1:]
 """One for each partition, so that every member of a group has work."""
 SHARED: Final = ("gate", "outputs", "desk", "workflows", "timers")
@@ -186,9 +188,9 @@ def five_jobs(agent: Agent, reviewer: Reviewer) -> None:
         finish(submit(agent, verb), reviewer)
 
 
-def try_command(version: Checkout, *args: str) -> subprocess.CompletedProcess[str]:
+def try_command(version: Checkout, *args: str, timeout_sec: float = WAIT_SEC) -> subprocess.CompletedProcess[str]:
     command = [str(version.bin_dir / "sluicegate"), *args]
-    return subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SEC, check=False)
+    return subprocess.run(command, capture_output=True, text=True, timeout=timeout_sec, check=False)
 
 
 def upgrade(folder: Path, old: Checkout, new: Checkout, side_by_side_sec: float) -> Any:
@@ -233,7 +235,7 @@ def upgrade(folder: Path, old: Checkout, new: Checkout, side_by_side_sec: float)
             await_work("new")
             for pending in waiting:
                 finish(pending, reviewer)
-        verified = try_command(new, "verify", "--clickhouse", "--copy", "log.jsonl", "--json")
+        verified = try_command(new, "verify", "--clickhouse", "--copy", "log.jsonl", "--json", timeout_sec=VERIFY_SEC)
     assert (verified.returncode, json.loads(verified.stdout)["faults"]) == (0, []), verified
     sys.stdout.write(f"inputs side by side: {beside}; {each_job_once(settings, left_ms)}\n")
     return json.loads(verified.stdout)

@@ -362,9 +362,9 @@ def _remove(out: Output, *, yes: bool, deletes_data: bool) -> dict[str, Any]:
         out.confirm(
             "remove", f"remove the hooks of {titles} and stop the gate{data}", "nothing was changed", _NEEDS_YES
         )
-    for project in read_projects():  # without the gate, their hooks would block every prompt
-        if project.url == url and project.folder != ROOT:
-            set_project(Path(project.folder), None)
+    # Without the gate, their hooks would block every prompt. A main checkout can take the place of a deleted worktree.
+    while folders := [one.folder for one in read_projects() if one.url == url and one.folder != ROOT]:
+        set_project(Path(folders[0]), None)
     for hooks in agents:
         hooks.remove()
     background.stop_running(run_dir)

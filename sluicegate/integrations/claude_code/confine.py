@@ -13,7 +13,7 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from fnmatch import fnmatch
 from itertools import takewhile
@@ -24,6 +24,7 @@ from sluicegate.adapters.client import Client
 from sluicegate.adapters.lifecycle import JobRequest
 from sluicegate.integrations.claude_code import install
 from sluicegate.integrations.claude_code.hook_script import WRITABLE, Project
+from sluicegate.integrations.claude_code.sandbox_openings import find_opening, is_literal
 from sluicegate.integrations.claude_code.sandbox_settings import (
     ALWAYS_CONFINED,
     GUARD,
@@ -32,15 +33,16 @@ from sluicegate.integrations.claude_code.sandbox_settings import (
     add_entries,
     deny_variables,
     has_entries,
+    ignores_placeholders,
     is_turned_on_by_user,
     read_confinement,
 )
-from sluicegate.integrations.claude_code.settings_file import load_settings
 from sluicegate.integrations.common.install import get_own_file, is_checkout
 from sluicegate.schemas.constraints import CONFINED
 from sluicegate.schemas.errors import BadInput
 
 TRIAL_SEC_MAX: Final = 20
+CHECK_SEC_MAX: Final = 120
 NO_HOSTS: Final = "confined commands reach no host; list your package registries in `claude-targets`, and repeat"
 _SECRET_VARIABLES: Final = (
     "ANTHROPIC_API_KEY ANTHROPIC_AUTH_TOKEN CLAUDE_CODE_OAUTH_TOKEN GH_TOKEN GITHUB_TOKEN AWS_SECRET_ACCESS_KEY".split()
@@ -86,10 +88,6 @@ def find_confinement_problem() -> str | None:
     )
 
 
-def _is_literal(pattern: str) -> bool:
-    return not any(sign in pattern for sign in "*?[{")
-
-
 def _is_anchored(pattern: str) -> bool:
     return pattern.startswith(("/", "~/"))
 
@@ -98,11 +96,21 @@ def _list_anchored(patterns: Iterable[str]) -> list[str]:
     """Return the patterns that are one full path, and the files in the home folder that match the others."""
     paths = []
     for pattern in patterns:
-        if _is_anchored(pattern) and _is_literal(pattern) and not pattern.startswith(_SYSTEM_FOLDERS):
+        if _is_anchored(pattern) and is_literal(pattern) and not pattern.startswith(_SYSTEM_FOLDERS):
             paths.append(pattern)
         elif pattern.startswith("~/") and not pattern.endswith(_SETTINGS_PATTERNS) and "**" not in pattern:
             paths += [str(file) for file in sorted(Path.home().glob(pattern[2:])) if file.is_file()]
     return paths
+
+
+def _list_users_secrets(patterns: Sequence[str]) -> list[str]:
+    """Return the secret paths outside the project, such as `~/.ssh` and `~/.netrc`."""
+    return [*_list_anchored(patterns), *(f"~/{name}" for name in patterns if name.startswith(".") and is_literal(name))]
+
+
+def _build_rule(tool: str, path: str) -> str:
+    """Return one of Claude Code's permission rules, in which an absolute path begins with two slashes."""
+    return f"{tool}(/{path})" if path.startswith("/") else f"{tool}({path})"
 
 
 def _list_relative(patterns: Iterable[str]) -> list[str]:
@@ -140,8 +148,7 @@ def _list_program_folders(folders: Sequence[Path]) -> list[str]:
 def build_shared_entries(terms: dict[str, Any], folders: Sequence[Path]) -> dict[str, Any]:
     """Return the limits that hold in every project whose sandbox is on. They hide the secrets in ``folders`` too."""
     secret = terms["secret"]
-    hidden = [*terms["run_folders"], *_list_anchored(secret), *(str(folder / ".env") for folder in folders)]
-    hidden += [f"~/{name}" for name in secret if name.startswith(".") and _is_literal(name)]
+    hidden = [*terms["run_folders"], *_list_users_secrets(secret), *(str(folder / ".env") for folder in folders)]
     hidden += [str(file) for file in _find_files([*secret, *_NESTED_SECRETS], folders) if not _is_example(file, terms)]
     read_only = [*terms["run_folders"], *OWN_FOLDERS, *_list_own_code(), *_list_anchored(terms["read_only"])]
     existing = [path for path in read_only if Path(path).expanduser().exists()]
@@ -193,8 +200,8 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
     guarded = [users, users.with_name("hooks"), users.with_name("skills"), *OWN_FOLDERS, *_list_own_code()]
     guarded += [*_list_anchored(terms["read_only"]), *protected, *programs]
     guarded += [folder / name for folder in folders for name in (".claude/settings*.json", ".claude/hooks", ".git")]
-    rules = [f"Edit({path})" if path.startswith("~") else f"Edit(/{path})" for path in map(str, guarded)]
-    rules += [f"Read({path})" for path in hidden]
+    rules = [_build_rule("Edit", str(path)) for path in guarded]
+    rules += [_build_rule("Read", path) for path in (*hidden, *_list_users_secrets(terms["secret"]))]
     return {"sandbox": sandbox, "permissions": {"ask": rules, "disableBypassPermissionsMode": "disable"}}
 
 
@@ -276,6 +283,9 @@ def _turn_on_sandbox(terms: dict[str, Any], folder: Path, settings: Path | None)
         add_entries(shared, own)
     repositories = [install.find_repository(one) for one in folders[:1]]
     confinement = {"terms": terms, "entries": shared, "local": local, "repositories": repositories}
+    if settings is None:
+        listed = _run_hook_script("ListSettings", folder).stdout.splitlines()
+        confinement["accepted_settings"] = [os.fsdecode(line.partition(b" ")[0]) for line in listed]
     install.sync_sandbox(settings, {name: confinement | {"programs": programs}})
 
 
@@ -300,21 +310,29 @@ def find_sandbox_problem(terms: dict[str, Any], project: Project, folder: Path) 
 
     Raises BadInput, OSError.
     """
+    # The script comes first, because another installation would accept the settings that it warns about.
+    if (problem := _ask_hook_script(folder)) is not None:
+        return problem
     if (outdated := _find_outdated_settings(terms, project, folder)) is not None:
         return f"{outdated}; run `sluicegate hooks install --confine` here"
-    return _find_opened_folder(terms, folder) or _ask_hook_script(folder)
+    return _find_opened_folder(terms, folder)
+
+
+def _run_hook_script(event: str, folder: Path) -> subprocess.CompletedProcess[bytes]:
+    """Run the hooks' script as for a session that is started from this shell. Raises BadInput."""
+    command = ["/bin/sh", str(install.locate_user_files()[1]), event]
+    variables = os.environ | {"CLAUDE_PROJECT_DIR": str(folder)}
+    try:
+        return subprocess.run(
+            command, input=b"", capture_output=True, env=variables, timeout=CHECK_SEC_MAX, check=False
+        )
+    except subprocess.TimeoutExpired:
+        raise BadInput(f"the hooks cannot check `{folder}` and your PATH in time; look for a stalled mount") from None
 
 
 def _ask_hook_script(folder: Path) -> str | None:
-    """Return why the hooks would block a prompt in a session that is started from this shell."""
-    command = ["/bin/sh", str(install.locate_user_files()[1]), "Check"]
-    variables = os.environ | {"CLAUDE_PROJECT_DIR": str(folder)}
-    try:
-        done = subprocess.run(
-            command, input=b"", capture_output=True, env=variables, timeout=TRIAL_SEC_MAX, check=False
-        )
-    except subprocess.TimeoutExpired:
-        return "the hooks cannot check your PATH in time; remove the folders that do not respond"
+    """Return why the hooks would block a prompt, or warn the user."""
+    done = _run_hook_script("Check", folder)
     return os.fsdecode(done.stderr).strip().removeprefix("Sluicegate: ") if done.returncode else None
 
 
@@ -324,30 +342,14 @@ def _find_opened_folder(terms: dict[str, Any], folder: Path) -> str | None:
     keys = [Path(name).expanduser().resolve() for name in (*terms["run_folders"], *OWN_FOLDERS) if _is_anchored(name)]
     protected = _list_program_folders(checkouts)
     on_path = [Path(name).resolve() for name in takewhile("/usr/bin".__ne__, os.get_exec_path())]
-    programs = [Path.home().resolve(), *(one for one in on_path if str(one) not in protected)]
+    programs = [one for one in on_path if str(one) not in protected]
     places = dict.fromkeys((folder, *folder.parents, checkouts[0]))
     files = {place / ".claude" / name: folder for place in places for name in ("settings.json", "settings.local.json")}
-    for file, base in (files | {own: own.parent}).items():
-        settings = load_settings(file)
-        match settings:
-            case {"sandbox": {"filesystem": {"disabled": True}}}:
-                return f"`sandbox.filesystem.disabled` in `{file}` lets scripts read the gate's keys; remove it"
-        for pattern, opened in _iter_opened(settings, "allowRead", base):
-            if any(opened.is_relative_to(one) or one.is_relative_to(opened) for one in keys):
-                return f"`{pattern}` under `allowRead` in `{file}` covers the gate's keys; remove or narrow it"
-        for pattern, opened in _iter_opened(settings, "allowWrite", base):
-            if pattern not in WRITABLE and any(one.is_relative_to(opened) for one in programs):
-                return f"`{pattern}` under `allowWrite` in `{file}` lets scripts replace your programs; narrow it"
-    return None
-
-
-def _iter_opened(settings: dict[str, Any], key: str, base: Path) -> Iterator[tuple[str, Path]]:
-    """Yield each pattern of a list under `sandbox.filesystem`, with the folder in which its matches lie."""
-    match settings:
-        case {"sandbox": {"filesystem": dict(lists)}} if isinstance(lists.get(key), list):
-            for pattern in map(str, lists[key]):
-                parts = Path(os.path.expanduser(pattern)).parts  # noqa: PTH111  # `Path` raises for an unknown user
-                yield pattern, base.joinpath(*takewhile(_is_literal, parts)).resolve()
+    openings = (
+        find_opening(file, base, checkouts=checkouts, keys=keys, programs=programs)
+        for file, base in (files | {own: own.parent}).items()
+    )
+    return next(filter(None, openings), None)
 
 
 def _find_outdated_settings(terms: dict[str, Any], project: Project, folder: Path) -> str | None:
@@ -360,6 +362,8 @@ def _find_outdated_settings(terms: dict[str, Any], project: Project, folder: Pat
     for programs in _list_program_folders(_list_project_folders(folder)):
         if programs not in entries["sandbox"]["filesystem"]["denyWrite"]:
             return f"a confined script could put a program into `{programs}`, which would later run outside the sandbox"
+    if not all(map(ignores_placeholders, recorded["repositories"])):
+        return "git does not ignore the placeholders of the sandbox, so `git add -A` would fail"
     if recorded["terms"] != terms:
         return "the policy has changed since the sandbox was configured"
     if ALWAYS_CONFINED not in project.enforces.split() and _has_own_sandbox(Path(project.folder)):

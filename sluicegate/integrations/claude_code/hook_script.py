@@ -118,11 +118,29 @@ check_path() {
 
 # After `git clean -x`, commands without the guard line would run outside, and could start what a script has planted.
 check_sandbox() {
-  case $2 in */.git) main=${2%/.git} ;; *) main=$1 ;; esac
   file=$main/.claude/settings.local.json
   ! grep -qs failIfUnavailable "$file" && grep -qsF "\"$file\"" "${0%.sh}-sandbox.json" &&
     block "$file has lost the settings of the sandbox; run \`sluicegate hooks install --confine\` in $1"
   [ "$event" != PreToolUse ] && [ -f "$file" ] && check_path
+}
+
+# Prints the hash and the path of each settings file in a subfolder, unless it is a copy of the project's own.
+list_nested_settings() {
+  case $(cd -P "$HOME" && pwd)/ in "$main"/*) return ;; esac
+  case ${checkout:-$main}/ in "$main"/*) set -- "$main" ;; *) set -- "$main" "$checkout" ;; esac
+  find "$@" \( -name .git -o -name node_modules \) -prune -o -name .claude -exec /bin/sh -c '
+    for file in "$1/settings.json" "$1/settings.local.json"; do
+      [ -f "$file" ] && [ -s "$file" ] && ! cmp -s "$file" "$0/.claude/${file##*/}" &&
+        printf "%.64s %s" "$({ sha256sum || shasum -a 256; } <"$file")" "$file" | tr "[:cntrl:]" "?" && echo
+    done' "$main" {} \; 2>/dev/null
+}
+
+# The sandbox cannot keep a script from creating such a file. A session that starts there would run its hooks outside.
+has_new_settings() {
+  new_settings=$(list_nested_settings | while read -r hash file; do
+    grep -qsF "\"$hash\"" "${0%.sh}-sandbox.json" || printf '%s, ' "$file"
+  done)
+  [ -n "$new_settings" ]
 }
 
 # The gate of `sluicegate setup` has a stored token, which no other gate may get, and must be started after a reboot.
@@ -138,7 +156,13 @@ use_own_gate() {
 }
 
 forward() {
-  [ "$event" = Check ] && { check_sandbox "$@"; exit 0; }  # for `sluicegate status`
+  case $2 in */.git) main=${2%/.git} ;; *) main=$1 ;; esac
+  [ "$event" = ListSettings ] && { list_nested_settings; exit 0; }  # for the installer
+  if [ "$event" = Check ]; then  # for `sluicegate status`
+    has_new_settings && block "a script may have written ${new_settings}"'@CHECK_SETTINGS@'
+    check_sandbox "$@"
+    exit 0
+  fi
   context_switches="@SWITCHES@"
   case $event in ConfigChange | PreCompact | SessionStart | UserPromptSubmit)
     [ -f "${0%/hooks/*}/@MOD@" ] || [ "$context_switches" = 1,1,1 ] ||
@@ -164,6 +188,9 @@ Authorization: Bearer $SLUICEGATE_TOKEN
 END
   ) && case $answer in '{'*'"continue":'*)  # Claude Code would take any other text as consent
     [ -f "$0" ] && [ -d "$own/hooks" ] && echo 2>/dev/null >"$own/hooks/claude.heard"  # for `sluicegate status`
+    case "$event $5 " in Stop*' confined '*)
+      has_new_settings && answer='{"systemMessage": "@NEW_SETTINGS@", '${answer#?}
+    esac
     printf '%s\n' "$answer"
     exit 0
   esac
@@ -228,6 +255,14 @@ if [ -n "$SLUICEGATE_TOKEN" ]; then
 fi
 exec cat >/dev/null
 """
+_NEW_SETTINGS: Final = (
+    "Sluicegate: a subfolder has new settings for Claude Code, which a script may have written. "
+    "Run `sluicegate status` before you start a session in a subfolder."
+)
+_CHECK_SETTINGS: Final = (
+    "whose hooks would run outside the sandbox; delete what you do not trust, and accept the rest with "
+    "`sluicegate hooks install --confine`"
+)
 _MOVED: Final = (
     "Sluicegate does not gate this session, and a gated project was moved or deleted. "
     "Run `sluicegate hooks install` in its new folder, or `sluicegate hooks remove` to forget it."
@@ -239,6 +274,7 @@ def render_script(projects: Iterable[Project], timeout_sec: float) -> str:
     script = _TEMPLATE.replace("@PATH@", PATH).replace("@TIMEOUT@", f"{timeout_sec:g}").replace("@MOVED@", _MOVED)
     script = script.replace("@MOD@", MOD_FILE).replace("@MOD_NOT_RUNNING@", MOD_NOT_RUNNING)
     script = script.replace("@OWN@", own_gate.FOLDER).replace("@TOKEN@", own_gate.TOKEN_FILE)
+    script = script.replace("@NEW_SETTINGS@", _NEW_SETTINGS).replace("@CHECK_SETTINGS@", _CHECK_SETTINGS)
     script = script.replace("@START@", own_gate.START_SCRIPT)
     script = script.replace("@WRITABLE@", " ".join(WRITABLE).replace("~", '"$home"'))
     script = script.replace("@SWITCHES@", ",".join(f"${name}" for name in CONTEXT_SWITCHES))

@@ -191,9 +191,9 @@ def _replace_project(folder: Path, project: Project | None) -> list[str]:
     for other in sorted(read_projects(), key=lambda other: not Path(other.folder).is_dir()):  # those that exist first
         repository = Path(other.repository)
         main_checkout = repository.parent if repository.name == ".git" else repository
-        handled = [str(folder), *(one.folder for one in kept)]
+        handled = [*[str(folder)] * folder.is_dir(), *(one.folder for one in kept)]
         if Path(other.folder).is_dir():
-            kept += [] if folder.samefile(other.folder) else [other]
+            kept += [] if folder.is_dir() and folder.samefile(other.folder) else [other]
         elif repository.is_dir() and not any(map(main_checkout.samefile, handled)):
             kept.append(other._replace(folder=str(main_checkout), workspace=""))
             notes.append(f"{other.folder} no longer exists; its repository in {main_checkout} stays gated")

@@ -37,7 +37,7 @@ ALWAYS_CONFINED: Final = "always_confined"
 """The hooks send this with `confined` if the user has turned on the sandbox too. A command must then ask to leave."""
 OWN_FOLDERS: Final = ("~/.config/sluicegate", "~/.sluicegate", "~/.local/share/sluicegate")
 SANDBOX_RECORD: Final = "hooks/sluicegate-sandbox.json"
-"""Below the folder of the user's settings. The hooks' script searches it for the path of a project's settings."""
+"""Below the folder of the user's settings. The hooks' script searches it for paths and hashes of settings files."""
 _PLACEHOLDERS: Final = (
     ".bash_profile .bashrc .gitconfig .gitmodules .idea .mcp.json .profile .ripgreprc .vscode .zprofile .zshrc .claude/"
 )
@@ -123,8 +123,14 @@ def _list_placeholders(repository: str, *, is_wanted: bool) -> None:
     file = Path(repository, "info/exclude")
     old = file.read_bytes() if file.exists() else b""
     new = old.replace(_EXCLUDED.encode(), b"") + _EXCLUDED.encode() * is_wanted
-    if new != old and Path(repository).is_dir():
+    if new != old and Path(repository, "config").exists():
         write_file(file, new)
+
+
+def ignores_placeholders(repository: str) -> bool:
+    """Return whether git ignores the sandbox's placeholders, or the repository does not exist yet. Raises OSError."""
+    file = Path(repository, "info/exclude")
+    return not Path(repository, "config").exists() or (file.exists() and _EXCLUDED.encode() in file.read_bytes())
 
 
 def _read_record(file: Path) -> dict[str, Any]:
