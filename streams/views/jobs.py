@@ -66,6 +66,8 @@ class JobView(msgspec.Struct, frozen=True, array_like=True):
         review_attempt: The attempt that this event is about.
         review_state: The state of that attempt; `queued` if it has ended without an output.
         started_by: The worker that started that attempt, if one did.
+        is_reported_late: Whether output review has accepted a report after its deadline.
+        result_outcome: The outcome according to the result, even if its output was not released.
     """
 
     submission_seq: int = 0
@@ -77,12 +79,16 @@ class JobView(msgspec.Struct, frozen=True, array_like=True):
     review_attempt: int = 0
     review_state: _AttemptState | None = None
     started_by: str | None = None
+    is_reported_late: bool = False
+    result_outcome: Literal["succeeded", "failed"] | None = None
 
     @property
     def state(self) -> JobState | None:
         """The state of the job; None until an event of the gate was applied."""
         if self.gate_state is None or self.gate_state in ("succeeded", "failed"):
             return self.gate_state
+        if self.is_reported_late and self.result_outcome is not None:
+            return self.result_outcome  # the gate may have forgotten the job, and would then not close it again
         if self.review_state in ("output_held", "succeeded", "failed"):
             return self.review_state  # no attempt follows an output, and a late one corrects `unknown`
         if self.gate_state != "queued" or not self.attempt or self.review_attempt > self.attempt:
@@ -118,6 +124,10 @@ def apply(view: JobView, event: Event) -> JobView:
         view = JobView(event.submission_seq)
     if isinstance(event, Grant):
         return replace(view, ready_attempt=max(view.ready_attempt, event.attempt)) if event.pool == AGENT_POOL else view
+    if isinstance(event, AttemptReopened):
+        view = replace(view, is_reported_late=True)
+    elif isinstance(event, Result):
+        view = replace(view, result_outcome="succeeded" if event.succeeded else "failed")
     if isinstance(event, (AttemptStarted, AttemptRenewed, AttemptReopened, AttemptEnded, Quarantined, Result)):
         return _apply_review(view, event) if event.seq > view.review_seq else view
     state = _get_gate_state(event)

@@ -92,3 +92,16 @@ def test_the_simulation_finds_a_bug_that_is_put_back(bug: str, rule: str, monkey
     shrunk = re.search(r"shrunk from \d+ to (\d+) actions", str(failure.value))
     assert shrunk is not None
     assert 0 < int(shrunk[1]) <= 8, failure.value
+
+
+def test_a_late_output_that_is_never_released_ends_a_job_that_the_gate_has_forgotten() -> None:
+    """Seed 1489 found that such a job stayed `output_held` for ever, because no second `Closed` follows."""
+    simulation = Simulation(choose_setup(1489))
+    simulation.do("submit", "j5", "buyer", "job.free.own", "user")
+    simulation.do("take", "j5")
+    simulation.do("erase", "buyer", "j5")
+    simulation.do("wait", 4_000)
+    simulation.do("stop", "outputs")
+    simulation.do("finish", "j5", "error")
+    simulation.do("wait", 35 * 86_400)
+    simulation.finish()
