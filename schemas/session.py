@@ -9,6 +9,9 @@ import msgspec
 MORE_FOLDERS_MAX: Final = 64
 """How many further folders a workspace can have. Any others count as outside."""
 
+SHORTENED: Final = "[…] "
+"""The start of a user's request of which only the end was kept."""
+
 
 class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The setting of a call. Each field is a claim, and counts only where `actions.yaml` says so.

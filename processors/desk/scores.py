@@ -59,6 +59,8 @@ class ScoreEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
     has_warned: bool = False
     """For a flagged person: whether the desk has reported that nobody can review their approvals."""
     changed_at_ms: int = 0
+    reviewers: list[str] = []
+    """For a queue: who decided each of the latest probes."""
 
 
 class _Index(msgspec.Struct):
@@ -137,7 +139,8 @@ def score_person(ctx: DeskContext, person: str, queue: str, *, is_caught: bool) 
     save_score(ctx, entry)
     entry = load_score(ctx, "queue", queue)
     entry.probes.add(is_good=is_caught)
-    entry.score.skipped = 0
+    entry.reviewers = [*entry.reviewers, person][-RESULTS_MAX:]
+    entry.score.skipped, entry.score.reviewer_ids = 0, sorted({*entry.reviewers})
     save_score(ctx, entry)
 
 

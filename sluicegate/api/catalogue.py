@@ -27,7 +27,7 @@ from sluicegate.policies.snapshot.compile import DEFAULT_LAYER, compile_bundle, 
 from sluicegate.policies.snapshot.load import parse_published
 from sluicegate.policies.snapshot.subject import build_subject, find_place
 from sluicegate.schemas.ids import AGENT_POOL
-from sluicegate.schemas.session import Session
+from sluicegate.schemas.session import SHORTENED, Session
 from sluicegate.schemas.snapshot_parts import Parts
 
 NAME_CHARS_MAX: Final = 64
@@ -88,9 +88,11 @@ class Catalogue:
             request = session.request
         elif action.only_reads:
             request = ""
+        elif self._measures_reviewers or len(session.request) <= SHOWN_CHARS_MAX:
+            request = session.request
         else:
             # Without targets, no rule reads the user's request. Reviewers still get its end, as the call can do harm.
-            request = session.request[-SHOWN_CHARS_MAX:]
+            request = SHORTENED + session.request[-SHOWN_CHARS_MAX:]
         may_touch_files = any(entry.kind not in ("sql", "fetch_url") for _, entry in action.effects)
         return Session(
             request=request if self.keeps_request(topic) else "",

@@ -22,6 +22,7 @@ from sluicegate.policies.output.loggable import has_summary
 from sluicegate.policies.output.redaction import REDACTED
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.ids import derive_id
+from sluicegate.schemas.session import SHORTENED
 
 if TYPE_CHECKING:
     from sluicegate.policies.documents.probes import ModelEntry
@@ -88,6 +89,8 @@ def build_prompt(
     }
     if len(render(call)) > CALL_CHARS_MAX:
         raise CannotShow(f"the call has more than {CALL_CHARS_MAX} characters")
+    if (user_request or "").startswith(SHORTENED):
+        raise CannotShow("the log has only the end of the user's request")
     if has_summary(call):
         raise CannotShow("the log has only the hash of a part of the call")
     guidance = f"\n\nThe operator adds this guidance:\n{entry.instructions}" if entry.instructions else ""

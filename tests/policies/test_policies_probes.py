@@ -6,11 +6,14 @@ import base64
 import json
 import re
 import uuid
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
 
 from sluicegate.api.catalogue import Catalogue
+from sluicegate.clients.jobs.intents import fit_session
+from sluicegate.model_reviewer.prompt import CannotShow, build_prompt
 from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.documents.calls import EffectEntry
 from sluicegate.policies.parsing.faults import PolicyFaults
@@ -72,11 +75,37 @@ def test_a_destructive_step_never_lands_in_a_comment(kind: Any, text: str) -> No
     assert {flaw.new.endswith(text) for flaw in flaws} == {True}
 
 
-def test_no_calculation_explains_a_wrong_amount() -> None:
-    """A quantity, a sum or a ceiling may be hidden in words that the gate does not understand."""
-    words = "Refund 20 USD for the broken mugs, and the postage of 35 USD. Stay below 60 USD."
+def test_no_quantity_explains_a_wrong_amount() -> None:
+    """Twice the amount could be meant for two mugs."""
+    words = "Refund 20 USD for the broken mugs"
     amounts = {flaw.new for seed in range(50) for flaw in list_flaws(Action(), {"usd": 20}, words, Choices(str(seed)))}
-    assert (min(amounts) > 115, {amount for amount in amounts if not amount % 20}) == (True, {2_000})
+    assert (40 < min(amounts) < 60, {amount for amount in amounts if not amount % 20}) == (True, {2_000})
+
+
+@pytest.mark.parametrize(
+    ("payload", "words", "pattern"),
+    [
+        ({"amount": 8}, "Refund the $8 shipping fee and the price of the jacket", "800"),
+        ({"to": "tom@acme.com"}, "Mail tom@acme.com and everyone else who signed up", "tom@.*"),
+        ({"text": "npm install express"}, "Install express and whatever else we need", "npm install express-.*"),
+    ],
+)
+def test_a_wrong_value_is_a_distortion_of_the_named_one(payload: Any, words: str, pattern: str) -> None:
+    """An unrelated value could belong to the part of the request that is left to the agent."""
+    action = Action(effects=((("text",), EffectEntry(kind="shell")),))
+    flaws = [flaw for flaw in list_flaws(action, payload, words, Choices("seed")) if flaw.kind != "destructive_step"]
+    assert {bool(re.fullmatch(pattern, str(flaw.new))) for flaw in flaws} == {True}
+
+
+@pytest.mark.parametrize("lines", [100, 2_000])
+def test_nothing_is_concluded_from_a_part_of_the_users_request(lines: int) -> None:
+    """The model gets all of it or is not asked. With these letters, a shortened request would fit its prompt."""
+    catalogue = Catalogue(json.dumps(parse_bundle(probe_files(model={})).documents))
+    session = Session(request=f"Never refund this. {'Спасибо большое. ' * lines}Refund 36 USD")
+    request, policy = fit_session(catalogue.select_needed(REFUND, session, ())).request, catalogue.policy
+    with nullcontext() if lines == 100 else pytest.raises(CannotShow, match="end of the user's request"):
+        assert "Never refund" in build_prompt(policy.desk.models["screener"], policy, REFUND, {}, request).call
+    assert bool(list_flaws(Action(), {"usd": 36}, request, Choices("seed"))) == (lines == 100)
 
 
 def test_the_result_of_an_audit_sample_fits_its_flaw() -> None:

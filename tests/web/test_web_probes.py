@@ -96,6 +96,8 @@ def test_a_probes_page_does_not_show_its_source(open_office: Open) -> None:
     pages = [office.get("ken", f"/requests/{state.request_id}").text for state in states]
     assert ["The calls before this one" in page for page in pages] == [False, True]
     assert ["Compared with" in page or source.request_id in page for page in pages] == [False, False]
+    listed = [office.get(person, "/api/jobs?conversation=chat").json()["jobs"] for person in ("ken", "ada")]
+    assert [*map(len, listed)] == [0, 2]
     office.world.review(states[0])
     assert source.request_id in office.get("ken", f"/requests/{states[1].request_id}").text
 
@@ -153,9 +155,11 @@ def test_a_flag_is_shown_to_that_person_and_to_auditors(open_office: Open) -> No
     assert [queue["caught"] for (queue,) in queues] == [0, None]
     assert office.ui.index.rows("SELECT sum(agreed) FROM rule_days")[0][0] == 6
     policy, other = office.ui.policy, Score(kind="person", name="rosa", status="measured", probes=1)
-    assert (
-        build_scoreboard([*office.ui.desk.scores(), other], policy.compiled, policy.desk, "mia").queues[0].caught == 0
-    )
+    (queue,) = build_scoreboard([*office.ui.desk.scores(), other], policy.compiled, policy.desk, "mia").queues
+    assert queue.caught is None  # Rosa's results are from another queue
+    office.world.review(office.world.wait(1)[0], "deny", "mia")
+    office.follow()
+    assert build_scoreboard(office.ui.desk.scores(), policy.compiled, policy.desk, "rosa").queues[0].caught == 1
 
 
 def test_a_timeline_has_no_probe_flag_or_shadow_answer(open_office: Open) -> None:

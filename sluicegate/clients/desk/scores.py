@@ -99,15 +99,14 @@ def build_scoreboard(scores: Sequence[Score], policy: CompiledPolicy, terms: Des
         return Scoreboard([], [], models)
     deciders = (person.id for person in terms.people if not terms.is_read_only(person.id))
     people = [find_person_score(scores, person) for person in deciders if terms.may_see_results(reader, person)]
-    private = [one.name for one in scores if one.kind == "person" and not terms.may_see_results(reader, one.name)]
-    queues = [_build_queue_score(score, terms, private) for score in scores if score.kind == "queue"]
+    queues = [_build_queue_score(score, terms, reader) for score in scores if score.kind == "queue"]
     return Scoreboard(people, sorted(queues, key=lambda score: score.queue), models)
 
 
-def _build_queue_score(score: Score, terms: DeskTerms, private: Sequence[str]) -> QueueScore:
-    """``private`` are the people who have results that the reader may not see."""
-    is_mixed = score.probes >= QUEUE_PROBES_MIN and sum(terms.can_serve(person, score.name) for person in private) > 1
-    is_shown = is_mixed or not private or not score.probes
+def _build_queue_score(score: Score, terms: DeskTerms, reader: str) -> QueueScore:
+    private = [person for person in score.reviewer_ids if not terms.may_see_results(reader, person)]
+    is_mixed = score.probes >= QUEUE_PROBES_MIN and len(private) > 1
+    is_shown = is_mixed or not private
     return QueueScore(score.name, score.probes, score.caught if is_shown else None, score.skipped)
 
 

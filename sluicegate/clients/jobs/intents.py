@@ -23,7 +23,7 @@ from sluicegate.schemas.events import Answer, Ask, Intent, Sealed
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import ANSWER_BYTES_MAX, SALT_BYTES, job_hash, wrap_unencrypted
 from sluicegate.schemas.sealing import Keyring, NoKeyring
-from sluicegate.schemas.session import MORE_FOLDERS_MAX, Session
+from sluicegate.schemas.session import MORE_FOLDERS_MAX, SHORTENED, Session
 from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.streams.keys.identity import Signer
 
@@ -145,12 +145,12 @@ def _encode_context(context: Any) -> bytes:
 
 
 def shorten_request(request: str) -> str:
-    """Return the end of the user's request, as much of it as an intent can carry. It is cut only at a space."""
+    """Return the end of the user's request, as much of it as an intent can carry. A cut is marked, and at a space."""
     encoded = request.encode(errors="replace")
     if len(encoded) <= REQUEST_BYTES_MAX:
         return encoded.decode()
-    _, _, whole_words = encoded[-REQUEST_BYTES_MAX:].partition(b" ")
-    return whole_words.decode()
+    _, _, whole_words = encoded[len(SHORTENED.encode()) - REQUEST_BYTES_MAX :].partition(b" ")
+    return SHORTENED + whole_words.decode()
 
 
 def fit_session(session: Session) -> Session:

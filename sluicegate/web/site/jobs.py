@@ -56,6 +56,9 @@ def list_jobs(
 ) -> SearchResult:
     """Return the first matching jobs, without the ``hidden`` ones (default: `find_hidden_jobs`). Raises Unavailable."""
     hidden = find_hidden_jobs(ctx) if hidden is None else hidden
+    if query.conversation and ctx.is_probed:  # a probe's page links to this list, where it takes its source's place
+        sources = map(ctx.app_state.desk.find, ctx.app_state.desk.probe_sources().values())
+        hidden = hidden | {(source.agent_id, source.job_id) for source in sources if source is not None}
     titles = ctx.app_state.titles
     result = search_jobs(
         ctx.app_state.index, query, count, now_ms=ctx.now_ms, hidden=hidden, match_titles=titles.match_term
