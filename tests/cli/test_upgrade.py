@@ -236,6 +236,7 @@ def upgrade(folder: Path, old: Checkout, new: Checkout, side_by_side_sec: float)
             for pending in waiting:
                 finish(pending, reviewer)
         verified = try_command(new, "verify", "--clickhouse", "--copy", "log.jsonl", "--json", timeout_sec=VERIFY_SEC)
+    assert verified.stdout, verified.stderr
     assert (verified.returncode, json.loads(verified.stdout)["faults"]) == (0, []), verified
     sys.stdout.write(f"inputs side by side: {beside}; {each_job_once(settings, left_ms)}\n")
     return json.loads(verified.stdout)
