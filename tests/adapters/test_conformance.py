@@ -165,7 +165,9 @@ def test_many_values_and_twenty_megabytes_arrive_as_without_the_gate(
     adapter: str, api_tenant: ApiTenant, tmp_path: Path
 ) -> None:
     """The slow variant of the tests above, with more values and larger payloads."""
-    text = "".join(f"line {number} of the report\n" for number in range(750_000))
+    # Codex times out on a result of 20 MB even without a gate, so the test would only compare two errors.
+    divisor = 4 if adapter == "codex" else 1
+    text = "".join(f"line {number} of the report\n" for number in range(750_000 // divisor))
     calls = [Call(value, value) for value in generate_values(300)]
-    calls += [Call(1, "see this", ("application/pdf", make_pdf(20_000_000))), Call(2, text)]
+    calls += [Call(1, "see this", ("application/pdf", make_pdf(20_000_000 // divisor))), Call(2, text)]
     assert_equal(*run_both(adapter, calls, api_tenant, "plain", tmp_path))
