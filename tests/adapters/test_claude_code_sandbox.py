@@ -240,7 +240,7 @@ def test_a_script_cannot_put_a_program_on_the_path(tmp_path: Path, monkeypatch: 
         (tmp_path / name).mkdir(parents=True)
     (tmp_path / ".venv/pyvenv.cfg").touch()
     monkeypatch.setenv("PATH", f"{tmp_path}/tools:/usr/bin")
-    files = build_project_entries({"read_only": []}, [tmp_path], is_local=False)["sandbox"]["filesystem"]
+    files = build_project_entries({"read_only": [], "secret": []}, [tmp_path], is_local=False)["sandbox"]["filesystem"]
     assert files["denyWrite"] == [f"{tmp_path}/tools", f"{tmp_path}/.venv/bin"]
 
 
