@@ -349,6 +349,12 @@ def test_new_settings_in_a_subfolder_are_reported(home: Path, cli: Cli, confine_
         write_file(Path("my\napps/web/.claude/settings.json"), text)
         assert check() == (True, True)
         confine_here()
+    write_file(Path(".claude/worktrees/fix/my\napps/web/.claude/settings.json"), b'{"hooks": {}}')
+    assert check() == (False, False)
+    # In another folder, the relative paths of known settings lead to other programs.
+    for text in (b'{"model": "ours"}', b'{"hooks": {}}'):
+        write_file(Path("web/.claude/settings.json"), text)
+        assert check() == (True, True)
 
 
 @pytest.mark.kafka

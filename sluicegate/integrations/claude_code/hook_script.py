@@ -124,15 +124,23 @@ check_sandbox() {
   [ "$event" != PreToolUse ] && [ -f "$file" ] && check_path
 }
 
-# Prints the hash and the path of each settings file in a subfolder, unless it is a copy of the project's own.
+# Prints a hash and the path of each settings file, except the project's own and their copies at the top of a worktree.
+# The hash includes the file's place in its checkout, because a relative path would run another program elsewhere.
 list_nested_settings() {
   case $(cd -P "$HOME" && pwd)/ in "$main"/*) return ;; esac
   case ${checkout:-$main}/ in "$main"/*) set -- "$main" ;; *) set -- "$main" "$checkout" ;; esac
-  find "$@" \( -name .git -o -name node_modules \) -prune -o -name .claude -exec /bin/sh -c '
-    for file in "$1/settings.json" "$1/settings.local.json"; do
-      [ -f "$file" ] && [ -s "$file" ] && ! cmp -s "$file" "$0/.claude/${file##*/}" &&
-        printf "%.64s %s" "$({ sha256sum || shasum -a 256; } <"$file")" "$file" | tr "[:cntrl:]" "?" && echo
-    done' "$main" {} \; 2>/dev/null
+  for top; do
+    find "$top" \( -name .git -o -name node_modules \) -prune -o -name .claude -exec /bin/sh -c '
+      main=$0 top=$1
+      for file in "$2/settings.json" "$2/settings.local.json"; do
+        [ -f "$file" ] && [ -s "$file" ] || continue
+        place=${file#"$top"/}
+        place=${place#.claude/worktrees/*/}
+        [ "${place%/*}" = .claude ] && cmp -s "$file" "$main/$place" && continue
+        hash=$(printf "%s\0" "$main/$place" | cat - "$file" | { sha256sum || shasum -a 256; })
+        printf "%.64s %s" "$hash" "$file" | tr "[:cntrl:]" "?" && echo
+      done' "$main" "$top" {} \; 2>/dev/null
+  done
 }
 
 # The sandbox cannot keep a script from creating such a file. A session that starts there would run its hooks outside.
