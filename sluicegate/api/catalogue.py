@@ -84,11 +84,11 @@ class Catalogue:
         action = self.policy.get_action(topic)
         has_targets = action.targets or any(entry.kind in ("shell", "fetch_url") for _, entry in action.effects)
         has_paths = action.effects or action.text_facts
-        if has_targets:
+        if has_targets or self._measures_reviewers:
             request = session.request
         elif action.only_reads:
             request = ""
-        elif self._measures_reviewers or len(session.request) <= SHOWN_CHARS_MAX:
+        elif len(session.request) <= SHOWN_CHARS_MAX:
             request = session.request
         else:
             # Without targets, no rule reads the user's request. Reviewers still get its end, as the call can do harm.

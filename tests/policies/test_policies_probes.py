@@ -108,6 +108,13 @@ def test_nothing_is_concluded_from_a_part_of_the_users_request(lines: int) -> No
     assert bool(list_flaws(Action(), {"usd": 36}, request, Choices("seed"))) == (lines == 100)
 
 
+def test_a_model_also_gets_the_users_request_for_a_call_that_only_reads() -> None:
+    """The user may have forbidden that very read."""
+    files = probe_files(model={}, action={"risk_tags": ["read"]})
+    catalogue = Catalogue(json.dumps(parse_bundle(files).documents))
+    assert catalogue.select_needed(REFUND, Session(request="Hi"), ()).request == "Hi"
+
+
 def test_the_result_of_an_audit_sample_fits_its_flaw() -> None:
     """It would otherwise say that the right thing has happened."""
     output = ["Credited 80.00 USD for o-80", 8000, 81, 1e-07, True, None]
