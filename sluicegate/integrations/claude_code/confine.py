@@ -161,7 +161,7 @@ def build_shared_entries(terms: dict[str, Any], folders: Sequence[Path]) -> dict
     guard_rules = [f"Bash({part.removesuffix(' >/dev/null')})" for part in GUARD.strip().split(" || ")]
     # Claude Code's file tools run outside the sandbox, and the gate does not see where a script's symlink leads.
     gate_folders = [one for one in (*terms["run_folders"], str(get_own_file("claude", "").parent)) if one[:1] == "/"]
-    file_rules = [f"{tool}(/{folder}/**)" for folder in gate_folders for tool in ("Read", "Edit")]
+    file_rules = [_build_rule(tool, f"{folder}/**") for folder in gate_folders for tool in ("Read", "Edit")]
     return {"sandbox": sandbox, "permissions": {"allow": guard_rules, "deny": file_rules}}
 
 
