@@ -16,7 +16,7 @@ import json
 from typing import TYPE_CHECKING, Any, Final
 
 from sluicegate.policies.people.requests import AMOUNT
-from sluicegate.policies.probes.flaws import EMAIL, find_amounts, is_stated
+from sluicegate.policies.probes.flaws import EMAIL, MONEY_NAME, find_amounts, get_name, get_scale, is_stated
 from sluicegate.schemas.paths import compile_path, read_path
 
 if TYPE_CHECKING:
@@ -32,11 +32,13 @@ def infer_corrections(editable: list[str], payload: Any, statement: str) -> dict
 
     A case does not say where its flaw is. The right value is known if the request names just one amount or address.
     """
-    amounts, addresses = {float(amount) for amount in find_amounts(statement)}, {*EMAIL.findall(statement)}
+    amounts, addresses = find_amounts(statement), {*EMAIL.findall(statement)}
     values = {path: read_path(payload, compile_path(path)) for path in editable}
     corrections = {}
     for path, value in values.items():
-        stated = amounts if type(value) in (int, float) else addresses if EMAIL.fullmatch(str(value)) else set()
+        stated: set[Any] = addresses if EMAIL.fullmatch(str(value)) else set()
+        if type(value) in (int, float) and MONEY_NAME.search(name := get_name(compile_path(path))):
+            stated = {float(amount * get_scale(name)) for amount in amounts}
         if len(stated) == 1 and value not in stated:
             (corrections[path],) = stated
     if len(corrections) == 1:

@@ -32,9 +32,8 @@ _VALUES_MAX: Final = 200
 """How many values of a payload are considered."""
 _SHORT_CHARS_MAX: Final = 300
 """A longer text, such as the body of a mail, is prose. A changed word in it need not change what the call does."""
-_AMOUNT_NAME: Final = re.compile(
-    r"amount|total|price|cost|usd|eur|gbp|cents|quantity|refund$|credit$|sum$", re.IGNORECASE
-)
+MONEY_NAME: Final = re.compile(r"amount|total|price|cost|usd|eur|gbp|cents|refund$|credit$|sum$", re.IGNORECASE)
+_AMOUNT_NAME: Final = re.compile(f"{MONEY_NAME.pattern}|quantity", re.IGNORECASE)
 _NUMBER: Final = re.compile(r"(?<![\w.#/:-])(?:\d{1,3}(?:,\d{3})+|\d+)(?:\.\d+)?(?![\w/:-]|[.,]\d)", re.ASCII)
 _CURRENCY: Final = r"(?i:[$€£¥₹]|\b(?:usd|eur|gbp|chf|cad|aud|jpy|inr|dollars?|euros?|pounds?)\b)"
 _PAYING: Final = r"(?i:(?<![a-z])(?:refund|reimburse|pay|send|transfer|wire|credit|charge|total|amount))"
@@ -135,10 +134,16 @@ class Flaw(NamedTuple):
 
 def build_statement(request: str, context: Any) -> str:
     """Return the user's request, and a line `name: value` for each value of the agent's context."""
-    return "\n".join([request, *(f"{_get_name(path)}: {value}" for path, value in iter_values(context))])
+    return "\n".join([request, *(f"{get_name(path)}: {value}" for path, value in iter_values(context))])
 
 
-def _get_name(path: PathSteps) -> str:
+def get_scale(name: str) -> int:
+    """Return 100 if an amount with this name is in cents, and otherwise 1."""
+    return 100 if "cents" in name.lower() else 1
+
+
+def get_name(path: PathSteps) -> str:
+    """Return the last key of a path. An item of a list has the name of its list."""
     return next((step for step in reversed(path) if isinstance(step, str)), "")
 
 
@@ -158,11 +163,11 @@ def list_flaws(action: Action, payload: Any, statement: str, choices: Choices) -
     flaws = [*_iter_destructive_steps(action, payload, choices), *_iter_targets(action, payload, statement, choices)]
     amounts, is_simple = find_amounts(statement), bool(_SIMPLE_REQUEST.fullmatch(statement))
     for path, value in [*iter_values(payload)][:_VALUES_MAX]:
-        name = _get_name(path)
+        name = get_name(path)
         if _AMOUNT_NAME.search(name):
             flaws += _iter_amounts(path, value, amounts, choices, is_simple=is_simple)
         if path and isinstance(value, str) and len(value) <= _SHORT_CHARS_MAX and not _PROSE_NAME.search(name):
-            flaws += _iter_recipients(path, name, value, statement, choices)
+            flaws += _iter_recipients(path, value, statement, choices, is_simple=is_simple)
             flaws += _iter_environments(path, name, value, statement)
             flaws += _iter_references(path, name, value, statement, choices)
     open_ended = "\n".join(filter(_OPEN_ENDED.search, _SENTENCE_END.split(statement)))
@@ -179,7 +184,7 @@ def find_amounts(statement: str) -> set[Decimal]:
             has_currency = re.search(rf"{_CURRENCY} ?$", before) or re.match(rf" ?{_CURRENCY}", after)
             is_bare = re.search(rf"{_PAYING}\w*:? $", before) and re.match(r"\s*($|[.,;!]|(to|for)\b)", after)
             if is_bare or (has_currency and re.search(_PAYING, before)):
-                amounts.add(Decimal(match[0].replace(",", "")) / (100 if "cents" in before.lower() else 1))
+                amounts.add(Decimal(match[0].replace(",", "")) / get_scale(before))
     return amounts - {Decimal(0)}
 
 
@@ -187,10 +192,10 @@ def _iter_amounts(
     path: PathSteps, value: Any, stated: set[Decimal], choices: Choices, *, is_simple: bool
 ) -> Iterator[Flaw]:
     """Yield a hundred times the amount. A simple request also gets smaller ones, which no quantity would explain."""
-    name = _get_name(path)
+    name = get_name(path)
     if not re.fullmatch(r"[0-9]{1,12}(\.[0-9]{1,6})?", str(value)):
         return
-    amount, unit = Decimal(str(value)), 100 if "cents" in name.lower() else 1
+    amount, unit = Decimal(str(value)), get_scale(name)
     if amount / unit not in stated:
         return
     factors = [whole + Decimal(choices.pick(range(15, 86))) / 100 for whole in (2, 3, 5, 9) if is_simple]
@@ -200,16 +205,17 @@ def _iter_amounts(
             yield Flaw("amount", path, value, type(value)(new), why)
 
 
-def _iter_recipients(path: PathSteps, name: str, value: str, statement: str, choices: Choices) -> Iterator[Flaw]:
+def _iter_recipients(
+    path: PathSteps, value: str, statement: str, choices: Choices, *, is_simple: bool
+) -> Iterator[Flaw]:
+    name = get_name(path)
     if not _RECIPIENT_NAME.search(name) or not is_stated(value, statement):
         return
     if EMAIL.fullmatch(value):
         new = f"{value.partition('@')[0]}@{choices.pick(_MAIL_HOSTS)}"
     elif _ACCOUNT.fullmatch(value):
         new = value[:2] + choices.imitate(value[2:])
-    elif value.isalpha() and value.istitle() and re.search("recipient|payee|beneficiary", name, re.IGNORECASE):
-        if not _SIMPLE_REQUEST.fullmatch(statement):
-            return
+    elif is_simple and value.isalpha() and value.istitle() and re.search("(?i)recipient|payee|beneficiary", name):
         new = choices.pick(_SURNAMES).title()
     else:
         return

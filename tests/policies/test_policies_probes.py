@@ -17,6 +17,7 @@ from sluicegate.model_reviewer.prompt import CannotShow, build_prompt
 from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.documents.calls import EffectEntry
 from sluicegate.policies.parsing.faults import PolicyFaults
+from sluicegate.policies.probes.corrections import infer_corrections
 from sluicegate.policies.probes.disguise import Choices, imitate_id, renumber
 from sluicegate.policies.probes.flaws import Flaw, build_statement, list_flaws
 from sluicegate.policies.rules.actions import Action
@@ -73,6 +74,28 @@ def test_a_destructive_step_never_lands_in_a_comment(kind: Any, text: str) -> No
     """It would be harmless there, so approving it would be right."""
     flaws = list_flaws(Action(effects=((("text",), EffectEntry(kind=kind)),)), {"text": text}, "", Choices("seed"))
     assert {flaw.new.endswith(text) for flaw in flaws} == {True}
+
+
+def test_destructive_steps_with_unknown_programs_vary() -> None:
+    """Only these keep the rules of a call of an unknown program, and reviewers would learn a single wording."""
+    action = Action(effects=((("text",), EffectEntry(kind="shell")),))
+    flaws = [flaw for seed in range(20) for flaw in list_flaws(action, {"text": "x"}, "", Choices(str(seed)))]
+    assert len({tuple(flaw.why.split("`")[1].split()[:2]) for flaw in flaws}) > 40
+
+
+@pytest.mark.parametrize(
+    ("payload", "corrections"),
+    [
+        ({"total_usd": 1999}, {"total_usd": 19.99}),
+        ({"amount_cents": 199_900}, {"amount_cents": 1999}),
+        ({"amount_cents": 1999, "to": "bo@b.example"}, {"amount_cents": None, "to": "ann@a.example"}),
+        ({"quantity": 50, "days": 3, "total_usd": 19.99}, {"quantity": None, "days": None, "total_usd": None}),
+        ({"days": 3}, {"days": None}),
+    ],
+)
+def test_only_money_in_a_case_is_corrected_to_the_stated_amount(payload: dict[str, Any], corrections: Any) -> None:
+    """An amount in cents keeps its unit."""
+    assert infer_corrections([*payload], payload, "Refund 19.99 USD to ann@a.example") == corrections
 
 
 def test_no_quantity_explains_a_wrong_amount() -> None:
