@@ -183,10 +183,13 @@ def test_settings_that_turn_hooks_off_are_reported(
     """`COPILOT_HOME` names the user's folder, and a project's settings are at the root of its repository."""
     for folder in (tmp_path / "shop/.git", tmp_path / "shop/src", (tmp_path / file).parent):
         folder.mkdir(parents=True, exist_ok=True)
+    (tmp_path / "shop/.git/config").touch()
     monkeypatch.setenv("COPILOT_HOME", str(tmp_path / "own"))
     monkeypatch.chdir(tmp_path / "shop/src")
     assert (find_problem(), AGENT.list_edits(Path("a.sh"))[0].path) == (None, tmp_path / "own/hooks/sluicegate.json")
     (tmp_path / file).write_text(text)
+    assert str(tmp_path / file) in str(find_problem())
+    (tmp_path / "shop/src/.git").mkdir()  # as the sandbox of Codex leaves it behind
     assert str(tmp_path / file) in str(find_problem())
 
 

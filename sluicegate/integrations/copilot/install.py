@@ -21,6 +21,7 @@ from sluicegate.integrations.common.hook_script import (
     UNREVIEWED,
     build_command,
 )
+from sluicegate.integrations.common.install import is_checkout
 from sluicegate.integrations.copilot.events import ERROR_WARNING, build_refusal, build_replacement
 
 _PROJECT_SETTINGS: Final = tuple(
@@ -76,8 +77,9 @@ def find_problem() -> str | None:
     """Return which of the user's settings, or of those of the current project, turns hooks off."""
     own = [find_home() / name for name in ("settings.json", "config.json")]
     folders = [Path.cwd(), *Path.cwd().parents]
-    root = next((folder for folder in folders if (folder / ".git").exists()), folders[0])
-    for file in (*own, *(root / name for name in _PROJECT_SETTINGS)):
+    # We do not know whether Copilot CLI takes an empty `.git` for a repository, so both possible roots are checked.
+    roots = [next(filter(test, folders), folders[0]) for test in (is_checkout, lambda one: (one / ".git").exists())]
+    for file in (*own, *(root / name for root in roots for name in _PROJECT_SETTINGS)):
         settings = _read_settings(file)
         if settings.get("disableAllHooks") is True:
             return f"`{file}` has `disableAllHooks`, which can turn off Sluicegate's hooks in Copilot CLI; remove it"
