@@ -102,6 +102,16 @@ def test_a_probes_page_does_not_show_its_source(open_office: Open) -> None:
     assert source.request_id in office.get("ken", f"/requests/{states[1].request_id}").text
 
 
+def test_a_probes_page_lists_the_calls_that_followed_its_source(open_office: Open) -> None:
+    """The agent works on until the probe appears, and a real request of that moment would list those calls."""
+    office = open_office({"rate": 1})
+    office.world.review(office.world.refund(correlation_id="chat"))
+    office.world.log.advance(100)
+    later = office.world.send("job.crm.read", {}, "Look it up", correlation_id="chat")
+    (probe,) = office.world.wait(1)
+    assert f"/jobs/{later}" in office.get("ken", f"/requests/{probe.request_id}").text
+
+
 def test_reviewers_are_told_of_probes_until_the_last_one_has_ended(open_office: Open) -> None:
     """A probe stays in the queue when probes are turned off."""
     probe = (first := open_office({"rate": 1})).world.next_probe()

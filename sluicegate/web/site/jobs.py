@@ -73,7 +73,7 @@ def list_earlier_calls(state: AppState, person: str, request: Request) -> list[J
     if request.conversation:
         source_id = state.desk.probe_sources().get(request.request_id)
         real = (state.desk.find(source_id) if source_id else None) or request  # a probe takes the place of its source
-        query = JobQuery(conversation=request.conversation, agent=request.agent_id, to_ms=real.created_at_ms + 1)
+        query = JobQuery(conversation=request.conversation, agent=request.agent_id, to_ms=request.created_at_ms + 1)
         with suppress(Unavailable):
             hidden = _find_blind_for(state, person) | {(real.agent_id, real.job_id)}
             jobs = search_jobs(state.index, query, EARLIER_CALLS_MAX, now_ms=state.clock(), hidden=hidden).jobs
