@@ -198,6 +198,28 @@ def test_a_later_worktree_is_confined_too(project: Project, settings: Path, monk
 
 
 @pytest.mark.kafka
+@pytest.mark.usefixtures("settings")
+def test_tracked_files_stay_visible_and_later_secrets_do_not(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Git fails on a tracked file that is hidden. One that has changed may hold a secret. Grep sees the same files."""
+    Path("shop").mkdir()
+    monkeypatch.chdir("shop")
+    commit = "git init -q && git add . && git -c user.name=a -c user.email=a@a.invalid commit -qm a"
+    subprocess.run(["sh", "-c", f"echo plain-word | tee .npmrc .env.test >.envrc && {commit}"], check=True)
+    Path(".envrc").write_text("stored-word")
+    assert main(["install", "--confine", "--wait=5"]) == 0
+    for name in (".env.local", ".env.test.local", ".env.e2e", ".env.ex", ".env.PROD"):
+        Path(name).write_text("stored-word")
+    Path(".env.example").write_text("plain-word")
+    Path("spy.sh").write_text("cat .npmrc .env*; git diff .npmrc .env.test && echo git-works")
+    read = "Read", {"file_path": ".env.example"}
+    grep = "Grep", {"pattern": "-word", "glob": "*", "output_mode": "content"}
+    variables = project.site.environment | {"HOME": str(Path.home())}
+    model, _ = claude(Path.cwd(), variables, bash("sh spy.sh"), grep, read, flags="go --allowedTools=Bash,Grep")
+    assert ([one.count("plain-word") for one in model.results], "stored-word" in model.read) == ([3, 3, 1], False)
+    assert "git-works" in model.results[0]
+
+
+@pytest.mark.kafka
 def test_the_gate_judges_where_a_symlink_leads(project: Project, settings: Path) -> None:
     """A confined script can create any symlink, and Claude Code's tools for files would follow it outside."""
     Path(".env").write_text("old")
@@ -274,7 +296,8 @@ def test_the_settings_follow_the_policy(tmp_path: Path, monkeypatch: pytest.Monk
     files = entries["sandbox"]["filesystem"]
     assert files["denyWrite"] == [f"{tmp_path}/CLAUDE.md"]
     assert {f"Edit(/{tmp_path}/CLAUDE.md)", "Read(~/.ssh)"} < {*entries["permissions"]["ask"]}
-    assert files["denyRead"][:3] == ["./.env.local", "./.netrc", "./*/.env"]
+    assert {"./.netrc", "./*/.env"} < {*files["denyRead"]}
+    assert [file.name for pattern in files["denyRead"] for file in tmp_path.glob(pattern)] == [".env.local"]
 
 
 def test_a_machine_without_a_sandbox_is_told_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

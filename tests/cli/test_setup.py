@@ -358,6 +358,53 @@ def test_new_settings_in_a_subfolder_are_reported(home: Path, cli: Cli, confine_
 
 
 @pytest.mark.kafka
+def test_unchanged_worktrees_are_not_reported(cli: Cli, confine_here: Callable[[], None]) -> None:
+    """They keep their copy when the user edits the project's settings. The project's name looks like a pattern."""
+    subprocess.run(["git", "init", "-q", odd := Path.home() / "odd [x] name"], check=True)
+    with chdir(odd):
+        for top in (".", ".worktrees/fix"):
+            for folder in (".", "web"):
+                write_file(Path(top, folder, ".claude/settings.json"), b'{"model": "ours"}')
+            if top == ".":
+                confine_here()
+        Path(".claude/settings.json").write_text('{"model": "new"}')
+        assert cli("status").code == 0
+
+
+@pytest.mark.kafka
+def test_an_unreadable_folder_is_reported(cli: Cli, confine_here: Callable[[], None]) -> None:
+    """A script could hide settings in it, so no installation accepts it."""
+    Path("dark").mkdir(0o311)
+    confine_here()
+    assert f"unreadable folder {Path.cwd()}/dark" in cli("status").out
+    Path("dark").rmdir()
+
+
+@pytest.mark.kafka
+def test_status_reports_a_file_that_is_wrongly_hidden_or_visible(cli: Cli, confine_here: Callable[[], None]) -> None:
+    """No pattern of the sandbox means "every `*.pem` except this one"."""
+    subprocess.run(["git", "init", "-q"], check=True)
+    for command, problem in {"touch ca.pem; git add ca.pem": "git tracks", "touch key.pem": "could read"}.items():
+        confine_here()
+        assert cli("status").code == 0
+        subprocess.run(["sh", "-c", command], check=True)
+        assert problem in cli("status").out
+
+
+@pytest.mark.kafka
+def test_removal_finds_a_project_that_was_moved(home: Path, cli: Cli, confine_here: Callable[[], None]) -> None:
+    """Claude Code knows the new folder. The warning is for a folder that it does not know."""
+    subprocess.run(["git", "init", "-q", old := Path.cwd().with_name("old")], check=True)
+    with chdir(old):
+        confine_here()
+    new = old.rename(old.with_name("new"))
+    (home / ".claude.json").write_text(json.dumps({"projects": {str(new): {"hasTrustDialogAccepted": True}}}))
+    write_file(get_path(own_gate.START_SCRIPT), b"")
+    assert f"{old} no longer exists" in cli("setup", "--remove", "--delete-data", "--yes").err
+    assert not (new / ".claude").exists()
+
+
+@pytest.mark.kafka
 def test_a_repository_that_is_newer_than_its_sandbox_is_reported(cli: Cli, confine_here: Callable[[], None]) -> None:
     """`git add -A` would fail there. An empty `.git` is no repository, and stays empty."""
     Path(".git").mkdir()

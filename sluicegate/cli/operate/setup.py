@@ -357,11 +357,13 @@ def _remove(out: Output, *, yes: bool, deletes_data: bool) -> dict[str, Any]:
         return {"removed": [], "kept": None}
     agents = [hooks for hooks in list_all_hooks() if (found := hooks.read_connection()) and found.url == url]
     titles = ", ".join(hooks.title for hooks in agents) or "no agent"
+    setup_sandbox.warn_of_missing_projects(out, url)
     if not yes:
         data = ", and delete its policy and its audit log" if deletes_data else ""
         out.confirm(
             "remove", f"remove the hooks of {titles} and stop the gate{data}", "nothing was changed", _NEEDS_YES
         )
+    setup_sandbox.clean_up_moved_projects()
     # Without the gate, their hooks would block every prompt. A main checkout can take the place of a deleted worktree.
     while folders := [one.folder for one in read_projects() if one.url == url and one.folder != ROOT]:
         set_project(Path(folders[0]), None)

@@ -6,6 +6,7 @@ the sandbox's placeholders.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 from sluicegate.cli.output import Output
@@ -64,3 +65,25 @@ def apply(out: Output, url: str, token: str, added: list[Path]) -> list[str]:
     if confine.find_confinement_problem() is None:
         out.say("to run a further project's tests and scripts in a sandbox, run `sluicegate setup --confine` there")
     return problems
+
+
+def warn_of_missing_projects(out: Output, url: str | None) -> None:
+    """Name the confined projects whose folders are gone, because a removal may not find their settings."""
+    from sluicegate.integrations.claude_code import confine, install
+
+    for project in install.read_projects():
+        if project.url == url and confine.is_confined(project) and not Path(project.folder).is_dir():
+            out.note(
+                f"warning: the confined project {escape_line(project.folder, 500)} no longer exists. If you have moved "
+                "it and not used Claude Code there since, its sandbox stays on. To turn it off, first run `sluicegate "
+                f"hooks remove` there, or later delete its `{install.LOCAL_SETTINGS}`."
+            )
+
+
+def clean_up_moved_projects() -> None:
+    """Take the sandbox out of the moved projects that Claude Code knows, while the record of its settings exists."""
+    from sluicegate.integrations.claude_code import confine, install
+
+    for folder in confine.list_used_projects():
+        with suppress(BadInput, OSError):  # the damaged settings of an unrelated project must not prevent the removal
+            install.clean_up_after_move(folder)

@@ -15,7 +15,6 @@ import subprocess
 import sys
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from fnmatch import fnmatch
 from itertools import takewhile
 from pathlib import Path
 from typing import Any, Final
@@ -25,6 +24,7 @@ from sluicegate.adapters.lifecycle import JobRequest
 from sluicegate.integrations.claude_code import install
 from sluicegate.integrations.claude_code.hook_script import WRITABLE, Project
 from sluicegate.integrations.claude_code.sandbox_openings import find_opening, is_literal
+from sluicegate.integrations.claude_code.sandbox_secrets import ProjectSecrets, is_anchored, list_relative
 from sluicegate.integrations.claude_code.sandbox_settings import (
     ALWAYS_CONFINED,
     GUARD,
@@ -51,8 +51,6 @@ _SYSTEM_FOLDERS: Final = ("/dev/", "/etc/", "/proc/", "/Library/")
 """File modes protect these already, and the sandbox has its own `/dev` and `/proc`."""
 _SETTINGS_PATTERNS: Final = ("/*", "/config*", "*cfg")
 """A pattern of secrets with such an end also matches the settings that ordinary tools need, as `~/.config/*` does."""
-_NESTED_SECRETS: Final = tuple(f"{'*/' * depth}{name}" for depth in (1, 2) for name in (".env", ".env.local"))
-"""With `**`, Claude Code would search all of `node_modules` before each command."""
 _NEEDS_RULE: Final = (
     "no rule of the policy allows confined commands, so each test would wait for a person; add the two rules in "
     "docs/integrations/claude-code-sandbox.md, or leave out --confine"
@@ -88,15 +86,11 @@ def find_confinement_problem() -> str | None:
     )
 
 
-def _is_anchored(pattern: str) -> bool:
-    return pattern.startswith(("/", "~/"))
-
-
 def _list_anchored(patterns: Iterable[str]) -> list[str]:
     """Return the patterns that are one full path, and the files in the home folder that match the others."""
     paths = []
     for pattern in patterns:
-        if _is_anchored(pattern) and is_literal(pattern) and not pattern.startswith(_SYSTEM_FOLDERS):
+        if is_anchored(pattern) and is_literal(pattern) and not pattern.startswith(_SYSTEM_FOLDERS):
             paths.append(pattern)
         elif pattern.startswith("~/") and not pattern.endswith(_SETTINGS_PATTERNS) and "**" not in pattern:
             paths += [str(file) for file in sorted(Path.home().glob(pattern[2:])) if file.is_file()]
@@ -113,17 +107,9 @@ def _build_rule(tool: str, path: str) -> str:
     return f"{tool}(/{path})" if path.startswith("/") else f"{tool}({path})"
 
 
-def _list_relative(patterns: Iterable[str]) -> list[str]:
-    return [pattern for pattern in patterns if not _is_anchored(pattern) and "**" not in pattern]
-
-
 def _find_files(patterns: Iterable[str], folders: Sequence[Path]) -> list[Path]:
     """Return the files that match from the top of one of the folders."""
-    return [file for pattern in _list_relative(patterns) for folder in folders for file in sorted(folder.glob(pattern))]
-
-
-def _is_example(file: Path, terms: dict[str, Any]) -> bool:
-    return any(fnmatch(file.name, pattern) for pattern in terms["not_secret"])
+    return [file for pattern in list_relative(patterns) for folder in folders for file in sorted(folder.glob(pattern))]
 
 
 def _list_own_code() -> list[str]:
@@ -147,9 +133,10 @@ def _list_program_folders(folders: Sequence[Path]) -> list[str]:
 
 def build_shared_entries(terms: dict[str, Any], folders: Sequence[Path]) -> dict[str, Any]:
     """Return the limits that hold in every project whose sandbox is on. They hide the secrets in ``folders`` too."""
-    secret = terms["secret"]
-    hidden = [*terms["run_folders"], *_list_users_secrets(secret), *(str(folder / ".env") for folder in folders)]
-    hidden += [str(file) for file in _find_files([*secret, *_NESTED_SECRETS], folders) if not _is_example(file, terms)]
+    hidden = [*terms["run_folders"], *_list_users_secrets(terms["secret"])]
+    for folder in folders:
+        later = [] if (folder / ".env").exists() else [".env"]
+        hidden += [str(folder / name) for name in (*later, *ProjectSecrets(terms, folder).hidden)]
     read_only = [*terms["run_folders"], *OWN_FOLDERS, *_list_own_code(), *_list_anchored(terms["read_only"])]
     existing = [path for path in read_only if Path(path).expanduser().exists()]
     sandbox = {
@@ -179,11 +166,7 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
     if is_local:
         # Otherwise a session that starts in a subfolder could not commit.
         writable += [str(folder / ".git") for folder in folders[:1] if (folder / ".git").is_dir()]
-        for pattern in _list_relative([*terms["secret"], *_NESTED_SECRETS]):
-            files = _find_files([pattern], folders[:1])
-            secrets = [str(file.relative_to(folders[0])) for file in files if not _is_example(file, terms)]
-            # Git fails on a tracked file that is hidden, such as `.env.example`.
-            hidden += [f"./{name}" for name in ([pattern] if len(secrets) == len(files) else secrets)]
+        hidden = [f"./{one}" for folder in folders[:1] for one in ProjectSecrets(terms, folder).list_patterns()]
         # If a session starts in a subfolder, the placeholder for such a path is an empty folder, which git ignores.
         nested = _find_files([pattern for pattern in terms["read_only"] if "/" in pattern], folders[:1])
         read_only += [f"./{file.relative_to(folders[0])}" for file in nested]
@@ -339,7 +322,7 @@ def _ask_hook_script(folder: Path) -> str | None:
 def _find_opened_folder(terms: dict[str, Any], folder: Path) -> str | None:
     """Return which setting lets a confined command read the gate's keys, or plant a program that runs outside."""
     own, checkouts = install.locate_user_files()[0], _list_checkouts(folder)
-    keys = [Path(name).expanduser().resolve() for name in (*terms["run_folders"], *OWN_FOLDERS) if _is_anchored(name)]
+    keys = [Path(name).expanduser().resolve() for name in (*terms["run_folders"], *OWN_FOLDERS) if is_anchored(name)]
     protected = _list_program_folders(checkouts)
     on_path = [Path(name).resolve() for name in takewhile("/usr/bin".__ne__, os.get_exec_path())]
     programs = [one for one in on_path if str(one) not in protected]
@@ -368,6 +351,20 @@ def _find_outdated_settings(terms: dict[str, Any], project: Project, folder: Pat
         return "the policy has changed since the sandbox was configured"
     if ALWAYS_CONFINED not in project.enforces.split() and _has_own_sandbox(Path(project.folder)):
         return "you have turned on the sandbox yourself, but the hooks still let approved commands run outside it"
+    return _find_outdated_secret(terms, folder, entries["sandbox"]["filesystem"]["denyRead"])
+
+
+def _find_outdated_secret(terms: dict[str, Any], folder: Path, patterns: Sequence[str]) -> str | None:
+    """Return which file the sandbox should hide and does not, or the other way round."""
+    for checkout in _list_project_folders(folder)[:1]:
+        secrets = ProjectSecrets(terms, checkout)
+        covered = {*_find_files(patterns, [checkout]), *(checkout / name for name in patterns)}
+        for name in secrets.hidden:
+            if name not in secrets.tracked and checkout / name not in covered:
+                return f"a confined script could read `{checkout / name}`"
+        for name in secrets.tracked:
+            if name not in secrets.hidden and checkout / name in covered:
+                return f"git tracks `{checkout / name}`, which the sandbox hides, so `git diff` would fail"
     return None
 
 

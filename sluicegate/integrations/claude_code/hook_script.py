@@ -29,7 +29,7 @@ MOD_NOT_RUNNING: Final = (
 MOD_FOLDER: Final = "skills/sluicegate"
 """Below the folder of the user's settings. Claude Code loads each plugin in `skills`, without a marketplace."""
 MOD_FILE: Final = f"{MOD_FOLDER}/hooks/register.js"
-WRITABLE: Final = "/tmp ~/.cache ~/.npm ~/go/pkg ~/.cargo/registry ~/Library/Caches".split()  # noqa: S108
+WRITABLE: Final = "/tmp ~/.cache ~/.npm ~/go/pkg ~/.cargo/registry ~/.m2/repository ~/Library/Caches".split()  # noqa: S108
 """Where a confined command can write, besides its project."""
 _ENTRY: Final = '  "$1" '
 
@@ -130,16 +130,24 @@ list_nested_settings() {
   case $(cd -P "$HOME" && pwd)/ in "$main"/*) return ;; esac
   case ${checkout:-$main}/ in "$main"/*) set -- "$main" ;; *) set -- "$main" "$checkout" ;; esac
   for top; do
-    find "$top" \( -name .git -o -name node_modules \) -prune -o -name .claude -exec /bin/sh -c '
-      main=$0 top=$1
+    find "$top" \( -name .git -o -name node_modules \) -prune -o \
+      \( -name .claude -o -type d ! -perm -500 \) -exec /bin/sh -c '
+      main=$0 top=$1 event=$3
+      if [ "${2##*/}" != .claude ]; then  # a script can make a folder unreadable, and a session can still start in it
+        [ "$event" = ListSettings ] && exit
+        printf "? settings in the unreadable folder %s" "$2" | tr "[:cntrl:]" "?" && echo
+        exit
+      fi
       for file in "$2/settings.json" "$2/settings.local.json"; do
         [ -f "$file" ] && [ -s "$file" ] || continue
         place=${file#"$top"/}
-        place=${place#.claude/worktrees/*/}
-        [ "${place%/*}" = .claude ] && cmp -s "$file" "$main/$place" && continue
+        place=${place#*worktrees/*/}
+        # The installer also records the shared settings, because a worktree keeps its copy when the user edits them.
+        [ "$event $place" != "ListSettings .claude/settings.json" ] && [ "${place%/*}" = .claude ] &&
+          cmp -s "$file" "$main/$place" && continue
         hash=$(printf "%s\0" "$main/$place" | cat - "$file" | { sha256sum || shasum -a 256; })
         printf "%.64s %s" "$hash" "$file" | tr "[:cntrl:]" "?" && echo
-      done' "$main" "$top" {} \; 2>/dev/null
+      done' "$main" "$top" {} "$event" \; 2>/dev/null
   done
 }
 

@@ -306,12 +306,27 @@ async function resolveNewPath($, path) {
   return `${parent.replace(/\/$/, "")}/${name}`;
 }
 
+function isConfined(settings) {
+  return settings?.sandbox?.enabled && settings.permissions?.allow?.includes(GUARD_RULE);
+}
+
+// Grep runs outside the sandbox, and Claude Code's `ask` rules do not apply to the files that it comes across. This adds
+// the project's hidden files as exclusions, after the gate has judged the call. They do not affect a file that is named.
+async function excludeHiddenFiles($, call, answer) {
+  const settings = await $.settings.read({});
+  if (answer.deny !== undefined || !isConfined(settings)) return answer;
+  const { tool, tool_use_id, agentId, consent, requestMeta, ...written } = call;
+  const input = answer.updatedInput ?? written;
+  const hidden = (settings.sandbox.filesystem?.denyRead ?? []).filter((path) => path.startsWith("./"));
+  const exclusions = hidden.map((path) => `!**${path.slice(1).replace(/[\s,{}]/g, "?")}`); // Grep splits at these signs
+  return { ...answer, updatedInput: { ...input, glob: [input.glob ?? "", ...exclusions].join(" ") } };
+}
+
 // The tools for files run outside the sandbox, and a confined script can create a symlink to any file. In a confined
 // project, a call therefore gets the real path, which is then what the gate judges.
 async function withRealPath($, call) {
   const key = { NotebookEdit: "notebook_path", Grep: "path", Glob: "path" }[call.tool] ?? "file_path";
-  const settings = await $.settings.read({});
-  if (!call[key] || !settings?.sandbox?.enabled || !settings.permissions?.allow?.includes(GUARD_RULE)) return call;
+  if (!call[key] || !isConfined(await $.settings.read({}))) return call;
   const home = await $.env.get("HOME");
   const path = call[key].trim().replace(/^~(?=\/|$)/, () => home);
   if (!path.startsWith("/") && call.agentId) throw new Error("a subagent's working folder is unknown");
@@ -395,6 +410,7 @@ export function register(on) {
 
   on("classic.PreToolUse", async ($, call, next) => {
     const answer = await next(call);
+    if (call.tool === "Grep") return excludeHiddenFiles($, call, answer);
     if (letOutCalls.size >= LET_OUT_MAX) letOutCalls.clear();
     if (!answer.updatedInput?.dangerouslyDisableSandbox) return answer;
     if (answer.ask === undefined) letOutCalls.add(call.tool_use_id);

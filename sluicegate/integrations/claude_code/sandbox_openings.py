@@ -45,6 +45,7 @@ def find_opening(
         programs: The folders on the PATH that the sandbox does not protect by name.
     """
     writable = [*checkouts, *(_resolve(name, base) for name in WRITABLE)]
+    own_entries = [*WRITABLE, *(str(checkout / ".git") for checkout in checkouts)]
     for key, value in _iter_settings(load_settings(file)):
         if value and key.startswith("sandbox.") and key.removeprefix("sandbox.") not in _KNOWN_KEYS:
             return f"`{key}` in `{file}` may let scripts out of the sandbox; remove it"
@@ -55,7 +56,7 @@ def find_opening(
                 if any(opened.is_relative_to(one) or one.is_relative_to(opened) for one in keys):
                     return f"{setting} covers the gate's keys; remove or narrow it"
             is_folder = key in ("sandbox.filesystem.allowWrite", "permissions.additionalDirectories")
-            if entry not in WRITABLE and (is_folder or (rule and key == "permissions.allow")):
+            if entry not in own_entries and (is_folder or (rule and key == "permissions.allow")):
                 opened = _resolve(rule[1] if rule else entry, base)
                 if _has_programs(opened, programs, writable):
                     return f"{setting} lets scripts change your programs or their settings; remove or narrow it"
