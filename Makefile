@@ -244,9 +244,9 @@ $(TOOLS)/llama/bin/llama-server: | $(STAMP)
 $(TOOLS)/small.gguf: | $(STAMP)
 	@mkdir -p $(@D) && $(BIN)/uv run --quiet --python $(BIN)/python --script scripts/fetch_small_model.py $@
 
-# Each of these needs both cores: beside another test, it falls behind its own load.
+# Each of these needs both cores: beside another test, it falls behind its own load, or its queries time out.
 ALONE_TESTS := tests/infra/test_failures.py tests/processors/test_flood_kafka.py tests/processors/test_crash_kafka.py \
-	tests/web/browser
+	tests/processors/clickhouse/test_long_history.py tests/web/browser
 
 .PHONY: campaign-parallel campaign-alone campaign-containers
 campaign: ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)

@@ -21,6 +21,7 @@ from sluicegate.integrations.claude_code.install import read_projects
 from sluicegate.integrations.claude_code.sandbox_settings import GUARD, OWN_FOLDERS
 from sluicegate.integrations.command import main
 from sluicegate.integrations.common.hooks import RETRY_ADVICE
+from sluicegate.integrations.common.install import write_file
 from tests.support.adapters.claude_code import Use, claude
 from tests.support.adapters.claude_code_project import MANAGED, Project, bash, project
 from tests.support.fixtures.api import REDACTED
@@ -199,24 +200,49 @@ def test_a_later_worktree_is_confined_too(project: Project, settings: Path, monk
 
 @pytest.mark.kafka
 @pytest.mark.usefixtures("settings")
-def test_tracked_files_stay_visible_and_later_secrets_do_not(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("start", [".", pytest.param("apps/web", marks=pytest.mark.campaign)])
+def test_committed_files_stay_visible_and_later_secrets_do_not(
+    project: Project, start: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Git fails on a tracked file that is hidden. One that has changed may hold a secret. Grep sees the same files."""
-    Path("shop").mkdir()
-    monkeypatch.chdir("shop")
+
+    def write(text: str, names: str) -> None:
+        for name in names.split():
+            write_file(shop / name, text.encode())
+
+    shop = project.folder / "shop"
+    committed = ".npmrc .env.test .aws/task.json apps/web/.env.production apps/web/.env chart/a/secrets.yaml"
+    write("plain-word", f"{committed} .envrc")
+    monkeypatch.chdir(shop)
     commit = "git init -q && git add . && git -c user.name=a -c user.email=a@a.invalid commit -qm a"
-    subprocess.run(["sh", "-c", f"echo plain-word | tee .npmrc .env.test >.envrc && {commit}"], check=True)
-    Path(".envrc").write_text("stored-word")
+    subprocess.run(["sh", "-c", commit], check=True)
+    write("stored-word", ".envrc .aws/credentials apps/api/.env apps/api/.env.production")
     assert main(["install", "--confine", "--wait=5"]) == 0
-    for name in (".env.local", ".env.test.local", ".env.e2e", ".env.ex", ".env.PROD"):
-        Path(name).write_text("stored-word")
-    Path(".env.example").write_text("plain-word")
-    Path("spy.sh").write_text("cat .npmrc .env*; git diff .npmrc .env.test && echo git-works")
-    read = "Read", {"file_path": ".env.example"}
-    grep = "Grep", {"pattern": "-word", "glob": "*", "output_mode": "content"}
+    write("stored-word", ".env .env.production .env.test.local .env.e2e .env.ex .env.PROD apps/api/.env.test.local")
+    write("plain-word", ".env.example")
+    write(f"cd {shop}; grep -rs '[-]word' .; git diff --exit-code {committed} && echo git-works", f"{start}/spy.sh")
+    grep = {"pattern": "-word", "glob": "*", "output_mode": "content"}
+    calls = [("Grep", grep | {"path": str(shop / name)}) for name in (".", "apps")]
+    calls.append(("Read", {"file_path": str(shop / ".env.example")}))
     variables = project.site.environment | {"HOME": str(Path.home())}
-    model, _ = claude(Path.cwd(), variables, bash("sh spy.sh"), grep, read, flags="go --allowedTools=Bash,Grep")
-    assert ([one.count("plain-word") for one in model.results], "stored-word" in model.read) == ([3, 3, 1], False)
+    model, _ = claude(shop / start, variables, bash("sh spy.sh"), *calls, flags="go --allowedTools=Bash,Grep,Read")
+    assert [line for result in model.results for line in result.splitlines() if "stored-word" in line] == []
+    assert [result.count("plain-word") for result in model.results] == [7, 7, 2, 1], model.results
     assert "git-works" in model.results[0]
+
+
+@pytest.mark.kafka
+@pytest.mark.campaign
+@pytest.mark.usefixtures("settings")
+def test_an_approved_search_reads_a_secret(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With the usual exclusions, it would claim that there is no match."""
+    write_file(Path("shop/.env"), b"stored-word")
+    monkeypatch.chdir("shop")
+    assert main(["install", "--confine", "--wait=1"]) == 0
+    call = "Grep", {"pattern": f"-word|{project.mark}", "glob": ".env", "output_mode": "content"}
+    variables = project.site.environment | {"HOME": str(Path.home())}
+    model, _ = claude(Path.cwd(), variables, call, project.decide, call, flags="go --allowedTools=Grep")
+    assert ["stored-word" in result for result in model.results] == [False, True], model.results
 
 
 @pytest.mark.kafka
@@ -297,7 +323,7 @@ def test_the_settings_follow_the_policy(tmp_path: Path, monkeypatch: pytest.Monk
     assert files["denyWrite"] == [f"{tmp_path}/CLAUDE.md"]
     assert {f"Edit(/{tmp_path}/CLAUDE.md)", "Read(~/.ssh)"} < {*entries["permissions"]["ask"]}
     assert {"./.netrc", "./*/.env"} < {*files["denyRead"]}
-    assert [file.name for pattern in files["denyRead"] for file in tmp_path.glob(pattern)] == [".env.local"]
+    assert [file.name for one in files["denyRead"] if one[0] == "." for file in tmp_path.glob(one)] == [".env.local"]
 
 
 def test_a_machine_without_a_sandbox_is_told_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -75,8 +75,8 @@ def warn_of_missing_projects(out: Output, url: str | None) -> None:
         if project.url == url and confine.is_confined(project) and not Path(project.folder).is_dir():
             out.note(
                 f"warning: the confined project {escape_line(project.folder, 500)} no longer exists. If you have moved "
-                "it and not used Claude Code there since, its sandbox stays on. To turn it off, first run `sluicegate "
-                f"hooks remove` there, or later delete its `{install.LOCAL_SETTINGS}`."
+                f"it, its sandbox may stay on. Then delete the added entries in its `{install.LOCAL_SETTINGS}`, "
+                "and Sluicegate's lines in its `.git/info/exclude`."
             )
 
 

@@ -166,7 +166,7 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
     if is_local:
         # Otherwise a session that starts in a subfolder could not commit.
         writable += [str(folder / ".git") for folder in folders[:1] if (folder / ".git").is_dir()]
-        hidden = [f"./{one}" for folder in folders[:1] for one in ProjectSecrets(terms, folder).list_patterns()]
+        hidden = [entry for folder in folders[:1] for entry in ProjectSecrets(terms, folder).list_entries()]
         # If a session starts in a subfolder, the placeholder for such a path is an empty folder, which git ignores.
         nested = _find_files([pattern for pattern in terms["read_only"] if "/" in pattern], folders[:1])
         read_only += [f"./{file.relative_to(folders[0])}" for file in nested]
@@ -351,21 +351,9 @@ def _find_outdated_settings(terms: dict[str, Any], project: Project, folder: Pat
         return "the policy has changed since the sandbox was configured"
     if ALWAYS_CONFINED not in project.enforces.split() and _has_own_sandbox(Path(project.folder)):
         return "you have turned on the sandbox yourself, but the hooks still let approved commands run outside it"
-    return _find_outdated_secret(terms, folder, entries["sandbox"]["filesystem"]["denyRead"])
-
-
-def _find_outdated_secret(terms: dict[str, Any], folder: Path, patterns: Sequence[str]) -> str | None:
-    """Return which file the sandbox should hide and does not, or the other way round."""
-    for checkout in _list_project_folders(folder)[:1]:
-        secrets = ProjectSecrets(terms, checkout)
-        covered = {*_find_files(patterns, [checkout]), *(checkout / name for name in patterns)}
-        for name in secrets.hidden:
-            if name not in secrets.tracked and checkout / name not in covered:
-                return f"a confined script could read `{checkout / name}`"
-        for name in secrets.tracked:
-            if name not in secrets.hidden and checkout / name in covered:
-                return f"git tracks `{checkout / name}`, which the sandbox hides, so `git diff` would fail"
-    return None
+    hiding = [entry for one in (entries, recorded["entries"]) for entry in one["sandbox"]["filesystem"]["denyRead"]]
+    checkouts = _list_project_folders(Path(project.folder))
+    return next(filter(None, (ProjectSecrets(terms, one).find_outdated(hiding) for one in checkouts)), None)
 
 
 def install_confined(url: str, args: argparse.Namespace, token: str | None = None) -> list[str]:

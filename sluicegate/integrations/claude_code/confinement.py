@@ -109,6 +109,14 @@ def _runs_unreadable_code(ctx: RequestContext, call: HookCall) -> bool:
     return not tags.isdisjoint(("run_code", "unknown")) or (has_commit and tags <= ROUTINE_TAGS)
 
 
+def _was_asked(ctx: RequestContext, status: JobStatus) -> bool:
+    """Return whether a person decides this very call."""
+    job = ctx.jobs.get_job(status.job_id)
+    decision = None if job.grant is not None and job.grant.model_id else job.decision  # a model is not a person
+    # A permit does not count: since it was given, a script may have changed what the command runs, such as git's hooks.
+    return decision is not None and decision.decision == "REQUIRE_APPROVAL" and not decision.permit_ids
+
+
 async def decide_and_place(ctx: RequestContext, call: HookCall) -> tuple[CallAnswer, JobStatus | None, Any]:
     """Do as `decide_call` does, for hooks that enforce `confined`.
 
@@ -131,16 +139,15 @@ async def decide_and_place(ctx: RequestContext, call: HookCall) -> tuple[CallAns
     is_required = bool((status.constraints or {}).get(CONFINED))
     if not is_command or not _is_command(arguments):
         if not is_required:
-            return answer, status, None
+            # The mod keeps the project's secrets out of a search, unless the answer has the arguments.
+            searches_all = call.tool == "Grep" and (not is_enforced or _was_asked(ctx, status))
+            return answer, status, arguments if searches_all else None
         reason = "the call has not run: only a command of `Bash` can be confined"
         await report_failure(ctx, status.job_id, reason, "ConstraintUnenforceable", interrupted=True)
         return CallAnswer(NOT_ACCEPTED, reason), status, None
     if is_confined or is_required:
         return answer, status, place_command(arguments, is_confined=True)
-    job = ctx.jobs.get_job(status.job_id)
-    decision = None if job.grant is not None and job.grant.model_id else job.decision  # a model is not a person
-    # A permit does not count: since it was given, a script may have changed what the command runs, such as git's hooks.
-    was_asked = decision is not None and decision.decision == "REQUIRE_APPROVAL" and not decision.permit_ids
+    was_asked = _was_asked(ctx, status)
     if may_confine:
         is_let_out = (was_asked or not is_enforced) and not stays_inside
     else:

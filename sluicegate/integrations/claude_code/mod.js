@@ -310,15 +310,25 @@ function isConfined(settings) {
   return settings?.sandbox?.enabled && settings.permissions?.allow?.includes(GUARD_RULE);
 }
 
+// Returns the globs for an entry of `denyRead`. Ripgrep's globs start at the searched folder, so in `/shop/apps`, the
+// entry `/shop/*/*/.env` becomes `/*/.env`.
+function toSearchGlobs(entry, folder) {
+  if (entry.startsWith("./")) return [`**${entry.slice(1)}`];
+  const [parts, start] = [entry.split("/"), folder.replace(/\/$/, "").split("/")];
+  const isBelow = parts.length > start.length && start.every((name, at) => name === parts[at] || /[*?]/.test(parts[at]));
+  return isBelow ? [`/${parts.slice(start.length).join("/")}`] : [];
+}
+
 // Grep runs outside the sandbox, and Claude Code's `ask` rules do not apply to the files that it comes across. This adds
-// the project's hidden files as exclusions, after the gate has judged the call. They do not affect a file that is named.
+// the hidden files as exclusions, after the gate has judged the call. If a person decides the call, the gate's answer
+// has its arguments, and they stay as they are.
 async function excludeHiddenFiles($, call, answer) {
   const settings = await $.settings.read({});
-  if (answer.deny !== undefined || !isConfined(settings)) return answer;
-  const { tool, tool_use_id, agentId, consent, requestMeta, ...written } = call;
-  const input = answer.updatedInput ?? written;
-  const hidden = (settings.sandbox.filesystem?.denyRead ?? []).filter((path) => path.startsWith("./"));
-  const exclusions = hidden.map((path) => `!**${path.slice(1).replace(/[\s,{}]/g, "?")}`); // Grep splits at these signs
+  if (answer.deny !== undefined || answer.updatedInput || !isConfined(settings)) return answer;
+  const { tool, tool_use_id, agentId, consent, requestMeta, ...input } = call;
+  const folder = input.path || (await $.session.cwd());
+  const globs = (settings.sandbox.filesystem?.denyRead ?? []).flatMap((entry) => toSearchGlobs(entry, folder));
+  const exclusions = globs.map((glob) => `!${glob.replace(/[\s,{}]/g, "?")}`); // Grep splits at these signs
   return { ...answer, updatedInput: { ...input, glob: [input.glob ?? "", ...exclusions].join(" ") } };
 }
 

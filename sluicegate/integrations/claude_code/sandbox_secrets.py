@@ -12,13 +12,15 @@ out of the pattern instead, which then still covers the secrets that are created
 
 from __future__ import annotations
 
+import glob
 import hashlib
 import os
+import re
 import string
 import subprocess
 from collections.abc import Collection, Iterable
 from contextlib import suppress
-from fnmatch import fnmatch
+from fnmatch import fnmatch, translate
 from itertools import groupby
 from pathlib import Path
 from typing import Any, Final
@@ -26,8 +28,10 @@ from typing import Any, Final
 from sluicegate.integrations.claude_code.sandbox_openings import is_literal
 
 GIT_SEC_MAX: Final = 20
-_NESTED_SECRETS: Final = tuple(f"{'*/' * depth}{name}" for depth in (1, 2) for name in (".env", ".env.local"))
+_NESTED_SECRETS: Final = tuple(f"{'*/' * depth}{name}" for depth in (1, 2) for name in (".env", ".env*.local"))
 """With `**`, Claude Code would search all of `node_modules` before each command."""
+_NESTED_BY_NAME: Final = ("*/.env.*", "*/*/.env.*")
+"""Only the existing matches are hidden, because each exception would add many searches to each command."""
 _USUAL_EXAMPLE: Final = ".env.example"
 """Agents often add this file to a project, so it is visible even if it does not exist yet."""
 
@@ -54,7 +58,14 @@ def _build_class_without(excluded: Collection[str]) -> str:
 
 
 def subtract_names(pattern: str, names: Collection[str]) -> list[str]:
-    """Return patterns for the usual matches of ``pattern``, except the names. Its only wildcard is a final `*`."""
+    """Return patterns for the usual matches of ``pattern``, except the names.
+
+    That is possible only if its one wildcard is a final `*`. Otherwise the result is empty, unless there are no names.
+    """
+    if not names:
+        return [pattern]
+    if pattern[-1] != "*" or not is_literal("".join([pattern[:-1], *names])):
+        return []
     patterns = []
     for prefix in sorted({name[:end] for name in names for end in range(len(pattern) - 1, len(name) + 1)}):
         following = {name[len(prefix)].lower() for name in names if name.startswith(prefix) and name != prefix}
@@ -63,10 +74,10 @@ def subtract_names(pattern: str, names: Collection[str]) -> list[str]:
     return patterns
 
 
-def _read_git_index(folder: Path, names: Collection[str]) -> dict[str, str]:
-    """Return git's hash of each of these files that it tracks. Nothing counts as tracked if git fails."""
+def _read_git_index(folder: Path) -> dict[str, str]:
+    """Return git's hash of each file that it tracks. Nothing counts as tracked if git fails."""
     # Reading the index runs no program of the repository, except for this monitor.
-    git = ["git", "-c", "core.fsmonitor=false", "--literal-pathspecs", "ls-files", "--stage", "-z", "--", *names]
+    git = ["git", "-c", "core.fsmonitor=false", "ls-files", "--stage", "-z"]
     with suppress(OSError, subprocess.SubprocessError):
         # A script may have planted its own `git` in a folder on the user's PATH.
         done = subprocess.run(
@@ -77,9 +88,9 @@ def _read_git_index(folder: Path, names: Collection[str]) -> dict[str, str]:
     return {}
 
 
-def _has_content(file: Path, git_hash: str | None) -> bool:
+def _has_content(file: Path, git_hash: str) -> bool:
     """A script can add any name to git's index, but it cannot know the hash of a file that is hidden from it."""
-    if git_hash is None or not file.is_file():
+    if not file.is_file():
         return False
     content = file.read_bytes()
     blob = b"blob %d\0%s" % (len(content), content)
@@ -90,34 +101,66 @@ class ProjectSecrets:
     """The files with a secret's name in one checkout. Names are relative to its folder. Raises OSError.
 
     Attributes:
+        tracked: Git's hash of each file that it tracks.
+        committed: The files with a secret's name whose content git has, at any depth, and their folders.
         hidden: The existing files that a confined command must not read.
-        tracked: Git's hash of each file with a secret's name that it tracks.
     """
 
     def __init__(self, terms: dict[str, Any], folder: Path) -> None:
-        self._examples = terms["not_secret"]
-        self._matches = {
-            pattern: [str(file.relative_to(folder)) for file in sorted(folder.glob(pattern))]
-            for pattern in list_relative([*terms["secret"], *_NESTED_SECRETS])
+        self._folder, self._examples = folder, terms["not_secret"]
+        self._patterns = list_relative([*terms["secret"], *_NESTED_SECRETS])
+        self.tracked = _read_git_index(folder)
+        first_names = (next((part for part in one.split("/") if part != "*"), "*") for one in self._patterns)
+        secret_name = re.compile("|".join(map(translate, first_names)))
+        self.committed = {
+            str(path)
+            for name, git_hash in self.tracked.items()
+            if any(map(secret_name.match, name.split("/"))) and _has_content(folder / name, git_hash)
+            for path in (Path(name), *Path(name).parents[:-1])
         }
-        names = sorted({name for found in self._matches.values() for name in found if not self._is_example(name)})
-        self.tracked = _read_git_index(folder, names) if names else {}
-        self.hidden = [name for name in names if not _has_content(folder / name, self.tracked.get(name))]
+        nested = (name for name in self._find(_NESTED_BY_NAME) if "node_modules/" not in name)
+        names = {*self._find(self._patterns), *nested}
+        # A folder such as `.aws` may have both committed files and secrets.
+        names.update(self._find([f"{glob.escape(name)}/**/*" for name in names & self.committed]))
+        self.hidden = sorted(name for name in names - self.committed if not self._is_example(name))
+
+    def _find(self, patterns: Iterable[str]) -> list[str]:
+        return [str(file.relative_to(self._folder)) for pattern in patterns for file in self._folder.glob(pattern)]
 
     def _is_example(self, name: str) -> bool:
         return any(fnmatch(Path(name).name, pattern) for pattern in self._examples)
 
-    def list_patterns(self) -> list[str]:
-        """Return patterns that match the hidden files and no visible one, and as many later secrets as possible."""
-        patterns = []
-        for pattern, names in self._matches.items():
-            visible = [name for name in names if name not in self.hidden]
+    def list_entries(self) -> list[str]:
+        """Return entries for `denyRead` that hide the hidden files, no visible one, and most later secrets.
+
+        The absolute entries protect this checkout. The relative ones also protect a later worktree. They start at
+        whichever folder a session starts in, so they spare the name of a committed file at any depth.
+        """
+        absolute, relative = [], []
+        for pattern in self._patterns:
+            visible = {*self._find([pattern])} - {*self.hidden}
             if fnmatch(_USUAL_EXAMPLE, pattern) and self._is_example(_USUAL_EXAMPLE):
-                visible.append(_USUAL_EXAMPLE)
-            if not visible:
-                patterns.append(pattern)
-            elif pattern[-1] == "*" and is_literal("".join([pattern[:-1], *visible])):
-                patterns += subtract_names(pattern, visible)
-            else:
-                patterns += [name for name in names if name in self.hidden]
-        return patterns
+                visible.add(_USUAL_EXAMPLE)
+            ends = ("/".join(name.split("/")[-len(pattern.split("/")) :]) for name in self.committed)
+            absolute += subtract_names(pattern, visible)
+            relative += subtract_names(pattern, visible | {end for end in ends if fnmatch(end, pattern)})
+        # The sandbox cannot quote a bracket in the name of a folder.
+        folder = re.sub(r"[][*{}]", "?", str(self._folder))
+        return [*(f"./{one}" for one in relative), *(f"{folder}/{one}" for one in (*absolute, *self.hidden))]
+
+    def find_outdated(self, entries: Collection[str]) -> str | None:
+        """Return which file these entries of `denyRead` should hide and do not, or the other way round."""
+
+        def is_covered(name: str) -> bool:
+            path = self._folder / name
+            relative = (one[1:] for one in entries if one.startswith("./"))
+            absolute = (one for one in entries if one.startswith("/"))
+            return str(path) in entries or any(map(Path("/", name).match, relative)) or any(map(path.match, absolute))
+
+        for name in self.hidden:
+            # An edit of a committed file is ordinary work, and hiding that file would break git.
+            if name not in self.tracked and not is_covered(name):
+                return f"a confined script could read `{self._folder / name}`"
+        for name in filter(is_covered, sorted(self.committed)):
+            return f"git tracks `{self._folder / name}`, which the sandbox hides, so `git diff` would fail"
+        return None

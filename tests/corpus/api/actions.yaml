@@ -24,6 +24,11 @@ actions:
     effects: { command: shell }
     workspace: adapter
     request_from: [adapter]
+  - topics: ["job.claude.grep"]
+    run_by: agent
+    effects: { glob: { kind: read_path, optional: true } }
+    workspace: adapter
+    audience: customer
   - topics: ["job.claude.edit"]
     run_by: agent
     effects: { file_path: write_path }

@@ -24,6 +24,9 @@ rules:
   - id: publishing
     match: { topics: ["job.claude.bash"], risk_tags: [publish] }
     decision: require_approval
+  - id: searches-in-secrets
+    match: { topics: ["job.claude.grep"], risk_tags: [secrets] }
+    decision: require_approval
   - id: other-tools
     match: { topics: ["job.claude.*", "job.hooked.*"] }
     decision: allow
