@@ -15,7 +15,7 @@ def missed_probe(demo: DemoRunner) -> None:
     """A real refund is followed by a probe with another amount. The person approves both, and only the first runs."""
     folder = demo.settings.run_dir / "policies-with-probes"
     write_texts(folder, read_folder(get_built_in_folder()) | {"probes.yaml": "probes: { rate: 1 }\n"})
-    run_command(demo, "policy", "publish", str(folder))
+    run_command(demo, "policy", "publish", str(folder), only_reads=False)
     order, session = build_order("o-7120", 140, 4, 0), Session(request="Refund 140 USD for order o-7120")
     pending = demo.agent("supporter").submit(REFUND, order, job_id="refund-real", confidence=0.3, session=session)
     mei = demo.reviewer("mei")

@@ -124,10 +124,13 @@ def show_error_estimate(demo: DemoRunner) -> None:
     demo.screen.say("Result", f"between {total['low']:.0%} and {total['high']:.0%} of the agent's jobs are wrong")
 
 
-def run_command(demo: DemoRunner, *args: str) -> Any:
-    """Run a `sluicegate` command with --json and return its result. With --verbose, also print its usual output."""
+def run_command(demo: DemoRunner, *args: str, only_reads: bool = True) -> Any:
+    """Run a `sluicegate` command with --json and return its result.
+
+    With --verbose, a command that only reads runs a second time, to print its usual output.
+    """
     command, variables = [sys.executable, "-m", "sluicegate", *args], os.environ | settings_to_env(demo.settings)
-    if demo.screen.verbose:
+    if demo.screen.verbose and only_reads:
         demo.screen.detail(subprocess.check_output(command, env=variables, text=True, timeout=COMMAND_SEC_MAX))
     done = subprocess.run(
         [*command, "--json"], env=variables, capture_output=True, timeout=COMMAND_SEC_MAX, check=False

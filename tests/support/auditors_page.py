@@ -50,7 +50,8 @@ def _table(answer: QueryResult) -> str:
 def _cell(value: Any) -> str:
     if isinstance(value, list):
         return ", ".join(map(str, value)) or "-"
-    return "-" if value in (None, "") else str(value).replace("|", "\\|")
+    text = "-" if value in (None, "") else str(value).replace("|", "\\|")
+    return re.sub(r"^(v\d+):[0-9a-f]{6}$", r"\1:…", text)  # a policy's hash covers keys that each demo generates
 
 
 def main(copy: str) -> None:
