@@ -87,8 +87,10 @@ def test_of_two_who_decide_at_once_the_loser_is_told(deployer: Agent, log_in: Lo
     """
     request_id = ask(deployer, "race")
     ken, late, onlooker = log_in("ken"), log_in("mei", java_script_enabled=False), log_in("mei")
-    for page in (ken, late, onlooker):
+    for page in (ken, onlooker):
         page.goto(f"{address(page)}/requests/{request_id}")
+    # Without JavaScript, the session's token is passed on in the address.
+    late.goto(f"{address(late)}/requests/{request_id}?{late.url.partition('?')[2]}")
     ken.get_by_role("button", name="Approve").click()
     ken.close()  # the server sends it after its ten seconds
     expect(onlooker.get_by_role("heading", name="Closed")).to_be_visible(timeout=WAIT_MS)
