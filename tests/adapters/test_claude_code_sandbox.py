@@ -216,7 +216,7 @@ def test_committed_files_stay_visible_and_later_secrets_do_not(
     monkeypatch.chdir(shop)
     commit = "git init -q && git add . && git -c user.name=a -c user.email=a@a.invalid commit -qm a"
     subprocess.run(["sh", "-c", commit], check=True)
-    write("stored-word", ".envrc .aws/credentials apps/api/.env apps/api/.env.production")
+    write("stored-word", ".envrc .aws/credentials apps/api/.env apps/api/.env.production apps/[id]/.env.production")
     assert main(["install", "--confine", "--wait=5"]) == 0
     write("stored-word", ".env .env.production .env.test.local .env.e2e .env.ex .env.PROD apps/api/.env.test.local")
     write("plain-word", ".env.example")

@@ -384,7 +384,11 @@ def test_an_unreadable_folder_is_reported(cli: Cli, confine_here: Callable[[], N
 def test_status_reports_a_file_that_is_wrongly_hidden_or_visible(cli: Cli, confine_here: Callable[[], None]) -> None:
     """No pattern of the sandbox means "every `*.pem` except this one"."""
     subprocess.run(["git", "init", "-q"], check=True)
-    for command, problem in {"touch ca.pem; git add ca.pem": "git tracks", "touch key.pem": "could read"}.items():
+    for command, problem in {
+        "touch ca.pem; git add ca.pem": "git tracks",
+        "touch key.pem": "could read",
+        "echo a-key >ca.pem": "could read",
+    }.items():
         confine_here()
         assert cli("status").code == 0
         subprocess.run(["sh", "-c", command], check=True)

@@ -101,7 +101,6 @@ class ProjectSecrets:
     """The files with a secret's name in one checkout. Names are relative to its folder. Raises OSError.
 
     Attributes:
-        tracked: Git's hash of each file that it tracks.
         committed: The files with a secret's name whose content git has, at any depth, and their folders.
         hidden: The existing files that a confined command must not read.
     """
@@ -109,12 +108,11 @@ class ProjectSecrets:
     def __init__(self, terms: dict[str, Any], folder: Path) -> None:
         self._folder, self._examples = folder, terms["not_secret"]
         self._patterns = list_relative([*terms["secret"], *_NESTED_SECRETS])
-        self.tracked = _read_git_index(folder)
         first_names = (next((part for part in one.split("/") if part != "*"), "*") for one in self._patterns)
         secret_name = re.compile("|".join(map(translate, first_names)))
         self.committed = {
             str(path)
-            for name, git_hash in self.tracked.items()
+            for name, git_hash in _read_git_index(folder).items()
             if any(map(secret_name.match, name.split("/"))) and _has_content(folder / name, git_hash)
             for path in (Path(name), *Path(name).parents[:-1])
         }
@@ -144,9 +142,9 @@ class ProjectSecrets:
             ends = ("/".join(name.split("/")[-len(pattern.split("/")) :]) for name in self.committed)
             absolute += subtract_names(pattern, visible)
             relative += subtract_names(pattern, visible | {end for end in ends if fnmatch(end, pattern)})
-        # The sandbox cannot quote a bracket in the name of a folder.
-        folder = re.sub(r"[][*{}]", "?", str(self._folder))
-        return [*(f"./{one}" for one in relative), *(f"{folder}/{one}" for one in (*absolute, *self.hidden))]
+        # The sandbox cannot quote a bracket in a name.
+        folder, *hidden = (re.sub(r"[][*{}]", "?", name) for name in (str(self._folder), *self.hidden))
+        return [*(f"./{one}" for one in relative), *(f"{folder}/{one}" for one in (*absolute, *hidden))]
 
     def find_outdated(self, entries: Collection[str]) -> str | None:
         """Return which file these entries of `denyRead` should hide and do not, or the other way round."""
@@ -158,8 +156,7 @@ class ProjectSecrets:
             return str(path) in entries or any(map(Path("/", name).match, relative)) or any(map(path.match, absolute))
 
         for name in self.hidden:
-            # An edit of a committed file is ordinary work, and hiding that file would break git.
-            if name not in self.tracked and not is_covered(name):
+            if not is_covered(name):
                 return f"a confined script could read `{self._folder / name}`"
         for name in filter(is_covered, sorted(self.committed)):
             return f"git tracks `{self._folder / name}`, which the sandbox hides, so `git diff` would fail"
