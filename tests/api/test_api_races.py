@@ -7,7 +7,7 @@ import base64
 import hashlib
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -294,6 +294,25 @@ def test_an_api_that_has_not_caught_up_permits_nothing(api_world: ApiWorld, monk
     monkeypatch.setattr(WorldFollower, "has_caught_up", False)
     assert api_world.ask("POST", "/start")["code"] == "unavailable"
     assert api_world.call("jobs/unread/start")["code"] == "unavailable", "the job may be in the unread part"
+
+
+@pytest.mark.parametrize("is_approved", [False, True])
+def test_a_waiting_call_is_answered_at_a_shutdown_even_if_the_index_lags(
+    api_world: ApiWorld, is_approved: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The rebalance that a shutdown causes can itself delay the index. Such an index still permits nothing."""
+
+    class Shutdown(asyncio.Event):
+        async def wait(self) -> Any:
+            if is_approved:
+                api_world.decide("k", "approve")
+                api_world.follow()
+            monkeypatch.setattr(WorldFollower, "has_caught_up", False)
+            api_world.api.release_waiters()
+
+    monkeypatch.setattr(api_world.api, "subscribe", lambda *_: nullcontext(Shutdown()))
+    answer = api_world.call("jobs", job_id="k", topic="job.own.pay", payload={}, claim="mine", wait_sec=30)
+    assert (answer.get("state") or answer["code"]) == ("unavailable" if is_approved else "waiting")
 
 
 def test_no_result_leaves_after_its_token_was_revoked(api_world: ApiWorld) -> None:

@@ -208,9 +208,16 @@ class AgentJobs:
 
         For a large job it also waits for one of the agent's slots; see `large_jobs`.
         """
+        was_waiting = False
         with self._backend.subscribe(self.agent_id, job_id) as changed:
             while True:
-                await self.wait_for_index()  # the process may have been frozen while this call waited
+                try:
+                    await self.wait_for_index()  # the process may have been frozen while this call waited
+                except Unavailable:
+                    # A shutdown cannot wait for the index. This state permits nothing, and was true during the call.
+                    if was_waiting and self.is_stopping and (job := await self.read_in_turn(job_id)).state == "waiting":
+                        return job
+                    raise
                 try:
                     job = await self.read_in_turn(job_id)
                 except DamagedState:
@@ -218,6 +225,7 @@ class AgentJobs:
                     job = await self.read_in_turn(job_id)
                 if condition(job) or time.monotonic() >= deadline or self._backend.stopping:
                     return job
+                was_waiting = job.state == "waiting"
                 del job  # each call has its own copy, and thousands of calls may wait
                 current_slot.get().give_back()
                 with suppress(TimeoutError):
