@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import shlex
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -232,6 +234,37 @@ def test_committed_files_stay_visible_and_later_secrets_do_not(
 
 
 @pytest.mark.kafka
+@pytest.mark.parametrize(
+    "way", ["script", *(pytest.param(way, marks=pytest.mark.campaign) for way in ("http", "organisation"))]
+)
+def test_no_command_runs_while_a_later_secret_is_readable(
+    project: Project, settings: Path, way: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A change that git has is no secret. After another installation, the secrets are hidden."""
+
+    def user_runs(command: str) -> Callable[[], object]:
+        return lambda: subprocess.run(["sh", "-c", command], check=True)
+
+    write_file(Path("shop/spy.sh"), b"grep -rs '[-]word' .; true")
+    monkeypatch.chdir("shop")
+    user_runs("git init -q; mkdir -p .aws 'a/[id]'; echo old | tee .npmrc ca.pem >.aws/task; git add .")()
+    install = ["install", "--confine", "--wait=5", *[f"--settings={settings}"] * (way == "http")]
+    assert main(install) == 0
+    later, spy = [".npmrc", "key.pem", ".aws/credentials", "a/[id]/.env.production"], bash("sh spy.sh")
+    steps: list[Any] = [user_runs("echo plain-word >ca.pem; git add ca.pem; echo a >a/.env.example"), spy]
+    steps += [user_runs("chmod 311 a"), spy, user_runs(f"chmod 755 a; echo stored-word | tee {shlex.join(later)}"), spy]
+    steps += [("Grep", {"pattern": "-word", "output_mode": "content"})] * (way != "organisation")
+    variables = project.site.environment | {"HOME": str(Path.home())}
+    flags = f"go --allowedTools=Bash,Grep {MANAGED if way == 'organisation' else ''}"
+    model, _ = claude(Path.cwd(), variables, *steps, flags=flags)
+    assert ("plain-word" in model.results[0], "chmod u+rx" in model.results[1]) == (True, True), model.results
+    assert ([name for name in later if name not in model.results[2]], "stored-word" in model.read) == ([], False)
+    assert main(install) == 0
+    model, _ = claude(Path.cwd(), variables, bash("mkdir b && mv a b"), spy, flags=flags)
+    assert model.results[1] == "./ca.pem:plain-word", model.results
+
+
+@pytest.mark.kafka
 @pytest.mark.campaign
 @pytest.mark.usefixtures("settings")
 def test_an_approved_search_reads_a_secret(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -288,7 +321,8 @@ def test_a_script_cannot_put_a_program_on_the_path(tmp_path: Path, monkeypatch: 
         (tmp_path / name).mkdir(parents=True)
     (tmp_path / ".venv/pyvenv.cfg").touch()
     monkeypatch.setenv("PATH", f"{tmp_path}/tools:/usr/bin")
-    files = build_project_entries({"read_only": [], "secret": []}, [tmp_path], is_local=False)["sandbox"]["filesystem"]
+    terms: dict[str, Any] = {"read_only": [], "secret": [], "not_secret": []}
+    files = build_project_entries(terms, [tmp_path], is_local=False)["sandbox"]["filesystem"]
     assert files["denyWrite"] == [f"{tmp_path}/tools", f"{tmp_path}/.venv/bin"]
 
 

@@ -378,6 +378,9 @@ def test_an_unreadable_folder_is_reported(cli: Cli, confine_here: Callable[[], N
     confine_here()
     assert f"unreadable folder {Path.cwd()}/dark" in cli("status").out
     Path("dark").rmdir()
+    Path(".claude").chmod(0o311)
+    assert f"unreadable folder {Path.cwd()}/.claude" in cli("status").out
+    Path(".claude").chmod(0o755)
 
 
 @pytest.mark.kafka

@@ -24,7 +24,14 @@ from sluicegate.adapters.lifecycle import JobRequest
 from sluicegate.integrations.claude_code import install
 from sluicegate.integrations.claude_code.hook_script import WRITABLE, Project
 from sluicegate.integrations.claude_code.sandbox_openings import find_opening, is_literal
-from sluicegate.integrations.claude_code.sandbox_secrets import ProjectSecrets, is_anchored, list_relative
+from sluicegate.integrations.claude_code.sandbox_secrets import (
+    ProjectSecrets,
+    build_watch,
+    find_files,
+    is_anchored,
+    list_relative,
+    quote_path,
+)
 from sluicegate.integrations.claude_code.sandbox_settings import (
     ALWAYS_CONFINED,
     GUARD,
@@ -107,11 +114,6 @@ def _build_rule(tool: str, path: str) -> str:
     return f"{tool}(/{path})" if path.startswith("/") else f"{tool}({path})"
 
 
-def _find_files(patterns: Iterable[str], folders: Sequence[Path]) -> list[Path]:
-    """Return the files that match from the top of one of the folders."""
-    return [file for pattern in list_relative(patterns) for folder in folders for file in sorted(folder.glob(pattern))]
-
-
 def _list_own_code() -> list[str]:
     """Return the folders with the code that the gate runs. A script that changed it could read the gate's keys."""
     package = Path(__file__).parents[2]
@@ -127,7 +129,7 @@ def _list_program_folders(folders: Sequence[Path]) -> list[str]:
     writable = [*folders, *(Path(name).expanduser().resolve() for name in WRITABLE)]
     on_path = [Path(name).resolve() for name in os.get_exec_path() if name.startswith("/")]
     found = [one for one in on_path if any(map(one.is_relative_to, writable)) and one not in writable]
-    found += [file.with_name("bin") for file in _find_files(["*/pyvenv.cfg", "*/*/pyvenv.cfg"], folders)]
+    found += [file.with_name("bin") for file in find_files(["*/pyvenv.cfg", "*/*/pyvenv.cfg"], folders)]
     return [str(folder) for folder in found if folder.is_dir()]
 
 
@@ -136,7 +138,7 @@ def build_shared_entries(terms: dict[str, Any], folders: Sequence[Path]) -> dict
     hidden = [*terms["run_folders"], *_list_users_secrets(terms["secret"])]
     for folder in folders:
         later = [] if (folder / ".env").exists() else [".env"]
-        hidden += [str(folder / name) for name in (*later, *ProjectSecrets(terms, folder).hidden)]
+        hidden += [quote_path(folder / name) for name in (*later, *ProjectSecrets(terms, folder).hidden)]
     read_only = [*terms["run_folders"], *OWN_FOLDERS, *_list_own_code(), *_list_anchored(terms["read_only"])]
     existing = [path for path in read_only if Path(path).expanduser().exists()]
     sandbox = {
@@ -158,8 +160,9 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
     ``is_local`` says that they go into the project's own settings. Their relative paths then also cover later worktrees
     and later secrets.
     """
+    patterns = list_relative(terms["read_only"])
     # For a missing file, the sandbox would create a placeholder. Claude Code protects git's hooks and settings itself.
-    protected = [file for file in _find_files(terms["read_only"], folders) if file.name != ".git"]
+    protected = [file for file in find_files(patterns, folders) if file.name != ".git"]
     programs = _list_program_folders(folders)
     hidden, read_only = [], [*map(str, protected), *programs]
     writable = [*WRITABLE]
@@ -168,7 +171,7 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
         writable += [str(folder / ".git") for folder in folders[:1] if (folder / ".git").is_dir()]
         hidden = [entry for folder in folders[:1] for entry in ProjectSecrets(terms, folder).list_entries()]
         # If a session starts in a subfolder, the placeholder for such a path is an empty folder, which git ignores.
-        nested = _find_files([pattern for pattern in terms["read_only"] if "/" in pattern], folders[:1])
+        nested = find_files([pattern for pattern in patterns if "/" in pattern], folders[:1])
         read_only += [f"./{file.relative_to(folders[0])}" for file in nested]
     sandbox = {
         "enabled": True,
@@ -185,7 +188,8 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
     guarded += [folder / name for folder in folders for name in (".claude/settings*.json", ".claude/hooks", ".git")]
     rules = [_build_rule("Edit", str(path)) for path in guarded]
     rules += [_build_rule("Read", path) for path in (*hidden, *_list_users_secrets(terms["secret"]))]
-    return {"sandbox": sandbox, "permissions": {"ask": rules, "disableBypassPermissionsMode": "disable"}}
+    permissions = {"ask": rules, "disableBypassPermissionsMode": "disable"}
+    return {"sandbox": sandbox, "permissions": permissions, "env": build_watch(terms, folders[0]) if folders else {}}
 
 
 def fetch_terms(url: str, token: str | None = None) -> dict[str, Any]:

@@ -133,7 +133,8 @@ list_nested_settings() {
     find "$top" \( -name .git -o -name node_modules \) -prune -o \
       \( -name .claude -o -type d ! -perm -500 \) -exec /bin/sh -c '
       main=$0 top=$1 event=$3
-      if [ "${2##*/}" != .claude ]; then  # a script can make a folder unreadable, and a session can still start in it
+      # A script can make a folder unreadable, and a session can still start in it.
+      if [ -n "$(find "$2" -prune -type d ! -perm -500)" ]; then
         [ "$event" = ListSettings ] && exit
         printf "? settings in the unreadable folder %s" "$2" | tr "[:cntrl:]" "?" && echo
         exit

@@ -45,6 +45,17 @@ const LET_OUT_MAX = 1000;
 const GUARD_RULE = "Bash(printenv SANDBOX_RUNTIME)";
 const FILE_TOOLS = ["Read", "Write", "Edit", "MultiEdit", "NotebookEdit", "Grep", "Glob"];
 const UNRESOLVED_PATH = "This call has not run. Give an absolute path that does not lead through a broken symlink.";
+const COMMAND_TOOLS = ["Bash", "Monitor"];
+const NAMED_FILES_MAX = 5;
+// Prints a line for each file, which has " blob " if git has its content. The options keep git from running any program
+// that the repository names.
+const LOOK_UP_IN_GIT =
+  'export GIT_ALLOW_PROTOCOL=none; git="git -c core.fsmonitor=false"; ' +
+  '$git hash-object --no-filters -- "$@" | $git cat-file --batch-check';
+// Prints the paths that pass the tests in its arguments. A folder that the user owns but cannot list gets a final slash.
+const FIND_FILES =
+  'depth=$1; shift; find . -maxdepth "$depth" "(" -name .git -o -name node_modules ")" -prune -o ' +
+  '-type d -user "$(id -u)" ! -perm -500 -exec printf "%s/\\0" {} + -o "(" "$@" ")" -print0 2>/dev/null; printf done';
 
 // The calls that the hook has let out of the sandbox without a question.
 const letOutCalls = new Set();
@@ -133,6 +144,12 @@ async function ask($, eventName, fields) {
 }
 
 const parentOf = (path) => path.slice(0, path.lastIndexOf("/"));
+const isWithin = (path, folder) => `${path}/`.startsWith(`${folder}/`);
+
+async function runShell($, cwd, script, args) {
+  const env = { PATH: "/usr/bin:/bin", LC_ALL: "C" }; // the agent can write to folders such as .venv/bin
+  return (await $.process.run(["/bin/sh", "-c", script, "sh", ...args], { cwd, env, timeoutMs: TIMEOUT_MS })).stdout;
+}
 
 async function resolvePath($, path) {
   return (await $.fs.stat(path, { resolve: true })).realPath;
@@ -160,7 +177,8 @@ async function isCheckout($, folder) {
 }
 
 // Returns the `.git` folder that the project's worktrees share, and the part of a checkout that is the workspace, such
-// as "/web". Returns nothing outside a repository, and in a project that is not gated.
+// as "/web". `installedIn` is the folder of `hooks install`, if that is the workspace. Returns nothing outside a
+// repository, and in a project that is not gated.
 async function findRepository($) {
   const hook = await findHook($);
   if (!hook) return undefined;
@@ -175,16 +193,17 @@ async function findRepository($) {
   if (!checkout || checkout === home) return undefined; // a repository of dotfiles is no project
   const part = workspace.startsWith(`${checkout}/`) ? workspace.slice(checkout.length) : "";
   const marker = `${checkout}/.git`;
-  if ((await $.fs.stat(marker)).kind === "dir") return { gitFolder: marker, part };
+  const installedIn = encoded ? workspace : undefined;
+  if ((await $.fs.stat(marker)).kind === "dir") return { gitFolder: marker, part, installedIn };
   const entry = await resolvePath($, await readPointer($, marker));
   if (!parentOf(entry).endsWith("/worktrees") || (await readWorktree($, entry)) !== checkout) return undefined;
   const gitFolder = parentOf(parentOf(entry));
-  return gitFolder === `${home}/.git` ? undefined : { gitFolder, part };
+  return gitFolder === `${home}/.git` ? undefined : { gitFolder, part, installedIn };
 }
 
 // Reads git's files instead of running git, because this happens before each call.
 async function listWorktrees($) {
-  const { gitFolder, part } = (await (repository ??= findRepository($))) ?? {};
+  const { gitFolder } = (await (repository ??= findRepository($))) ?? {};
   if (!gitFolder) return [];
   const entries = await $.fs.list(`${gitFolder}/worktrees`).catch(() => []);
   if (entries.length === 0) return [];
@@ -193,7 +212,13 @@ async function listWorktrees($) {
   if (worktrees?.names !== names) worktrees = { names, folders: Promise.all(entries.slice(0, FOLDERS_MAX).map(read)) };
   const linked = await worktrees.folders;
   const main = gitFolder.endsWith("/.git") ? parentOf(gitFolder) : undefined;
-  return [main, ...linked].filter(Boolean).map((folder) => folder + part);
+  return [main, ...linked].filter(Boolean);
+}
+
+async function listWorkspaces($) {
+  const checkouts = await listWorktrees($);
+  const part = (await repository)?.part;
+  return checkouts.map((folder) => folder + part);
 }
 
 async function readProjectFolders($) {
@@ -207,9 +232,8 @@ async function readAddedFolders($, known, changedAtMs) {
   const { transcriptPath } = await $.session.info();
   const isWritten = () => $.fs.stat(transcriptPath).then(({ mtimeMs }) => mtimeMs > changedAtMs, () => false);
   while (Date.now() < changedAtMs + TRANSCRIPT_LAG_MS && !(await isWritten())) await $.clock.sleep(20);
-  const command = ["/bin/sh", "-c", 'grep -a -e "$1" -- "$2" | tail -n 1', "sh", ENVIRONMENT_ROW, transcriptPath];
-  const env = { PATH: "/usr/bin:/bin", LC_ALL: "C" }; // the agent can write to folders such as .venv/bin
-  const row = JSON.parse((await $.process.run(command, { cwd: "/", env, timeoutMs: TIMEOUT_MS })).stdout || "{}");
+  const line = await runShell($, "/", 'grep -a -e "$1" -- "$2" | tail -n 1', [ENVIRONMENT_ROW, transcriptPath]);
+  const row = JSON.parse(line || "{}");
   const folders = row.attachment?.snapshot?.additionalWorkingDirectories ?? [];
   // The model can bring other settings files with `git switch`, and Claude Code reloads them.
   const hasNewSettings = (await readProjectFolders($)).some((folder) => !projectFoldersAtStart.includes(folder));
@@ -223,7 +247,7 @@ async function announceFolders($) {
     if (Date.now() > changedAtMs + TRANSCRIPT_LAG_MS) foldersChangedAtMs = undefined; // or else the next call looks again
     addedFolders = addedFolders.then((known) => readAddedFolders($, known, changedAtMs)).catch(() => []);
   }
-  const folders = new Set([...(await addedFolders), ...(await listWorktrees($).catch(() => []))]);
+  const folders = new Set([...(await addedFolders), ...(await listWorkspaces($).catch(() => []))]);
   const words = [...folders].filter((folder) => folder.isWellFormed()).map(encodeURIComponent);
   while (words.join(" ").length > FOLDERS_CHARS_MAX) words.pop();
   await $.env.set("SLUICEGATE_FOLDERS", words.join(" "));
@@ -310,6 +334,74 @@ function isConfined(settings) {
   return settings?.sandbox?.enabled && settings.permissions?.allow?.includes(GUARD_RULE);
 }
 
+// Returns a function that says whether a path matches one of the globs, in which no wildcard matches a slash.
+function matchAny(globs) {
+  const translate = (sign) => ({ "*": "[^/]*", "?": "[^/]" })[sign] ?? (sign.length > 1 ? sign : `\\${sign}`);
+  const sources = globs.map((glob) => glob.replace(/\[[\w.-]+\]|[\\^$.*+?()[\]{}|]/g, translate));
+  const pattern = new RegExp(`^(${sources.join("|")})$`);
+  return (path) => pattern.test(path);
+}
+
+// Returns the files at or below a path that are neither empty nor skipped.
+async function listFiles($, path, isSkipped) {
+  const stat = isSkipped(path) ? undefined : await $.fs.stat(path, { resolve: true }).catch(() => undefined);
+  if (stat?.kind === "file") return stat.size > 0 && !isSkipped(stat.realPath) ? [path] : [];
+  if (stat?.kind !== "dir" || stat.realPath !== path) return [];
+  const list = ({ name }) => listFiles($, `${path}/${name}`, isSkipped);
+  return (await Promise.all((await $.fs.list(path)).map(list))).flat();
+}
+
+// Returns the files of a checkout that match a pattern of secrets, unless they are skipped or git has their content.
+async function findUncommitted($, folder, patterns, isSkipped) {
+  const depth = Math.max(...patterns.map((pattern) => pattern.split("/").length));
+  const tests = patterns.flatMap((pattern) => ["-o", "-path", `./${pattern}`]).slice(1);
+  const found = (await runShell($, folder, FIND_FILES, [`${depth}`, ...tests])).split("\0");
+  if (found.pop() !== "done") throw new Error(`the search in ${folder} has not finished`);
+  const names = found.map((name) => name.slice("./".length));
+  // The sandbox cannot apply its patterns in such a folder either, and a script could still open the files in it.
+  const closed = names.find((name) => `/${name}`.endsWith("/") && name.split("/").length <= depth);
+  if (closed !== undefined) throw new Error(`${folder}/${closed} cannot be listed; allow that with chmod u+rx`);
+  const lists = names.filter(matchAny(patterns)).map((name) => listFiles($, `${folder}/${name}`, isSkipped));
+  const files = (await Promise.all(lists)).flat();
+  const lines = files.length === 0 ? [] : (await runShell($, folder, LOOK_UP_IN_GIT, files)).split("\n");
+  return files.filter((_, at) => !lines[at]?.includes(" blob "));
+}
+
+// Returns the project's secrets that this session's sandbox does not hide, because they are newer than its settings.
+// `sandbox_secrets.py` hides each of them at the next installation.
+async function findExposedSecrets($, settings) {
+  const watch = isConfined(settings) && settings.env?.SLUICEGATE_HIDDEN_FILES;
+  if (!watch) return [];
+  const { folder: main, patterns, examples } = JSON.parse(watch);
+  const [checkouts, root, cwd] = [await listWorktrees($), await $.session.root(), await $.session.cwd()];
+  if (!isWithin(startFolder, main) && !checkouts.includes(main)) return []; // `--settings` applies to other projects too
+  // Relative entries count only while it is certain where they start.
+  const anchor = (entry) => (root === startFolder ? entry.replace(/^\.(?=\/)/, () => root) : entry);
+  const [isHidden, isExample] = [matchAny((settings.sandbox.filesystem?.denyRead ?? []).map(anchor)), matchAny(examples)];
+  const isCovered = (path) => path !== "" && (isHidden(path) || isCovered(parentOf(path)));
+  const isSkipped = (path) => isCovered(path) || isExample(path.slice(path.lastIndexOf("/") + 1));
+  const isInUse = (folder) => folder && (isWithin(folder, main) || isWithin(root, folder) || isWithin(cwd, folder));
+  const folders = new Set([main, (await repository)?.installedIn, ...checkouts].filter(isInUse));
+  const search = async (folder) => ((await $.fs.exists(folder)) ? findUncommitted($, folder, patterns, isSkipped) : []);
+  return [...new Set((await Promise.all([...folders].map(search))).flat())];
+}
+
+function refuseUnsearched(error) {
+  return { deny: `This call has not run, because the search for secrets has failed: ${error.message}. Tell the user.` };
+}
+
+// Returns a refusal if a command would run in a sandbox that leaves a secret readable.
+async function refuseIfExposed($, tool, input) {
+  if (!COMMAND_TOOLS.includes(tool) || (tool === "Bash" && input.dangerouslyDisableSandbox === true)) return undefined;
+  const files = await findExposedSecrets($, await $.settings.read({}));
+  if (files.length === 0) return undefined;
+  const reason =
+    `This command has not run, because the sandbox does not hide ${files.slice(0, NAMED_FILES_MAX).join(", ")}, which ` +
+    "may hold a secret. Ask the user to run `sluicegate hooks install --confine` again, or to `git add` a harmless file.";
+  $.ui.log(reason);
+  return { deny: reason };
+}
+
 // Returns the globs for an entry of `denyRead`. Ripgrep's globs start at the searched folder, so in `/shop/apps`, the
 // entry `/shop/*/*/.env` becomes `/*/.env`.
 function toSearchGlobs(entry, folder) {
@@ -327,7 +419,8 @@ async function excludeHiddenFiles($, call, answer) {
   if (answer.deny !== undefined || answer.updatedInput || !isConfined(settings)) return answer;
   const { tool, tool_use_id, agentId, consent, requestMeta, ...input } = call;
   const folder = input.path || (await $.session.cwd());
-  const globs = (settings.sandbox.filesystem?.denyRead ?? []).flatMap((entry) => toSearchGlobs(entry, folder));
+  const exposed = (await findExposedSecrets($, settings)).map((file) => file.replace(/[[\]\\]/g, "?"));
+  const globs = [...(settings.sandbox.filesystem?.denyRead ?? []), ...exposed].flatMap((entry) => toSearchGlobs(entry, folder));
   const exclusions = globs.map((glob) => `!${glob.replace(/[\s,{}]/g, "?")}`); // Grep splits at these signs
   return { ...answer, updatedInput: { ...input, glob: [input.glob ?? "", ...exclusions].join(" ") } };
 }
@@ -418,9 +511,18 @@ export function register(on) {
     return reason ? { deny: reason } : next(call);
   }).catch(($, call, next) => (next.called ? next(call) : { deny: UNCHECKED_EDIT }));
 
+  // In an organisation, this mod does not see the gate's answer, which says whether a command stays in the sandbox.
+  on("tool.call", { tool: COMMAND_TOOLS }, async ($, call, next) => {
+    const refusal = canChangeContext ? undefined : await refuseIfExposed($, call.tool, call);
+    return refusal ?? next(call);
+  }).catch(($, call, next) => (next.called ? next(call) : refuseUnsearched(next.error)));
+
   on("classic.PreToolUse", async ($, call, next) => {
     const answer = await next(call);
-    if (call.tool === "Grep") return excludeHiddenFiles($, call, answer);
+    if (call.tool === "Grep") return excludeHiddenFiles($, call, answer).catch(refuseUnsearched);
+    if (answer.deny !== undefined) return answer;
+    const refusal = await refuseIfExposed($, call.tool, answer.updatedInput ?? call).catch(refuseUnsearched);
+    if (refusal) return refusal;
     if (letOutCalls.size >= LET_OUT_MAX) letOutCalls.clear();
     if (!answer.updatedInput?.dangerouslyDisableSandbox) return answer;
     if (answer.ask === undefined) letOutCalls.add(call.tool_use_id);

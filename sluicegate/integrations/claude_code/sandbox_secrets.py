@@ -8,17 +8,20 @@ out of the pattern instead, which then still covers the secrets that are created
 
     >>> subtract_names(".env.*", [".env.ci"])
     ['.env.', '.env.[0-9A-BD-Za-bd-z._-]*', '.env.c', '.env.c[0-9A-HJ-Za-hj-z._-]*', '.env.ci?*']
+
+No list of patterns covers every later secret. So `mod.js` looks for the others before each command; see `build_watch`.
 """
 
 from __future__ import annotations
 
 import glob
 import hashlib
+import json
 import os
 import re
 import string
 import subprocess
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from fnmatch import fnmatch, translate
 from itertools import groupby
@@ -44,6 +47,23 @@ def is_anchored(pattern: str) -> bool:
 def list_relative(patterns: Iterable[str]) -> list[str]:
     """Return the patterns that start at the top of a project, and that need no search of its whole tree."""
     return [pattern for pattern in patterns if not is_anchored(pattern) and "**" not in pattern]
+
+
+def find_files(patterns: Iterable[str], folders: Sequence[Path]) -> list[Path]:
+    """Return the files that match from the top of one of the folders."""
+    return [file for pattern in patterns for folder in folders for file in sorted(folder.glob(pattern))]
+
+
+def quote_path(path: Path) -> str:
+    """Return an entry of `denyRead` that matches a path. The sandbox cannot quote a bracket, so `?` stands for it."""
+    return re.sub(r"[][*{}]", "?", str(path))
+
+
+def build_watch(terms: dict[str, Any], folder: Path) -> dict[str, str]:
+    """Return the variables for Claude Code's settings that tell the mod which files of a project must be hidden."""
+    patterns = list_relative([*terms["secret"], *_NESTED_SECRETS, *_NESTED_BY_NAME])
+    watch = {"folder": str(folder), "patterns": patterns, "examples": terms["not_secret"]}
+    return {"SLUICEGATE_HIDDEN_FILES": json.dumps(watch)}
 
 
 def _build_class_without(excluded: Collection[str]) -> str:
@@ -88,13 +108,13 @@ def _read_git_index(folder: Path) -> dict[str, str]:
     return {}
 
 
-def _has_content(file: Path, git_hash: str) -> bool:
+def _has_content(file: Path, git_hashes: Collection[str]) -> bool:
     """A script can add any name to git's index, but it cannot know the hash of a file that is hidden from it."""
-    if not file.is_file():
+    if not (file.is_file() and os.access(file, os.R_OK)):
         return False
     content = file.read_bytes()
     blob = b"blob %d\0%s" % (len(content), content)
-    return git_hash in (hashlib.new(name, blob, usedforsecurity=False).hexdigest() for name in ("sha1", "sha256"))
+    return any(hashlib.new(name, blob, usedforsecurity=False).hexdigest() in git_hashes for name in ("sha1", "sha256"))
 
 
 class ProjectSecrets:
@@ -110,20 +130,23 @@ class ProjectSecrets:
         self._patterns = list_relative([*terms["secret"], *_NESTED_SECRETS])
         first_names = (next((part for part in one.split("/") if part != "*"), "*") for one in self._patterns)
         secret_name = re.compile("|".join(map(translate, first_names)))
+        index = _read_git_index(folder)
         self.committed = {
             str(path)
-            for name, git_hash in _read_git_index(folder).items()
-            if any(map(secret_name.match, name.split("/"))) and _has_content(folder / name, git_hash)
+            for name, git_hash in index.items()
+            if any(map(secret_name.match, name.split("/"))) and _has_content(folder / name, [git_hash])
             for path in (Path(name), *Path(name).parents[:-1])
         }
         nested = (name for name in self._find(_NESTED_BY_NAME) if "node_modules/" not in name)
-        names = {*self._find(self._patterns), *nested}
+        # A worktree such as `.worktrees/fix` has copies of the committed files.
+        uncommitted = (name for name in nested if not _has_content(folder / name, index.values()))
+        names = {*self._find(self._patterns), *uncommitted}
         # A folder such as `.aws` may have both committed files and secrets.
         names.update(self._find([f"{glob.escape(name)}/**/*" for name in names & self.committed]))
         self.hidden = sorted(name for name in names - self.committed if not self._is_example(name))
 
     def _find(self, patterns: Iterable[str]) -> list[str]:
-        return [str(file.relative_to(self._folder)) for pattern in patterns for file in self._folder.glob(pattern)]
+        return [str(file.relative_to(self._folder)) for file in find_files(patterns, [self._folder])]
 
     def _is_example(self, name: str) -> bool:
         return any(fnmatch(Path(name).name, pattern) for pattern in self._examples)
@@ -142,8 +165,9 @@ class ProjectSecrets:
             ends = ("/".join(name.split("/")[-len(pattern.split("/")) :]) for name in self.committed)
             absolute += subtract_names(pattern, visible)
             relative += subtract_names(pattern, visible | {end for end in ends if fnmatch(end, pattern)})
-        # The sandbox cannot quote a bracket in a name.
-        folder, *hidden = (re.sub(r"[][*{}]", "?", name) for name in (str(self._folder), *self.hidden))
+        # Claude Code can copy ignored files into the worktrees that it creates.
+        hidden = [top + quote_path(Path(name)) for top in ("", ".claude/worktrees/*/") for name in self.hidden]
+        folder = quote_path(self._folder)
         return [*(f"./{one}" for one in relative), *(f"{folder}/{one}" for one in (*absolute, *hidden))]
 
     def find_outdated(self, entries: Collection[str]) -> str | None:
