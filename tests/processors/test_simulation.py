@@ -15,12 +15,13 @@ from sluicegate.schemas.events import RequestErased
 from tests.support.simulation.run import Simulation, check_seed, choose_setup, simulate
 
 QUICK_SEEDS: Final = 12
+RETRY_AFTER_LAST_USE_SEED: Final = 6_711
 CAMPAIGN_SEEDS: Final = 10_000
 SEEDS_PER_TEST: Final = 100
 SEEDS_PER_BUG_MAX: Final = 1_000
 
 
-@pytest.mark.parametrize("seed", range(QUICK_SEEDS))
+@pytest.mark.parametrize("seed", [*range(QUICK_SEEDS), RETRY_AFTER_LAST_USE_SEED])
 def test_the_invariants_hold(seed: int) -> None:
     """Nothing runs without a grant, everything ends, nobody approves their own job, and agents are told the truth."""
     check_seed(seed)

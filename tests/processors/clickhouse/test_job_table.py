@@ -175,7 +175,9 @@ def test_the_views_equal_their_references_on_a_simulated_log(audit_store: AuditS
     dice = random.Random(seed)
     simulation = Simulation(choose_setup(seed))
     chooser = Chooser(dice, simulation)
-    for _ in range(ACTIONS_PER_SEED):
+    for count in range(10 * ACTIONS_PER_SEED):
+        if count >= ACTIONS_PER_SEED and len(simulation.checks.submissions) > 3:  # some seeds rarely submit a job
+            break
         simulation.apply(chooser.choose())
     records = simulation.tenant.records()
     batches = []

@@ -197,8 +197,12 @@ class Checks:
             self.submissions[key], self._latest[key[:2]] = Submission(), key
         submission = self.submissions[key]
         if isinstance(event, ev.Decision):
+            # A job that is judged again, as for a retry under a new policy, keeps the approval that it already has.
+            used_before = submission.decision.permit_ids if submission.decision and submission.granted else ()
             submission.decision = event
-            for permit_id in event.permit_ids:  # its last use ends a permit in the same step
+            for permit_id in sorted(
+                {*event.permit_ids} - {*used_before}
+            ):  # its last use ends a permit in the same step
                 is_valid = permit_id in self._permit_ends and self._permit_ends[permit_id] in (None, event.cause)
                 require(is_valid, "a permit that has ended is not used", key)
         elif isinstance(event, ev.Granted):
