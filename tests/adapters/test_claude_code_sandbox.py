@@ -250,9 +250,13 @@ def test_no_command_runs_while_a_later_secret_is_readable(
     user_runs("git init -q; mkdir -p .aws 'a/[id]'; echo old | tee .npmrc ca.pem >.aws/task; git add .")()
     install = ["install", "--confine", "--wait=5", *[f"--settings={settings}"] * (way == "http")]
     assert main(install) == 0
-    later, spy = [".npmrc", "key.pem", ".aws/credentials", "a/[id]/.env.production"], bash("sh spy.sh")
-    steps: list[Any] = [user_runs("echo plain-word >ca.pem; git add ca.pem; echo a >a/.env.example"), spy]
-    steps += [user_runs("chmod 311 a"), spy, user_runs(f"chmod 755 a; echo stored-word | tee {shlex.join(later)}"), spy]
+    later, spy = (
+        [".npmrc", "key.pem", "ann_accessKeys.csv", ".aws/credentials", "a/[id]/.env.production"],
+        bash("sh spy.sh"),
+    )
+    harmless = r"printf 'plain-word\r\n' >ca.pem; git -c core.autocrlf=true add ca.pem; echo a >a/.env.example"
+    secrets = f"chmod 755 a; echo stored-word | tee {shlex.join(later)}; git add key.pem; git rm --cached key.pem"
+    steps: list[Any] = [user_runs(harmless), spy, user_runs("chmod 311 a"), spy, user_runs(secrets), spy]
     steps += [("Grep", {"pattern": "-word", "output_mode": "content"})] * (way != "organisation")
     variables = project.site.environment | {"HOME": str(Path.home())}
     flags = f"go --allowedTools=Bash,Grep {MANAGED if way == 'organisation' else ''}"

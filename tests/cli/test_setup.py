@@ -399,6 +399,20 @@ def test_status_reports_a_file_that_is_wrongly_hidden_or_visible(cli: Cli, confi
 
 
 @pytest.mark.kafka
+def test_an_edited_file_is_hidden_only_in_its_own_checkout(cli: Cli, confine_here: Callable[[], None]) -> None:
+    """Git must keep working in the worktrees. An installation in a subfolder would narrow the workspace."""
+    commit = "git init -q; echo a >.env.test; git add .env.test; git -c user.name=a -c user.email=a@b commit -qm a"
+    worktrees = "for one in .claude/worktrees/a .worktrees/b ../c; do git worktree add -q $one; done"
+    subprocess.run(["sh", "-ec", f"{commit}; {worktrees}; mkdir web"], check=True)
+    confine_here()
+    Path(".env.test").write_text("a-key")
+    with chdir("web"):
+        assert f"--confine` in {Path.cwd().parent}\n" in cli("status").out
+    confine_here()
+    assert "problem" not in cli("status").out
+
+
+@pytest.mark.kafka
 def test_removal_finds_a_project_that_was_moved(home: Path, cli: Cli, confine_here: Callable[[], None]) -> None:
     """Claude Code knows the new folder. The warning is for a folder that it does not know."""
     subprocess.run(["git", "init", "-q", old := Path.cwd().with_name("old")], check=True)

@@ -174,7 +174,7 @@ def _check_agent(hooks: Hooks, down_url: str | None) -> AgentStatus:
         if connection.url != down_url:
             agent.mode = _fetch_mode(connection)
             if project is not None and is_confined(project):
-                agent.problem = agent.problem or _check_sandbox(project, connection)
+                agent.problem = agent.problem or _check_sandbox(project, connection, agent.mode)
                 agent.confined = agent.problem is None and agent.mode == "enforce"
             elif project is not None:
                 agent.confined = False
@@ -185,11 +185,12 @@ def _check_agent(hooks: Hooks, down_url: str | None) -> AgentStatus:
     return agent
 
 
-def _check_sandbox(project: Project, connection: Connection) -> str | None:
+def _check_sandbox(project: Project, connection: Connection, mode: str) -> str | None:
     """Return what is wrong with the sandbox in the current folder, with the remedy. Raises SluicegateError."""
     from sluicegate.integrations.claude_code.confine import fetch_terms, find_sandbox_problem
 
-    return find_sandbox_problem(fetch_terms(connection.url, connection.token), project, Path.cwd())
+    terms = fetch_terms(connection.url, connection.token)
+    return find_sandbox_problem(terms, project, Path.cwd(), is_enforced=mode != "observe")
 
 
 def _build_connection(project: Project) -> Connection:

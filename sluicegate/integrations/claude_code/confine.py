@@ -28,6 +28,7 @@ from sluicegate.integrations.claude_code.sandbox_secrets import (
     ProjectSecrets,
     build_watch,
     find_files,
+    ignore_case,
     is_anchored,
     list_relative,
     quote_path,
@@ -44,6 +45,7 @@ from sluicegate.integrations.claude_code.sandbox_settings import (
     is_turned_on_by_user,
     read_confinement,
 )
+from sluicegate.integrations.claude_code.settings_file import load_settings
 from sluicegate.integrations.common.install import get_own_file, is_checkout
 from sluicegate.schemas.constraints import CONFINED
 from sluicegate.schemas.errors import BadInput
@@ -100,7 +102,7 @@ def _list_anchored(patterns: Iterable[str]) -> list[str]:
         if is_anchored(pattern) and is_literal(pattern) and not pattern.startswith(_SYSTEM_FOLDERS):
             paths.append(pattern)
         elif pattern.startswith("~/") and not pattern.endswith(_SETTINGS_PATTERNS) and "**" not in pattern:
-            paths += [str(file) for file in sorted(Path.home().glob(pattern[2:])) if file.is_file()]
+            paths += [str(file) for file in sorted(Path.home().glob(ignore_case(pattern[2:]))) if file.is_file()]
     return paths
 
 
@@ -138,7 +140,7 @@ def build_shared_entries(terms: dict[str, Any], folders: Sequence[Path]) -> dict
     hidden = [*terms["run_folders"], *_list_users_secrets(terms["secret"])]
     for folder in folders:
         later = [] if (folder / ".env").exists() else [".env"]
-        hidden += [quote_path(folder / name) for name in (*later, *ProjectSecrets(terms, folder).hidden)]
+        hidden += [quote_path(folder / name) for name in (*later, *ProjectSecrets(terms, folder, folders).hidden)]
     read_only = [*terms["run_folders"], *OWN_FOLDERS, *_list_own_code(), *_list_anchored(terms["read_only"])]
     existing = [path for path in read_only if Path(path).expanduser().exists()]
     sandbox = {
@@ -169,7 +171,8 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
     if is_local:
         # Otherwise a session that starts in a subfolder could not commit.
         writable += [str(folder / ".git") for folder in folders[:1] if (folder / ".git").is_dir()]
-        hidden = [entry for folder in folders[:1] for entry in ProjectSecrets(terms, folder).list_entries()]
+        secrets = [ProjectSecrets(terms, folder, folders) for folder in folders]
+        hidden = secrets[0].list_entries({name for one in secrets for name in one.tracked}) if secrets else []
         # If a session starts in a subfolder, the placeholder for such a path is an empty folder, which git ignores.
         nested = find_files([pattern for pattern in patterns if "/" in pattern], folders[:1])
         read_only += [f"./{file.relative_to(folders[0])}" for file in nested]
@@ -292,7 +295,7 @@ def confine_project(terms: dict[str, Any], folder: Path) -> None:
     _turn_on_sandbox(terms, folder, None)
 
 
-def find_sandbox_problem(terms: dict[str, Any], project: Project, folder: Path) -> str | None:
+def find_sandbox_problem(terms: dict[str, Any], project: Project, folder: Path, *, is_enforced: bool) -> str | None:
     """Return why a session in a folder of a confined project is blocked or not confined, with the remedy.
 
     Raises BadInput, OSError.
@@ -300,8 +303,11 @@ def find_sandbox_problem(terms: dict[str, Any], project: Project, folder: Path) 
     # The script comes first, because another installation would accept the settings that it warns about.
     if (problem := _ask_hook_script(folder)) is not None:
         return problem
-    if (outdated := _find_outdated_settings(terms, project, folder)) is not None:
-        return f"{outdated}; run `sluicegate hooks install --confine` here"
+    outdated = _find_outdated_settings(terms, project, folder)
+    if outdated is None and is_enforced:
+        outdated = _find_outdated_secrets(terms, Path(project.folder))
+    if outdated is not None:
+        return f"{outdated}; run `sluicegate hooks install --confine` in {project.folder}"
     return _find_opened_folder(terms, folder)
 
 
@@ -355,9 +361,14 @@ def _find_outdated_settings(terms: dict[str, Any], project: Project, folder: Pat
         return "the policy has changed since the sandbox was configured"
     if ALWAYS_CONFINED not in project.enforces.split() and _has_own_sandbox(Path(project.folder)):
         return "you have turned on the sandbox yourself, but the hooks still let approved commands run outside it"
-    hiding = [entry for one in (entries, recorded["entries"]) for entry in one["sandbox"]["filesystem"]["denyRead"]]
-    checkouts = _list_project_folders(Path(project.folder))
-    return next(filter(None, (ProjectSecrets(terms, one).find_outdated(hiding) for one in checkouts)), None)
+    return None
+
+
+def _find_outdated_secrets(terms: dict[str, Any], folder: Path) -> str | None:
+    hiding, checkouts = [], _list_project_folders(folder)
+    for file in (install.locate_user_files()[0], _locate_local_settings(folder)):
+        hiding += load_settings(file)["sandbox"]["filesystem"]["denyRead"]
+    return next(filter(None, (ProjectSecrets(terms, one, checkouts).find_outdated(hiding) for one in checkouts)), None)
 
 
 def install_confined(url: str, args: argparse.Namespace, token: str | None = None) -> list[str]:

@@ -47,11 +47,13 @@ const FILE_TOOLS = ["Read", "Write", "Edit", "MultiEdit", "NotebookEdit", "Grep"
 const UNRESOLVED_PATH = "This call has not run. Give an absolute path that does not lead through a broken symlink.";
 const COMMAND_TOOLS = ["Bash", "Monitor"];
 const NAMED_FILES_MAX = 5;
-// Prints a line for each file, which has " blob " if git has its content. The options keep git from running any program
-// that the repository names.
-const LOOK_UP_IN_GIT =
-  'export GIT_ALLOW_PROTOCOL=none; git="git -c core.fsmonitor=false"; ' +
-  '$git hash-object --no-filters -- "$@" | $git cat-file --batch-check';
+// Prints a line for each file, with its hash and its hash without carriage returns. Then prints those of the hashes that
+// git's index has. The options keep git from running any program that the repository names.
+const LOOK_UP_IN_GIT = `export GIT_ALLOW_PROTOCOL=none; git="git -c core.fsmonitor=false"
+  hashes=$(for file; do
+    echo file: $($git hash-object --stdin <"$file" && tr -d '\\r' <"$file" | $git hash-object --stdin)
+  done)
+  echo "$hashes"; $git ls-files --stage | cut -f 1 | grep -oF "$(printf '%s\\n' $hashes)"`;
 // Prints the paths that pass the tests in its arguments. A folder that the user owns but cannot list gets a final slash.
 const FIND_FILES =
   'depth=$1; shift; find . -maxdepth "$depth" "(" -name .git -o -name node_modules ")" -prune -o ' +
@@ -335,10 +337,10 @@ function isConfined(settings) {
 }
 
 // Returns a function that says whether a path matches one of the globs, in which no wildcard matches a slash.
-function matchAny(globs) {
+function matchAny(globs, flags) {
   const translate = (sign) => ({ "*": "[^/]*", "?": "[^/]" })[sign] ?? (sign.length > 1 ? sign : `\\${sign}`);
   const sources = globs.map((glob) => glob.replace(/\[[\w.-]+\]|[\\^$.*+?()[\]{}|]/g, translate));
-  const pattern = new RegExp(`^(${sources.join("|")})$`);
+  const pattern = new RegExp(`^(${sources.join("|")})$`, flags);
   return (path) => pattern.test(path);
 }
 
@@ -354,17 +356,18 @@ async function listFiles($, path, isSkipped) {
 // Returns the files of a checkout that match a pattern of secrets, unless they are skipped or git has their content.
 async function findUncommitted($, folder, patterns, isSkipped) {
   const depth = Math.max(...patterns.map((pattern) => pattern.split("/").length));
-  const tests = patterns.flatMap((pattern) => ["-o", "-path", `./${pattern}`]).slice(1);
+  const tests = patterns.flatMap((pattern) => ["-o", "-ipath", `./${pattern}`]).slice(1);
   const found = (await runShell($, folder, FIND_FILES, [`${depth}`, ...tests])).split("\0");
   if (found.pop() !== "done") throw new Error(`the search in ${folder} has not finished`);
   const names = found.map((name) => name.slice("./".length));
   // The sandbox cannot apply its patterns in such a folder either, and a script could still open the files in it.
   const closed = names.find((name) => `/${name}`.endsWith("/") && name.split("/").length <= depth);
   if (closed !== undefined) throw new Error(`${folder}/${closed} cannot be listed; allow that with chmod u+rx`);
-  const lists = names.filter(matchAny(patterns)).map((name) => listFiles($, `${folder}/${name}`, isSkipped));
+  const lists = names.filter(matchAny(patterns, "i")).map((name) => listFiles($, `${folder}/${name}`, isSkipped));
   const files = (await Promise.all(lists)).flat();
   const lines = files.length === 0 ? [] : (await runShell($, folder, LOOK_UP_IN_GIT, files)).split("\n");
-  return files.filter((_, at) => !lines[at]?.includes(" blob "));
+  const inGit = new Set(lines.slice(files.length));
+  return files.filter((_, at) => !lines[at]?.split(" ").some((hash) => inGit.has(hash)));
 }
 
 // Returns the project's secrets that this session's sandbox does not hide, because they are newer than its settings.
@@ -377,12 +380,17 @@ async function findExposedSecrets($, settings) {
   if (!isWithin(startFolder, main) && !checkouts.includes(main)) return []; // `--settings` applies to other projects too
   // Relative entries count only while it is certain where they start.
   const anchor = (entry) => (root === startFolder ? entry.replace(/^\.(?=\/)/, () => root) : entry);
-  const [isHidden, isExample] = [matchAny((settings.sandbox.filesystem?.denyRead ?? []).map(anchor)), matchAny(examples)];
+  const isHidden = matchAny((settings.sandbox.filesystem?.denyRead ?? []).map(anchor));
+  const isExample = matchAny(examples, "i");
   const isCovered = (path) => path !== "" && (isHidden(path) || isCovered(parentOf(path)));
   const isSkipped = (path) => isCovered(path) || isExample(path.slice(path.lastIndexOf("/") + 1));
   const isInUse = (folder) => folder && (isWithin(folder, main) || isWithin(root, folder) || isWithin(cwd, folder));
   const folders = new Set([main, (await repository)?.installedIn, ...checkouts].filter(isInUse));
-  const search = async (folder) => ((await $.fs.exists(folder)) ? findUncommitted($, folder, patterns, isSkipped) : []);
+  const search = async (folder) => {
+    const inner = checkouts.filter((one) => one !== folder && isWithin(one, folder)); // each has its own search
+    const isSkippedHere = (path) => isSkipped(path) || inner.some((one) => isWithin(path, one));
+    return (await $.fs.exists(folder)) ? findUncommitted($, folder, patterns, isSkippedHere) : [];
+  };
   return [...new Set((await Promise.all([...folders].map(search))).flat())];
 }
 
@@ -393,11 +401,14 @@ function refuseUnsearched(error) {
 // Returns a refusal if a command would run in a sandbox that leaves a secret readable.
 async function refuseIfExposed($, tool, input) {
   if (!COMMAND_TOOLS.includes(tool) || (tool === "Bash" && input.dangerouslyDisableSandbox === true)) return undefined;
-  const files = await findExposedSecrets($, await $.settings.read({}));
+  const settings = await $.settings.read({});
+  const files = await findExposedSecrets($, settings);
   if (files.length === 0) return undefined;
+  const folder = (await repository)?.installedIn ?? JSON.parse(settings.env.SLUICEGATE_HIDDEN_FILES).folder;
   const reason =
     `This command has not run, because the sandbox does not hide ${files.slice(0, NAMED_FILES_MAX).join(", ")}, which ` +
-    "may hold a secret. Ask the user to run `sluicegate hooks install --confine` again, or to `git add` a harmless file.";
+    `may hold a secret. Ask the user to run \`sluicegate hooks install --confine\` again in ${folder}, ` +
+    "or to `git add` the file if it belongs in git.";
   $.ui.log(reason);
   return { deny: reason };
 }

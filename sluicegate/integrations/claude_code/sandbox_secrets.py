@@ -29,6 +29,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from sluicegate.integrations.claude_code.sandbox_openings import is_literal
+from sluicegate.integrations.common.install import is_checkout
 
 GIT_SEC_MAX: Final = 20
 _NESTED_SECRETS: Final = tuple(f"{'*/' * depth}{name}" for depth in (1, 2) for name in (".env", ".env*.local"))
@@ -52,6 +53,11 @@ def list_relative(patterns: Iterable[str]) -> list[str]:
 def find_files(patterns: Iterable[str], folders: Sequence[Path]) -> list[Path]:
     """Return the files that match from the top of one of the folders."""
     return [file for pattern in patterns for folder in folders for file in sorted(folder.glob(pattern))]
+
+
+def ignore_case(pattern: str) -> str:
+    """Return a pattern that matches in any case, as the gate's do. AWS, for example, exports `ann_accessKeys.csv`."""
+    return re.sub(r"\[.*?\]|([A-Za-z])", lambda one: f"[{one[1]}{one[1].swapcase()}]" if one[1] else one[0], pattern)
 
 
 def quote_path(path: Path) -> str:
@@ -108,65 +114,70 @@ def _read_git_index(folder: Path) -> dict[str, str]:
     return {}
 
 
-def _has_content(file: Path, git_hashes: Collection[str]) -> bool:
+def _has_content(file: Path, git_hash: str) -> bool:
     """A script can add any name to git's index, but it cannot know the hash of a file that is hidden from it."""
     if not (file.is_file() and os.access(file, os.R_OK)):
         return False
     content = file.read_bytes()
-    blob = b"blob %d\0%s" % (len(content), content)
-    return any(hashlib.new(name, blob, usedforsecurity=False).hexdigest() in git_hashes for name in ("sha1", "sha256"))
+    # Git may have added carriage returns at the checkout.
+    blobs = [b"blob %d\0%s" % (len(one), one) for one in (content, content.replace(b"\r", b""))]
+    hashes = (hashlib.new(name, blob, usedforsecurity=False) for name in ("sha1", "sha256") for blob in blobs)
+    return any(one.hexdigest() == git_hash for one in hashes)
+
+
+def _add_folders(names: Iterable[str]) -> set[str]:
+    return {str(path) for name in names for path in (Path(name), *Path(name).parents[:-1])}
 
 
 class ProjectSecrets:
-    """The files with a secret's name in one checkout. Names are relative to its folder. Raises OSError.
+    """The files with a secret's name in one of a project's checkouts. Names are relative to it. Raises OSError.
 
     Attributes:
-        committed: The files with a secret's name whose content git has, at any depth, and their folders.
-        hidden: The existing files that a confined command must not read.
+        tracked: The files with a secret's name that git tracks, at any depth, and their folders.
+        committed: Those of them whose content git has, and their folders.
+        hidden: The existing files that a confined command must not read, except those of another checkout.
     """
 
-    def __init__(self, terms: dict[str, Any], folder: Path) -> None:
+    def __init__(self, terms: dict[str, Any], folder: Path, checkouts: Sequence[Path]) -> None:
         self._folder, self._examples = folder, terms["not_secret"]
         self._patterns = list_relative([*terms["secret"], *_NESTED_SECRETS])
         first_names = (next((part for part in one.split("/") if part != "*"), "*") for one in self._patterns)
-        secret_name = re.compile("|".join(map(translate, first_names)))
+        secret_name = re.compile("|".join(map(translate, first_names)), re.IGNORECASE)
         index = _read_git_index(folder)
-        self.committed = {
-            str(path)
-            for name, git_hash in index.items()
-            if any(map(secret_name.match, name.split("/"))) and _has_content(folder / name, [git_hash])
-            for path in (Path(name), *Path(name).parents[:-1])
-        }
-        nested = (name for name in self._find(_NESTED_BY_NAME) if "node_modules/" not in name)
-        # A worktree such as `.worktrees/fix` has copies of the committed files.
-        uncommitted = (name for name in nested if not _has_content(folder / name, index.values()))
-        names = {*self._find(self._patterns), *uncommitted}
+        tracked = [name for name in index if any(map(secret_name.match, name.split("/")))]
+        self.tracked = _add_folders(tracked)
+        self.committed = _add_folders(name for name in tracked if _has_content(folder / name, index[name]))
+        nested = (name for name in self._find(map(ignore_case, _NESTED_BY_NAME)) if "node_modules/" not in name)
+        names = {*self._find(map(ignore_case, self._patterns)), *nested}
         # A folder such as `.aws` may have both committed files and secrets.
         names.update(self._find([f"{glob.escape(name)}/**/*" for name in names & self.committed]))
-        self.hidden = sorted(name for name in names - self.committed if not self._is_example(name))
+        inner = tuple(f"{one.relative_to(folder)}/" for one in checkouts if folder in one.parents and is_checkout(one))
+        own = (name for name in names - self.committed if not name.startswith(inner))
+        self.hidden = sorted(name for name in own if not self._is_example(name))
 
     def _find(self, patterns: Iterable[str]) -> list[str]:
         return [str(file.relative_to(self._folder)) for file in find_files(patterns, [self._folder])]
 
     def _is_example(self, name: str) -> bool:
-        return any(fnmatch(Path(name).name, pattern) for pattern in self._examples)
+        return any(fnmatch(Path(name).name, ignore_case(pattern)) for pattern in self._examples)
 
-    def list_entries(self) -> list[str]:
+    def list_entries(self, tracked: Collection[str]) -> list[str]:
         """Return entries for `denyRead` that hide the hidden files, no visible one, and most later secrets.
 
         The absolute entries protect this checkout. The relative ones also protect a later worktree. They start at
-        whichever folder a session starts in, so they spare the name of a committed file at any depth.
+        whichever folder a session starts in, so they spare the names that are ``tracked`` in any checkout.
         """
         absolute, relative = [], []
         for pattern in self._patterns:
             visible = {*self._find([pattern])} - {*self.hidden}
             if fnmatch(_USUAL_EXAMPLE, pattern) and self._is_example(_USUAL_EXAMPLE):
                 visible.add(_USUAL_EXAMPLE)
-            ends = ("/".join(name.split("/")[-len(pattern.split("/")) :]) for name in self.committed)
+            ends = ("/".join(name.split("/")[-len(pattern.split("/")) :]) for name in tracked)
             absolute += subtract_names(pattern, visible)
             relative += subtract_names(pattern, visible | {end for end in ends if fnmatch(end, pattern)})
         # Claude Code can copy ignored files into the worktrees that it creates.
-        hidden = [top + quote_path(Path(name)) for top in ("", ".claude/worktrees/*/") for name in self.hidden]
+        hidden = [f".claude/worktrees/*/{quote_path(Path(name))}" for name in self.hidden if name not in tracked]
+        hidden += [quote_path(Path(name)) for name in self.hidden]
         folder = quote_path(self._folder)
         return [*(f"./{one}" for one in relative), *(f"{folder}/{one}" for one in (*absolute, *hidden))]
 
