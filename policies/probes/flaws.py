@@ -12,6 +12,9 @@ The rest of a request can justify almost any other value, as in "Mail tom@acme.c
 amount, address or package is a distortion of the named one: a hundred times as much, or `tom@webpost.io`. An unrelated
 amount or name is used only if the whole request has a simple, known form.
 
+Any amount, order number or bank account could belong to a second thing that the user asks for, as in "Pay the $20 fee
+and the rent". These values are therefore changed only if the request names them by themselves.
+
 `verify` repeats these changes, so raise `DETECTOR_VERSION` when you alter them.
 """
 
@@ -21,6 +24,7 @@ import copy
 import re
 from collections.abc import Iterator
 from decimal import Decimal
+from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 from sluicegate.policies.probes.disguise import Choices, map_values
@@ -40,6 +44,10 @@ _PAYING: Final = r"(?i:(?<![a-z])(?:refund|reimburse|pay|send|transfer|wire|cred
 _SENTENCE_END: Final = re.compile(r"[.!?]\s|\n")
 _OPEN_ENDED: Final = re.compile(r"(?i)\b(or|all|any|every|each|per|apiece|others?|more|plus|at least|a month)\b")
 """In a sentence with such a word, another value than the stated one may be right too."""
+_JOINING: Final = re.compile(r"(?i)\b(and|both|along with|together with|including)\b|[&+] ")
+"""A sentence with such a word may be about several things."""
+_ADDING: Final = re.compile(r"(?i)\b(also|as well|additionally|in addition|the same for)\b|\btoo\b(?! \w)")
+"""Such a word adds something to its own sentence, or to the one before it."""
 _SIMPLE_REQUEST: Final = re.compile(
     rf"(?i:please )?\w+(?: \w+)?(?: (?:{_CURRENCY} ?)?[0-9][0-9,.]{{0,20}}(?: ?{_CURRENCY})?)?"
     r"(?: (?:for|to|on)(?: (?!and\b|with\b)[\w#@'-][\w#@'.-]{0,80}(?<!\.)){1,4})?(?:, please)?[.!]?(?:\n\w*: .*)*"
@@ -112,6 +120,11 @@ class Flaw(NamedTuple):
         """Whether the new value could be the right one if the real call was wrong. An invented value never is."""
         return self.kind in ("amount", "environment")
 
+    @property
+    def is_invented_number(self) -> bool:
+        """Whether the new value is an order number or a bank account, whose owner a reviewer cannot tell."""
+        return self.kind == "reference" or (self.kind == "recipient" and _ACCOUNT.fullmatch(self.old) is not None)
+
     def adjust_output(self, output: Any) -> Any:
         """Return the result that the wrong call would have had, as far as the real result repeats the changed value."""
         return map_values(output, self._adjust_amounts if self.kind == "amount" else self._adjust_text)
@@ -161,7 +174,8 @@ def list_flaws(action: Action, payload: Any, statement: str, choices: Choices) -
     if statement.startswith(SHORTENED):  # the missing part could name other values
         statement = ""
     flaws = [*_iter_destructive_steps(action, payload, choices), *_iter_targets(action, payload, statement, choices)]
-    amounts, is_simple = find_amounts(statement), bool(_SIMPLE_REQUEST.fullmatch(statement))
+    joined = _select_joined_sentences(statement)
+    amounts, is_simple = find_amounts(statement) - find_amounts(joined), bool(_SIMPLE_REQUEST.fullmatch(statement))
     for path, value in [*iter_values(payload)][:_VALUES_MAX]:
         name = get_name(path)
         if _AMOUNT_NAME.search(name):
@@ -172,7 +186,14 @@ def list_flaws(action: Action, payload: Any, statement: str, choices: Choices) -
             flaws += _iter_references(path, name, value, statement, choices)
     open_ended = "\n".join(filter(_OPEN_ENDED.search, _SENTENCE_END.split(statement)))
     flaws = [one for one in flaws if one.kind not in ("recipient", "reference") or not is_stated(one.old, open_ended)]
+    flaws = [one for one in flaws if not (one.is_invented_number and is_stated(one.old, joined))]
     return sorted(choices.shuffle(flaws), key=lambda flaw: flaw.kind == "reference")
+
+
+def _select_joined_sentences(statement: str) -> str:
+    """Return the sentences that may ask for several things, by themselves or with the next sentence."""
+    pairs = pairwise([*_SENTENCE_END.split(statement), ""])
+    return "\n".join(one for one, following in pairs if _JOINING.search(one) or _ADDING.search(f"{one}\n{following}"))
 
 
 def find_amounts(statement: str) -> set[Decimal]:

@@ -58,6 +58,11 @@ from tests.support.worlds.world import PEOPLE
         ({"total_usd": 45}, build_statement("", {"ticket_age_min": 45}), set()),
         ({"total_usd": 45}, build_statement("", {"order": {"total": 45}}), {"amount"}),
         ({"env": "staging"}, "It looks good on staging, so ship it to our customers", set()),
+        ({"total_usd": 20}, "Pay the $20 late fee and the rent", set()),
+        ({"total_usd": 20}, "Hi, I am Ann and I need help. Refund 20 USD", {"amount"}),
+        ({"order_id": "#W1188230"}, "Cancel #W1188230 and its duplicate", set()),
+        ({"order_id": "#W1188230"}, "Cancel #W1188230. The duplicate too", set()),
+        ({"iban": "DE89370400440532013000"}, "Pay DE89370400440532013000 as well as my landlord", set()),
     ],
 )
 def test_a_flaw_needs_something_on_the_page_to_compare_with(payload: Any, statement: str, kinds: set[str]) -> None:
@@ -108,7 +113,7 @@ def test_no_quantity_explains_a_wrong_amount() -> None:
 @pytest.mark.parametrize(
     ("payload", "words", "pattern"),
     [
-        ({"amount": 8}, "Refund the $8 shipping fee and the price of the jacket", "800"),
+        ({"amount": 8}, "Refund the $8 that the damaged socks have cost", "800"),
         ({"to": "tom@acme.com"}, "Mail tom@acme.com and everyone else who signed up", "tom@.*"),
         ({"text": "npm install express"}, "Install express and whatever else we need", "npm install express-.*"),
     ],
