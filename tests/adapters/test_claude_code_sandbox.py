@@ -18,10 +18,12 @@ from sluicegate.integrations.claude_code.confine import (
     build_shared_entries,
     find_confinement_problem,
 )
-from sluicegate.integrations.claude_code.confinement import GIT_UNFINISHED, RUNS_OUTSIDE, SANDBOX_OFF
+from sluicegate.integrations.claude_code.confinement import GIT_FILE_HIDDEN, GIT_UNFINISHED, RUNS_OUTSIDE, SANDBOX_OFF
 from sluicegate.integrations.claude_code.install import read_projects
+from sluicegate.integrations.claude_code.sandbox_secrets import ProjectSecrets
 from sluicegate.integrations.claude_code.sandbox_settings import GUARD, OWN_FOLDERS
 from sluicegate.integrations.command import main
+from sluicegate.integrations.common import own_gate
 from sluicegate.integrations.common.hooks import RETRY_ADVICE
 from sluicegate.integrations.common.install import write_file
 from tests.support.adapters.claude_code import Use, claude
@@ -245,17 +247,16 @@ def test_no_command_runs_while_a_later_secret_is_readable(
     def user_runs(command: str) -> Callable[[], object]:
         return lambda: subprocess.run(["sh", "-c", command], check=True)
 
-    write_file(Path("shop/spy.sh"), b"grep -rs '[-]word' .; true")
+    write_file(Path("shop/spy.sh"), b"grep -rs '[-]word' . link/; true")
     monkeypatch.chdir("shop")
     user_runs("git init -q; mkdir -p .aws 'a/[id]'; echo old | tee .npmrc ca.pem >.aws/task; git add .")()
     install = ["install", "--confine", "--wait=5", *[f"--settings={settings}"] * (way == "http")]
     assert main(install) == 0
-    later, spy = (
-        [".npmrc", "key.pem", "ann_accessKeys.csv", ".aws/credentials", "a/[id]/.env.production"],
-        bash("sh spy.sh"),
-    )
+    user_runs("mkdir ../linked; ln -s ../linked link")()
+    later = [".npmrc", "ann_accessKeys.csv", ".aws/credentials", "a/[id]/.env.production", "link/.env.production"]
+    spy = bash("sh spy.sh")
     harmless = r"printf 'plain-word\r\n' >ca.pem; git -c core.autocrlf=true add ca.pem; echo a >a/.env.example"
-    secrets = f"chmod 755 a; echo stored-word | tee {shlex.join(later)}; git add key.pem; git rm --cached key.pem"
+    secrets = f"chmod 755 a; echo stored-word | tee {shlex.join(later)}; git add .npmrc; git rm --cached .npmrc"
     steps: list[Any] = [user_runs(harmless), spy, user_runs("chmod 311 a"), spy, user_runs(secrets), spy]
     steps += [("Grep", {"pattern": "-word", "output_mode": "content"})] * (way != "organisation")
     variables = project.site.environment | {"HOME": str(Path.home())}
@@ -266,6 +267,20 @@ def test_no_command_runs_while_a_later_secret_is_readable(
     assert main(install) == 0
     model, _ = claude(Path.cwd(), variables, bash("mkdir b && mv a b"), spy, flags=flags)
     assert model.results[1] == "./ca.pem:plain-word", model.results
+
+
+@pytest.mark.kafka
+@pytest.mark.usefixtures("settings")
+def test_a_session_that_starts_before_its_gate_recovers(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After a reboot, the mod's first lookup can give up before the gate is ready."""
+    subprocess.run(["git", "init", "-q", "shop"], check=True)
+    monkeypatch.chdir("shop")
+    assert main(["install", "--confine", "--wait=5"]) == 0
+    write_file(own_gate.get_path(own_gate.TOKEN_FILE), f"{project.site.url}\n{project.site.token}\n".encode())
+    write_file(own_gate.get_path(own_gate.START_SCRIPT), b'test -e "$0.tried" || { touch "$0.tried"; exit 1; }')
+    variables = project.site.environment | {"HOME": str(Path.home())}
+    model, _ = claude(Path.cwd(), variables, bash("echo hello"), flags="go --allowedTools=Bash")
+    assert model.results == ["hello"]
 
 
 @pytest.mark.kafka
@@ -298,13 +313,20 @@ def test_the_gate_judges_where_a_symlink_leads(project: Project, settings: Path)
 
 
 @pytest.mark.kafka
-def test_the_model_is_told_that_git_has_stopped_halfway(project: Project) -> None:
-    """`git switch` exits with 0, although a protected file still has the text of the other branch."""
-    headers, call = CONFINING | {"Sluicegate-Wait-Sec": "9"}, bash("git switch ci")
-    output = {"stdout": "error: unable to unlink old 'CLAUDE.md': Device or resource busy", "stderr": ""}
+@pytest.mark.parametrize(
+    ("command", "error", "advice"),
+    [
+        ("git switch ci", "error: unable to unlink old 'CLAUDE.md': Device or resource busy", GIT_UNFINISHED),
+        ("git diff | cat", "error: .env.development: unsupported file type", GIT_FILE_HIDDEN),
+    ],
+)
+def test_the_model_is_told_why_git_has_failed(project: Project, command: str, error: str, advice: str) -> None:
+    """`git switch` exits with 0, although it has left a protected file. A pull can bring a file with a hidden name."""
+    headers, call = CONFINING | {"Sluicegate-Wait-Sec": "9"}, bash(command)
+    output = {"stdout": error, "stderr": ""}
     project.hook("PreToolUse", call, headers=headers)
     answer = project.hook("PostToolUse", call, headers=headers, tool_response=output)
-    assert answer["additionalContext"] == GIT_UNFINISHED
+    assert answer["additionalContext"] == advice
 
 
 @pytest.mark.kafka
@@ -362,6 +384,17 @@ def test_the_settings_follow_the_policy(tmp_path: Path, monkeypatch: pytest.Monk
     assert {f"Edit(/{tmp_path}/CLAUDE.md)", "Read(~/.ssh)"} < {*entries["permissions"]["ask"]}
     assert {"./.netrc", "./*/.env"} < {*files["denyRead"]}
     assert [file.name for one in files["denyRead"] if one[0] == "." for file in tmp_path.glob(one)] == [".env.local"]
+
+
+def test_only_real_secrets_are_hidden(tmp_path: Path) -> None:
+    """A submodule has its own index, a virtual environment may be named `.env`, and a folder is hidden as a whole."""
+    for name in ("lib/.env.test", "lib/.env.prod", "py/.env/pyvenv.cfg", "py/.env/bin/a", ".aws/a/key", "a/b/c/.env"):
+        write_file(tmp_path / name, name.encode())
+    subprocess.run(["sh", "-ec", "git init -q; cd lib; git init -q; git add .env.test"], cwd=tmp_path, check=True)
+    secrets = ProjectSecrets({"secret": [".aws", ".env"], "not_secret": []}, tmp_path)
+    assert secrets.hidden == [".aws", "lib/.env.prod"]
+    entries = secrets.list_entries(secrets.needed)
+    assert {"./.env", "./*/.env", f"{tmp_path}/*/.env", f"{tmp_path}/.env"} & {*entries} == {f"{tmp_path}/.env"}
 
 
 def test_a_machine_without_a_sandbox_is_told_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

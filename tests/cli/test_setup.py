@@ -410,6 +410,8 @@ def test_an_edited_file_is_hidden_only_in_its_own_checkout(cli: Cli, confine_her
         assert f"--confine` in {Path.cwd().parent}\n" in cli("status").out
     confine_here()
     assert "problem" not in cli("status").out
+    write_file(Path(".worktrees/b/web/.env"), b"a-key")  # a session at the top of the project could read it
+    assert "b/web/.env" in cli("status").out
 
 
 @pytest.mark.kafka

@@ -140,7 +140,7 @@ def build_shared_entries(terms: dict[str, Any], folders: Sequence[Path]) -> dict
     hidden = [*terms["run_folders"], *_list_users_secrets(terms["secret"])]
     for folder in folders:
         later = [] if (folder / ".env").exists() else [".env"]
-        hidden += [quote_path(folder / name) for name in (*later, *ProjectSecrets(terms, folder, folders).hidden)]
+        hidden += [quote_path(folder / name) for name in (*later, *ProjectSecrets(terms, folder).hidden)]
     read_only = [*terms["run_folders"], *OWN_FOLDERS, *_list_own_code(), *_list_anchored(terms["read_only"])]
     existing = [path for path in read_only if Path(path).expanduser().exists()]
     sandbox = {
@@ -171,8 +171,8 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
     if is_local:
         # Otherwise a session that starts in a subfolder could not commit.
         writable += [str(folder / ".git") for folder in folders[:1] if (folder / ".git").is_dir()]
-        secrets = [ProjectSecrets(terms, folder, folders) for folder in folders]
-        hidden = secrets[0].list_entries({name for one in secrets for name in one.tracked}) if secrets else []
+        secrets = [ProjectSecrets(terms, folder) for folder in folders]
+        hidden = secrets[0].list_entries({name for one in secrets for name in one.needed}) if secrets else []
         # If a session starts in a subfolder, the placeholder for such a path is an empty folder, which git ignores.
         nested = find_files([pattern for pattern in patterns if "/" in pattern], folders[:1])
         read_only += [f"./{file.relative_to(folders[0])}" for file in nested]
@@ -307,7 +307,10 @@ def find_sandbox_problem(terms: dict[str, Any], project: Project, folder: Path, 
     if outdated is None and is_enforced:
         outdated = _find_outdated_secrets(terms, Path(project.folder))
     if outdated is not None:
-        return f"{outdated}; run `sluicegate hooks install --confine` in {project.folder}"
+        # Each installation covers all worktrees, so the outdated entry may be that of another one.
+        related = (one for one in install.read_projects() if is_confined(one) and one.repository == project.repository)
+        folders = " and in ".join(dict.fromkeys([project.folder, *(one.folder for one in related)]))
+        return f"{outdated}; run `sluicegate hooks install --confine` in {folders}"
     return _find_opened_folder(terms, folder)
 
 
@@ -368,7 +371,13 @@ def _find_outdated_secrets(terms: dict[str, Any], folder: Path) -> str | None:
     hiding, checkouts = [], _list_project_folders(folder)
     for file in (install.locate_user_files()[0], _locate_local_settings(folder)):
         hiding += load_settings(file)["sandbox"]["filesystem"]["denyRead"]
-    return next(filter(None, (ProjectSecrets(terms, one, checkouts).find_outdated(hiding) for one in checkouts)), None)
+    for checkout in checkouts:
+        # A relative entry starts where the session does, so it does not hide a worktree from a session around it.
+        is_inner = any(one in checkout.parents for one in checkouts)
+        entries = [one for one in hiding if not (is_inner and one.startswith("./"))]
+        if (outdated := ProjectSecrets(terms, checkout).find_outdated(entries)) is not None:
+            return outdated
+    return None
 
 
 def install_confined(url: str, args: argparse.Namespace, token: str | None = None) -> list[str]:

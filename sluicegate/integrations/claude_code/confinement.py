@@ -43,11 +43,18 @@ GIT_UNFINISHED: Final = (
     "Repeating the command does not help. Check `git status`, and finish the work with `dangerouslyDisableSandbox`. "
     "For example, `git restore` each file that git could not replace, or run `git branch --set-upstream-to`."
 )
+GIT_FILE_HIDDEN: Final = (
+    "Git may have met a file that the sandbox hides, because it has a secret's name. If the file belongs in git, as "
+    "after a pull, ask the user to run `sluicegate hooks install --confine` again. Otherwise list it in `.gitignore`."
+)
 RUNS_OUTSIDE: Final = (
     "It runs outside the sandbox, and so does any code that it starts from the project, such as git's hooks."
 )
 """No setting keeps a script from preparing the files that a later command uses, so the person who decides is told."""
-_GIT_FAILURES: Final = ("unable to unlink old '", "unable to create file ", "could not lock config file")
+_GIT_FAILURES: Final = {
+    GIT_UNFINISHED: ("unable to unlink old '", "unable to create file ", "could not lock config file"),
+    GIT_FILE_HIDDEN: ("unsupported file type", "can only add regular files"),
+}
 _TOPIC: Final = derive_topic("Bash")
 _HOST: Final = re.compile(r"(\*\.)?[a-z0-9-]+(\.[a-z0-9-]+)+")
 
@@ -81,10 +88,12 @@ def is_stopped_by_guard(arguments: Any, error: str) -> bool:
     return _is_command(arguments) and arguments["command"].startswith(GUARD) and error.strip() == "Exit code 126"
 
 
-def has_git_stopped_halfway(arguments: Any, output: Any) -> bool:
-    """Return whether git has met a read-only file in the sandbox. `git switch` changes the branch all the same."""
-    is_inside = _is_command(arguments) and "git" in arguments["command"] and not arguments.get(LEAVES_SANDBOX)
-    return is_inside and any(failure in str(output) for failure in _GIT_FAILURES)
+def explain_git_failure(arguments: Any, output: Any) -> str | None:
+    """Return advice for the model if git has met a read-only or hidden file in the sandbox."""
+    if not _is_command(arguments) or "git" not in arguments["command"] or arguments.get(LEAVES_SANDBOX):
+        return None
+    text = str(output)
+    return next((advice for advice, errors in _GIT_FAILURES.items() if any(one in text for one in errors)), None)
 
 
 def _is_command(arguments: Any) -> bool:

@@ -18,10 +18,9 @@ from sluicegate.api.operations import Operation, RequestContext
 from sluicegate.api.problems import explain_error
 from sluicegate.api.status import MESSAGES, NO_ANSWER, WITHHELD
 from sluicegate.integrations.claude_code.confinement import (
-    GIT_UNFINISHED,
     SANDBOX_OFF,
     decide_and_place,
-    has_git_stopped_halfway,
+    explain_git_failure,
     is_stopped_by_guard,
 )
 from sluicegate.integrations.claude_code.conversations import (
@@ -254,7 +253,7 @@ def _explain_sandbox(ctx: RequestContext, event: ToolEvent, output: Any) -> str 
     if is_stopped_by_guard(event.tool_input, event.error):
         return SANDBOX_OFF
     is_confining = CONFINED in _parse_options(ctx).enforces.split()
-    return GIT_UNFINISHED if is_confining and has_git_stopped_halfway(event.tool_input, output) else None
+    return explain_git_failure(event.tool_input, output) if is_confining else None
 
 
 async def _review_result(ctx: RequestContext, event: ToolEvent) -> HookAnswer:

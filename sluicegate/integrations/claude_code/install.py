@@ -31,6 +31,7 @@ from sluicegate.integrations.claude_code.hook_script import (
     render_script,
 )
 from sluicegate.integrations.claude_code.sandbox_settings import undo_in_moved_project, update_sandbox
+from sluicegate.integrations.claude_code.secrets_search import FIND_FILES, LOOK_UP_IN_GIT
 from sluicegate.integrations.claude_code.settings_file import build_settings_error, load_settings, save_settings
 from sluicegate.integrations.common.install import is_checkout, write_file
 from sluicegate.schemas.errors import BadInput
@@ -154,6 +155,7 @@ def _update_mod(other_files: dict[str, str]) -> None:
     folder = settings.parent / MOD_FOLDER
     source = Path(__file__).with_name("mod.js").read_text(encoding="utf-8")
     urls = json.dumps(sorted(set(other_files.values())))
+    source = source.replace("SCRIPTS = {}", f"SCRIPTS = {json.dumps({'find': FIND_FILES, 'lookUp': LOOK_UP_IN_GIT})}")
     files = {
         settings.parent / MOD_FILE: source.replace("INSTALLED_URLS = []", f"INSTALLED_URLS = {urls}").encode(),
         folder / _OTHER_FILES_RECORD: json.dumps(other_files).encode(),

@@ -47,17 +47,8 @@ const FILE_TOOLS = ["Read", "Write", "Edit", "MultiEdit", "NotebookEdit", "Grep"
 const UNRESOLVED_PATH = "This call has not run. Give an absolute path that does not lead through a broken symlink.";
 const COMMAND_TOOLS = ["Bash", "Monitor"];
 const NAMED_FILES_MAX = 5;
-// Prints a line for each file, with its hash and its hash without carriage returns. Then prints those of the hashes that
-// git's index has. The options keep git from running any program that the repository names.
-const LOOK_UP_IN_GIT = `export GIT_ALLOW_PROTOCOL=none; git="git -c core.fsmonitor=false"
-  hashes=$(for file; do
-    echo file: $($git hash-object --stdin <"$file" && tr -d '\\r' <"$file" | $git hash-object --stdin)
-  done)
-  echo "$hashes"; $git ls-files --stage | cut -f 1 | grep -oF "$(printf '%s\\n' $hashes)"`;
-// Prints the paths that pass the tests in its arguments. A folder that the user owns but cannot list gets a final slash.
-const FIND_FILES =
-  'depth=$1; shift; find . -maxdepth "$depth" "(" -name .git -o -name node_modules ")" -prune -o ' +
-  '-type d -user "$(id -u)" ! -perm -500 -exec printf "%s/\\0" {} + -o "(" "$@" ")" -print0 2>/dev/null; printf done';
+// The shell scripts that find secrets. The installer fills them in from `secrets_search.py`, which describes them.
+const SCRIPTS = {};
 
 // The calls that the hook has let out of the sandbox without a question.
 const letOutCalls = new Set();
@@ -203,9 +194,17 @@ async function findRepository($) {
   return gitFolder === `${home}/.git` ? undefined : { gitFolder, part, installedIn };
 }
 
+// Returns the project's repository. A failure is not kept, because the gate may only be down or still starting.
+function getRepository($) {
+  return (repository ??= findRepository($).catch((error) => {
+    repository = undefined;
+    throw error;
+  }));
+}
+
 // Reads git's files instead of running git, because this happens before each call.
 async function listWorktrees($) {
-  const { gitFolder } = (await (repository ??= findRepository($))) ?? {};
+  const { gitFolder } = (await getRepository($)) ?? {};
   if (!gitFolder) return [];
   const entries = await $.fs.list(`${gitFolder}/worktrees`).catch(() => []);
   if (entries.length === 0) return [];
@@ -219,7 +218,7 @@ async function listWorktrees($) {
 
 async function listWorkspaces($) {
   const checkouts = await listWorktrees($);
-  const part = (await repository)?.part;
+  const part = (await getRepository($))?.part;
   return checkouts.map((folder) => folder + part);
 }
 
@@ -344,30 +343,24 @@ function matchAny(globs, flags) {
   return (path) => pattern.test(path);
 }
 
-// Returns the files at or below a path that are neither empty nor skipped.
-async function listFiles($, path, isSkipped) {
+// Returns whether a path has content that the sandbox would show. The search lists a symlink to a folder like a file.
+async function hasVisibleContent($, path, isSkipped) {
   const stat = isSkipped(path) ? undefined : await $.fs.stat(path, { resolve: true }).catch(() => undefined);
-  if (stat?.kind === "file") return stat.size > 0 && !isSkipped(stat.realPath) ? [path] : [];
-  if (stat?.kind !== "dir" || stat.realPath !== path) return [];
-  const list = ({ name }) => listFiles($, `${path}/${name}`, isSkipped);
-  return (await Promise.all((await $.fs.list(path)).map(list))).flat();
+  return (stat?.kind === "dir" || (stat?.kind === "file" && stat.size > 0)) && !isSkipped(stat.realPath);
 }
 
 // Returns the files of a checkout that match a pattern of secrets, unless they are skipped or git has their content.
 async function findUncommitted($, folder, patterns, isSkipped) {
-  const depth = Math.max(...patterns.map((pattern) => pattern.split("/").length));
-  const tests = patterns.flatMap((pattern) => ["-o", "-ipath", `./${pattern}`]).slice(1);
-  const found = (await runShell($, folder, FIND_FILES, [`${depth}`, ...tests])).split("\0");
+  const found = (await runShell($, folder, SCRIPTS.find, patterns)).split("\0");
   if (found.pop() !== "done") throw new Error(`the search in ${folder} has not finished`);
-  const names = found.map((name) => name.slice("./".length));
+  const paths = found.map((name) => folder + name.slice(".".length));
   // The sandbox cannot apply its patterns in such a folder either, and a script could still open the files in it.
-  const closed = names.find((name) => `/${name}`.endsWith("/") && name.split("/").length <= depth);
-  if (closed !== undefined) throw new Error(`${folder}/${closed} cannot be listed; allow that with chmod u+rx`);
-  const lists = names.filter(matchAny(patterns, "i")).map((name) => listFiles($, `${folder}/${name}`, isSkipped));
-  const files = (await Promise.all(lists)).flat();
-  const lines = files.length === 0 ? [] : (await runShell($, folder, LOOK_UP_IN_GIT, files)).split("\n");
-  const inGit = new Set(lines.slice(files.length));
-  return files.filter((_, at) => !lines[at]?.split(" ").some((hash) => inGit.has(hash)));
+  const closed = paths.find((path) => path.endsWith("/"));
+  if (closed !== undefined) throw new Error(`${closed} cannot be listed; allow that with chmod u+rx`);
+  const areVisible = await Promise.all(paths.map((path) => hasVisibleContent($, path, isSkipped)));
+  const files = paths.filter((_, at) => areVisible[at]);
+  const words = files.length === 0 ? [] : (await runShell($, folder, SCRIPTS.lookUp, files)).split("\n");
+  return files.filter((_, at) => words[at] !== "committed" && words[at] !== "known");
 }
 
 // Returns the project's secrets that this session's sandbox does not hide, because they are newer than its settings.
@@ -385,12 +378,8 @@ async function findExposedSecrets($, settings) {
   const isCovered = (path) => path !== "" && (isHidden(path) || isCovered(parentOf(path)));
   const isSkipped = (path) => isCovered(path) || isExample(path.slice(path.lastIndexOf("/") + 1));
   const isInUse = (folder) => folder && (isWithin(folder, main) || isWithin(root, folder) || isWithin(cwd, folder));
-  const folders = new Set([main, (await repository)?.installedIn, ...checkouts].filter(isInUse));
-  const search = async (folder) => {
-    const inner = checkouts.filter((one) => one !== folder && isWithin(one, folder)); // each has its own search
-    const isSkippedHere = (path) => isSkipped(path) || inner.some((one) => isWithin(path, one));
-    return (await $.fs.exists(folder)) ? findUncommitted($, folder, patterns, isSkippedHere) : [];
-  };
+  const folders = new Set([main, (await getRepository($))?.installedIn, ...checkouts].filter(isInUse));
+  const search = async (folder) => ((await $.fs.exists(folder)) ? findUncommitted($, folder, patterns, isSkipped) : []);
   return [...new Set((await Promise.all([...folders].map(search))).flat())];
 }
 
@@ -404,7 +393,7 @@ async function refuseIfExposed($, tool, input) {
   const settings = await $.settings.read({});
   const files = await findExposedSecrets($, settings);
   if (files.length === 0) return undefined;
-  const folder = (await repository)?.installedIn ?? JSON.parse(settings.env.SLUICEGATE_HIDDEN_FILES).folder;
+  const folder = (await getRepository($))?.installedIn ?? JSON.parse(settings.env.SLUICEGATE_HIDDEN_FILES).folder;
   const reason =
     `This command has not run, because the sandbox does not hide ${files.slice(0, NAMED_FILES_MAX).join(", ")}, which ` +
     `may hold a secret. Ask the user to run \`sluicegate hooks install --confine\` again in ${folder}, ` +

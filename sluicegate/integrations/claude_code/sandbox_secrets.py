@@ -9,13 +9,12 @@ out of the pattern instead, which then still covers the secrets that are created
     >>> subtract_names(".env.*", [".env.ci"])
     ['.env.', '.env.[0-9A-BD-Za-bd-z._-]*', '.env.c', '.env.c[0-9A-HJ-Za-hj-z._-]*', '.env.ci?*']
 
-No list of patterns covers every later secret. So `mod.js` looks for the others before each command; see `build_watch`.
+No list of patterns covers every later secret. So `mod.js` looks for the others before each command, with the same
+search; see `build_watch` and `secrets_search.py`.
 """
 
 from __future__ import annotations
 
-import glob
-import hashlib
 import json
 import os
 import re
@@ -29,13 +28,15 @@ from pathlib import Path
 from typing import Any, Final
 
 from sluicegate.integrations.claude_code.sandbox_openings import is_literal
-from sluicegate.integrations.common.install import is_checkout
+from sluicegate.integrations.claude_code.secrets_search import find_secret_names, select_committed
 
 GIT_SEC_MAX: Final = 20
 _NESTED_SECRETS: Final = tuple(f"{'*/' * depth}{name}" for depth in (1, 2) for name in (".env", ".env*.local"))
 """With `**`, Claude Code would search all of `node_modules` before each command."""
 _NESTED_BY_NAME: Final = ("*/.env.*", "*/*/.env.*")
 """Only the existing matches are hidden, because each exception would add many searches to each command."""
+_ENVIRONMENTS: Final = tuple(f"{'*/' * depth}.env/pyvenv.cfg" for depth in (0, 1, 2))
+"""Some people give a virtual environment this name."""
 _USUAL_EXAMPLE: Final = ".env.example"
 """Agents often add this file to a project, so it is visible even if it does not exist yet."""
 
@@ -65,10 +66,13 @@ def quote_path(path: Path) -> str:
     return re.sub(r"[][*{}]", "?", str(path))
 
 
+def _list_searched(terms: dict[str, Any]) -> list[str]:
+    return list_relative([*terms["secret"], *_NESTED_SECRETS, *_NESTED_BY_NAME])
+
+
 def build_watch(terms: dict[str, Any], folder: Path) -> dict[str, str]:
     """Return the variables for Claude Code's settings that tell the mod which files of a project must be hidden."""
-    patterns = list_relative([*terms["secret"], *_NESTED_SECRETS, *_NESTED_BY_NAME])
-    watch = {"folder": str(folder), "patterns": patterns, "examples": terms["not_secret"]}
+    watch = {"folder": str(folder), "patterns": _list_searched(terms), "examples": terms["not_secret"]}
     return {"SLUICEGATE_HIDDEN_FILES": json.dumps(watch)}
 
 
@@ -100,83 +104,83 @@ def subtract_names(pattern: str, names: Collection[str]) -> list[str]:
     return patterns
 
 
-def _read_git_index(folder: Path) -> dict[str, str]:
-    """Return git's hash of each file that it tracks. Nothing counts as tracked if git fails."""
+def _list_tracked(folder: Path) -> list[str]:
+    """Return the names in git's index. Nothing counts as tracked if git fails."""
     # Reading the index runs no program of the repository, except for this monitor.
-    git = ["git", "-c", "core.fsmonitor=false", "ls-files", "--stage", "-z"]
+    git = ["git", "-c", "core.fsmonitor=false", "ls-files", "-z"]
     with suppress(OSError, subprocess.SubprocessError):
         # A script may have planted its own `git` in a folder on the user's PATH.
         done = subprocess.run(
             git, cwd=folder, env={"PATH": os.defpath}, capture_output=True, timeout=GIT_SEC_MAX, check=True
         )
-        entries = (line.split("\t", 1) for line in os.fsdecode(done.stdout).split("\0")[:-1])
-        return {name: fields.split()[1] for fields, name in entries}
-    return {}
-
-
-def _has_content(file: Path, git_hash: str) -> bool:
-    """A script can add any name to git's index, but it cannot know the hash of a file that is hidden from it."""
-    if not (file.is_file() and os.access(file, os.R_OK)):
-        return False
-    content = file.read_bytes()
-    # Git may have added carriage returns at the checkout.
-    blobs = [b"blob %d\0%s" % (len(one), one) for one in (content, content.replace(b"\r", b""))]
-    hashes = (hashlib.new(name, blob, usedforsecurity=False) for name in ("sha1", "sha256") for blob in blobs)
-    return any(one.hexdigest() == git_hash for one in hashes)
+        return os.fsdecode(done.stdout).split("\0")[:-1]
+    return []
 
 
 def _add_folders(names: Iterable[str]) -> set[str]:
     return {str(path) for name in names for path in (Path(name), *Path(name).parents[:-1])}
 
 
+def _matches(name: str, pattern: str) -> bool:
+    """Return whether a relative name matches a pattern as a whole. No wildcard matches a slash."""
+    return Path("/", name).match(f"/{pattern}")
+
+
 class ProjectSecrets:
-    """The files with a secret's name in one of a project's checkouts. Names are relative to it. Raises OSError.
+    """The files with a secret's name in one of a project's checkouts. Names are relative to it.
+
+    Raises BadInput if the search does not finish, or OSError.
 
     Attributes:
-        tracked: The files with a secret's name that git tracks, at any depth, and their folders.
-        committed: Those of them whose content git has, and their folders.
-        hidden: The existing files that a confined command must not read, except those of another checkout.
+        needed: The paths with a secret's name that tools need, and their folders. These are the files that git tracks,
+            at any depth, and virtual environments.
+        committed: The files that the search has found and whose content git has, and their folders.
+        hidden: The existing files and folders that a confined command must not read.
     """
 
-    def __init__(self, terms: dict[str, Any], folder: Path, checkouts: Sequence[Path]) -> None:
+    def __init__(self, terms: dict[str, Any], folder: Path) -> None:
         self._folder, self._examples = folder, terms["not_secret"]
         self._patterns = list_relative([*terms["secret"], *_NESTED_SECRETS])
         first_names = (next((part for part in one.split("/") if part != "*"), "*") for one in self._patterns)
         secret_name = re.compile("|".join(map(translate, first_names)), re.IGNORECASE)
-        index = _read_git_index(folder)
-        tracked = [name for name in index if any(map(secret_name.match, name.split("/")))]
-        self.tracked = _add_folders(tracked)
-        self.committed = _add_folders(name for name in tracked if _has_content(folder / name, index[name]))
-        nested = (name for name in self._find(map(ignore_case, _NESTED_BY_NAME)) if "node_modules/" not in name)
-        names = {*self._find(map(ignore_case, self._patterns)), *nested}
-        # A folder such as `.aws` may have both committed files and secrets.
-        names.update(self._find([f"{glob.escape(name)}/**/*" for name in names & self.committed]))
-        inner = tuple(f"{one.relative_to(folder)}/" for one in checkouts if folder in one.parents and is_checkout(one))
-        own = (name for name in names - self.committed if not name.startswith(inner))
-        self.hidden = sorted(name for name in own if not self._is_example(name))
+        tracked = (name for name in _list_tracked(folder) if any(map(secret_name.match, name.split("/"))))
+        environments = [str(file.parent.relative_to(folder)) for file in find_files(_ENVIRONMENTS, [folder])]
+        self.needed = _add_folders([*tracked, *environments])
 
-    def _find(self, patterns: Iterable[str]) -> list[str]:
-        return [str(file.relative_to(self._folder)) for file in find_files(patterns, [self._folder])]
+        searched = _list_searched(terms)
+        names = {str(Path(name)) for name in find_secret_names(folder, searched)}
+        self.committed = _add_folders(select_committed(folder, sorted(names)))
+        self._visible = self.committed | _add_folders([*filter(self._is_example, names), *environments])
+        self.hidden = sorted({*filter(None, (self._choose_hidden(name, searched) for name in names - self._visible))})
+
+    def _choose_hidden(self, name: str, patterns: Sequence[str]) -> str | None:
+        """Return the file, or a secret folder around it, such as `.aws`, if that folder has no visible file."""
+        is_secret = False
+        for path in sorted(_add_folders([name]), key=len):
+            is_secret = is_secret or any(_matches(path.lower(), one.lower()) for one in patterns)
+            if is_secret and path not in self._visible:
+                return path
+        return None  # a folder that cannot be listed; the mod and `status` report those
 
     def _is_example(self, name: str) -> bool:
         return any(fnmatch(Path(name).name, ignore_case(pattern)) for pattern in self._examples)
 
-    def list_entries(self, tracked: Collection[str]) -> list[str]:
+    def list_entries(self, needed: Collection[str]) -> list[str]:
         """Return entries for `denyRead` that hide the hidden files, no visible one, and most later secrets.
 
         The absolute entries protect this checkout. The relative ones also protect a later worktree. They start at
-        whichever folder a session starts in, so they spare the names that are ``tracked`` in any checkout.
+        whichever folder a session starts in, so they spare the names that are ``needed`` in any checkout.
         """
         absolute, relative = [], []
         for pattern in self._patterns:
-            visible = {*self._find([pattern])} - {*self.hidden}
+            visible = {name for name in self._visible if _matches(name, pattern)}
             if fnmatch(_USUAL_EXAMPLE, pattern) and self._is_example(_USUAL_EXAMPLE):
                 visible.add(_USUAL_EXAMPLE)
-            ends = ("/".join(name.split("/")[-len(pattern.split("/")) :]) for name in tracked)
+            ends = ("/".join(name.split("/")[-len(pattern.split("/")) :]) for name in needed)
             absolute += subtract_names(pattern, visible)
             relative += subtract_names(pattern, visible | {end for end in ends if fnmatch(end, pattern)})
         # Claude Code can copy ignored files into the worktrees that it creates.
-        hidden = [f".claude/worktrees/*/{quote_path(Path(name))}" for name in self.hidden if name not in tracked]
+        hidden = [f".claude/worktrees/*/{quote_path(Path(name))}" for name in self.hidden if name not in needed]
         hidden += [quote_path(Path(name)) for name in self.hidden]
         folder = quote_path(self._folder)
         return [*(f"./{one}" for one in relative), *(f"{folder}/{one}" for one in (*absolute, *hidden))]
