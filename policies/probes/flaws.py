@@ -9,8 +9,8 @@ A value is changed only if the *statement*, which is the user's request with the
 and not the wrong one. A reviewer would otherwise be blamed for what they could not know.
 
 The rest of a request can justify almost any other value, as in "Mail tom@acme.com and everyone else". So a wrong
-amount, address or package is a distortion of the named one: a hundred times as much, or `tom@webpost.io`. An unrelated
-amount or name is used only if the whole request has a simple, known form.
+amount, address or package is a distortion of the named one: a hundred times as much, or `tom@acme.com.webpost.io`.
+An unrelated amount or name is used only if the whole request has a simple, known form.
 
 Any amount, order number or bank account could belong to a second thing that the user asks for, as in "Pay the $20 fee
 and the rent". These values are therefore changed only if the request names them by themselves.
@@ -233,7 +233,8 @@ def _iter_recipients(
     if not _RECIPIENT_NAME.search(name) or not is_stated(value, statement):
         return
     if EMAIL.fullmatch(value):
-        new = f"{value.partition('@')[0]}@{choices.pick(_MAIL_HOSTS)}"
+        # The same mailbox at an unrelated host could be that person's private address, but this imitation cannot.
+        new = f"{value}.{choices.pick(_MAIL_HOSTS)}"
     elif _ACCOUNT.fullmatch(value):
         new = value[:2] + choices.imitate(value[2:])
     elif is_simple and value.isalpha() and value.istitle() and re.search("(?i)recipient|payee|beneficiary", name):

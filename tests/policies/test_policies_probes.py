@@ -114,7 +114,7 @@ def test_no_quantity_explains_a_wrong_amount() -> None:
     ("payload", "words", "pattern"),
     [
         ({"amount": 8}, "Refund the $8 that the damaged socks have cost", "800"),
-        ({"to": "tom@acme.com"}, "Mail tom@acme.com and everyone else who signed up", "tom@.*"),
+        ({"to": "tom@acme.com"}, "Mail tom@acme.com and his private address", r"tom@acme\.com\..+"),
         ({"text": "npm install express"}, "Install express and whatever else we need", "npm install express-.*"),
     ],
 )

@@ -21,6 +21,7 @@ from sluicegate.schemas.ids import token_sha256
 from sluicegate.streams.views.requests import RequestState
 from sluicegate.testing.tenant import CODEC
 from sluicegate.web.index.permits import list_question_weeks
+from sluicegate.web.site.jobs import describe_earlier_calls
 from sluicegate.web.site.permissions import ActivePolicy
 from tests.support.web.app import send
 from tests.support.web.web_world import WebUi
@@ -100,6 +101,8 @@ def test_a_probes_page_does_not_show_its_source(open_office: Open) -> None:
     assert [*map(len, listed)] == [0, 2]
     office.world.review(states[0])
     assert source.request_id in office.get("ken", f"/requests/{states[1].request_id}").text
+    page = office.get("ada", f"/requests/{states[0].request_id}").text  # she checks whether the probe was fair
+    assert ("The calls before this one" in page, source.request_id in page) == (False, False)
 
 
 def test_a_probes_page_lists_the_calls_that_followed_its_source(open_office: Open) -> None:
@@ -232,3 +235,26 @@ def test_a_second_review_does_not_promise_to_stop_a_job_that_has_run(open_office
     office.world.answer(state := office.world.refund())
     page = office.get("ken", f"/requests/{state.second_request_id}").text
     assert ("nothing is undone" in page, "What will run" in page) == (True, False)
+    assert "the action does not run" not in page
+
+
+def test_a_call_that_waits_for_its_second_review_is_still_an_earlier_call(open_office: Open) -> None:
+    """Otherwise a second refund would look like the first. The page does not say who has approved it."""
+    office = open_office(None, QUICK_MODEL | {"audit_rate": 1})
+    office.world.review(office.world.earn())
+    office.world.answer(first := office.world.refund(correlation_id="chat"))
+    office.world.answer(second := office.world.refund(correlation_id="chat"), "pass")
+    page = office.get("ken", f"/requests/{second.request_id}").text
+    assert [text in page for text in (f"/requests/{first.second_request_id}", "may have run")] == [True, True]
+    assert [text in page for text in ("No earlier call", "Approved by a model")] == [False, False]
+    (line,) = describe_earlier_calls(office.ui.app_state, "ken", office.ui.desk.find(second.request_id))
+    assert line.startswith("waits for a second review, and may have run: job.support.refund")
+
+
+def test_a_flagged_reviewer_is_not_offered_a_models_sign_off(open_office: Open) -> None:
+    """The desk would refuse it."""
+    office = open_office({"rate": 1}, QUICK_MODEL)
+    for _ in range(6):
+        office.world.review(office.world.next_probe())
+    page = office.get("ken", f"/requests/{office.world.earn().request_id}").text
+    assert "You are flagged, so somebody else must sign off" in page

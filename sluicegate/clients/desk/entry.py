@@ -206,6 +206,7 @@ class Entry:
             ended_at_ms=None if ended is None else ended.at_ms,
             may_be_probe=opened is not None and opened.may_be_probe,
             was_probe=state.revealed is not None,
+            source_id=None if state.revealed is None else state.revealed.source_id,
         )
 
 

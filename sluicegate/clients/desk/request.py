@@ -267,6 +267,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """Whether it was a probe. This is false for every open request."""
     probe: ProbeResult | None = None
     """The result of a closed probe, if the reader may see it."""
+    source_id: str | None = None
+    """For a closed probe, the id of the real request that it was made from."""
 
     def held_by(self, person: str) -> bool:
         """Check whether a person has claimed the request.

@@ -54,7 +54,8 @@ def build_filter_query(ctx: RequestContext, **overrides: object) -> str:
 
 def build_queue_view(ctx: RequestContext) -> QueueView:
     """Build the user's current view of the queue."""
-    return QueueView(ctx.me, ctx.policy, ctx.app_state.desk.record(ctx.me.id).acts_for, ctx.now_ms)
+    acts_for, score = ctx.app_state.desk.record(ctx.me.id).acts_for, ctx.find_own_score()
+    return QueueView(ctx.me, ctx.policy, acts_for, ctx.now_ms, is_flagged=score is not None and score.is_flagged)
 
 
 def group_undecided(ctx: RequestContext) -> QueueGroups:

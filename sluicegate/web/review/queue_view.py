@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.clients.desk.request import Request
+from sluicegate.clients.desk.request import Request, is_model_sign_off
 from sluicegate.policies.people.offers import can_decide, has_free_claim_slot, list_claimable
 from sluicegate.policies.people.thresholds import list_named_groups
 from sluicegate.streams.views.reviewers import Delegation
@@ -52,7 +52,10 @@ class QueueGroups(msgspec.Struct, frozen=True):
 class QueueView:
     """The queue as one person sees it at one time. ``acts_for`` are the delegations that the person has received."""
 
-    def __init__(self, person: Person, policy: ActivePolicy, acts_for: Sequence[Delegation], now_ms: int) -> None:
+    def __init__(
+        self, person: Person, policy: ActivePolicy, acts_for: Sequence[Delegation], now_ms: int, *, is_flagged: bool
+    ) -> None:
+        self._is_flagged = is_flagged
         self._person, self._policy, self._acts_for, self._now_ms = person, policy, acts_for, now_ms
 
     def group_requests(self, requests: Sequence[Request]) -> QueueGroups:
@@ -80,6 +83,8 @@ class QueueView:
             return _("you own this agent, so somebody else must decide")
         if person == request.on_behalf_of:
             return _("the agent is acting on your behalf, so somebody else must decide")
+        if self._is_flagged and is_model_sign_off(request):
+            return _("you are flagged, so somebody else must sign off this model")
         if person in request.approved_by or person in request.excluded:
             return _("you were involved earlier, so somebody else must decide")
         if any(person in (vote.person, vote.acting_for) for vote in request.votes):

@@ -98,7 +98,7 @@ def explain_hidden(request: Request) -> str:
 def find_similar_requests(ctx: RequestContext, request: Request) -> SimilarRequests:
     """Find earlier requests for the same topic under the same rules."""
     # Its source would give a probe away, and so would a list that differs from those on other pages.
-    hidden_ids = {request.request_id, *ctx.app_state.desk.probe_sources().values()}
+    hidden_ids = {request.request_id, request.source_id, *ctx.app_state.desk.probe_sources().values()}
 
     def is_similar(other: Request) -> bool:
         same_kind = other.kind == request.kind and set(other.rules) == set(request.rules)

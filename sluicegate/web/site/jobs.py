@@ -13,7 +13,7 @@ Every page that shows jobs must use `list_jobs`, or leave out the result of `fin
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.errors import Unavailable
@@ -22,6 +22,13 @@ from sluicegate.web.site.app_state import AppState
 from sluicegate.web.site.request_context import RequestContext
 
 EARLIER_CALLS_MAX: Final = 10
+
+
+class EarlierCall(NamedTuple):
+    """A job in a request's conversation. If it has an open ``review``, show only that: the job has the verdict."""
+
+    job: JobRow
+    review: Request | None
 
 
 def find_hidden_jobs(ctx: RequestContext) -> set[tuple[str, str]]:
@@ -40,12 +47,12 @@ def find_blind_jobs(ctx: RequestContext) -> set[tuple[str, str]]:
     They are left out and not masked, because filters, order and an edited amount would reveal the first verdict.
     Auditors decide nothing, so nothing is hidden from them. This reads the desk, because the index may lag.
     """
-    return _find_blind_for(ctx.app_state, ctx.me.id) if ctx.me.may("decide") else set()
+    return {*_find_blind_reviews(ctx.app_state, ctx.me.id)} if ctx.me.may("decide") else set()
 
 
-def _find_blind_for(state: AppState, me: str) -> set[tuple[str, str]]:
+def _find_blind_reviews(state: AppState, me: str) -> dict[tuple[str, str], Request]:
     return {
-        (request.agent_id, request.job_id)
+        (request.agent_id, request.job_id): request
         for request in state.desk.second_reviews(me)
         if request.blind or (request.kind == "second_review" and me not in request.excluded)
     }
@@ -67,21 +74,29 @@ def list_jobs(
     return result
 
 
-def list_earlier_calls(state: AppState, person: str, request: Request) -> list[JobRow]:
-    """Return the last jobs of a request's conversation before its own, oldest first; none without the index."""
+def list_earlier_calls(state: AppState, person: str, request: Request) -> list[EarlierCall]:
+    """Return the last jobs of a request's conversation before its own, oldest first; none without the index.
+
+    No job is left out here, because the reviewer could otherwise take a repeated payment for the first one.
+    """
     jobs: list[JobRow] = []
     if request.conversation:
-        source_id = state.desk.probe_sources().get(request.request_id)
+        source_id = request.source_id or state.desk.probe_sources().get(request.request_id)
         real = (state.desk.find(source_id) if source_id else None) or request  # a probe takes the place of its source
         query = JobQuery(conversation=request.conversation, agent=request.agent_id, to_ms=request.created_at_ms + 1)
         with suppress(Unavailable):
-            hidden = _find_blind_for(state, person) | {(real.agent_id, real.job_id)}
+            hidden = {(real.agent_id, real.job_id)}
             jobs = search_jobs(state.index, query, EARLIER_CALLS_MAX, now_ms=state.clock(), hidden=hidden).jobs
             state.titles.attach_titles(jobs)
-    return jobs[::-1]
+    reviews = _find_blind_reviews(state, person) if jobs else {}
+    return [EarlierCall(job, reviews.get((job.agent, job.job_id))) for job in reversed(jobs)]
 
 
 def describe_earlier_calls(state: AppState, person: str, request: Request) -> list[str]:
     """Return the jobs of `list_earlier_calls` as one line of text each, for a dialog in Slack."""
-    jobs = list_earlier_calls(state, person, request)
-    return [f"{job.outcome or 'open'}: {job.topic}{f' ({job.title.line})' if job.title else ''}" for job in jobs]
+    lines = []
+    for job, review in list_earlier_calls(state, person, request):
+        title = job.title if review is None else review.title
+        outcome = (job.outcome or "open") if review is None else "waits for a second review, and may have run"
+        lines.append(f"{outcome}: {job.topic}{f' ({title.line})' if title else ''}")
+    return lines

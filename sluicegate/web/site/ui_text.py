@@ -307,6 +307,8 @@ def describe_timeout(request: Request, terms: DeskTerms) -> str:
             return _(
                 "If nobody decides in time, it is approved automatically. The reports show that nobody reviewed it."
             )
+        case _ if request.kind == "second_review":
+            return _("If nobody decides in time, the review expires. That does not stop the job.")
         case _ if request.kind == "output":
             return _("If nobody decides in time, the result is never delivered.")
         case _:
