@@ -35,7 +35,7 @@ from tests.support.project_sources import CORPUS, ROOT
 RELEASED_LOGS: Final = CORPUS / "released"
 DETECTOR_FILES: Final = (
     *("policies/calls/*.py", "policies/programs/*.yaml", "policies/output/*.py", "policies/detectors/*.yaml"),
-    "processors/outputs/content_review.py",
+    *("processors/outputs/content_review.py", "policies/probes/flaws.py", "policies/probes/disguise.py"),
 )
 
 
@@ -107,7 +107,7 @@ def verify_logs(folder: Path) -> dict[str, Reports]:
 
 
 def compute_detectors_digest() -> str:
-    """Hash the code and the tables that read payloads and outputs."""
+    """Hash the code and the tables that read payloads and outputs, or that change them into probes."""
     paths = sorted(path for pattern in DETECTOR_FILES for path in ROOT.glob(pattern))
     return hashlib.sha256(b"".join(path.read_bytes() for path in paths)).hexdigest()
 
