@@ -247,7 +247,8 @@ def test_a_call_that_waits_for_its_second_review_is_still_an_earlier_call(open_o
     page = office.get("ken", f"/requests/{second.request_id}").text
     assert [text in page for text in (f"/requests/{first.second_request_id}", "may have run")] == [True, True]
     assert [text in page for text in ("No earlier call", "Approved by a model")] == [False, False]
-    (line,) = describe_earlier_calls(office.ui.app_state, "ken", office.ui.desk.find(second.request_id))
+    (request,) = (one for one in office.ui.desk.requests() if one.request_id == second.request_id)
+    (line,) = describe_earlier_calls(office.ui.app_state, "ken", request)
     assert line.startswith("waits for a second review, and may have run: job.support.refund")
 
 
