@@ -265,8 +265,9 @@ def test_no_command_runs_while_a_later_secret_is_readable(
     assert ("plain-word" in model.results[0], "chmod u+rx" in model.results[1]) == (True, True), model.results
     assert ([name for name in later if name not in model.results[2]], "stored-word" in model.read) == ([], False)
     assert main(install) == 0
-    model, _ = claude(Path.cwd(), variables, bash("mkdir b && mv a b"), spy, flags=flags)
-    assert model.results[1] == "./ca.pem:plain-word", model.results
+    odd_name = user_runs(r"mkdir $(printf '\377'); echo stored-word >$(printf '\377')/.env.production")
+    model, _ = claude(Path.cwd(), variables, bash("mkdir b && mv a b"), spy, odd_name, spy, flags=flags)
+    assert (model.results[1], "rename it" in model.results[2]) == ("./ca.pem:plain-word", True), model.results
 
 
 @pytest.mark.kafka

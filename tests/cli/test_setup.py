@@ -33,6 +33,7 @@ from sluicegate.integrations.common.hook_script import BLOCKED
 from sluicegate.integrations.common.install import get_own_file, write_file
 from sluicegate.integrations.common.own_gate import get_path
 from sluicegate.integrations.installations import Hooks, list_all_hooks
+from sluicegate.schemas.errors import BadInput
 from tests.support.adapters.claude_code import NODE_MODULES, claude
 from tests.support.adapters.claude_code_project import MANAGED
 from tests.support.adapters.coding_agents import load_driver, make_home, run_agent
@@ -389,13 +390,39 @@ def test_status_reports_a_file_that_is_wrongly_hidden_or_visible(cli: Cli, confi
     subprocess.run(["git", "init", "-q"], check=True)
     for command, problem in {
         "touch ca.pem; git add ca.pem": "git tracks",
-        "touch key.pem": "could read",
-        "echo a-key >ca.pem": "could read",
+        "echo a-key >key.pem": "could read",
+        "echo another-key >ca.pem": "could read",
     }.items():
         confine_here()
         assert cli("status").code == 0
         subprocess.run(["sh", "-c", command], check=True)
         assert problem in cli("status").out
+
+
+@pytest.mark.kafka
+def test_a_linked_secret_stays_hidden_without_its_link(home: Path, confine_here: Callable[[], None]) -> None:
+    """A script can delete the link, and then read the file under its real name."""
+    write_file(real := home / "vault/shop", b"a-key")
+    Path(".env").symlink_to(real)
+    for _ in ("with the link", "without it"):
+        confine_here()
+        hidden = json.loads((home / ".claude/settings.json").read_text())["sandbox"]["filesystem"]["denyRead"]
+        assert str(real) in hidden
+        Path(".env").unlink(missing_ok=True)
+
+
+@pytest.mark.kafka
+def test_status_tells_a_moved_file_from_a_later_problem(cli: Cli, confine_here: Callable[[], None]) -> None:
+    """Git has the content of the moved file. The sandbox would hide the environment, and cannot hide the odd name."""
+    subprocess.run(["sh", "-ec", "git init -q; mkdir a; echo a >a/.env.test; git add a"], check=True)
+    confine_here()
+    Path("a").rename("b")
+    assert cli("status").code == 0
+    write_file(Path("b/c/.env/pyvenv.cfg"), b"")
+    assert "hides the virtual environment" in cli("status").out
+    write_file(Path(os.fsdecode(b"\xff/.env")), b"a-key")
+    with pytest.raises(BadInput, match="is not valid UTF-8; rename it"):
+        confine_here()
 
 
 @pytest.mark.kafka

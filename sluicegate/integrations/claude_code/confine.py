@@ -45,6 +45,7 @@ from sluicegate.integrations.claude_code.sandbox_settings import (
     is_turned_on_by_user,
     read_confinement,
 )
+from sluicegate.integrations.claude_code.secrets_search import look_up_in_git
 from sluicegate.integrations.claude_code.settings_file import load_settings
 from sluicegate.integrations.common.install import get_own_file, is_checkout
 from sluicegate.schemas.constraints import CONFINED
@@ -255,17 +256,29 @@ def _add_constraints(enforces: Iterable[str], folder: Path, settings: Path | Non
     return [*others, CONFINED, *[ALWAYS_CONFINED] * _has_own_sandbox(folder, settings)]
 
 
+def _list_linked_secrets(terms: dict[str, Any], folders: Sequence[Path], earlier: Iterable[str]) -> list[str]:
+    """Return the real paths of the secrets that are behind a symlink, or were at an ``earlier`` installation.
+
+    A script may have deleted the link since. A file that the project has in git is left out, because git needs it.
+    """
+    targets = {*earlier, *(real for one in folders for real in ProjectSecrets(terms, one).list_link_targets())}
+    existing = sorted(filter(os.path.exists, targets))
+    in_git = look_up_in_git(Path("/"), existing)
+    return [one for one in existing if in_git[one] != "committed" or not any(map(Path(one).is_relative_to, folders))]
+
+
 def _turn_on_sandbox(terms: dict[str, Any], folder: Path, settings: Path | None) -> None:
     """Write the sandbox's settings for hooks that are installed already. ``settings`` is the file of `--settings`."""
     folders = _list_project_folders(folder)
     shared = build_shared_entries(terms, folders)
     own = build_project_entries(terms, folders, is_local=settings is None)
-    programs = _list_program_folders(folders)
+    programs, users = _list_program_folders(folders), install.locate_user_files()[0]
+    earlier = read_confinement(settings or users, users.parent, "" if settings else str(folder)) or {}
+    linked = _list_linked_secrets(terms, folders, earlier.get("linked", ()))
+    add_entries(shared, {"sandbox": {"filesystem": {"denyRead": [quote_path(Path(one)) for one in linked]}}})
     if settings is None:
         # An earlier install may have run in a shell with another PATH.
-        users = install.locate_user_files()[0]
-        earlier = (read_confinement(users, users.parent, str(folder)) or {}).get("programs", ())
-        programs += [one for one in earlier if one not in programs and Path(one).is_dir()]
+        programs += [one for one in earlier.get("programs", ()) if one not in programs and Path(one).is_dir()]
         add_entries(own, {"sandbox": {"filesystem": {"denyWrite": programs}}})
         name, local = str(folder), {str(_locate_local_settings(folder)): own}
     else:
@@ -276,7 +289,7 @@ def _turn_on_sandbox(terms: dict[str, Any], folder: Path, settings: Path | None)
     if settings is None:
         listed = _run_hook_script("ListSettings", folder).stdout.splitlines()
         confinement["accepted_settings"] = [os.fsdecode(line.partition(b" ")[0]) for line in listed]
-    install.sync_sandbox(settings, {name: confinement | {"programs": programs}})
+    install.sync_sandbox(settings, {name: confinement | {"programs": programs, "linked": linked}})
 
 
 def is_confined(project: Project) -> bool:

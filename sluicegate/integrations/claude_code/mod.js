@@ -357,6 +357,9 @@ async function findUncommitted($, folder, patterns, isSkipped) {
   // The sandbox cannot apply its patterns in such a folder either, and a script could still open the files in it.
   const closed = paths.find((path) => path.endsWith("/"));
   if (closed !== undefined) throw new Error(`${closed} cannot be listed; allow that with chmod u+rx`);
+  // Claude Code decodes such a name with a replacement character, so neither this mod nor the sandbox finds the file.
+  const odd = paths.find((path) => path.includes("\uFFFD"));
+  if (odd !== undefined) throw new Error(`the name ${odd} is not valid UTF-8; rename it`);
   const areVisible = await Promise.all(paths.map((path) => hasVisibleContent($, path, isSkipped)));
   const files = paths.filter((_, at) => areVisible[at]);
   const words = files.length === 0 ? [] : (await runShell($, folder, SCRIPTS.lookUp, files)).split("\n");

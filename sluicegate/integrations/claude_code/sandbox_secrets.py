@@ -28,7 +28,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from sluicegate.integrations.claude_code.sandbox_openings import is_literal
-from sluicegate.integrations.claude_code.secrets_search import find_secret_names, select_committed
+from sluicegate.integrations.claude_code.secrets_search import find_secret_names, look_up_in_git
+from sluicegate.schemas.errors import BadInput
 
 GIT_SEC_MAX: Final = 20
 _NESTED_SECRETS: Final = tuple(f"{'*/' * depth}{name}" for depth in (1, 2) for name in (".env", ".env*.local"))
@@ -129,7 +130,7 @@ def _matches(name: str, pattern: str) -> bool:
 class ProjectSecrets:
     """The files with a secret's name in one of a project's checkouts. Names are relative to it.
 
-    Raises BadInput if the search does not finish, or OSError.
+    Raises BadInput if the search does not finish or a secret cannot be hidden, or OSError.
 
     Attributes:
         needed: The paths with a secret's name that tools need, and their folders. These are the files that git tracks,
@@ -144,14 +145,23 @@ class ProjectSecrets:
         first_names = (next((part for part in one.split("/") if part != "*"), "*") for one in self._patterns)
         secret_name = re.compile("|".join(map(translate, first_names)), re.IGNORECASE)
         tracked = (name for name in _list_tracked(folder) if any(map(secret_name.match, name.split("/"))))
-        environments = [str(file.parent.relative_to(folder)) for file in find_files(_ENVIRONMENTS, [folder])]
-        self.needed = _add_folders([*tracked, *environments])
+        self._environments = [str(file.parent.relative_to(folder)) for file in find_files(_ENVIRONMENTS, [folder])]
+        self.needed = _add_folders([*tracked, *self._environments])
 
         searched = _list_searched(terms)
         names = {str(Path(name)) for name in find_secret_names(folder, searched)}
-        self.committed = _add_folders(select_committed(folder, sorted(names)))
-        self._visible = self.committed | _add_folders([*filter(self._is_example, names), *environments])
+        self._in_git = look_up_in_git(folder, sorted(names))
+        self.committed = _add_folders(name for name, word in self._in_git.items() if word == "committed")
+        self._visible = self.committed | _add_folders([*filter(self._is_example, names), *self._environments])
         self.hidden = sorted({*filter(None, (self._choose_hidden(name, searched) for name in names - self._visible))})
+        for name in self.hidden:
+            if os.fsencode(name).decode(errors="replace") != name:
+                raise BadInput(f"the sandbox cannot hide {str(folder / name)!a}, which is not valid UTF-8; rename it")
+
+    def list_link_targets(self) -> list[str]:
+        """Return the real paths of hidden files that are behind a symlink. A script could delete such a link."""
+        top = self._folder.resolve()
+        return [real for name in self.hidden if (real := os.path.realpath(top / name)) != str(top / name)]
 
     def _choose_hidden(self, name: str, patterns: Sequence[str]) -> str | None:
         """Return the file, or a secret folder around it, such as `.aws`, if that folder has no visible file."""
@@ -195,8 +205,10 @@ class ProjectSecrets:
             return str(path) in entries or any(map(Path("/", name).match, relative)) or any(map(path.match, absolute))
 
         for name in self.hidden:
-            if not is_covered(name):
+            if not is_covered(name) and self._in_git.get(name) != "known":
                 return f"a confined script could read `{self._folder / name}`"
         for name in filter(is_covered, sorted(self.committed)):
             return f"git tracks `{self._folder / name}`, which the sandbox hides, so `git diff` would fail"
+        for name in filter(is_covered, self._environments):
+            return f"the sandbox hides the virtual environment `{self._folder / name}`"
         return None

@@ -86,7 +86,7 @@ def find_secret_names(folder: Path, patterns: Sequence[str]) -> list[str]:
     return sorted(name.removeprefix("./") for name in _run(FIND_FILES, folder, patterns).split("\0")[:-1])
 
 
-def select_committed(folder: Path, names: Sequence[str]) -> list[str]:
-    """Return the names of those files that git has as they are. Raises BadInput if git does not finish, or OSError."""
+def look_up_in_git(folder: Path, names: Sequence[str]) -> dict[str, str]:
+    """Return the word of `LOOK_UP_IN_GIT` for each name. Raises BadInput if git does not finish, or OSError."""
     words = _run(LOOK_UP_IN_GIT, folder, [str(folder / name) for name in names]).split()
-    return [name for name, word in zip(names, words, strict=True) if word == "committed"]
+    return dict(zip(names, words, strict=True))
