@@ -95,11 +95,12 @@ class PendingDeletion(msgspec.Struct):
 
 
 class ExpiringEntry(msgspec.Struct):
-    """Only the ``forget_at_ms`` of an entry. Any entry that expires can be decoded as this class."""
+    """Only the ``forget_at_ms`` of an entry. An entry that is stored as an array has that field last."""
 
     forget_at_ms: int = 0
 
 
+_EXPIRY_DECODER: Final = msgspec.msgpack.Decoder(ExpiringEntry | list[Any])
 ENTRY_RETENTION_MS: Final = 2 * STALE_AFTER_MS
 """How long a finished entry is kept: twice the staleness limit, so that no signed record can be used twice."""
 DELETES_PER_ENQUEUE: Final = 2
@@ -262,13 +263,20 @@ class StepContext(Generic[C_co]):
                 break
             self.delete(f"{queue}/{begin}")
             begin += 1
-            entry = self.get(head.name, ExpiringEntry)
-            if entry is not None and entry.forget_at_ms == head.forget_at_ms:
+            forget_at_ms = self._read_forget_at_ms(head.name)
+            if forget_at_ms == head.forget_at_ms:
                 self.delete(head.name)
-            elif entry is not None and requeue_updated:
-                self.put(f"{queue}/{end}", PendingDeletion(head.name, entry.forget_at_ms))
+            elif forget_at_ms is not None and requeue_updated:
+                self.put(f"{queue}/{end}", PendingDeletion(head.name, forget_at_ms))
                 end += 1
         return begin, end
+
+    def _read_forget_at_ms(self, name: str) -> int | None:
+        """Return when an entry of any class expires, or None if it is gone."""
+        if (raw := self._store.get(name)) is None:
+            return None
+        entry = _EXPIRY_DECODER.decode(raw)
+        return entry.forget_at_ms if isinstance(entry, ExpiringEntry) else int(entry[-1])
 
     def build_journal_fields(self) -> JournalFields:
         """Return the fields that all journal events share, except the sequence number."""

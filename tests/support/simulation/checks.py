@@ -128,6 +128,8 @@ class Checks:
             case ev.DeadLetter(cause=cause):
                 is_garbage = (cause.topic, cause.partition, cause.offset) in self._truth.garbage
                 require(is_garbage, "no honest input is a dead letter", f"{event.application}: {event.message}")
+            case ev.Refused(code="step_failed"):
+                require(False, "no step fails", event.message)
             case ev.Withdrawal():
                 self._withdrawals[get_position(record)] = event
             case ev.ApprovalRequest():
