@@ -125,7 +125,8 @@ def fetch(client: str, package: str) -> Path:
             source = Path(json.loads(run("go", "mod", "download", "-json", package))["Dir"])
         elif client == "npm":
             archive = run("npm", "pack", "--silent", "--ignore-scripts", package).decode().strip()
-            shutil.unpack_archive(work / archive, source, filter="data")
+            source.mkdir()
+            run("tar", "-xzf", archive, "-C", str(source))  # Debian's Python 3.11.2 has no safe filter for tar files
         elif client == "cargo":
             run("cargo", "info", "--quiet", package)
             home = Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo"))
