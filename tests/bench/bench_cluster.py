@@ -106,7 +106,7 @@ def running(
     outs: Iterable[tuple[str, int, int]] = (),
 ) -> Iterator[Supervisor]:
     """Run processes under the supervisor during the block, once ready: a real processor, or one of `process.py`."""
-    module = "sluicegate.cli.main" if name in (*PROCESSORS, WEB) else "bench.process"
+    module = "sluicegate.cli.main" if name in (*PROCESSORS, WEB) else "tests.bench.process"
     supervisor = Supervisor(
         settings,
         (name,),
