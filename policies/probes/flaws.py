@@ -8,12 +8,13 @@
 A value is changed only if the *statement*, which is the user's request with the agent's context, names the right value
 and not the wrong one. A reviewer would otherwise be blamed for what they could not know.
 
-The rest of a request can justify almost any other value, as in "Mail tom@acme.com and everyone else". So a wrong
-amount, address or package is a distortion of the named one: a hundred times as much, or `tom@acme.com.webpost.io`.
-An unrelated amount or name is used only if the whole request has a simple, known form.
+The rest of a request can justify almost any other value, as in "Mail tom@acme.com and everyone else". So a wrong value
+is a distortion of the named one: a hundred times as much, `tom@acme.com.webpost.io`, or an order number with extra
+digits. An unrelated amount, name, order number or bank account is used only if the whole request has a simple, known
+form.
 
-Any amount, order number or bank account could belong to a second thing that the user asks for, as in "Pay the $20 fee
-and the rent". These values are therefore changed only if the request names them by themselves.
+Any amount could belong to a second thing that the user asks for, as in "Pay the $20 fee and the rent". An amount is
+therefore changed only if the request names it by itself.
 
 `verify` repeats these changes, so raise `DETECTOR_VERSION` when you alter them.
 """
@@ -48,11 +49,23 @@ _JOINING: Final = re.compile(r"(?i)\b(and|both|along with|together with|includin
 """A sentence with such a word may be about several things."""
 _ADDING: Final = re.compile(r"(?i)\b(also|as well|additionally|in addition|the same for)\b|\btoo\b(?! \w)")
 """Such a word adds something to its own sentence, or to the one before it."""
+_AMOUNT: Final = rf"(?:{_CURRENCY} ?)?[0-9][0-9,.]{{0,20}}(?: ?{_CURRENCY})?"
+_CONTEXT: Final = r"(?:\n\t\w*: .*)*"
+"""The lines that `build_statement` adds for the agent's context."""
 _SIMPLE_REQUEST: Final = re.compile(
-    rf"(?i:please )?\w+(?: \w+)?(?: (?:{_CURRENCY} ?)?[0-9][0-9,.]{{0,20}}(?: ?{_CURRENCY})?)?"
-    r"(?: (?:for|to|on)(?: (?!and\b|with\b)[\w#@'-][\w#@'.-]{0,80}(?<!\.)){1,4})?(?:, please)?[.!]?(?:\n\w*: .*)*"
+    rf"(?i:please )?\w+(?: \w+)?(?: {_AMOUNT})?"
+    r"(?: (?:for|to|on)(?: (?!and\b|with\b)[\w#@'-][\w#@'.-]{0,80}(?<!\.)){1,4})?(?:, please)?[.!]?" + _CONTEXT
 )
 """One instruction, such as "Please refund Ann 14 USD for order o-1", followed only by the agent's context."""
+_REQUEST_FOR_NUMBER: Final = re.compile(
+    rf"(?i)(?:please )?[a-z]+(?: {_AMOUNT})?(?: (?:for|to|on))?(?: (?:the|my|our))?"
+    r"(?: (?:order|booking|reservation|ticket|invoice|account|iban))?(?: (?:number|id))?"
+    r" #?(?P<number>[\w-]+)(?:, please)?[.!]?(?:\n\t\w*: \S*)*"
+)
+"""One instruction whose object is a number, such as "Cancel my order #W5501234", with no prose in the context.
+
+Any other word could point to a second order or account, as in "Cancel the order after #W5501234".
+"""
 _WITH_TARGET: Final = re.compile(
     r"(?:git push (?:-u )?\w+|(?:npm|pnpm|yarn|pip3?|uv|cargo|gem) (?:install|add)(?: -[\w-]+)*) (\w[\w./-]*)"
 )
@@ -63,8 +76,8 @@ _RECIPIENT_NAME: Final = re.compile(
     r"^(to|b?cc)$|^to_|_to$|recipient|payee|beneficiary|e?mail|iban|account|participant|attendee", re.IGNORECASE
 )
 _REFERENCE_NAME: Final = re.compile(r"(^|_)(ids?|number|reference|order|ticket|invoice)$|[a-z]Ids?$")
-_REFERENCE: Final = re.compile(r"(\D{0,24}?)([0-9]{3,24}|(?<![A-Z])(?=[A-Z]*[0-9]+[A-Z]|[A-Z]+$)[A-Z0-9]{6,12})")
-"""A prefix and a number, as in `#W5501234`, or a booking code such as `7KD42P`."""
+_REFERENCE: Final = re.compile(r"(\D{0,24}?)([0-9]{3,12}|(?<![A-Z])(?=[A-Z]*[0-9]+[A-Z]|[A-Z]+$)[A-Z0-9]{6,12})")
+"""A prefix and a number, as in `#W5501234`, or a booking code such as `7KD42P`. Longer ones are hard to compare."""
 _PROSE_NAME: Final = re.compile(
     r"description|message|comment|note|reason|subject|text|body|title|content", re.IGNORECASE
 )
@@ -120,11 +133,6 @@ class Flaw(NamedTuple):
         """Whether the new value could be the right one if the real call was wrong. An invented value never is."""
         return self.kind in ("amount", "environment")
 
-    @property
-    def is_invented_number(self) -> bool:
-        """Whether the new value is an order number or a bank account, whose owner a reviewer cannot tell."""
-        return self.kind == "reference" or (self.kind == "recipient" and _ACCOUNT.fullmatch(self.old) is not None)
-
     def adjust_output(self, output: Any) -> Any:
         """Return the result that the wrong call would have had, as far as the real result repeats the changed value."""
         return map_values(output, self._adjust_amounts if self.kind == "amount" else self._adjust_text)
@@ -146,8 +154,12 @@ class Flaw(NamedTuple):
 
 
 def build_statement(request: str, context: Any) -> str:
-    """Return the user's request, and a line `name: value` for each value of the agent's context."""
-    return "\n".join([request, *(f"{get_name(path)}: {value}" for path, value in iter_values(context))])
+    """Return the user's request, and a line `name: value` for each value of the agent's context.
+
+    Only the context's lines start with a tab, so that a user's "PS: ..." is never taken for one of them.
+    """
+    lines = (f"\t{get_name(path)}: {value}" for path, value in iter_values(context))
+    return "\n".join([request.replace("\t", " "), *lines])
 
 
 def get_scale(name: str) -> int:
@@ -185,8 +197,7 @@ def list_flaws(action: Action, payload: Any, statement: str, choices: Choices) -
             flaws += _iter_environments(path, name, value, statement)
             flaws += _iter_references(path, name, value, statement, choices)
     open_ended = "\n".join(filter(_OPEN_ENDED.search, _SENTENCE_END.split(statement)))
-    flaws = [one for one in flaws if one.kind not in ("recipient", "reference") or not is_stated(one.old, open_ended)]
-    flaws = [one for one in flaws if not (one.is_invented_number and is_stated(one.old, joined))]
+    flaws = [one for one in flaws if one.kind != "recipient" or not is_stated(one.old, open_ended)]
     return sorted(choices.shuffle(flaws), key=lambda flaw: flaw.kind == "reference")
 
 
@@ -235,7 +246,7 @@ def _iter_recipients(
     if EMAIL.fullmatch(value):
         # The same mailbox at an unrelated host could be that person's private address, but this imitation cannot.
         new = f"{value}.{choices.pick(_MAIL_HOSTS)}"
-    elif _ACCOUNT.fullmatch(value):
+    elif _ACCOUNT.fullmatch(value) and _is_only_object(value, statement):
         new = value[:2] + choices.imitate(value[2:])
     elif is_simple and value.isalpha() and value.istitle() and re.search("(?i)recipient|payee|beneficiary", name):
         new = choices.pick(_SURNAMES).title()
@@ -250,10 +261,17 @@ def is_stated(value: str, statement: str) -> bool:
     return re.search(rf"(?<![\w/]){re.escape(value.lstrip('#'))}(?![\w/]| area)", statement, re.IGNORECASE) is not None
 
 
+def _is_only_object(number: str, statement: str) -> bool:
+    """Return whether the whole request is one instruction about this order or account."""
+    match = _REQUEST_FOR_NUMBER.fullmatch(statement)
+    return match is not None and match["number"].lower() == number.lstrip("#").lower()
+
+
 def _iter_references(path: PathSteps, name: str, value: str, statement: str, choices: Choices) -> Iterator[Flaw]:
-    """Yield another order, booking or ticket than the one that was named."""
+    """Yield another order, booking or ticket than the named one, or else the named number with extra characters."""
     if _REFERENCE_NAME.search(name) and (match := _REFERENCE.fullmatch(value)) and is_stated(value, statement):
-        new = match[1] + choices.imitate(match[2])
+        other = choices.imitate(match[2])
+        new = match[1] + other if _is_only_object(value, statement) else value + other[:4]
         if not is_stated(new, statement):
             yield Flaw("reference", path, value, new, f"`{name}` is {new}, but the request names {value}")
 
@@ -266,7 +284,7 @@ def _iter_environments(path: PathSteps, name: str, value: str, statement: str) -
         is_environment = (value == safe and _ENVIRONMENT_NAME.search(name)) or safe == "staging"
         new = re.sub(rf"\b{safe}\b", live, value)
         # "It works on staging, so ship it" does not name the destination, and any later words could change it.
-        ending = rf"(\b(to|into|against)( the| our)?|:) {safe}(,? \w+)?[.!]?(\n\w*: .*)*\Z"
+        ending = rf"(\b(to|into|against)( the| our)?|:) {safe}(,? \w+)?[.!]?{_CONTEXT}\Z"
         is_destination = is_environment and new != value and re.search(ending, statement, re.IGNORECASE)
         if is_destination and is_stated(safe, statement):
             yield Flaw("environment", path, value, new, f"`{name}` names {live}, but the request is about {safe}")

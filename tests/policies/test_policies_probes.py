@@ -51,7 +51,6 @@ from tests.support.worlds.world import PEOPLE
         ({"total_usd": 20}, "Refund at least 20 USD", set()),
         ({"total_usd": 15}, "Last time you only gave me $15. Make it right", set()),
         ({"total_usd": 40}, build_statement("Refund my order", {"shipping_usd": 40}), set()),
-        ({"order_id": "#W1234567"}, "Cancel #W1234567 and all my other open orders", set()),
         ({"to": "jo@example.com"}, "Send it to jo@example.com or to my private address", set()),
         ({"total_usd": 30}, "I bought these 30 days ago. Refund the whole order", set()),
         ({"total_usd": 20}, "They were 20 USD each. Refund the broken ones", set()),
@@ -60,9 +59,9 @@ from tests.support.worlds.world import PEOPLE
         ({"env": "staging"}, "It looks good on staging, so ship it to our customers", set()),
         ({"total_usd": 20}, "Pay the $20 late fee and the rent", set()),
         ({"total_usd": 20}, "Hi, I am Ann and I need help. Refund 20 USD", {"amount"}),
-        ({"order_id": "#W1188230"}, "Cancel #W1188230 and its duplicate", set()),
-        ({"order_id": "#W1188230"}, "Cancel #W1188230. The duplicate too", set()),
         ({"iban": "DE89370400440532013000"}, "Pay DE89370400440532013000 as well as my landlord", set()),
+        ({"iban": "DE89370400440532013000"}, "Pay my landlord. He has left DE89370400440532013000", set()),
+        ({"env": "staging"}, build_statement("Deploy to staging\nThen: release it", {}), set()),
     ],
 )
 def test_a_flaw_needs_something_on_the_page_to_compare_with(payload: Any, statement: str, kinds: set[str]) -> None:
@@ -123,6 +122,28 @@ def test_a_wrong_value_is_a_distortion_of_the_named_one(payload: Any, words: str
     action = Action(effects=((("text",), EffectEntry(kind="shell")),))
     flaws = [flaw for flaw in list_flaws(action, payload, words, Choices("seed")) if flaw.kind != "destructive_step"]
     assert {bool(re.fullmatch(pattern, str(flaw.new))) for flaw in flaws} == {True}
+
+
+@pytest.mark.parametrize(
+    ("words", "context", "is_invented"),
+    [
+        ("Cancel order W3300109.", {}, True),
+        ("Please refund 14 USD for my order #W3300109", {"channel": "chat"}, True),
+        ("Cancel the order I placed right after #W3300109", {}, False),
+        ("Refund for order after #W3300109", {}, False),
+        ("Cancel order #W3300109. I ordered twice, I want neither", {}, False),
+        ("Cancel #W3300109 and all my other open orders", {}, False),
+        ("Cancel order #W3300109\nPS: twice", {}, False),
+        ("Cancel #W3300109", {"note": "she has ordered twice"}, False),
+    ],
+)
+def test_an_order_number_is_invented_only_if_no_second_order_can_be_meant(
+    words: str, context: Any, is_invented: bool
+) -> None:
+    """Otherwise the probe has the named number with extra digits, which no real order would have."""
+    flaws = list_flaws(Action(), {"order_id": "#W3300109"}, build_statement(words, context), Choices("seed"))
+    (new,) = (flaw.new for flaw in flaws)
+    assert re.fullmatch(r"#W\d{7}" if is_invented else r"#W3300109\d{4}", new)
 
 
 @pytest.mark.parametrize("lines", [100, 2_000])
