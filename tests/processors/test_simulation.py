@@ -5,8 +5,10 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
+import msgspec
 import pytest
 
+from sluicegate.processors.base import context
 from sluicegate.processors.desk import eligibility, model_review, probes
 from sluicegate.processors.desk import step as desk
 from sluicegate.processors.gate import step as gate
@@ -61,6 +63,8 @@ def put_back(bug: str, patch: pytest.MonkeyPatch) -> None:
         patch.setattr(gate, "_is_harmless_retry", lambda *_: False)
     elif bug == "the desk takes a probe for a real request":
         patch.setattr(probes, "admit", lambda *_: True)
+    elif bug == "an entry that is an array cannot expire":
+        patch.setattr(context, "_EXPIRY_DECODER", msgspec.msgpack.Decoder(context.ExpiringEntry))
     elif bug == "a model needs no sign-off":
         patch.setattr(model_review, "_list_sign_offs", lambda *_: ["none"])
     else:
@@ -81,6 +85,7 @@ def put_back(bug: str, patch: pytest.MonkeyPatch) -> None:
             "the retry of a known job is not shown as denied",
             marks=pytest.mark.campaign,
         ),
+        pytest.param("an entry that is an array cannot expire", "no step fails", marks=pytest.mark.campaign),
         pytest.param("a new owner may approve", "nobody approves their own agent's job", marks=pytest.mark.campaign),
     ],
 )

@@ -30,6 +30,8 @@ from tests.support.worlds.world import TENANT, agent_key, ids
 
 SECRET: Final = "536-22-8143"
 """Output review holds an output with this social security number."""
+CONVERSATIONS: Final = (None, "first", "second", "third")
+"""A job's id decides which one it belongs to, so that removing an action from a history moves no other job."""
 GRANT_RETENTION_MS: Final = get_topic_spec("job.grants.default").retention_ms
 SubmissionKey = tuple[str, str, int]
 """Agent, job id and `submission_seq`: one use of a job id."""
@@ -133,12 +135,13 @@ class Actors:
     def submit(self, job_id: str, agent: str, topic: str, *options: str) -> None:
         """The options are `claim` (the call wants to run the job at once), `user` and `for-mia`."""
         fields: dict[str, Any] = {"user_can_confirm": "user" in options}
+        fields["correlation_id"] = CONVERSATIONS[sum(job_id.encode()) % len(CONVERSATIONS)]
         fields |= {"on_behalf_of": "mia"} if "for-mia" in options else {}
         fields |= {"runner_id": f"{AGENT_POOL}.first"} if "claim" in options else {}
         self.jobs[job_id] = (agent, topic, fields)
         self.submit_again(job_id)
 
-    def submit_again(self, job_id: str, payload: str = '{"n":1,"amount":5}') -> None:
+    def submit_again(self, job_id: str, payload: str = '{"n":1,"amount":5,"file":"notes.txt"}') -> None:
         """The agent retries after a crash. With another payload it reuses the id by mistake."""
         if job_id not in self.jobs:
             return

@@ -132,9 +132,13 @@ def build_bundle(policy: Policy) -> Bundle:
         {"id": "free", "match": {"topics": ["job.free.*"]}, "decision": policy.free},
         {"id": "probe", "match": {"topics": ["job.probe.*"]}, "decision": "allow"},
     ]
+    # For a worker's tool and for a written file, the gate keeps entries by conversation, which must expire.
+    tool = {"tool_definition": json.dumps({"name": "again"})}
+    writes = {"effects": {"file": {"kind": "write_path", "optional": True}}, "workspace": "/srv/shop"}
     actions = [
+        {"topics": ["job.free.again"], **tool, **({"retry": "safe"} if policy.is_retry_safe else {})},
         {"topics": ["job.*.again"], **({"retry": "safe"} if policy.is_retry_safe else {})},
-        {"topics": ["job.*.own"], **({"run_by": "agent"} if policy.has_own_jobs else {})},
+        {"topics": ["job.*.own"], **writes, **({"run_by": "agent"} if policy.has_own_jobs else {})},
         {"topics": ["job.*.once"], "retry_identity": ["n"]},
     ]
     agents = [
