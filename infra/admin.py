@@ -77,8 +77,8 @@ UNCLEAN_ELECTION: Final = "unclean.leader.election.enable"
 _POLL_SEC: Final = 0.02
 _LOGIN_RIGHTS: Final = 50
 """About how many ACLs a service has. An agent has fewer."""
-_PASSWORD_WEIGHT: Final = 30
-"""Gives batches of 100 passwords. Hashing them counts against the request's timeout, and is slow by design."""
+_PASSWORDS_PER_BATCH: Final = 100
+"""Hashing the passwords counts against the request's timeout, and is slow by design."""
 _TOPIC_RECORDS: Final = 10
 """The most metadata records that a topic and its settings need, besides one for each partition."""
 _MECHANISMS: Final = {"SCRAM-SHA-256": ScramMechanism.SCRAM_SHA_256, "SCRAM-SHA-512": ScramMechanism.SCRAM_SHA_512}
@@ -143,7 +143,7 @@ def _get_mechanism(settings: Settings) -> ScramMechanism:
 
 def _set_passwords(client: AdminClient, mechanism: ScramMechanism, passwords: Mapping[str, str]) -> None:
     info = ScramCredentialInfo(mechanism, SCRAM_ITERATIONS)
-    for batch in split_into_batches(list(passwords), records_each=_PASSWORD_WEIGHT):
+    for batch in split_into_batches(list(passwords), size_max=_PASSWORDS_PER_BATCH):
         changes: list[Any] = [UserScramCredentialUpsertion(login, info, passwords[login].encode()) for login in batch]
         _await_all(client.alter_user_scram_credentials(changes), "create logins")
 

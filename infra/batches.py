@@ -16,7 +16,10 @@ T = TypeVar("T")
 BATCH_RECORDS_MAX: Final = 3_000
 
 
-def split_into_batches(items: Sequence[T], records_each: int = 1) -> list[list[T]]:
-    """Return the items in order, in batches that need at most `BATCH_RECORDS_MAX` records, or have one item."""
-    size = max(1, BATCH_RECORDS_MAX // records_each)
+def split_into_batches(items: Sequence[T], records_each: int = 1, size_max: int = BATCH_RECORDS_MAX) -> list[list[T]]:
+    """Return the items in order, in batches that need at most `BATCH_RECORDS_MAX` records, or have one item.
+
+    ``size_max`` also limits the number of items in a batch.
+    """
+    size = max(1, min(size_max, BATCH_RECORDS_MAX // records_each))
     return [list(items[start : start + size]) for start in range(0, len(items), size)]

@@ -349,7 +349,9 @@ def test_a_script_cannot_put_a_program_on_the_path(tmp_path: Path, monkeypatch: 
     (tmp_path / ".venv/pyvenv.cfg").touch()
     monkeypatch.setenv("PATH", f"{tmp_path}/tools:/usr/bin")
     terms: dict[str, Any] = {"read_only": [], "secret": [], "not_secret": []}
-    files = build_project_entries(terms, [tmp_path], is_local=False)["sandbox"]["filesystem"]
+    files = build_project_entries(terms, {tmp_path: ProjectSecrets(terms, tmp_path)}, is_local=False)["sandbox"][
+        "filesystem"
+    ]
     assert files["denyWrite"] == [f"{tmp_path}/tools", f"{tmp_path}/.venv/bin"]
 
 
@@ -370,12 +372,12 @@ def test_the_settings_follow_the_policy(tmp_path: Path, monkeypatch: pytest.Monk
         "read_only": [".git", "CLAUDE.md", "Jenkinsfile"],
         "hosts": ["a.example"],
     }
-    sandbox = build_shared_entries(terms, [tmp_path])["sandbox"]
+    sandbox = build_shared_entries(terms, {tmp_path: ProjectSecrets(terms, tmp_path)})["sandbox"]
     hidden = {"/srv/gate", "~/.ssh", "~/.netrc", f"{tmp_path}/.env", f"{tmp_path}/.env.local"}
     hidden.add(f"{home}/.cargo/credentials.toml")
     assert ({*sandbox["filesystem"]["denyRead"]}, sandbox["network"]["allowedDomains"]) == (hidden, ["a.example"])
     assert {"~/.cache/sluicegate", sys.prefix} <= {*sandbox["filesystem"]["denyWrite"]}  # the gate's own code
-    entries = build_project_entries(terms, [tmp_path], is_local=True)
+    entries = build_project_entries(terms, {tmp_path: ProjectSecrets(terms, tmp_path)}, is_local=True)
     assert {f"Edit(/{tmp_path}/.claude/settings*.json)", "Edit(~/.config/sluicegate)"} < {
         *entries["permissions"]["ask"]
     }

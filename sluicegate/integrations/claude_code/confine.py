@@ -13,7 +13,7 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import takewhile
 from pathlib import Path
@@ -136,12 +136,12 @@ def _list_program_folders(folders: Sequence[Path]) -> list[str]:
     return [str(folder) for folder in found if folder.is_dir()]
 
 
-def build_shared_entries(terms: dict[str, Any], folders: Sequence[Path]) -> dict[str, Any]:
-    """Return the limits that hold in every project whose sandbox is on. They hide the secrets in ``folders`` too."""
+def build_shared_entries(terms: dict[str, Any], checkouts: Mapping[Path, ProjectSecrets]) -> dict[str, Any]:
+    """Return the limits that hold in every project whose sandbox is on. They hide the secrets in ``checkouts`` too."""
     hidden = [*terms["run_folders"], *_list_users_secrets(terms["secret"])]
-    for folder in folders:
+    for folder, secrets in checkouts.items():
         later = [] if (folder / ".env").exists() else [".env"]
-        hidden += [quote_path(folder / name) for name in (*later, *ProjectSecrets(terms, folder).hidden)]
+        hidden += [quote_path(folder / name) for name in (*later, *secrets.hidden)]
     read_only = [*terms["run_folders"], *OWN_FOLDERS, *_list_own_code(), *_list_anchored(terms["read_only"])]
     existing = [path for path in read_only if Path(path).expanduser().exists()]
     sandbox = {
@@ -157,13 +157,15 @@ def build_shared_entries(terms: dict[str, Any], folders: Sequence[Path]) -> dict
     return {"sandbox": sandbox, "permissions": {"allow": guard_rules, "deny": file_rules}}
 
 
-def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_local: bool) -> dict[str, Any]:
-    """Return the settings that turn the sandbox on for the project whose checkouts are in ``folders``.
+def build_project_entries(
+    terms: dict[str, Any], checkouts: Mapping[Path, ProjectSecrets], *, is_local: bool
+) -> dict[str, Any]:
+    """Return the settings that turn the sandbox on for the project with these ``checkouts``, the main one first.
 
     ``is_local`` says that they go into the project's own settings. Their relative paths then also cover later worktrees
     and later secrets.
     """
-    patterns = list_relative(terms["read_only"])
+    folders, patterns = list(checkouts), list_relative(terms["read_only"])
     # For a missing file, the sandbox would create a placeholder. Claude Code protects git's hooks and settings itself.
     protected = [file for file in find_files(patterns, folders) if file.name != ".git"]
     programs = _list_program_folders(folders)
@@ -172,7 +174,7 @@ def build_project_entries(terms: dict[str, Any], folders: Sequence[Path], *, is_
     if is_local:
         # Otherwise a session that starts in a subfolder could not commit.
         writable += [str(folder / ".git") for folder in folders[:1] if (folder / ".git").is_dir()]
-        secrets = [ProjectSecrets(terms, folder) for folder in folders]
+        secrets = list(checkouts.values())
         hidden = secrets[0].list_entries({name for one in secrets for name in one.needed}) if secrets else []
         # If a session starts in a subfolder, the placeholder for such a path is an empty folder, which git ignores.
         nested = find_files([pattern for pattern in patterns if "/" in pattern], folders[:1])
@@ -256,25 +258,26 @@ def _add_constraints(enforces: Iterable[str], folder: Path, settings: Path | Non
     return [*others, CONFINED, *[ALWAYS_CONFINED] * _has_own_sandbox(folder, settings)]
 
 
-def _list_linked_secrets(terms: dict[str, Any], folders: Sequence[Path], earlier: Iterable[str]) -> list[str]:
+def _list_linked_secrets(checkouts: Mapping[Path, ProjectSecrets], earlier: Iterable[str]) -> list[str]:
     """Return the real paths of the secrets that are behind a symlink, or were at an ``earlier`` installation.
 
     A script may have deleted the link since. A file that the project has in git is left out, because git needs it.
     """
-    targets = {*earlier, *(real for one in folders for real in ProjectSecrets(terms, one).list_link_targets())}
+    targets = {*earlier, *(real for secrets in checkouts.values() for real in secrets.list_link_targets())}
     existing = sorted(filter(os.path.exists, targets))
     in_git = look_up_in_git(Path("/"), existing)
-    return [one for one in existing if in_git[one] != "committed" or not any(map(Path(one).is_relative_to, folders))]
+    return [one for one in existing if in_git[one] != "committed" or not any(map(Path(one).is_relative_to, checkouts))]
 
 
 def _turn_on_sandbox(terms: dict[str, Any], folder: Path, settings: Path | None) -> None:
     """Write the sandbox's settings for hooks that are installed already. ``settings`` is the file of `--settings`."""
     folders = _list_project_folders(folder)
-    shared = build_shared_entries(terms, folders)
-    own = build_project_entries(terms, folders, is_local=settings is None)
+    checkouts = {one: ProjectSecrets(terms, one) for one in folders}
+    shared = build_shared_entries(terms, checkouts)
+    own = build_project_entries(terms, checkouts, is_local=settings is None)
     programs, users = _list_program_folders(folders), install.locate_user_files()[0]
     earlier = read_confinement(settings or users, users.parent, "" if settings else str(folder)) or {}
-    linked = _list_linked_secrets(terms, folders, earlier.get("linked", ()))
+    linked = _list_linked_secrets(checkouts, earlier.get("linked", ()))
     add_entries(shared, {"sandbox": {"filesystem": {"denyRead": [quote_path(Path(one)) for one in linked]}}})
     if settings is None:
         # An earlier install may have run in a shell with another PATH.

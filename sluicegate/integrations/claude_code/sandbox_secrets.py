@@ -19,19 +19,16 @@ import json
 import os
 import re
 import string
-import subprocess
 from collections.abc import Collection, Iterable, Sequence
-from contextlib import suppress
 from fnmatch import fnmatch, translate
 from itertools import groupby
 from pathlib import Path
 from typing import Any, Final
 
 from sluicegate.integrations.claude_code.sandbox_openings import is_literal
-from sluicegate.integrations.claude_code.secrets_search import find_secret_names, look_up_in_git
+from sluicegate.integrations.claude_code.secrets_search import find_secret_names, list_tracked, look_up_in_git
 from sluicegate.schemas.errors import BadInput
 
-GIT_SEC_MAX: Final = 20
 _NESTED_SECRETS: Final = tuple(f"{'*/' * depth}{name}" for depth in (1, 2) for name in (".env", ".env*.local"))
 """With `**`, Claude Code would search all of `node_modules` before each command."""
 _NESTED_BY_NAME: Final = ("*/.env.*", "*/*/.env.*")
@@ -105,19 +102,6 @@ def subtract_names(pattern: str, names: Collection[str]) -> list[str]:
     return patterns
 
 
-def _list_tracked(folder: Path) -> list[str]:
-    """Return the names in git's index. Nothing counts as tracked if git fails."""
-    # Reading the index runs no program of the repository, except for this monitor.
-    git = ["git", "-c", "core.fsmonitor=false", "ls-files", "-z"]
-    with suppress(OSError, subprocess.SubprocessError):
-        # A script may have planted its own `git` in a folder on the user's PATH.
-        done = subprocess.run(
-            git, cwd=folder, env={"PATH": os.defpath}, capture_output=True, timeout=GIT_SEC_MAX, check=True
-        )
-        return os.fsdecode(done.stdout).split("\0")[:-1]
-    return []
-
-
 def _add_folders(names: Iterable[str]) -> set[str]:
     return {str(path) for name in names for path in (Path(name), *Path(name).parents[:-1])}
 
@@ -144,7 +128,7 @@ class ProjectSecrets:
         self._patterns = list_relative([*terms["secret"], *_NESTED_SECRETS])
         first_names = (next((part for part in one.split("/") if part != "*"), "*") for one in self._patterns)
         secret_name = re.compile("|".join(map(translate, first_names)), re.IGNORECASE)
-        tracked = (name for name in _list_tracked(folder) if any(map(secret_name.match, name.split("/"))))
+        tracked = (name for name in list_tracked(folder) if any(map(secret_name.match, name.split("/"))))
         self._environments = [str(file.parent.relative_to(folder)) for file in find_files(_ENVIRONMENTS, [folder])]
         self.needed = _add_folders([*tracked, *self._environments])
 

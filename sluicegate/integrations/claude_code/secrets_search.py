@@ -86,6 +86,12 @@ def find_secret_names(folder: Path, patterns: Sequence[str]) -> list[str]:
     return sorted(name.removeprefix("./") for name in _run(FIND_FILES, folder, patterns).split("\0")[:-1])
 
 
+def list_tracked(folder: Path) -> list[str]:
+    """Return the names in git's index, or none if git fails. Raises BadInput if git does not finish, or OSError."""
+    # Reading the index runs no program of the repository, except for this monitor.
+    return _run("git -c core.fsmonitor=false ls-files -z || true", folder, []).split("\0")[:-1]
+
+
 def look_up_in_git(folder: Path, names: Sequence[str]) -> dict[str, str]:
     """Return the word of `LOOK_UP_IN_GIT` for each name. Raises BadInput if git does not finish, or OSError."""
     words = _run(LOOK_UP_IN_GIT, folder, [str(folder / name) for name in names]).split()
