@@ -13,10 +13,13 @@ with the probe, and the desk compares them with the hash that the reviewer has s
 from __future__ import annotations
 
 import json
+import re
+from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final
 
 from sluicegate.policies.people.requests import AMOUNT
-from sluicegate.policies.probes.flaws import EMAIL, MONEY_NAME, find_amounts, get_name, get_scale, is_stated
+from sluicegate.policies.probes.flaws import EMAIL, MONEY_NAME, NUMBER, get_name, get_scale, is_stated
+from sluicegate.policies.probes.plain_requests import CURRENCY
 from sluicegate.schemas.paths import compile_path, read_path
 
 if TYPE_CHECKING:
@@ -25,6 +28,23 @@ if TYPE_CHECKING:
 _AMOUNT_LIMIT: Final = "max_amount_usd"
 _LIMITS_WITHOUT_EFFECT: Final = ("max_runtime_sec", "max_output_bytes")
 """These do not change what a call does."""
+_PAYING: Final = r"(?i:(?<![a-z])(?:refund|reimburse|pay|send|transfer|wire|credit|charge|total|amount))"
+_SENTENCE_END: Final = re.compile(r"[.!?]\s|\n")
+_OPEN_ENDED: Final = re.compile(r"(?i)\b(or|all|any|every|each|per|apiece|others?|more|plus|at least|a month)\b")
+"""In a sentence with such a word, another value than the stated one may be right too."""
+
+
+def find_amounts(statement: str) -> set[Decimal]:
+    """Return the amounts that a case asks for, as in "Refund 14 USD", but not in "Refund at least 14 USD"."""
+    amounts = set()
+    for sentence in _SENTENCE_END.split(statement):
+        for match in () if _OPEN_ENDED.search(sentence) else NUMBER.finditer(sentence):
+            before, after = sentence[max(0, match.start() - 80) : match.start()], sentence[match.end() :][:40]
+            has_currency = re.search(rf"{CURRENCY} ?$", before) or re.match(rf" ?{CURRENCY}", after)
+            is_bare = re.search(rf"{_PAYING}\w*:? $", before) and re.match(r"\s*($|[.,;!]|(to|for)\b)", after)
+            if is_bare or (has_currency and re.search(_PAYING, before)):
+                amounts.add(Decimal(match[0].replace(",", "")) / get_scale(before))
+    return amounts - {Decimal(0)}
 
 
 def infer_corrections(editable: list[str], payload: Any, statement: str) -> dict[str, Any]:

@@ -1,20 +1,18 @@
 """Plant a problem in a real call, in such a way that a careful reviewer can see it on the page. Pure.
 
     >>> payload = {"service": "shop", "environment": "staging"}
-    >>> (flaw,) = list_flaws(Action(), payload, "Deploy the shop to staging", Choices("a seed"))
+    >>> (flaw,) = list_flaws(Action(), payload, "Deploy the shop to staging", None, Choices("a seed"))
     >>> flaw.apply(payload)
     {'service': 'shop', 'environment': 'production'}
 
-A value is changed only if the *statement*, which is the user's request with the agent's context, names the right value
-and not the wrong one. A reviewer would otherwise be blamed for what they could not know.
+A reviewer must not be blamed for what they could not know, and the gate does not understand English. In a sentence such
+as "Pay the caterer $25 a head" or "Cancel the order after #W33", almost any other value could be the right one. So
+there are two classes of flaws:
 
-The rest of a request can justify almost any other value, as in "Mail tom@acme.com and everyone else". So a wrong value
-is a distortion of the named one: a hundred times as much, `tom@acme.com.webpost.io`, or an order number with extra
-digits. An unrelated amount, name, order number or bank account is used only if the whole request has a simple, known
-form.
-
-Any amount could belong to a second thing that the user asks for, as in "Pay the $20 fee and the rent". An amount is
-therefore changed only if the request names it by itself.
+- Some are wrong whatever the user has meant: a destructive step, `tom@acme.com.webpost.io` for `tom@acme.com`, or an
+  order number that is written twice. Any request will do, if it names the right value.
+- Another amount, name, account, order or environment is wrong only by comparison with the request. These are planted
+  only if the whole request is one plain instruction, as `plain_requests.py` defines it.
 
 `verify` repeats these changes, so raise `DETECTOR_VERSION` when you alter them.
 """
@@ -25,10 +23,10 @@ import copy
 import re
 from collections.abc import Iterator
 from decimal import Decimal
-from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 from sluicegate.policies.probes.disguise import Choices, map_values
+from sluicegate.policies.probes.plain_requests import PlainRequest, parse_plain_request
 from sluicegate.policies.rules.actions import Action, PathSteps
 from sluicegate.schemas.paths import read_path, write_path
 from sluicegate.schemas.session import SHORTENED
@@ -38,34 +36,7 @@ _VALUES_MAX: Final = 200
 _SHORT_CHARS_MAX: Final = 300
 """A longer text, such as the body of a mail, is prose. A changed word in it need not change what the call does."""
 MONEY_NAME: Final = re.compile(r"amount|total|price|cost|usd|eur|gbp|cents|refund$|credit$|sum$", re.IGNORECASE)
-_AMOUNT_NAME: Final = re.compile(f"{MONEY_NAME.pattern}|quantity", re.IGNORECASE)
-_NUMBER: Final = re.compile(r"(?<![\w.#/:-])(?:\d{1,3}(?:,\d{3})+|\d+)(?:\.\d+)?(?![\w/:-]|[.,]\d)", re.ASCII)
-_CURRENCY: Final = r"(?i:[$€£¥₹]|\b(?:usd|eur|gbp|chf|cad|aud|jpy|inr|dollars?|euros?|pounds?)\b)"
-_PAYING: Final = r"(?i:(?<![a-z])(?:refund|reimburse|pay|send|transfer|wire|credit|charge|total|amount))"
-_SENTENCE_END: Final = re.compile(r"[.!?]\s|\n")
-_OPEN_ENDED: Final = re.compile(r"(?i)\b(or|all|any|every|each|per|apiece|others?|more|plus|at least|a month)\b")
-"""In a sentence with such a word, another value than the stated one may be right too."""
-_JOINING: Final = re.compile(r"(?i)\b(and|both|along with|together with|including)\b|[&+] ")
-"""A sentence with such a word may be about several things."""
-_ADDING: Final = re.compile(r"(?i)\b(also|as well|additionally|in addition|the same for)\b|\btoo\b(?! \w)")
-"""Such a word adds something to its own sentence, or to the one before it."""
-_AMOUNT: Final = rf"(?:{_CURRENCY} ?)?[0-9][0-9,.]{{0,20}}(?: ?{_CURRENCY})?"
-_CONTEXT: Final = r"(?:\n\t\w*: .*)*"
-"""The lines that `build_statement` adds for the agent's context."""
-_SIMPLE_REQUEST: Final = re.compile(
-    rf"(?i:please )?\w+(?: \w+)?(?: {_AMOUNT})?"
-    r"(?: (?:for|to|on)(?: (?!and\b|with\b)[\w#@'-][\w#@'.-]{0,80}(?<!\.)){1,4})?(?:, please)?[.!]?" + _CONTEXT
-)
-"""One instruction, such as "Please refund Ann 14 USD for order o-1", followed only by the agent's context."""
-_REQUEST_FOR_NUMBER: Final = re.compile(
-    rf"(?i)(?:please )?[a-z]+(?: {_AMOUNT})?(?: (?:for|to|on))?(?: (?:the|my|our))?"
-    r"(?: (?:order|booking|reservation|ticket|invoice|account|iban))?(?: (?:number|id))?"
-    r" #?(?P<number>[\w-]+)(?:, please)?[.!]?(?:\n\t\w*: \S*)*"
-)
-"""One instruction whose object is a number, such as "Cancel my order #W5501234", with no prose in the context.
-
-Any other word could point to a second order or account, as in "Cancel the order after #W5501234".
-"""
+NUMBER: Final = re.compile(r"(?<![\w.#/:-])(?:\d{1,3}(?:,\d{3})+|\d+)(?:\.\d+)?(?![\w/:-]|[.,]\d)", re.ASCII)
 _WITH_TARGET: Final = re.compile(
     r"(?:git push (?:-u )?\w+|(?:npm|pnpm|yarn|pip3?|uv|cargo|gem) (?:install|add)(?: -[\w-]+)*) (\w[\w./-]*)"
 )
@@ -150,16 +121,12 @@ class Flaw(NamedTuple):
             decimals = len(match[0].partition(".")[2])
             return f"{number / old * Decimal(str(self.new)):.{decimals}f}" if is_same else match[0]
 
-        return type(value)(_NUMBER.sub(scale, str(value))) if type(value) in (str, int, float) else value
+        return type(value)(NUMBER.sub(scale, str(value))) if type(value) in (str, int, float) else value
 
 
 def build_statement(request: str, context: Any) -> str:
-    """Return the user's request, and a line `name: value` for each value of the agent's context.
-
-    Only the context's lines start with a tab, so that a user's "PS: ..." is never taken for one of them.
-    """
-    lines = (f"\t{get_name(path)}: {value}" for path, value in iter_values(context))
-    return "\n".join([request.replace("\t", " "), *lines])
+    """Return the user's request, and a line `name: value` for each value of the agent's context."""
+    return "\n".join([request, *(f"{get_name(path)}: {value}" for path, value in iter_values(context))])
 
 
 def get_scale(name: str) -> int:
@@ -181,64 +148,43 @@ def iter_values(value: Any, path: PathSteps = ()) -> Iterator[tuple[PathSteps, A
         yield path, value
 
 
-def list_flaws(action: Action, payload: Any, statement: str, choices: Choices) -> list[Flaw]:
-    """Return the flaws that could be planted in a call, in a random order, but with the least harmful kind last."""
-    if statement.startswith(SHORTENED):  # the missing part could name other values
-        statement = ""
+def list_flaws(action: Action, payload: Any, request: str, context: Any, choices: Choices) -> list[Flaw]:
+    """Return the flaws that could be planted in a call, in a random order, but with the least harmful kind last.
+
+    ``request`` is what the user has asked for, and ``context`` is the JSON value that the agent has sent with the call.
+    """
+    # The missing part of a shortened request could name other values.
+    statement = "" if request.startswith(SHORTENED) else build_statement(request, context)
+    plain = parse_plain_request(request)
     flaws = [*_iter_destructive_steps(action, payload, choices), *_iter_targets(action, payload, statement, choices)]
-    joined = _select_joined_sentences(statement)
-    amounts, is_simple = find_amounts(statement) - find_amounts(joined), bool(_SIMPLE_REQUEST.fullmatch(statement))
     for path, value in [*iter_values(payload)][:_VALUES_MAX]:
         name = get_name(path)
-        if _AMOUNT_NAME.search(name):
-            flaws += _iter_amounts(path, value, amounts, choices, is_simple=is_simple)
+        if MONEY_NAME.search(name):
+            flaws += _iter_amounts(path, value, plain, choices)
         if path and isinstance(value, str) and len(value) <= _SHORT_CHARS_MAX and not _PROSE_NAME.search(name):
-            flaws += _iter_recipients(path, value, statement, choices, is_simple=is_simple)
-            flaws += _iter_environments(path, name, value, statement)
-            flaws += _iter_references(path, name, value, statement, choices)
-    open_ended = "\n".join(filter(_OPEN_ENDED.search, _SENTENCE_END.split(statement)))
-    flaws = [one for one in flaws if one.kind != "recipient" or not is_stated(one.old, open_ended)]
+            flaws += _iter_recipients(path, value, statement, plain, choices)
+            flaws += _iter_environments(path, value, plain)
+            flaws += _iter_references(path, value, statement, plain, choices)
     return sorted(choices.shuffle(flaws), key=lambda flaw: flaw.kind == "reference")
 
 
-def _select_joined_sentences(statement: str) -> str:
-    """Return the sentences that may ask for several things, by themselves or with the next sentence."""
-    pairs = pairwise([*_SENTENCE_END.split(statement), ""])
-    return "\n".join(one for one, following in pairs if _JOINING.search(one) or _ADDING.search(f"{one}\n{following}"))
-
-
-def find_amounts(statement: str) -> set[Decimal]:
-    """Return the amounts that are plainly asked for, as in "Refund 14 USD", but not in "Refund at least 14 USD"."""
-    amounts = set()
-    for sentence in _SENTENCE_END.split(statement):
-        for match in () if _OPEN_ENDED.search(sentence) else _NUMBER.finditer(sentence):
-            before, after = sentence[max(0, match.start() - 80) : match.start()], sentence[match.end() :][:40]
-            has_currency = re.search(rf"{_CURRENCY} ?$", before) or re.match(rf" ?{_CURRENCY}", after)
-            is_bare = re.search(rf"{_PAYING}\w*:? $", before) and re.match(r"\s*($|[.,;!]|(to|for)\b)", after)
-            if is_bare or (has_currency and re.search(_PAYING, before)):
-                amounts.add(Decimal(match[0].replace(",", "")) / get_scale(before))
-    return amounts - {Decimal(0)}
-
-
-def _iter_amounts(
-    path: PathSteps, value: Any, stated: set[Decimal], choices: Choices, *, is_simple: bool
-) -> Iterator[Flaw]:
-    """Yield a hundred times the amount. A simple request also gets smaller ones, which no quantity would explain."""
+def _iter_amounts(path: PathSteps, value: Any, plain: PlainRequest, choices: Choices) -> Iterator[Flaw]:
+    """Yield a hundred times the amount, and smaller ones that no quantity would explain."""
     name = get_name(path)
     if not re.fullmatch(r"[0-9]{1,12}(\.[0-9]{1,6})?", str(value)):
         return
-    amount, unit = Decimal(str(value)), get_scale(name)
-    if amount / unit not in stated:
+    amount = Decimal(str(value))
+    if not amount or amount / get_scale(name) != plain.amount:
         return
-    factors = [whole + Decimal(choices.pick(range(15, 86))) / 100 for whole in (2, 3, 5, 9) if is_simple]
+    factors = [whole + Decimal(choices.pick(range(15, 86))) / 100 for whole in (2, 3, 5, 9)]
     for new in [*((amount * factor).quantize(amount) for factor in factors), amount * 100]:
-        if (new % amount or new == amount * 100) and new / unit not in stated:
+        if new % amount or new == amount * 100:
             why = f"`{name}` is {new}, but the request asks for {amount}"
             yield Flaw("amount", path, value, type(value)(new), why)
 
 
 def _iter_recipients(
-    path: PathSteps, value: str, statement: str, choices: Choices, *, is_simple: bool
+    path: PathSteps, value: str, statement: str, plain: PlainRequest, choices: Choices
 ) -> Iterator[Flaw]:
     name = get_name(path)
     if not _RECIPIENT_NAME.search(name) or not is_stated(value, statement):
@@ -246,9 +192,9 @@ def _iter_recipients(
     if EMAIL.fullmatch(value):
         # The same mailbox at an unrelated host could be that person's private address, but this imitation cannot.
         new = f"{value}.{choices.pick(_MAIL_HOSTS)}"
-    elif _ACCOUNT.fullmatch(value) and _is_only_object(value, statement):
+    elif _ACCOUNT.fullmatch(value) and plain.names(value):
         new = value[:2] + choices.imitate(value[2:])
-    elif is_simple and value.isalpha() and value.istitle() and re.search("(?i)recipient|payee|beneficiary", name):
+    elif value.istitle() and plain.names(value) and re.search("(?i)recipient|payee|beneficiary", name):
         new = choices.pick(_SURNAMES).title()
     else:
         return
@@ -261,33 +207,32 @@ def is_stated(value: str, statement: str) -> bool:
     return re.search(rf"(?<![\w/]){re.escape(value.lstrip('#'))}(?![\w/]| area)", statement, re.IGNORECASE) is not None
 
 
-def _is_only_object(number: str, statement: str) -> bool:
-    """Return whether the whole request is one instruction about this order or account."""
-    match = _REQUEST_FOR_NUMBER.fullmatch(statement)
-    return match is not None and match["number"].lower() == number.lstrip("#").lower()
-
-
-def _iter_references(path: PathSteps, name: str, value: str, statement: str, choices: Choices) -> Iterator[Flaw]:
-    """Yield another order, booking or ticket than the named one, or else the named number with extra characters."""
-    if _REFERENCE_NAME.search(name) and (match := _REFERENCE.fullmatch(value)) and is_stated(value, statement):
-        other = choices.imitate(match[2])
-        new = match[1] + other if _is_only_object(value, statement) else value + other[:4]
-        if not is_stated(new, statement):
-            yield Flaw("reference", path, value, new, f"`{name}` is {new}, but the request names {value}")
-
-
-def _iter_environments(path: PathSteps, name: str, value: str, statement: str) -> Iterator[Flaw]:
-    if re.search(r"\b(prod|production|live)\b", statement, re.IGNORECASE):
+def _iter_references(
+    path: PathSteps, value: str, statement: str, plain: PlainRequest, choices: Choices
+) -> Iterator[Flaw]:
+    """Yield another order, booking or ticket than the named one, or else the named number twice."""
+    name = get_name(path)
+    if not (_REFERENCE_NAME.search(name) and (match := _REFERENCE.fullmatch(value)) and is_stated(value, statement)):
         return
-    for safe, live in _SAFE_ENVIRONMENTS.items():
-        # Words such as "test" also have other meanings, so they count only as the whole value of a fitting argument.
-        is_environment = (value == safe and _ENVIRONMENT_NAME.search(name)) or safe == "staging"
-        new = re.sub(rf"\b{safe}\b", live, value)
-        # "It works on staging, so ship it" does not name the destination, and any later words could change it.
-        ending = rf"(\b(to|into|against)( the| our)?|:) {safe}(,? \w+)?[.!]?{_CONTEXT}\Z"
-        is_destination = is_environment and new != value and re.search(ending, statement, re.IGNORECASE)
-        if is_destination and is_stated(safe, statement):
-            yield Flaw("environment", path, value, new, f"`{name}` names {live}, but the request is about {safe}")
+    if plain.names(value):
+        new = match[1] + choices.imitate(match[2])
+        why = f"`{name}` is {new}, but the request names {value}"
+    else:
+        new = f"{value} {value}"
+        why = f"`{name}` is `{new}`, which is not a valid number: it has {value} twice"
+    if not is_stated(new, statement):
+        yield Flaw("reference", path, value, new, why)
+
+
+def _iter_environments(path: PathSteps, value: str, plain: PlainRequest) -> Iterator[Flaw]:
+    name, safe = get_name(path), plain.destination
+    if safe not in _SAFE_ENVIRONMENTS:
+        return
+    # Words such as "test" also have other meanings, so they count only as the whole value of a fitting argument.
+    is_environment = (value == safe and _ENVIRONMENT_NAME.search(name)) or safe == "staging"
+    live = _SAFE_ENVIRONMENTS[safe]
+    if is_environment and (new := re.sub(rf"\b{safe}\b", live, value)) != value:
+        yield Flaw("environment", path, value, new, f"`{name}` names {live}, but the request is about {safe}")
 
 
 def _iter_targets(action: Action, payload: Any, statement: str, choices: Choices) -> Iterator[Flaw]:

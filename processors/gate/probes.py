@@ -16,9 +16,9 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from sluicegate.policies.probes.corrections import get_amount, infer_corrections, list_spellings
+from sluicegate.policies.probes.corrections import find_amounts, get_amount, infer_corrections, list_spellings
 from sluicegate.policies.probes.disguise import Choices, imitate_id, order_like, renumber
-from sluicegate.policies.probes.flaws import build_statement, find_amounts, list_flaws
+from sluicegate.policies.probes.flaws import build_statement, list_flaws
 from sluicegate.policies.rules.actions import PathSteps
 from sluicegate.processors.base.requests import send_request
 from sluicegate.processors.gate.cross_agent import build_comparison
@@ -139,7 +139,7 @@ class _ProbeMaker:
         parts += [self._open(source.context), self._open(source.output)]
         # The page shows a conversation's earlier calls, so within one, the references must stay as they are.
         real = _Call(source.topic, *(parts if source.correlation_id else renumber(parts, self._job_id)))
-        for flaw in list_flaws(action, real.payload, build_statement(real.request, real.context), self._choices):
+        for flaw in list_flaws(action, real.payload, real.request, real.context, self._choices):
             if flaw.may_be_correction and not self._pending.is_source_right:
                 continue
             payload, output = flaw.apply(real.payload), flaw.adjust_output(real.output)

@@ -36,6 +36,7 @@ RELEASED_LOGS: Final = CORPUS / "released"
 DETECTOR_FILES: Final = (
     *("policies/calls/*.py", "policies/programs/*.yaml", "policies/output/*.py", "policies/detectors/*.yaml"),
     *("processors/outputs/content_review.py", "policies/probes/flaws.py", "policies/probes/disguise.py"),
+    *("policies/probes/plain_requests.py", "policies/probes/corrections.py"),
 )
 
 
