@@ -74,7 +74,6 @@ def _build_action_blocks(notification: Notification, *, in_place: bool) -> list[
         button = {"type": "button", "text": _to_plain_text("Review"), "action_id": REVIEW, "style": "primary"}
         buttons.append(button | {"value": notification.request_id})
     if notification.url:
-        buttons.append(
-            {"type": "button", "text": _to_plain_text("Open request"), "action_id": OPEN, "url": notification.url}
-        )
+        label = "Open request" if notification.request_id else "Open the queue"
+        buttons.append({"type": "button", "text": _to_plain_text(label), "action_id": OPEN, "url": notification.url})
     return [{"type": "actions", "elements": buttons}] if buttons else []

@@ -112,7 +112,8 @@ def test_a_probes_page_lists_the_calls_that_followed_its_source(open_office: Ope
     office.world.log.advance(100)
     later = office.world.send("job.crm.read", {}, "Look it up", correlation_id="chat")
     (probe,) = office.world.wait(1)
-    assert f"/jobs/{later}" in office.get("ken", f"/requests/{probe.request_id}").text
+    page = office.get("ken", f"/requests/{probe.request_id}").text
+    assert (f"/jobs/{later}" in page, f"<code>{later}</code>" in page) == (True, False)
 
 
 def test_reviewers_are_told_of_probes_until_the_last_one_has_ended(open_office: Open) -> None:
@@ -122,6 +123,17 @@ def test_reviewers_are_told_of_probes_until_the_last_one_has_ended(open_office: 
     assert "Probes are on" in first.get("ken", "/").text
     first.world.review(probe)
     assert "Probes are on" not in first.get("ken", "/").text
+
+
+def test_a_reviewers_results_stay_right_while_the_last_probes_end(open_office: Open) -> None:
+    """Only the flag has no effect once probes are off."""
+    office = open_office({"rate": 1})
+    for _ in range(6):
+        office.world.review(office.world.next_probe())
+    office.world.next_probe()
+    open_office()  # gives the same web UI a policy without probes
+    page = office.get("ken", "/me").text
+    assert ("0 of 6" in page, "you are flagged" in page) == (True, False)
 
 
 def test_only_its_reviewer_and_auditors_learn_how_a_probe_ended(open_office: Open) -> None:

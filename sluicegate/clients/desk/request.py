@@ -42,8 +42,8 @@ LINE_CHARS_MAX: Final = 100
 """A longer value of a result is split into lines."""
 PROBES_NOTICE: Final = "Probes are on: some requests have a planted problem, and can never run."
 FLAG_NOTICE: Final = (
-    "You have missed too many probes, so you are flagged. Until you catch more, your approvals get a second review "
-    "if somebody else can give one, and they do not count as evidence."
+    "You have missed too many probes, so you are flagged. While probes are on, and until you catch more, your "
+    "approvals get a second review if somebody else can give one, and they do not count as evidence."
 )
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_-]+")
 

@@ -214,7 +214,8 @@ class RequestContext:
         """Return how the user did on probes; None unless `is_probed`. While probes are off, a flag has no effect."""
         if not self.is_probed:
             return None
-        return find_person_score(self.app_state.desk.scores() if self.policy.desk.probes.rate else [], self.me.id)
+        score = find_person_score(self.app_state.desk.scores(), self.me.id)
+        return score if self.policy.desk.probes.rate else msgspec.structs.replace(score, is_flagged=False)
 
     def _find_own_probe(self, request_id: str) -> DeskRequest | None:
         """Return a probe that the user has decided. It is decrypted each time, so that an erasure takes effect."""

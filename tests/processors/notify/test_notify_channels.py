@@ -94,6 +94,12 @@ def test_only_a_waiting_job_has_a_button_that_opens_a_dialog() -> None:
     assert actions(build_message(ended, in_place=True)) == []
 
 
+def test_an_alarm_without_a_request_links_to_the_queue() -> None:
+    """Its button must not promise a request."""
+    alarm = msgspec.structs.replace(make_notification(), subject="alarm", request_id=None)
+    assert build_message(alarm, in_place=True)["blocks"][-1]["elements"][0]["text"]["text"] == "Open the queue"
+
+
 def test_a_second_review_does_not_reveal_the_first() -> None:
     """Its message names neither agent nor action, and its resolution names neither person nor verdict."""
     builder = NotificationBuilder()
