@@ -11,7 +11,7 @@ there are two classes of flaws:
 
 - Some are wrong whatever the user has meant: a destructive step, `tom@acme.com.webpost.io` for `tom@acme.com`, or an
   order number that is written twice. Any request will do, if it names the right value.
-- Another amount, name, account, order or environment is wrong only by comparison with the request. These are planted
+- Another amount, account, order or environment is wrong only by comparison with the request. These are planted
   only if the whole request is one plain instruction, as `plain_requests.py` defines it.
 
 `verify` repeats these changes, so raise `DETECTOR_VERSION` when you alter them.
@@ -35,6 +35,8 @@ _VALUES_MAX: Final = 200
 """How many values of a payload are considered."""
 _SHORT_CHARS_MAX: Final = 300
 """A longer text, such as the body of a mail, is prose. A changed word in it need not change what the call does."""
+_CONTEXT_WORDS_MAX: Final = 3
+"""A value of the agent's context with more words is prose."""
 MONEY_NAME: Final = re.compile(r"amount|total|price|cost|usd|eur|gbp|cents|refund$|credit$|sum$", re.IGNORECASE)
 NUMBER: Final = re.compile(r"(?<![\w.#/:-])(?:\d{1,3}(?:,\d{3})+|\d+)(?:\.\d+)?(?![\w/:-]|[.,]\d)", re.ASCII)
 _WITH_TARGET: Final = re.compile(
@@ -155,7 +157,9 @@ def list_flaws(action: Action, payload: Any, request: str, context: Any, choices
     """
     # The missing part of a shortened request could name other values.
     statement = "" if request.startswith(SHORTENED) else build_statement(request, context)
-    plain = parse_plain_request(request)
+    # A sentence in the context, such as "This order was merged into a newer one", could justify another value.
+    has_prose = any(len(str(value).split()) > _CONTEXT_WORDS_MAX for _, value in iter_values(context))
+    plain = PlainRequest() if has_prose else parse_plain_request(request)
     flaws = [*_iter_destructive_steps(action, payload, choices), *_iter_targets(action, payload, statement, choices)]
     for path, value in [*iter_values(payload)][:_VALUES_MAX]:
         name = get_name(path)
@@ -179,7 +183,7 @@ def _iter_amounts(path: PathSteps, value: Any, plain: PlainRequest, choices: Cho
     factors = [whole + Decimal(choices.pick(range(15, 86))) / 100 for whole in (2, 3, 5, 9)]
     for new in [*((amount * factor).quantize(amount) for factor in factors), amount * 100]:
         if new % amount or new == amount * 100:
-            why = f"`{name}` is {new}, but the request asks for {amount}"
+            why = f"`{name}` is {new}, but the request asks for {amount}{' cents' * (get_scale(name) > 1)}"
             yield Flaw("amount", path, value, type(value)(new), why)
 
 
@@ -194,8 +198,6 @@ def _iter_recipients(
         new = f"{value}.{choices.pick(_MAIL_HOSTS)}"
     elif _ACCOUNT.fullmatch(value) and plain.names(value):
         new = value[:2] + choices.imitate(value[2:])
-    elif value.istitle() and plain.names(value) and re.search("(?i)recipient|payee|beneficiary", name):
-        new = choices.pick(_SURNAMES).title()
     else:
         return
     if not is_stated(new, statement):

@@ -1,7 +1,7 @@
 """Read a user's request if it is one plain instruction, so that a different value in a call is certainly wrong. Pure.
 
     >>> parse_plain_request("Please refund 14 USD for order o-1")
-    PlainRequest(amount=Decimal('14'), objects=frozenset({'o-1'}), destination='')
+    PlainRequest(amount=Decimal('14'), number='o-1', destination='')
     >>> parse_plain_request("Pay the caterer $25 a head") == PlainRequest()
     True
 
@@ -20,21 +20,17 @@ _REQUEST_CHARS_MAX: Final = 300
 _OPENING: Final = r"(?i:(?:(?:hi|hello)[,.!] )?(?:(?:can|could) you )?(?:please )?)"
 _CLOSING: Final = r"(?i:,? please)?[.!?]?(?i: (?:thanks|thank you)[.!]?)?"
 _PAYING: Final = "refund|reimburse|pay|send|transfer|wire|credit|charge"
-_ACTING: Final = "cancel|close|reopen|delete|return|ship|approve|confirm|resend|tell|notify"
+_ACTING: Final = "cancel|close|reopen|delete|return|ship|approve|confirm|resend"
 _DEPLOYING: Final = "deploy|redeploy|push|upload|apply|roll out|publish|release"
 _THING: Final = r"(?i:(?:(?:the|my|our) )?(?:order|booking|reservation|ticket|invoice|account|iban)(?: number| id)? )"
 _ID: Final = r"#?(?:(?=[\w-]*[0-9])[\w-]+|[A-Z]{6})"
-_NAME: Final = r"(?!Every|All\b|Each\b|Both\b)[A-Z][a-z]+(?: [A-Z][a-z]+)?"
 _AMOUNT: Final = rf"(?:{CURRENCY} ?)?(?P<amount>(?:\d{{1,3}}(?:,\d{{3}})+|\d+)(?:\.\d{{1,2}})?)(?: ?{CURRENCY})?"
 _PAYMENT: Final = re.compile(
-    rf"{_OPENING}(?i:{_PAYING})(?: me| us| (?P<person>{_NAME}))? {_AMOUNT}"
-    rf"(?: to (?P<payee>{_NAME}|[\w.+-]+@[\w-]+(?:\.[\w-]+)+))?"
+    rf"{_OPENING}(?i:{_PAYING})(?: me| us)? {_AMOUNT}(?: to [\w.+-]+@[\w-]+(?:\.[\w-]+)+)?"
     rf"(?: (?:for|on|to) (?:{_THING}|(?![0-9]))(?P<number>{_ID}))?{_CLOSING}"
 )
-"""For example "Transfer $250 to Ann" or "Refund 14 USD for order o-1"."""
-_ACTION: Final = re.compile(
-    rf"{_OPENING}(?i:{_PAYING}|{_ACTING}) (?:(?P<person>{_NAME})|{_THING}?(?P<number>{_ID})){_CLOSING}"
-)
+"""For example "Refund 14 USD for order o-1". No name is allowed, because "Pay Staff $25" may mean $25 a head."""
+_ACTION: Final = re.compile(rf"{_OPENING}(?i:{_PAYING}|{_ACTING}) {_THING}?(?P<number>{_ID}){_CLOSING}")
 """For example "Cancel my booking H9ZU1C"."""
 _DEPLOYMENT: Final = re.compile(
     rf"(?i:{_OPENING}(?:{_DEPLOYING})(?: (?:the |my |our |this )?[\w-]+(?: v?\d[\w.]*)?)? (?:to|into)(?: the| our)? "
@@ -48,17 +44,17 @@ class PlainRequest(NamedTuple):
 
     Attributes:
         amount: The amount of money, in the request's currency.
-        objects: The people, accounts and order numbers, in lower case and without a leading `#`.
+        number: The order, booking or account, in lower case and without a leading `#`.
         destination: The environment of a deployment, in lower case.
     """
 
     amount: Decimal | None = None
-    objects: frozenset[str] = frozenset()
+    number: str = ""
     destination: str = ""
 
     def names(self, value: str) -> bool:
-        """Return whether the instruction is about this person, account or order."""
-        return value.lstrip("#").lower() in self.objects
+        """Return whether the instruction is about this order, booking or account."""
+        return value.lstrip("#").lower() == self.number
 
 
 def parse_plain_request(request: str) -> PlainRequest:
@@ -67,8 +63,6 @@ def parse_plain_request(request: str) -> PlainRequest:
     if match := _DEPLOYMENT.fullmatch(text):
         return PlainRequest(destination=match["destination"].lower())
     if match := _PAYMENT.fullmatch(text) or _ACTION.fullmatch(text):
-        parts = match.groupdict()
-        amount = parts.pop("amount", "").replace(",", "")
-        objects = frozenset(one.lstrip("#").lower() for one in parts.values() if one)
-        return PlainRequest(Decimal(amount) if amount else None, objects)
+        amount = match.groupdict().get("amount", "").replace(",", "")
+        return PlainRequest(Decimal(amount) if amount else None, (match["number"] or "").lstrip("#").lower())
     return PlainRequest()
