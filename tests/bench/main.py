@@ -75,7 +75,7 @@ FULL: Final = Size(
     events=100_000,
     jobs=800,
     idle_sec=15.0,
-    against="8118a3c",
+    against="a55a78e7",  # version 0.3.0
     age=age.Load(),
     age_desk=age_desk.Load(),
 )

@@ -29,6 +29,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import urllib.error
 import urllib.request
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -166,8 +167,12 @@ class Hosts:
                     if abs(sample.value) < 2**63:
                         values[name] += round(sample.value)
                         values[f"{name}/{sample.labels.get('copy')}"] += round(sample.value)
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}/health", timeout=30) as answer:
-            values["processed_count"] = json.load(answer).get("processed_count", 0)
+        try:
+            health = urllib.request.urlopen(f"http://127.0.0.1:{port}/health", timeout=30)
+        except urllib.error.HTTPError as not_ready:  # during a rebalance, the same document comes with status 503
+            health = not_ready
+        with health:
+            values["processed_count"] = json.load(health).get("processed_count", 0)
         return values
 
     def read_counts(self) -> dict[Instance, float]:

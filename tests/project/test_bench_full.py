@@ -68,7 +68,7 @@ def test_what_limits_jobs_names_every_process(quick: dict[str, Any]) -> None:
 
 
 def test_the_default_baseline_can_be_measured() -> None:
-    """The quick form compares this commit with itself, but the real baseline writes an older format."""
+    """The quick form compares this commit with itself, but the real baseline is the previous release."""
     done = bench("--quick", "--against", FULL.against, "jobs", "start", "hooks")
     assert done.returncode == 0, done.stderr[-3000:]
     assert f"`{FULL.against}`" in done.stdout
