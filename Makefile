@@ -255,7 +255,7 @@ campaign: ## every test in its long form: crashes, floods, mutants, the whole de
 campaign-parallel: $(DEV_STAMP) faketime browser tools small-model
 	$(TESTS) tests --campaign $(addprefix --ignore=,$(CONTAINER_TESTS) $(ALONE_TESTS)) $(TEST_FLAGS)
 
-campaign-alone: $(DEV_STAMP) faketime browser
+campaign-alone: $(DEV_STAMP) faketime browser $(TOOLS)/postgres/bin/postgres
 	$(BIN)/python -m pytest --campaign $(ALONE_TESTS)
 
 campaign-containers: $(DEV_STAMP) tools
