@@ -42,10 +42,7 @@ def test_every_measurement_gives_its_figures(quick: dict[str, Any]) -> None:
         assert figure["unit"]
         assert figure["against"]
         assert figure["ratio"] is not None, figure["name"]
-        assert figure["value"]["low"] <= figure["value"]["median"] <= figure["value"]["high"], figure["name"]
-        # An estimate of the idle requests is subtracted from this count. On a busy machine, the error of that
-        # estimate can exceed the few requests of the quick form.
-        assert figure["value"]["low"] > 0 or figure["name"].startswith("key service: requests"), figure["name"]
+        assert 0 < figure["value"]["low"] <= figure["value"]["median"] <= figure["value"]["high"], figure["name"]
 
 
 def test_the_run_says_where_and_when(quick: dict[str, Any]) -> None:
