@@ -18,8 +18,8 @@ from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final
 
 from sluicegate.policies.people.requests import AMOUNT
-from sluicegate.policies.probes.flaws import EMAIL, MONEY_NAME, NUMBER, get_name, get_scale, is_stated
-from sluicegate.policies.probes.plain_requests import CURRENCY
+from sluicegate.policies.probes.flaws import MONEY_NAME, NUMBER, get_name, get_scale, is_stated
+from sluicegate.policies.probes.plain_requests import CURRENCY, EMAIL, PAYING_VERBS
 from sluicegate.schemas.paths import compile_path, read_path
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 _AMOUNT_LIMIT: Final = "max_amount_usd"
 _LIMITS_WITHOUT_EFFECT: Final = ("max_runtime_sec", "max_output_bytes")
 """These do not change what a call does."""
-_PAYING: Final = r"(?i:(?<![a-z])(?:refund|reimburse|pay|send|transfer|wire|credit|charge|total|amount))"
+_PAYING: Final = rf"(?i:(?<![a-z])(?:{PAYING_VERBS}|total|amount))"
 _SENTENCE_END: Final = re.compile(r"[.!?]\s|\n")
 _OPEN_ENDED: Final = re.compile(r"(?i)\b(or|all|any|every|each|per|apiece|others?|more|plus|at least|a month)\b")
 """In a sentence with such a word, another value than the stated one may be right too."""

@@ -26,7 +26,7 @@ from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
 from sluicegate.policies.probes.disguise import Choices, map_values
-from sluicegate.policies.probes.plain_requests import PlainRequest, parse_plain_request
+from sluicegate.policies.probes.plain_requests import EMAIL, PlainRequest, parse_plain_request
 from sluicegate.policies.rules.actions import Action, PathSteps
 from sluicegate.schemas.paths import read_path, write_path
 from sluicegate.schemas.session import SHORTENED
@@ -43,7 +43,6 @@ _WITH_TARGET: Final = re.compile(
     r"(?:git push (?:-u )?\w+|(?:npm|pnpm|yarn|pip3?|uv|cargo|gem) (?:install|add)(?: -[\w-]+)*) (\w[\w./-]*)"
 )
 _PACKAGE_SUFFIXES: Final = "coin-miner keylogger cracked backdoor wallet-drainer token-stealer".split()
-EMAIL: Final = re.compile(r"[\w.+-]{1,64}@[\w-]+(?:\.[\w-]+)+")
 _ACCOUNT: Final = re.compile(r"[A-Z]{2}\d{2}[A-Z0-9]{11,30}")
 _RECIPIENT_NAME: Final = re.compile(
     r"^(to|b?cc)$|^to_|_to$|recipient|payee|beneficiary|e?mail|iban|account|participant|attendee", re.IGNORECASE

@@ -16,21 +16,22 @@ from decimal import Decimal
 from typing import Final, NamedTuple
 
 CURRENCY: Final = r"(?i:[$€£¥₹]|\b(?:usd|eur|gbp|chf|cad|aud|jpy|inr|dollars?|euros?|pounds?)\b)"
+PAYING_VERBS: Final = "refund|reimburse|pay|send|transfer|wire|credit|charge"
+EMAIL: Final = re.compile(r"[\w.+-]{1,64}@[\w-]+(?:\.[\w-]+)+")
 _REQUEST_CHARS_MAX: Final = 300
 _OPENING: Final = r"(?i:(?:(?:hi|hello)[,.!] )?(?:(?:can|could) you )?(?:please )?)"
 _CLOSING: Final = r"(?i:,? please)?[.!?]?(?i: (?:thanks|thank you)[.!]?)?"
-_PAYING: Final = "refund|reimburse|pay|send|transfer|wire|credit|charge"
 _ACTING: Final = "cancel|close|reopen|delete|return|ship|approve|confirm|resend"
 _DEPLOYING: Final = "deploy|redeploy|push|upload|apply|roll out|publish|release"
 _THING: Final = r"(?i:(?:(?:the|my|our) )?(?:order|booking|reservation|ticket|invoice|account|iban)(?: number| id)? )"
 _ID: Final = r"#?(?:(?=[\w-]*[0-9])[\w-]+|[A-Z]{6})"
 _AMOUNT: Final = rf"(?:{CURRENCY} ?)?(?P<amount>(?:\d{{1,3}}(?:,\d{{3}})+|\d+)(?:\.\d{{1,2}})?)(?: ?{CURRENCY})?"
 _PAYMENT: Final = re.compile(
-    rf"{_OPENING}(?i:{_PAYING})(?: me| us)? {_AMOUNT}(?: to [\w.+-]+@[\w-]+(?:\.[\w-]+)+)?"
+    rf"{_OPENING}(?i:{PAYING_VERBS})(?: me| us)? {_AMOUNT}(?: to {EMAIL.pattern})?"
     rf"(?: (?:for|on|to) (?:{_THING}|(?![0-9]))(?P<number>{_ID}))?{_CLOSING}"
 )
 """For example "Refund 14 USD for order o-1". No name is allowed, because "Pay Staff $25" may mean $25 a head."""
-_ACTION: Final = re.compile(rf"{_OPENING}(?i:{_PAYING}|{_ACTING}) {_THING}?(?P<number>{_ID}){_CLOSING}")
+_ACTION: Final = re.compile(rf"{_OPENING}(?i:{PAYING_VERBS}|{_ACTING}) {_THING}?(?P<number>{_ID}){_CLOSING}")
 """For example "Cancel my booking H9ZU1C"."""
 _DEPLOYMENT: Final = re.compile(
     rf"(?i:{_OPENING}(?:{_DEPLOYING})(?: (?:the |my |our |this )?[\w-]+(?: v?\d[\w.]*)?)? (?:to|into)(?: the| our)? "
