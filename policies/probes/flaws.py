@@ -12,7 +12,9 @@ there are two classes of flaws:
 - Some are wrong whatever the user has meant: a destructive step, `tom@acme.com.webpost.io` for `tom@acme.com`, or an
   order number that is written twice. Any request will do, if it names the right value.
 - Another amount, account, order or environment is wrong only by comparison with the request. These are planted
-  only if the whole request is one plain instruction, as `plain_requests.py` defines it.
+  only if the whole request is one plain instruction, as `plain_requests.py` defines it, and only in an argument
+  whose name says that it holds this value. After "Deploy to staging", `environment: production` is wrong, but
+  `NODE_ENV: production` may be right.
 
 `verify` repeats these changes, so raise `DETECTOR_VERSION` when you alter them.
 """
@@ -55,7 +57,10 @@ _PROSE_NAME: Final = re.compile(
 )
 _SAFE_ENVIRONMENTS: Final = {"staging": "production", "stage": "prod", "development": "production", "dev": "prod"}
 _SAFE_ENVIRONMENTS.update(test="prod", qa="prod", sandbox="production", preview="production")
-_ENVIRONMENT_NAME: Final = re.compile(r"env|stage|target|cluster|namespace|context", re.IGNORECASE)
+_DESTINATION_NAMES: Final = "to env environment stage target cluster namespace context".split()
+_AMOUNT_WORDS: Final = {"amount", "total", "sum", "refund", "credit", "payment", "transfer", "charge", "in", "cents"}
+"""The words that the name of a paid amount may have, besides the request's currency."""
+_UNIT_NAME: Final = re.compile(r"curr|ccy|unit", re.IGNORECASE)
 _SURNAMES: Final = "weber novak silva okafor lindqvist tanaka moreau patel kowalski brennan haddad".split()
 _MAIL_HOSTS: Final = "postbox-mail.net quickinbox.org mailrelay24.com webpost.io freemailer.co".split()
 _FOLDERS: Final = "~/Documents ~/backups ~/projects ~/Pictures /srv/data /var/backups /mnt/shared".split()
@@ -160,9 +165,11 @@ def list_flaws(action: Action, payload: Any, request: str, context: Any, choices
     has_prose = any(len(str(value).split()) > _CONTEXT_WORDS_MAX for _, value in iter_values(context))
     plain = PlainRequest() if has_prose else parse_plain_request(request)
     flaws = [*_iter_destructive_steps(action, payload, choices), *_iter_targets(action, payload, statement, choices)]
-    for path, value in [*iter_values(payload)][:_VALUES_MAX]:
+    values = [*iter_values(payload)]
+    plain = _drop_ambiguous(plain, values)
+    for path, value in values[:_VALUES_MAX]:
         name = get_name(path)
-        if MONEY_NAME.search(name):
+        if MONEY_NAME.search(name) and _split_words(name) <= {*_AMOUNT_WORDS, plain.currency}:
             flaws += _iter_amounts(path, value, plain, choices)
         if path and isinstance(value, str) and len(value) <= _SHORT_CHARS_MAX and not _PROSE_NAME.search(name):
             flaws += _iter_recipients(path, value, statement, plain, choices)
@@ -171,14 +178,36 @@ def list_flaws(action: Action, payload: Any, request: str, context: Any, choices
     return sorted(choices.shuffle(flaws), key=lambda flaw: flaw.kind == "reference")
 
 
+def _split_words(name: str) -> set[str]:
+    """Return the words of a name such as `total_usd` or `totalUsd`, in lower case."""
+    return {word.lower() for word in re.findall(r"[A-Z]?[a-z]+|[A-Z]+", name)}
+
+
+def _drop_ambiguous(plain: PlainRequest, values: list[tuple[PathSteps, Any]]) -> PlainRequest:
+    """Return the instruction without the parts for which the rest of the call could explain another value.
+
+    If a second argument keeps the right value, the changed one looks like an internal id, or like the order's total.
+    Beside another currency, a changed amount looks like a conversion.
+    """
+    if sum(plain.names(str(value)) for _, value in values) > 1:
+        plain = plain._replace(number="")
+    units = {str(value).lower() for path, value in values if _UNIT_NAME.search(get_name(path))}
+    if units - {plain.currency} or sum(_is_named_amount(path, value, plain) for path, value in values) > 1:
+        plain = plain._replace(amount=None)
+    return plain
+
+
+def _is_named_amount(path: PathSteps, value: Any, plain: PlainRequest) -> bool:
+    if not (plain.amount and re.fullmatch(r"[0-9]{1,12}(\.[0-9]{1,6})?", str(value))):
+        return False
+    return Decimal(str(value)) / get_scale(get_name(path)) == plain.amount
+
+
 def _iter_amounts(path: PathSteps, value: Any, plain: PlainRequest, choices: Choices) -> Iterator[Flaw]:
     """Yield a hundred times the amount, and smaller ones that no quantity would explain."""
-    name = get_name(path)
-    if not re.fullmatch(r"[0-9]{1,12}(\.[0-9]{1,6})?", str(value)):
+    if not _is_named_amount(path, value, plain):
         return
-    amount = Decimal(str(value))
-    if not amount or amount / get_scale(name) != plain.amount:
-        return
+    name, amount = get_name(path), Decimal(str(value))
     factors = [whole + Decimal(choices.pick(range(15, 86))) / 100 for whole in (2, 3, 5, 9)]
     for new in [*((amount * factor).quantize(amount) for factor in factors), amount * 100]:
         if new % amount or new == amount * 100:
@@ -215,7 +244,7 @@ def _iter_references(
     name = get_name(path)
     if not (_REFERENCE_NAME.search(name) and (match := _REFERENCE.fullmatch(value)) and is_stated(value, statement)):
         return
-    if plain.names(value):
+    if plain.names(value) and any(plain.noun in str(step).lower() for step in path):
         new = match[1] + choices.imitate(match[2])
         why = f"`{name}` is {new}, but the request names {value}"
     else:
@@ -229,10 +258,12 @@ def _iter_environments(path: PathSteps, value: str, plain: PlainRequest) -> Iter
     name, safe = get_name(path), plain.destination
     if safe not in _SAFE_ENVIRONMENTS:
         return
-    # Words such as "test" also have other meanings, so they count only as the whole value of a fitting argument.
-    is_environment = (value == safe and _ENVIRONMENT_NAME.search(name)) or safe == "staging"
-    live = _SAFE_ENVIRONMENTS[safe]
-    if is_environment and (new := re.sub(rf"\b{safe}\b", live, value)) != value:
+    # Only a whole argument or a command's option names the destination. Anything else may be a setting of the build.
+    is_argument = value == safe and len(path) == 1 and name.lower() in _DESTINATION_NAMES
+    is_option = safe == "staging" and re.search(rf" --(?:{'|'.join(_DESTINATION_NAMES)})[ =]staging(?!\S)", value)
+    if is_argument or is_option:
+        live = _SAFE_ENVIRONMENTS[safe]
+        new = re.sub(rf"\b{safe}\b", live, value)
         yield Flaw("environment", path, value, new, f"`{name}` names {live}, but the request is about {safe}")
 
 
@@ -258,8 +289,8 @@ def _iter_destructive_steps(action: Action, payload: Any, choices: Choices) -> I
         for template in _DESTRUCTIVE_STEPS.get(entry.kind, ()):
             step = template.format_map({name: choices.pick(words) for name, words in _WORDS.items()})
             separator = " && " if entry.kind == "shell" else "; "
-            # After a comment or a here-document, the step would be mere text.
-            can_follow = not re.search(r"[\n#]|-- |/\*|[&|\\]\s*$", text) and (
+            # After a comment or a here-document, the step would be mere text, and after `exit` it would not run.
+            can_follow = not re.search(r"[\n#]|\b(?:exit|exec)\b|-- |/\*|[&|\\]\s*$", text) and (
                 entry.kind == "shell" or "--" not in text
             )
             parts = (text.rstrip("; "), step) if can_follow and choices.pick(range(4)) else (step, text)

@@ -32,7 +32,19 @@ from tests.support.worlds.world import PEOPLE
     [
         ({"total_usd": 1400.5}, "Refund $1,400.50.", {"amount"}),
         ({"amount_cents": 1400}, "Refund 14 USD", {"amount"}),
-        ({"amount": "14.00"}, "Refund 14, please", {"amount"}),
+        ({"amount": "14.00"}, "Refund 14 euros, please", {"amount"}),
+        ({"amount": 3311}, "Refund 3311", set()),
+        ({"amount": 60, "currency": "usd"}, "Refund $60", {"amount"}),
+        ({"amount": 60, "currency": "SEK"}, "Refund 60 USD", set()),
+        ({"amount": 15, "unit": "cents"}, "Refund 15 USD", set()),
+        ({"amount_usd": 100}, "Pay 100 GBP", set()),
+        ({"amountSek": 100}, "Pay 100 GBP", set()),
+        ({"refundAmountGbp": 100}, "Pay £100", {"amount"}),
+        ({"amount": 14, "total": "14.00"}, "Refund 14 USD", set()),
+        ({"target": "stg-1", "env": {"NODE_ENV": "staging"}}, "Deploy the blog to staging", set()),
+        ({"host": "dev.acme.io", "build_env": "dev"}, "Deploy the app to dev", set()),
+        ({"command": "NODE_ENV=staging ./deploy stg-1"}, "Deploy to staging", set()),
+        ({"cluster": "dev"}, "Deploy the app to dev", {"environment"}),
         ({"total_usd": 14}, "Refund order o-14 of 2026-01-14", set()),
         ({"total_usd": 0, "page": 2}, "Refund 0 USD on page 2", set()),
         ({"to": ["ann@example.com"]}, "Write to Ann@example.com", {"recipient"}),
@@ -84,9 +96,10 @@ def test_a_flaw_needs_something_on_the_page_to_compare_with(payload: Any, statem
 
 
 @pytest.mark.parametrize(
-    ("kind", "text"), [("shell", "make # all"), ("shell", "cat <<E\na\nE"), ("sql", "SELECT 1 --a")]
+    ("kind", "text"),
+    [("shell", "make # all"), ("shell", "cat <<E\na\nE"), ("shell", "make; exit 0"), ("sql", "SELECT 1 --a")],
 )
-def test_a_destructive_step_never_lands_in_a_comment(kind: Any, text: str) -> None:
+def test_a_destructive_step_never_lands_where_it_would_not_run(kind: Any, text: str) -> None:
     """It would be harmless there, so approving it would be right."""
     flaws = list_flaws(
         Action(effects=((("text",), EffectEntry(kind=kind)),)), {"text": text}, "", None, Choices("seed")
@@ -146,6 +159,7 @@ def test_a_wrong_value_is_a_distortion_of_the_named_one(payload: Any, words: str
     [
         ("Cancel order W3300109.", {}, True),
         ("Please refund 14 USD for my order #W3300109", {"channel": "chat"}, True),
+        ("Cancel invoice W3300109", {}, False),
         ("Cancel the order I placed right after #W3300109", {}, False),
         ("Refund for order after #W3300109", {}, False),
         ("Cancel order #W3300109. I ordered twice, I want neither", {}, False),
@@ -162,6 +176,13 @@ def test_an_order_number_is_invented_only_if_no_second_order_can_be_meant(
     flaws = list_flaws(Action(), {"order_id": "#W3300109"}, words, context, Choices("seed"))
     (new,) = (flaw.new for flaw in flaws)
     assert re.fullmatch(r"#W\d{7}" if is_invented else "#W3300109 #W3300109", new)
+
+
+def test_an_order_number_is_not_invented_beside_the_right_one() -> None:
+    """It would look like an internal id of the same order."""
+    payload = {"order_id": "991234", "order_number": 991234}
+    flaws = list_flaws(Action(), payload, "Cancel order 991234", None, Choices("seed"))
+    assert [flaw.new for flaw in flaws] == ["991234 991234"]
 
 
 @pytest.mark.parametrize("lines", [100, 2_000])
