@@ -99,6 +99,7 @@ def test_a_probes_page_does_not_show_its_source(open_office: Open) -> None:
     assert ["Compared with" in page or source.request_id in page for page in pages] == [False, False]
     listed = [office.get(person, "/api/jobs?conversation=chat").json()["jobs"] for person in ("ken", "ada")]
     assert [*map(len, listed)] == [0, 2]
+    assert "from which an open probe was made" in office.get("ken", "/jobs?conversation=chat").text
     office.world.review(states[0])
     assert source.request_id in office.get("ken", f"/requests/{states[1].request_id}").text
     page = office.get("ada", f"/requests/{states[0].request_id}").text  # she checks whether the probe was fair
