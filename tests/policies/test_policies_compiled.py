@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 from typing import Any
 
@@ -12,7 +13,7 @@ from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.policies.snapshot.subject import accept_session, build_subject, find_place
-from sluicegate.schemas.events import Intent
+from sluicegate.schemas.events import Intent, Score
 from sluicegate.schemas.paths import ALL_ENTRIES
 from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.schemas.session import Session
@@ -281,3 +282,23 @@ def test_only_an_id_or_a_whole_number_is_a_reference(value: Any, expected: list[
     """The log keeps it readable for good."""
     policy = compile_policy({"topics": ["job.asks"], "references": {"order": "order"}})
     assert policy.get_action("job.asks").read_references({"order": value}) == expected
+
+
+@pytest.mark.parametrize(("pools", "decision"), [(["mail"], "ALLOW"), (["deploy"], "DENY")])
+def test_an_agent_uses_only_its_own_pools(pools: list[str], decision: str) -> None:
+    """The rule itself allows the job."""
+    agents = {"agents": [{"id": "a", "pools": pools, **HMAC}]}
+    actions = ({"topics": ["job.allows"], "pool": "mail"}, {"topics": ["job.asks"], "pool": "deploy"})
+    assert judge(compile_policy(*actions, agents=agents), "job.allows")[0] == decision
+
+
+@pytest.mark.parametrize("changed", [None, "name", "terms_digest", "rule"])
+def test_a_models_score_belongs_to_one_model_and_one_rule(changed: str | None) -> None:
+    """Another model, prompt or rule must earn its authority again."""
+    model = {"id": "screener", "model": "openai:small", "public_key": base64.b64encode(b"k" * 32).decode()}
+    policy = compile_policy(reviewers={"people": [], "models": [model]})
+    fields: Any = {"name": "screener", "terms_digest": policy.desk.models["screener"].digest}
+    fields["rule"] = min(policy.rule_keys)
+    if changed:
+        fields[changed] = "other"
+    assert policy.is_score_current(Score(kind="model", status="trusted", **fields)) == (changed is None)
