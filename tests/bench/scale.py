@@ -81,6 +81,9 @@ ATTEMPTS_MAX: Final = 5
 START_SEC_MAX: Final = 600.0
 SETTLE_SEC: Final = 7.0
 """How long a round continues after its last job. The projector extends the tree every five seconds."""
+IDLE_SEC: Final = 20.0
+"""How long idle instances are observed. This is a multiple of the tree's period and of the four seconds between two
+health checks of the key service, so the idle rate does not depend on when the observation begins."""
 ASK_EVERY_SEC: Final = 5.0
 """How often projectors are asked for their progress. Each answer costs them CPU time, which counts as `b`."""
 COUNTS: Final = {
@@ -154,7 +157,19 @@ class Hosts:
             return all(self.read_metrics(instance)[metric] == share for metric in metrics.get(instance[0], ()))
 
         until(lambda: not list_unsettled(), lambda: f"not settled: {list_unsettled()}", START_SEC_MAX)
+        if (WORKER, 0) in self._pids:
+            self._await_workers(share)
         return directory.fetch_addresses()
+
+    def _await_workers(self, share: int) -> None:
+        """Wait until each worker has ``share`` partitions. A worker without any asks its key service for nothing."""
+        settings, user = self._settings, "worker.default"
+        workers = Directory(build_kafka_config(settings, user), to_kafka_name(settings.tenant, user), user=user)
+        until(
+            lambda: [len(member.partitions) for member in workers.fetch_members()] == [share] * self._count,
+            lambda: f"the workers do not have equal shares: {workers.fetch_members()}",
+            START_SEC_MAX,
+        )
 
     def read_metrics(self, instance: Instance) -> Counter[str]:
         """Return an instance's metrics without their prefix, each summed over its labels, and by its label `copy`."""
@@ -289,7 +304,7 @@ def _measure_growth(
         return {name: value - before[name] for name, value in read().items()}, time.monotonic() - began
 
     time.sleep(SETTLE_SEC)
-    idle, idle_sec = observe(lambda: time.sleep(SETTLE_SEC))
+    idle, idle_sec = observe(lambda: time.sleep(IDLE_SEC - SETTLE_SEC))
     observed = [observe(work) for work in rounds]
     return {name: [grown[name] - idle[name] * sec / idle_sec for grown, sec in observed] for name in idle}
 

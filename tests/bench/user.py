@@ -20,6 +20,8 @@ from sluicegate.streams.settings import Settings
 THREADS: Final = 16
 IN_FLIGHT: Final = 64
 RESULT_SEC_MAX: Final = 300.0
+START_SEC_MAX: Final = 300.0
+"""The benchmark `scale` starts about thirty processes at once, which can take longer than a worker waits by default."""
 
 
 def flood(agent: Agent, count: int) -> float:
@@ -68,7 +70,7 @@ def main() -> None:
     if sys.argv[1] == "worker":
         handlers: Any = {"job.report.*": lambda call: {"read": call.payload["report"]}}
         worker = Worker(Settings(), handlers=handlers, instance="".join(sys.argv[2:]))
-        worker.start()
+        worker.start(START_SEC_MAX)
         print("null", flush=True)
         sys.stdin.read()
         worker.stop()
