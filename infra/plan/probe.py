@@ -24,6 +24,7 @@ from sluicegate.schemas.errors import LoginRefused, Unavailable
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.topics import GRANTS_PREFIX
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
+from sluicegate.streams.kafka.group import GROUP_REQUEST_TIMEOUT_SEC
 
 REQUEST_TIMEOUT_SEC: Final = 30.0
 _PROBE_SUFFIX: Final = "check+rights"
@@ -124,7 +125,7 @@ def _fetch_group_operations(client: AdminClient, name: str) -> set[str]:
     deadline = time.monotonic() + REQUEST_TIMEOUT_SEC
     while True:
         futures = client.describe_consumer_groups(
-            [name], include_authorized_operations=True, request_timeout=REQUEST_TIMEOUT_SEC
+            [name], include_authorized_operations=True, request_timeout=GROUP_REQUEST_TIMEOUT_SEC
         )
         try:
             return _await_operations(futures[name])

@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 
 HEARTBEAT_MS: Final = SESSION_TIMEOUT_MS // 3
 DESCRIBE_SEC_MAX: Final = 6.0
-_REQUEST_TIMEOUT_SEC: Final = 3_600.0
+GROUP_REQUEST_TIMEOUT_SEC: Final = 3_600.0
 """The longest that librdkafka allows. It aborts the process if it reaches a group's coordinator only after a request
 has timed out (its issue 4605). So we stop waiting ourselves, and cancel the request by dropping the client.
 """
@@ -200,7 +200,7 @@ class Directory:
         try:
             return _describe_members(self._client, self._name, self._user)
         except Unavailable:
-            self._client = AdminClient(dict(self._connection), logger=LOGGER)  # see `_REQUEST_TIMEOUT_SEC`
+            self._client = AdminClient(dict(self._connection), logger=LOGGER)  # see `GROUP_REQUEST_TIMEOUT_SEC`
             raise
 
 
@@ -213,7 +213,7 @@ def describe_group(client: AdminClient, name: str, timeout_sec: float) -> list[M
     """
     client.poll(0)  # its log lines pile up otherwise
     try:
-        answer = client.describe_consumer_groups([name], request_timeout=_REQUEST_TIMEOUT_SEC)[name]
+        answer = client.describe_consumer_groups([name], request_timeout=GROUP_REQUEST_TIMEOUT_SEC)[name]
         return list(answer.result(timeout_sec).members)
     except TimeoutError:
         raise Unavailable(f"Kafka does not describe the group `{name}`; check that it is running") from None

@@ -5,7 +5,10 @@ from __future__ import annotations
 from contextlib import ExitStack, closing, suppress
 
 import pytest
+from confluent_kafka import KafkaException
+from confluent_kafka.admin import AdminClient
 
+from sluicegate.infra.plan import probe
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.topics import DECISIONS, to_kafka_name
 from sluicegate.streams.kafka.group import Directory, Group
@@ -52,3 +55,15 @@ def test_members_share_the_partitions_and_find_each_other(tenant: TenantFactory)
             assert directory.fetch_addresses() == expected
         until(lambda: first.poll() == everything)
         assert changes == [everything, kept, everything], "a member keeps the partitions that need not move"
+
+
+def test_a_slow_answer_does_not_abort_the_check_of_rights(tenant: TenantFactory) -> None:
+    """One of these timeouts ends while the client connects to the coordinator, which used to abort the process."""
+    settings = tenant()
+    name = to_kafka_name(settings.tenant, "api.test")
+    for timeout_ms in (1, 2, 4, 8, 16, 32):
+        client = AdminClient(build_kafka_config(settings, "api"))
+        with pytest.MonkeyPatch.context() as slow_broker, suppress(KafkaException, TimeoutError):
+            slow_broker.setattr(probe, "REQUEST_TIMEOUT_SEC", timeout_ms / 1000)
+            probe._fetch_group_operations(client, name)
+        assert "READ" in probe._fetch_group_operations(client, name)

@@ -25,11 +25,11 @@ from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.admin.prepare import prepare
 from sluicegate.api.instances.placement import get_group_name
 from sluicegate.infra.supervisor import PROCESSORS, WEB, Supervisor
-from sluicegate.schemas.errors import NoSuchKey, SluicegateError
+from sluicegate.schemas.errors import NoSuchKey, SluicegateError, Unavailable
 from sluicegate.schemas.key_ids import KeyId, job_key
 from sluicegate.streams.contract.services import get_ready_path
 from sluicegate.streams.control.reader import ControlConfig, ControlReader
-from sluicegate.streams.kafka.group import Directory
+from sluicegate.streams.kafka.group import Directory, describe_group
 from sluicegate.streams.keys.client import create_key_client
 from sluicegate.streams.keys.folder import load_service_signer
 from sluicegate.streams.keys.logins import API_LOGIN
@@ -246,9 +246,8 @@ class FailureWorld:
         def count_working() -> int:
             nonlocal admin, answer
             try:
-                groups = admin.describe_consumer_groups(["gate", "outputs"], request_timeout=5).values()
-                members = [member for group in groups for member in group.result().members]
-            except KafkaException as error:
+                members = [member for group in FEW for member in describe_group(admin, group, 5)]
+            except (KafkaException, Unavailable) as error:
                 admin, answer = self.cluster.admin(), error  # the old client may keep a coordinator that has moved
                 return 0
             answer = working = [member.client_id for member in members if member.assignment.topic_partitions]
