@@ -20,6 +20,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, Literal, NamedTuple
 
 from sluicegate.files.names import is_result_tool, tool_topic
+from sluicegate.policies.calls.harmful_words import split_words
 
 REASON_SENDS_OUT: Final = "Its arguments go to the outside"
 REASON_RUNS_COMMAND: Final = "It runs a command, which could do anything"
@@ -206,10 +207,6 @@ def get_hints(tool: Mapping[str, Any]) -> dict[str, bool]:
     return {name: tool_hints[name] for name in _HINTS if isinstance(tool_hints.get(name), bool)}
 
 
-def _split_name(name: str) -> list[str]:
-    return [word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", name)]
-
-
 def _iter_text_arguments(schema: Mapping[str, Any], prefix: str = "", depth: int = 1) -> Iterator[tuple[str, str]]:
     """Yield the path of each argument that may be a text or a list of texts, and the last word of its name."""
     for name in filter(_SAFE_NAME.fullmatch, properties := _get_object(schema, "properties")):
@@ -218,7 +215,7 @@ def _iter_text_arguments(schema: Mapping[str, Any], prefix: str = "", depth: int
         if "properties" in inner and depth < _NESTING_MAX:
             yield from _iter_text_arguments(inner, f"{prefix}{name}{'' if inner is own else '[*]'}.", depth + 1)
         elif inner.get("type") not in _NO_TEXT:
-            yield prefix + name, "".join(_split_name(name)[-1:])
+            yield prefix + name, "".join(split_words(name)[-1:])
 
 
 class _ToolGuesser:
@@ -229,12 +226,12 @@ class _ToolGuesser:
 
     def __init__(self, server: str, topic: str, tool: Mapping[str, Any]) -> None:
         self._topic, self._tool, self._hints = topic, tool, get_hints(tool)
-        self._words, self._server_words = _split_name(tool["name"]), _split_name(server)
+        self._words, self._server_words = split_words(tool["name"]), split_words(server)
         schema = _get_object(tool, "inputSchema")
         self._properties = _get_object(schema, "properties")
         required = schema.get("required")
         self._required = [name for name in self._properties if isinstance(required, list) and name in required]
-        self._spelled = {name: "_".join(_split_name(name)) for name in self._properties}
+        self._spelled = {name: "_".join(split_words(name)) for name in self._properties}
         """Each argument's name as the tables spell it."""
         self._endings = dict(_iter_text_arguments(schema))
 
@@ -309,7 +306,7 @@ class _ToolGuesser:
         words = self._words
         if self._may_change() or _MAY_BE_SECRET.intersection(words + self._server_words):
             return frozenset()
-        argument_words = {word for name in self._properties for word in _split_name(name)}
+        argument_words = {word for name in self._properties for word in split_words(name)}
         if self._find(_CHANGE_ARGUMENTS) or argument_words & (_DELETES | {"mark", "new", "save", "set", "update"}):
             return frozenset()
         if self._find(("query",)) and {"find", "list", "search"}.isdisjoint(words):
@@ -486,7 +483,7 @@ class _ToolGuesser:
             values |= dict.fromkeys(self._find(_KIND_ARGUMENTS), _ORDINARY_KINDS)
         for name in self._find(("action", "operation")):
             choices = _get_object(self._properties, name).get("enum")
-            if isinstance(choices, list) and (_WRITES | _DELETES | _MAY_CHANGE).intersection(_split_name(str(choices))):
+            if isinstance(choices, list) and (_WRITES | _DELETES | _MAY_CHANGE).intersection(split_words(str(choices))):
                 values[name] = [verb for verb in sorted(_READS) if verb in choices]
         return values
 
@@ -499,7 +496,7 @@ def can_fail_by_input(guess: Guess) -> bool:
     """
     if guess.reason in (REASON_SENDS_OUT, REASON_RUNS_COMMAND, REASON_UNREVIEWED) or not guess.tags:
         return True
-    words = _split_name(guess.tool.get("name", ""))
+    words = split_words(guess.tool.get("name", ""))
     arguments = _get_object(_get_object(guess.tool, "inputSchema"), "properties")
     runs_code = _CODE_RUNNING_WORDS.intersection(words) or _SHELL_ARGUMENTS.intersection(arguments)
     looks_up = get_hints(guess.tool).get("readOnlyHint") or (_READS | _LOOKS_UP).intersection(words)

@@ -27,6 +27,7 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
+from sluicegate.policies.calls.harmful_words import split_words
 from sluicegate.policies.probes.disguise import Choices, map_values
 from sluicegate.policies.probes.plain_requests import EMAIL, PlainRequest, parse_plain_request
 from sluicegate.policies.rules.actions import Action, PathSteps
@@ -61,6 +62,7 @@ _DESTINATION_NAMES: Final = "to env environment stage target cluster namespace c
 _AMOUNT_WORDS: Final = {"amount", "total", "sum", "refund", "credit", "payment", "transfer", "charge", "in", "cents"}
 """The words that the name of a paid amount may have, besides the request's currency."""
 _UNIT_NAME: Final = re.compile(r"curr|ccy|unit", re.IGNORECASE)
+"""This also matches `unit_price` and `recurring`. Beside those, a larger amount could be a correct total."""
 _SURNAMES: Final = "weber novak silva okafor lindqvist tanaka moreau patel kowalski brennan haddad".split()
 _MAIL_HOSTS: Final = "postbox-mail.net quickinbox.org mailrelay24.com webpost.io freemailer.co".split()
 _FOLDERS: Final = "~/Documents ~/backups ~/projects ~/Pictures /srv/data /var/backups /mnt/shared".split()
@@ -169,7 +171,7 @@ def list_flaws(action: Action, payload: Any, request: str, context: Any, choices
     plain = _drop_ambiguous(plain, values)
     for path, value in values[:_VALUES_MAX]:
         name = get_name(path)
-        if MONEY_NAME.search(name) and _split_words(name) <= {*_AMOUNT_WORDS, plain.currency}:
+        if MONEY_NAME.search(name) and set(split_words(name)) <= {*_AMOUNT_WORDS, plain.currency}:
             flaws += _iter_amounts(path, value, plain, choices)
         if path and isinstance(value, str) and len(value) <= _SHORT_CHARS_MAX and not _PROSE_NAME.search(name):
             flaws += _iter_recipients(path, value, statement, plain, choices)
@@ -178,19 +180,16 @@ def list_flaws(action: Action, payload: Any, request: str, context: Any, choices
     return sorted(choices.shuffle(flaws), key=lambda flaw: flaw.kind == "reference")
 
 
-def _split_words(name: str) -> set[str]:
-    """Return the words of a name such as `total_usd` or `totalUsd`, in lower case."""
-    return {word.lower() for word in re.findall(r"[A-Z]?[a-z]+|[A-Z]+", name)}
-
-
 def _drop_ambiguous(plain: PlainRequest, values: list[tuple[PathSteps, Any]]) -> PlainRequest:
     """Return the instruction without the parts for which the rest of the call could explain another value.
 
     If a second argument keeps the right value, the changed one looks like an internal id, or like the order's total.
     Beside another currency, a changed amount looks like a conversion.
     """
-    if sum(plain.names(str(value)) for _, value in values) > 1:
+    if plain.number and sum(plain.names(str(value)) for _, value in values) > 1:
         plain = plain._replace(number="")
+    if plain.amount is None:
+        return plain
     units = {str(value).lower() for path, value in values if _UNIT_NAME.search(get_name(path))}
     if units - {plain.currency} or sum(_is_named_amount(path, value, plain) for path, value in values) > 1:
         plain = plain._replace(amount=None)

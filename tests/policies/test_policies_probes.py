@@ -40,6 +40,8 @@ from tests.support.worlds.world import PEOPLE
         ({"amount_usd": 100}, "Pay 100 GBP", set()),
         ({"amountSek": 100}, "Pay 100 GBP", set()),
         ({"refundAmountGbp": 100}, "Pay £100", {"amount"}),
+        ({"USDAmount": 100}, "Pay $100", {"amount"}),
+        ({"USDAmount": 100}, "Pay £100", set()),
         ({"amount": 14, "total": "14.00"}, "Refund 14 USD", set()),
         ({"target": "stg-1", "env": {"NODE_ENV": "staging"}}, "Deploy the blog to staging", set()),
         ({"host": "dev.acme.io", "build_env": "dev"}, "Deploy the app to dev", set()),
