@@ -70,6 +70,8 @@ if TYPE_CHECKING:
 REQUEST_TIMEOUT_SEC: Final = 30.0
 PROPAGATION_SEC_MAX: Final = 15.0
 """How long to wait until accepted rights take effect; about 26 ms were measured."""
+LEADERS_SEC_MAX: Final = 60.0
+"""How long to wait for the leaders of new topics. A single attempt may take `PROPAGATION_SEC_MAX`."""
 _FILTERS_MAX: Final = 500
 """For more logins, all ACLs are fetched at once, because the broker searches all of them for each filter."""
 RETENTION: Final = "retention.ms"
@@ -167,7 +169,7 @@ def _create_topics(client: AdminClient, desired: Mapping[str, Topic]) -> None:
             _await_all(creations, "make topics", ignored_codes={_EXISTS})
         _wait_until(lambda: desired.keys() <= client.list_topics(timeout=REQUEST_TIMEOUT_SEC).topics.keys(), "topics")
         if len(client.list_topics(timeout=REQUEST_TIMEOUT_SEC).brokers) > 1:
-            _wait_until(lambda: _are_leaders_ready(client, missing), "topics")
+            _wait_until(lambda: _are_leaders_ready(client, missing), "topics", LEADERS_SEC_MAX)
 
 
 def ensure_content_retention(settings: Settings, client: AdminClient) -> None:
@@ -443,13 +445,11 @@ def check_drift(settings: Settings, client: AdminClient | None = None) -> None:
         raise TopicDrift(message)
 
 
-def _wait_until(condition: Any, subject: str) -> None:
-    deadline = time.monotonic() + PROPAGATION_SEC_MAX
+def _wait_until(condition: Any, subject: str, wait_sec: float = PROPAGATION_SEC_MAX) -> None:
+    deadline = time.monotonic() + wait_sec
     while not condition():
         if time.monotonic() > deadline:
-            raise Unavailable(
-                f"Kafka accepted the {subject}, but they have no effect after {PROPAGATION_SEC_MAX:g} s; try again"
-            )
+            raise Unavailable(f"Kafka accepted the {subject}, but they have no effect after {wait_sec:g} s; try again")
         time.sleep(_POLL_SEC)
 
 
