@@ -8,18 +8,20 @@ leader is:
     broker 2 says: the leader is broker 1     the end offset counts
     broker 2 says: the leader is broker 3     the end offset does not count
 
-The second broker may be restarting, and logging in at another broker takes seconds on a busy cluster. Work therefore
-continues without a second answer for up to `SILENCE_SEC_MAX`. A pause can stay hidden for that long only if the leader
-is cut off while no other broker answers.
+The question may reach the leader itself, so it is repeated until another broker answers. That broker may be restarting,
+and logging in at a third one takes seconds on a busy cluster. Work therefore waits only `CONFIRM_SEC_MAX` for the
+answer, and then continues until the last confirmation is `SILENCE_SEC_MAX` old. A pause can stay hidden for that long
+only if the leader is cut off while no other broker answers.
 """
 
 from __future__ import annotations
 
 import logging
 import math
+import threading
 import time
 from collections.abc import Mapping, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import Any, Final, NamedTuple
 
 from confluent_kafka import OFFSET_END, Consumer, KafkaException, TopicPartition
@@ -38,6 +40,8 @@ RECOUNT_SEC: Final = 60.0
 UNKNOWN_BROKER: Final = -1
 """The source of a new client's first answer, which comes from any address of `bootstrap`."""
 OTHER_CLIENTS_MAX: Final = 3
+QUESTIONS_PER_CLIENT: Final = 3
+"""How often a client may reach the leader in a row. It may have other connections, and a new login costs far more."""
 SILENT_ANSWERS_MAX: Final = 6
 """By default one request that times out closes the connection, even during a login that is only slow."""
 
@@ -51,45 +55,53 @@ class Leadership(NamedTuple):
     in_sync: list[int]
     leader_address: str = ""
 
+    @property
+    def is_confirmation(self) -> bool:
+        """Whether this answer shows that the leader it names has not been replaced."""
+        # Only a replica that is in sync can take over, and a leader cannot shorten that list without the others.
+        return self.source not in (self.leader, UNKNOWN_BROKER) or self.in_sync == [self.leader]
+
+    def decides_about(self, leader: int | None) -> bool:
+        """Whether this answer confirms or contradicts that ``leader`` leads the topic."""
+        return self.leader != leader or self.is_confirmation
+
 
 class LeaderTrust:
     """Decides from the brokers' answers whether to believe a leader. Pure; all times are seconds on the same clock."""
 
     def __init__(self) -> None:
         self.leader: int | None = None
-        """The id of the broker that our client takes for the leader, and asks for end offsets."""
-        self.is_answered = True
-        """Whether the last answer confirmed or contradicted the leader. If so, the next answer is waited for."""
+        """The id of the broker that answers our client's queries for end offsets; None if that is not known."""
+        self.epoch: int | None = None
+        """The highest leader epoch in those answers. Kafka raises it at each election (KIP-320)."""
         self.disagreeing_since = math.inf
         self._former_leader: int | None = None
         self._trusted_until = -math.inf
 
-    def note_own(self, leader: int, now: float) -> None:
-        """Record which broker our client takes for the leader. If the leader has changed, the new one was just elected.
+    def note_own(self, leader: int, epoch: int, now: float) -> None:
+        """Record that our client was told to ask ``leader``, and then got an end offset with this leader epoch.
 
-        librdkafka keeps the leader with the highest epoch (KIP-320), so it never goes back to a replaced leader.
+        The name comes from any broker and may be outdated. Only the epoch shows whether another leader has answered,
+        and whether that one is newly elected or was replaced earlier.
         """
-        if self.leader not in (None, leader):
-            self._former_leader, self._trusted_until = self.leader, now + SILENCE_SEC_MAX
-        self.leader = leader
+        if self.epoch is not None and epoch < self.epoch:
+            self.leader, self._trusted_until = None, -math.inf
+        elif epoch != self.epoch or self.leader is None:
+            if self.leader not in (None, leader):
+                self._former_leader, self._trusted_until = self.leader, now + SILENCE_SEC_MAX
+            self.leader, self.epoch = leader, epoch
 
     def note_other(self, answer: Leadership | None, asked_at: float) -> None:
-        """Record what another broker said about the leader. ``answer`` is None if the broker did not answer."""
-        if answer is not None and answer.leader != self.leader:
-            self.is_answered = True
+        """Record what another broker said about the leader. ``answer`` is None if no broker answered."""
+        if answer is None:
+            return
+        if answer.leader != self.leader:
             self.disagreeing_since = min(self.disagreeing_since, asked_at)
             if answer.leader != self._former_leader:  # else that broker only lags behind
                 self._trusted_until = -math.inf
             return
-        if answer is None:
-            self.is_answered = False
-            return
         self.disagreeing_since = math.inf
-        is_from_other_broker = answer.source not in (answer.leader, UNKNOWN_BROKER)
-        # Only a replica that is in sync can take over, and a leader cannot shorten that list without the others.
-        is_irreplaceable = answer.in_sync == [answer.leader]
-        self.is_answered = is_from_other_broker or is_irreplaceable
-        if self.is_answered:
+        if answer.is_confirmation:
             self._former_leader = None
             self._trusted_until = asked_at + SILENCE_SEC_MAX
 
@@ -102,8 +114,8 @@ class _OtherBrokers:
     """A small pool of clients for asking a broker other than the leader.
 
     A client cannot be told which broker to ask, but a new client picks one at random. These clients never send a
-    request that must go to a leader, so each stays with its broker. A client that has picked the leader is kept for the
-    time when the leader moves, because a restarted broker is especially slow to accept new logins.
+    request that must go to a leader, so each mostly stays with its broker. A client that has picked the leader is kept
+    for the time when the leader moves, because a restarted broker is especially slow to accept new logins.
     """
 
     def __init__(self, config: Mapping[str, Any]) -> None:
@@ -111,15 +123,32 @@ class _OtherBrokers:
         self._sources: dict[Consumer, int] = {}
         """For each client, the id of the broker that answered it last."""
 
-    def ask(self, topic: str, leader: int | None) -> Leadership | None:
-        """Ask who leads a topic, preferring a broker other than ``leader``. Return None if there is no answer."""
+    def ask(self, topic: str, leader: int | None, closing: threading.Event) -> tuple[Leadership | None, float]:
+        """Ask who leads a topic, until an answer confirms or contradicts ``leader``.
+
+        Return the answer and the time of the last attempt. The answer is None after `SILENCE_SEC_MAX`, or when
+        ``closing`` is set.
+        """
+        deadline = time.monotonic() + SILENCE_SEC_MAX
+        while (asked_at := time.monotonic()) < deadline and not closing.is_set():
+            answer = self._ask_one_client(topic, leader)
+            if answer is None:
+                closing.wait(RETRY_SEC)
+            elif answer.decides_about(leader):
+                return answer, asked_at
+        return None, asked_at
+
+    def _ask_one_client(self, topic: str, leader: int | None) -> Leadership | None:
+        """Ask a client that last reached another broker than ``leader``. Return None if there is no answer."""
         client = next((one for one, source in self._sources.items() if source != leader), None)
         if client is None:
             if len(self._sources) >= OTHER_CLIENTS_MAX:
                 self._sources.popitem()[0].close()
             client = Consumer(self._config, logger=LOGGER)
         try:
-            answer = _ask_for_leader(client, topic)
+            for _ in range(QUESTIONS_PER_CLIENT):
+                if (answer := _ask_for_leader(client, topic)).decides_about(leader):
+                    break
         except KafkaException as error:
             log.warning("the leader of `%s` is not confirmed: %s", topic, error.args[0].str())
             self._sources[client] = self._sources.pop(client, UNKNOWN_BROKER)  # the others are asked first now
@@ -151,9 +180,12 @@ class EndOffsets:
         self._trust = LeaderTrust()
         self._others = _OtherBrokers(self._config)
         self._thread = ThreadPoolExecutor(1, "control-leader")
-        self._question: tuple[Future[Leadership | None], float] | None = None
-        """The open question to another broker, and when it was asked."""
+        self._question: tuple[Future[tuple[Leadership | None, float]], float] | None = None
+        """The open question to another broker, and when it was first asked."""
+        self._closing = threading.Event()
         self._knows_leader = False
+        self._own_leader: int | None = None
+        """The leader that `_client` was told about during the current `fetch`; None if it has not asked."""
         self._recount_at = 0.0
         self._named_address = ""
         """The leader's address, according to the last answer of another broker."""
@@ -179,9 +211,10 @@ class EndOffsets:
                 refresh_leaders(self._client, topic)
             self._client.poll(0)  # its log lines pile up otherwise
             return {}
-        if is_guarded and not self._confirm_leader():
-            return {}
         if any(end.error is not None or end.offset < 0 for end in ends):
+            return {}
+        epochs = {end.topic: end.leader_epoch or 0 for end in ends}
+        if is_guarded and not self._confirm_leader(epochs[self._guarded]):
             return {}
         return {end.topic: end.offset for end in ends}
 
@@ -192,27 +225,29 @@ class EndOffsets:
         """
         if time.monotonic() < self._recount_at:
             return False
-        self._take_answer(wait=False)
+        self._take_answer(0)
+        self._own_leader = None
         if not self._knows_leader:
             own = _ask_for_leader(self._client, self._guarded)
             if len(own.replicas) == 1:
                 self._recount_at = time.monotonic() + RECOUNT_SEC
                 return False
-            self._knows_leader = True
-            self._trust.note_own(own.leader, time.monotonic())
+            self._own_leader = own.leader
         if self._question is None:
-            self._question = self._thread.submit(self._others.ask, self._guarded, self._trust.leader), time.monotonic()
+            leader = self._trust.leader if self._own_leader is None else self._own_leader
+            question = self._thread.submit(self._others.ask, self._guarded, leader, self._closing)
+            self._question = question, time.monotonic()
         return True
 
-    def _take_answer(self, *, wait: bool) -> None:
-        """Process the answer to the open question. Without ``wait``, do nothing if it has not arrived yet."""
+    def _take_answer(self, wait_sec: float) -> None:
+        """Process the answer to the open question, if it arrives within ``wait_sec``."""
         if self._question is None:
             return
-        question, asked_at = self._question
-        if not wait and not question.done():
+        question, _ = self._question
+        if not wait([question], max(wait_sec, 0)).done:
             return
         self._question = None
-        answer = question.result()
+        answer, asked_at = question.result()
         if answer is not None:
             self._named_address = answer.leader_address
         self._trust.note_other(answer, asked_at)
@@ -221,9 +256,16 @@ class EndOffsets:
         if self._trust.disagreeing_since != math.inf:
             self._knows_leader = False
 
-    def _confirm_leader(self) -> bool:
-        trust = self._trust
-        self._take_answer(wait=trust.is_answered or not trust.is_trusted(time.monotonic()))
+    def _confirm_leader(self, epoch: int) -> bool:
+        """Return whether to believe the end offset that has just arrived with this leader epoch."""
+        trust, now = self._trust, time.monotonic()
+        if self._own_leader is not None:
+            trust.note_own(self._own_leader, epoch, now)
+        self._knows_leader = epoch == trust.epoch
+        if self._own_leader is None and not self._knows_leader:
+            return False  # the client has turned to another broker by itself; the next call asks which
+        waiting_since = self._question[1] if self._question is not None and trust.is_trusted(now) else now
+        self._take_answer(waiting_since + CONFIRM_SEC_MAX - now)
         # While a leader moves, brokers disagree for a moment. If it lasts, one of the two is cut off.
         if self._question is None and time.monotonic() > trust.disagreeing_since + DISAGREEMENT_SEC_MAX:
             log.warning("the end of `%s` is unknown: two brokers name different leaders", self._guarded)
@@ -243,9 +285,11 @@ class EndOffsets:
                 self._others.close()
         self._client.close()
         self._client, self._trust = Consumer(config, logger=LOGGER), LeaderTrust()
+        self._knows_leader = False
 
     def close(self) -> None:
         """Close the connections."""
+        self._closing.set()
         self._thread.shutdown()
         self._client.close()
         self._others.close()
