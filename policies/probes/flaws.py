@@ -171,7 +171,7 @@ def list_flaws(action: Action, payload: Any, request: str, context: Any, choices
     plain = _drop_ambiguous(plain, values)
     for path, value in values[:_VALUES_MAX]:
         name = get_name(path)
-        if MONEY_NAME.search(name) and set(split_words(name)) <= {*_AMOUNT_WORDS, plain.currency}:
+        if _is_paid_amount(path, plain):
             flaws += _iter_amounts(path, value, plain, choices)
         if path and isinstance(value, str) and len(value) <= _SHORT_CHARS_MAX and not _PROSE_NAME.search(name):
             flaws += _iter_recipients(path, value, statement, plain, choices)
@@ -180,18 +180,25 @@ def list_flaws(action: Action, payload: Any, request: str, context: Any, choices
     return sorted(choices.shuffle(flaws), key=lambda flaw: flaw.kind == "reference")
 
 
+def _is_paid_amount(path: PathSteps, plain: PlainRequest) -> bool:
+    """Return whether the whole path names the sum that is paid, as `order.total` does and `limit.amount` does not."""
+    words = {word for step in path if step != "order" for word in split_words(str(step))}
+    return MONEY_NAME.search(get_name(path)) is not None and words <= {*_AMOUNT_WORDS, plain.currency}
+
+
 def _drop_ambiguous(plain: PlainRequest, values: list[tuple[PathSteps, Any]]) -> PlainRequest:
     """Return the instruction without the parts for which the rest of the call could explain another value.
 
-    If a second argument keeps the right value, the changed one looks like an internal id, or like the order's total.
-    Beside another currency, a changed amount looks like a conversion.
+    If a second argument keeps the right order number, the changed one looks like an internal id. Beside another
+    currency, a changed amount looks like a conversion. Beside another number, it need not be the sum that is paid.
     """
     if plain.number and sum(plain.names(str(value)) for _, value in values) > 1:
         plain = plain._replace(number="")
     if plain.amount is None:
         return plain
     units = {str(value).lower() for path, value in values if _UNIT_NAME.search(get_name(path))}
-    if units - {plain.currency} or sum(_is_named_amount(path, value, plain) for path, value in values) > 1:
+    numbers = [get_name(path) for path, value in values if NUMBER.fullmatch(str(value).lstrip("-"))]
+    if units - {plain.currency} or sum(not _REFERENCE_NAME.search(name) for name in numbers) > 1:
         plain = plain._replace(amount=None)
     return plain
 
