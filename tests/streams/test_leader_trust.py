@@ -127,6 +127,7 @@ def test_the_question_is_repeated_until_it_reaches_another_broker(
 
 
 def test_a_replaced_leader_is_not_taken_for_a_new_one(brokers: ScriptedBrokers, offsets: EndOffsets) -> None:
+    """An end offset with an older leader epoch never counts."""
     brokers.own, brokers.others, brokers.epoch = say(2, 3), [say(2, 3)], 1
     assert [offsets.fetch([TOPIC]) for _ in range(3)][-1] == {TOPIC: 40}
     brokers.own, brokers.epoch = say(1, 1), 0
@@ -136,6 +137,7 @@ def test_a_replaced_leader_is_not_taken_for_a_new_one(brokers: ScriptedBrokers, 
 def test_a_silent_broker_does_not_stop_the_work(
     brokers: ScriptedBrokers, offsets: EndOffsets, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """A recently confirmed leader is believed while the question is repeated in the background."""
     monkeypatch.setattr(ends, "CONFIRM_SEC_MAX", 0.01)
     brokers.others = [None]
     assert [offsets.fetch([TOPIC]) for _ in range(3)] == [{TOPIC: 40}] * 3
