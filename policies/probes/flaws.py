@@ -190,17 +190,22 @@ def _drop_ambiguous(plain: PlainRequest, values: list[tuple[PathSteps, Any]]) ->
     """Return the instruction without the parts for which the rest of the call could explain another value.
 
     If a second argument keeps the right order number, the changed one looks like an internal id. Beside another
-    currency, a changed amount looks like a conversion. Beside another number, it need not be the sum that is paid.
+    currency, a changed amount looks like a conversion. Beside another amount, it need not be the sum that is paid.
     """
     if plain.number and sum(plain.names(str(value)) for _, value in values) > 1:
         plain = plain._replace(number="")
     if plain.amount is None:
         return plain
     units = {str(value).lower() for path, value in values if _UNIT_NAME.search(get_name(path))}
-    numbers = [get_name(path) for path, value in values if NUMBER.fullmatch(str(value).lstrip("-"))]
-    if units - {plain.currency} or sum(not _REFERENCE_NAME.search(name) for name in numbers) > 1:
+    amounts = sum(_may_be_money(path, value) or _is_named_amount(path, value, plain) for path, value in values)
+    if units - {plain.currency} or amounts > 1:
         plain = plain._replace(amount=None)
     return plain
+
+
+def _may_be_money(path: PathSteps, value: Any) -> bool:
+    is_number = NUMBER.fullmatch(str(value).lstrip("-")) is not None
+    return is_number and any(MONEY_NAME.search(str(step)) for step in path)
 
 
 def _is_named_amount(path: PathSteps, value: Any, plain: PlainRequest) -> bool:

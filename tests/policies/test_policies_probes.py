@@ -45,7 +45,7 @@ from tests.support.worlds.world import PEOPLE
         ({"order": {"total": 65}, "refund": {"items": [40, 25]}}, "Refund 65 USD", set()),
         ({"balance": {"amount": 55}, "invoice": "abc"}, "Pay 55 USD", set()),
         ({"paymentLink": "pl_abc", "limit": {"amount": 120}}, "Pay 120 USD", set()),
-        ({"order": {"id": 4711, "total": 65}}, "Refund 65 USD", {"amount"}),
+        ({"order": {"id": 4711, "total": 65, "age_days": 4}}, "Refund 65 USD", {"amount"}),
         ({"amount": 14, "total": "14.00"}, "Refund 14 USD", set()),
         ({"target": "stg-1", "env": {"NODE_ENV": "staging"}}, "Deploy the blog to staging", set()),
         ({"host": "dev.acme.io", "build_env": "dev"}, "Deploy the app to dev", set()),
