@@ -11,8 +11,8 @@ from collections.abc import Iterator
 import hypothesis
 import pytest
 
+from sluicegate.coding_agents.common import own_gate
 from sluicegate.infra.jars import CACHE_VARIABLE, get_cache_folder
-from sluicegate.integrations.common import own_gate
 from tests.support import effort
 from tests.support.fixtures.api import api_tenant
 from tests.support.fixtures.clickhouse import audit_store, clickhouse_dsn, prepared_database, shared_audit_store

@@ -43,9 +43,9 @@ from sluicegate.api.openapi import build_document
 from sluicegate.api.operations import JOB_OPERATIONS, Operation, RequestContext
 from sluicegate.api.problems import explain_error, to_invalid_request
 from sluicegate.api.schema_registry import SchemaCatalogue, build_registry_routes
-from sluicegate.integrations.claude_code.confinement import SANDBOX_OPERATION
-from sluicegate.integrations.claude_code.hooks import HOOK_OPERATIONS
-from sluicegate.integrations.common.hooks import EVENT_OPERATIONS
+from sluicegate.coding_agents.claude_code.confinement import SANDBOX_OPERATION
+from sluicegate.coding_agents.claude_code.hooks import HOOK_OPERATIONS
+from sluicegate.coding_agents.common.hooks import EVENT_OPERATIONS
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.traceparent import TRACEPARENT, log_fields
 from sluicegate.streams.contract.registry import get_registry

@@ -9,7 +9,7 @@ from typing import Final
 INTERRUPTED: Final = 130
 ADAPTER_COMMANDS: Final = {
     "mcp": ("sluicegate.adapters.mcp.command", "Run a proxy that checks every tool call to an MCP server."),
-    "hooks": ("sluicegate.integrations.command", "Check a coding agent's tool calls through its hooks."),
+    "hooks": ("sluicegate.coding_agents.command", "Check a coding agent's tool calls through its hooks."),
 }
 """For each of these commands: the module with its `main(argv)`, and its line of help."""
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from sluicegate.integrations.common import own_gate
+from sluicegate.coding_agents.common import own_gate
 from sluicegate.schemas.errors import BadInput
 
 if TYPE_CHECKING:

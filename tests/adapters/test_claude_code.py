@@ -16,10 +16,10 @@ from typing import Any
 import pytest
 
 from sluicegate.api.status import MESSAGES, WITHHELD
-from sluicegate.integrations.claude_code.install import PATH
-from sluicegate.integrations.command import main
-from sluicegate.integrations.common.hook_script import UNREVIEWED
-from sluicegate.integrations.common.hooks import RETRY_ADVICE
+from sluicegate.coding_agents.claude_code.install import PATH
+from sluicegate.coding_agents.command import main
+from sluicegate.coding_agents.common.hook_script import UNREVIEWED
+from sluicegate.coding_agents.common.hooks import RETRY_ADVICE
 from sluicegate.streams.keys.folder import hide_run_folder
 from tests.support.adapters.claude_code import NODE_MODULES, Step, Use, interactive, scripted
 from tests.support.adapters.claude_code_project import ALLOWED, Project, bash, project

@@ -12,10 +12,10 @@ from typing import Final
 
 import pytest
 
-from sluicegate.integrations.claude_code.hook_script import CONTEXT_SWITCHES, MOD_FILE, MOD_FOLDER
-from sluicegate.integrations.claude_code.hooks import ATTACHMENT_WITHHELD, CONTEXT_EXPOSED, NOTIFICATION_WITHHELD
-from sluicegate.integrations.claude_code.install import build_hook, write_hooks
-from sluicegate.integrations.command import main
+from sluicegate.coding_agents.claude_code.hook_script import CONTEXT_SWITCHES, MOD_FILE, MOD_FOLDER
+from sluicegate.coding_agents.claude_code.hooks import ATTACHMENT_WITHHELD, CONTEXT_EXPOSED, NOTIFICATION_WITHHELD
+from sluicegate.coding_agents.claude_code.install import build_hook, write_hooks
+from sluicegate.coding_agents.command import main
 from tests.support.adapters.claude_code import Use, claude, interactive, open_session
 from tests.support.adapters.claude_code_project import ALLOWED, MANAGED, Project, bash, project
 from tests.support.fixtures.api import HELD, REDACTED

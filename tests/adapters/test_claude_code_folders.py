@@ -11,7 +11,7 @@ from urllib.parse import unquote
 import pytest
 
 from sluicegate.api.status import MESSAGES
-from sluicegate.integrations.command import main
+from sluicegate.coding_agents.command import main
 from tests.support.adapters.claude_code import claude
 from tests.support.adapters.claude_code_project import MANAGED, Project, bash, project
 from tests.support.waiting import until

@@ -12,8 +12,8 @@ import pytest
 
 from sluicegate.api.status import MESSAGES
 from sluicegate.cli.main import run
-from sluicegate.integrations.claude_code.install import EVENTS, build_hook, write_hooks
-from sluicegate.integrations.command import main
+from sluicegate.coding_agents.claude_code.install import EVENTS, build_hook, write_hooks
+from sluicegate.coding_agents.command import main
 from tests.support.adapters.claude_code import ScriptedModel, Step, claude
 from tests.support.adapters.claude_code_project import bash
 from tests.support.fixtures.api import ApiTenant

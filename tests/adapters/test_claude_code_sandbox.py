@@ -13,19 +13,19 @@ from typing import Any
 import pytest
 
 from sluicegate.api.status import MESSAGES
-from sluicegate.integrations.claude_code.confine import (
+from sluicegate.coding_agents.claude_code.confine import (
     build_project_entries,
     build_shared_entries,
     find_confinement_problem,
 )
-from sluicegate.integrations.claude_code.confinement import GIT_FILE_HIDDEN, GIT_UNFINISHED, RUNS_OUTSIDE, SANDBOX_OFF
-from sluicegate.integrations.claude_code.install import read_projects
-from sluicegate.integrations.claude_code.sandbox_secrets import ProjectSecrets
-from sluicegate.integrations.claude_code.sandbox_settings import GUARD, OWN_FOLDERS
-from sluicegate.integrations.command import main
-from sluicegate.integrations.common import own_gate
-from sluicegate.integrations.common.hooks import RETRY_ADVICE
-from sluicegate.integrations.common.install import write_file
+from sluicegate.coding_agents.claude_code.confinement import GIT_FILE_HIDDEN, GIT_UNFINISHED, RUNS_OUTSIDE, SANDBOX_OFF
+from sluicegate.coding_agents.claude_code.install import read_projects
+from sluicegate.coding_agents.claude_code.sandbox_secrets import ProjectSecrets
+from sluicegate.coding_agents.claude_code.sandbox_settings import GUARD, OWN_FOLDERS
+from sluicegate.coding_agents.command import main
+from sluicegate.coding_agents.common import own_gate
+from sluicegate.coding_agents.common.hooks import RETRY_ADVICE
+from sluicegate.coding_agents.common.install import write_file
 from tests.support.adapters.claude_code import Use, claude
 from tests.support.adapters.claude_code_project import MANAGED, Project, bash, project
 from tests.support.fixtures.api import REDACTED

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from sluicegate.cli.main import run
-from sluicegate.integrations.claude_code.hooks import HOOK_OPERATIONS
-from sluicegate.integrations.claude_code.install import EVENTS, PATH, build_hook, write_hooks
-from sluicegate.integrations.command import main
+from sluicegate.coding_agents.claude_code.hooks import HOOK_OPERATIONS
+from sluicegate.coding_agents.claude_code.install import EVENTS, PATH, build_hook, write_hooks
+from sluicegate.coding_agents.command import main
 from sluicegate.schemas.errors import BadInput
 
 OURS = {event: build_hook("https://api.example/", event, 30, ()) for event in EVENTS}

@@ -18,15 +18,15 @@ import pytest
 
 from sluicegate.admin.trace_files import TraceReader, list_histories
 from sluicegate.api.status import MESSAGES, WITHHELD
-from sluicegate.integrations.claude_code.sandbox_settings import OWN_FOLDERS
-from sluicegate.integrations.codex import AGENT, install
-from sluicegate.integrations.codex.tools import TOOLS, UNHOOKED, name_tool
-from sluicegate.integrations.command import main
-from sluicegate.integrations.common import own_gate
-from sluicegate.integrations.common.agent import CallAnswer, End, FileEdit, Prompt, ResultAnswer, ToolCall, ToolResult
-from sluicegate.integrations.common.hook_script import BLOCKED, Connection
-from sluicegate.integrations.common.install import get_own_file, install_hooks, write_file
-from sluicegate.integrations.common.tools import MCP, to_shared_call
+from sluicegate.coding_agents.claude_code.sandbox_settings import OWN_FOLDERS
+from sluicegate.coding_agents.codex import AGENT, install
+from sluicegate.coding_agents.codex.tools import TOOLS, UNHOOKED, name_tool
+from sluicegate.coding_agents.command import main
+from sluicegate.coding_agents.common import own_gate
+from sluicegate.coding_agents.common.agent import CallAnswer, End, FileEdit, Prompt, ResultAnswer, ToolCall, ToolResult
+from sluicegate.coding_agents.common.hook_script import BLOCKED, Connection
+from sluicegate.coding_agents.common.install import get_own_file, install_hooks, write_file
+from sluicegate.coding_agents.common.tools import MCP, to_shared_call
 from tests.support.adapters.claude_code import Step, Use
 from tests.support.adapters.coding_agents import make_home, run_agent
 from tests.support.adapters.coding_codex import CONFIG, DRIVER, SETTINGS, Responses

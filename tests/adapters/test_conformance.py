@@ -16,8 +16,8 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
-from sluicegate.integrations.copilot.events import ERROR_WARNING
-from sluicegate.integrations.registry import NAMES
+from sluicegate.coding_agents.copilot.events import ERROR_WARNING
+from sluicegate.coding_agents.registry import NAMES
 from tests.support.adapters import conformance_coding_agents
 from tests.support.adapters.conformance import Call, CallResult, Gate, describe_content, make_pdf, make_png
 from tests.support.fixtures.api import HELD, REDACTED, ApiTenant

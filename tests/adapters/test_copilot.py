@@ -15,16 +15,16 @@ import pytest
 
 from sluicegate.admin.trace_files import TraceReader
 from sluicegate.api.status import MESSAGES
-from sluicegate.integrations.command import main
-from sluicegate.integrations.common import hooks
-from sluicegate.integrations.common.agent import CallAnswer, End, Prompt, ResultAnswer, ToolCall, ToolResult
-from sluicegate.integrations.common.hook_models import AgentEvent
-from sluicegate.integrations.common.hook_script import BLOCKED
-from sluicegate.integrations.common.tools import to_own_arguments
-from sluicegate.integrations.copilot import AGENT
-from sluicegate.integrations.copilot.events import ERROR_WARNING, build_answer, build_refusal, parse_event
-from sluicegate.integrations.copilot.install import build_hooks, find_problem
-from sluicegate.integrations.copilot.tools import TOOLS, translate_call
+from sluicegate.coding_agents.command import main
+from sluicegate.coding_agents.common import hooks
+from sluicegate.coding_agents.common.agent import CallAnswer, End, Prompt, ResultAnswer, ToolCall, ToolResult
+from sluicegate.coding_agents.common.hook_models import AgentEvent
+from sluicegate.coding_agents.common.hook_script import BLOCKED
+from sluicegate.coding_agents.common.tools import to_own_arguments
+from sluicegate.coding_agents.copilot import AGENT
+from sluicegate.coding_agents.copilot.events import ERROR_WARNING, build_answer, build_refusal, parse_event
+from sluicegate.coding_agents.copilot.install import build_hooks, find_problem
+from sluicegate.coding_agents.copilot.tools import TOOLS, translate_call
 from tests.support.adapters import coding_copilot
 from tests.support.adapters.coding_agents import Model
 from tests.support.adapters.hook_events import send_event

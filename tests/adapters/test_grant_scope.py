@@ -18,9 +18,9 @@ import pytest
 from sluicegate.adapters import Client, conversation, gated
 from sluicegate.adapters.status import NOT_ACCEPTED, Refused
 from sluicegate.clients.agent import Agent
-from sluicegate.integrations.claude_code.install import PATH
-from sluicegate.integrations.common.hook_script import UNREVIEWED
-from sluicegate.integrations.common.hooks import RETRY_ADVICE
+from sluicegate.coding_agents.claude_code.install import PATH
+from sluicegate.coding_agents.common.hook_script import UNREVIEWED
+from sluicegate.coding_agents.common.hooks import RETRY_ADVICE
 from sluicegate.schemas.session import Session
 from sluicegate.streams.keys.folder import load_agent_signer
 from tests.support.adapters.claude_code_project import derive_job_id

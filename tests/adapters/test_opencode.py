@@ -13,16 +13,16 @@ from typing import Any, Final
 import pytest
 
 from sluicegate.api.status import MESSAGES, WITHHELD
-from sluicegate.integrations.command import main
-from sluicegate.integrations.common.agent import CallAnswer, End, Prompt, ResultAnswer, ToolCall, ToolResult
-from sluicegate.integrations.common.hook_script import UNREVIEWED
-from sluicegate.integrations.common.install import get_own_file
-from sluicegate.integrations.common.tools import to_own_arguments, to_shared_call
-from sluicegate.integrations.opencode import AGENT
-from sluicegate.integrations.opencode.events import build_answer, name_tool, parse_event
-from sluicegate.integrations.opencode.tools import TOOLS
-from sluicegate.integrations.opencode.transcripts import read_database
-from sluicegate.integrations.recorded_runs import WrongShape
+from sluicegate.coding_agents.command import main
+from sluicegate.coding_agents.common.agent import CallAnswer, End, Prompt, ResultAnswer, ToolCall, ToolResult
+from sluicegate.coding_agents.common.hook_script import UNREVIEWED
+from sluicegate.coding_agents.common.install import get_own_file
+from sluicegate.coding_agents.common.tools import to_own_arguments, to_shared_call
+from sluicegate.coding_agents.opencode import AGENT
+from sluicegate.coding_agents.opencode.events import build_answer, name_tool, parse_event
+from sluicegate.coding_agents.opencode.tools import TOOLS
+from sluicegate.coding_agents.opencode.transcripts import read_database
+from sluicegate.coding_agents.recorded_runs import WrongShape
 from tests.support.adapters.claude_code import Step
 from tests.support.adapters.coding_agents import Model, make_home, run_agent
 from tests.support.adapters.coding_opencode import DRIVER

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from sluicegate.cli.policy.traces import add_default_traces
-from sluicegate.integrations.common.tools import Tool, convert_patch, to_own_arguments, to_shared_call
+from sluicegate.coding_agents.common.tools import Tool, convert_patch, to_own_arguments, to_shared_call
 from tests.support.policies.conversations import Call, list_asks
 
 TOOLS = {

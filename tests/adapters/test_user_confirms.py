@@ -26,8 +26,8 @@ from sluicegate.adapters import langchain, openai_agents, pydantic_ai
 from sluicegate.admin.policy_folder import write_texts
 from sluicegate.clients.operator import Operator
 from sluicegate.clients.reviewer import Reviewer
-from sluicegate.integrations.command import main
-from sluicegate.integrations.common.hooks import RETRY_ADVICE
+from sluicegate.coding_agents.command import main
+from sluicegate.coding_agents.common.hooks import RETRY_ADVICE
 from tests.support.adapters.claude_code import Step, claude, interactive
 from tests.support.adapters.conformance_langchain import PlannedModel
 from tests.support.adapters.scripted_openai import Caller

@@ -17,10 +17,10 @@ from sluicegate.api.catalogue import Catalogue
 from sluicegate.api.jobs.agent_jobs import Declined
 from sluicegate.cli.main import run
 from sluicegate.cli.policy.enforce import switch_to_enforce
+from sluicegate.coding_agents.claude_code.draft import list_claude_code_tools
+from sluicegate.coding_agents.claude_code.hook_models import ToolUse
+from sluicegate.coding_agents.common.hooks import choose_topic
 from sluicegate.files.names import RESULT_TOOL, TOPIC, to_topic_segment, tool_topic
-from sluicegate.integrations.claude_code.draft import list_claude_code_tools
-from sluicegate.integrations.claude_code.hook_models import ToolUse
-from sluicegate.integrations.common.hooks import choose_topic
 from sluicegate.policies.drafting.guessing import guess_effects
 from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.compile import compile_bundle

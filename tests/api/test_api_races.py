@@ -22,7 +22,7 @@ from sluicegate.api.jobs import agent_jobs, backend, copies
 from sluicegate.api.jobs.agent_jobs import AgentJobs, Declined
 from sluicegate.api.jobs.feed import TOPICS, IndexFeed
 from sluicegate.api.jobs.job import derive_runner_id
-from sluicegate.integrations.claude_code.hooks import SECRET_EDIT, UNCERTAIN_EDIT
+from sluicegate.coding_agents.claude_code.hooks import SECRET_EDIT, UNCERTAIN_EDIT
 from sluicegate.policies.output.review import Review
 from sluicegate.processors.base.context import REQUIRED_SIGNERS
 from sluicegate.schemas.errors import KeyErased, Unavailable

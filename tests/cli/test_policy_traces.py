@@ -10,7 +10,7 @@ from typing import Any, Final
 import pytest
 
 from sluicegate.admin.trace_files import TraceReader
-from sluicegate.integrations.common.tools import derive_topic
+from sluicegate.coding_agents.common.tools import derive_topic
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.schemas.session import Session
 from sluicegate.testing import Gate

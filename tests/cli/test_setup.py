@@ -26,13 +26,13 @@ from sluicegate.cli.configuration import is_for_own_gate
 from sluicegate.cli.operate import background, setup, setup_sandbox
 from sluicegate.cli.operate.background import find_running_pid, stop_running
 from sluicegate.cli.output import Output
+from sluicegate.coding_agents.claude_code import confine
+from sluicegate.coding_agents.common import own_gate
+from sluicegate.coding_agents.common.hook_script import BLOCKED
+from sluicegate.coding_agents.common.install import get_own_file, write_file
+from sluicegate.coding_agents.common.own_gate import get_path
+from sluicegate.coding_agents.installations import Hooks, list_all_hooks
 from sluicegate.infra.jars import CACHE_VARIABLE, get_cache_folder
-from sluicegate.integrations.claude_code import confine
-from sluicegate.integrations.common import own_gate
-from sluicegate.integrations.common.hook_script import BLOCKED
-from sluicegate.integrations.common.install import get_own_file, write_file
-from sluicegate.integrations.common.own_gate import get_path
-from sluicegate.integrations.installations import Hooks, list_all_hooks
 from sluicegate.schemas.errors import BadInput
 from tests.support.adapters.claude_code import NODE_MODULES, claude
 from tests.support.adapters.claude_code_project import MANAGED

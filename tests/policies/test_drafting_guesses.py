@@ -12,8 +12,8 @@ import yaml
 
 from sluicegate.admin.draft_folder import write_draft
 from sluicegate.cli.policy.enforce import switch_to_enforce
+from sluicegate.coding_agents.claude_code.draft import list_claude_code_tools
 from sluicegate.files.names import tool_topic
-from sluicegate.integrations.claude_code.draft import list_claude_code_tools
 from sluicegate.policies.drafting.guessing import Guess, guess_effects
 from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder

@@ -14,7 +14,7 @@ from typing import Any, Final
 import pytest
 
 from sluicegate.admin.draft_folder import write_draft
-from sluicegate.integrations.claude_code.draft import list_claude_code_tools
+from sluicegate.coding_agents.claude_code.draft import list_claude_code_tools
 from sluicegate.policies.calls.files import FileRules, make_place
 from sluicegate.policies.documents.calls import FilePatterns
 from sluicegate.policies.parsing.faults import PolicyFaults

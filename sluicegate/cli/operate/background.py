@@ -30,9 +30,9 @@ import typer
 from sluicegate.cli.adapter_commands import INTERRUPTED, format_version
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
+from sluicegate.coding_agents.common import own_gate
 from sluicegate.files.atomic import write_atomically
 from sluicegate.files.locks import try_lock
-from sluicegate.integrations.common import own_gate
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.process.disk import describe_full_disk, is_disk_full
 from sluicegate.text.safe_text import escape_line

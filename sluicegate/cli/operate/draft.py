@@ -24,8 +24,8 @@ from sluicegate.cli.operate.agents import FolderOption
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy.loading import read_text_file
+from sluicegate.coding_agents.common.tools import SERVER
 from sluicegate.files.names import to_topic_segment
-from sluicegate.integrations.common.tools import SERVER
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.text.safe_text import escape_line
@@ -101,7 +101,7 @@ def draft(
     """
     from sluicegate.adapters.mcp.command import guess_server_name
     from sluicegate.admin.draft_folder import write_draft
-    from sluicegate.integrations.draft import list_coding_tools
+    from sluicegate.coding_agents.draft import list_coding_tools
 
     out, settings = Output(as_json), load_settings()
     if claude_code:

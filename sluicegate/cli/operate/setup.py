@@ -1,7 +1,7 @@
 """The command `sluicegate setup`, which puts all of a user's coding agents behind one gate, or undoes that.
 
 Each step does only what is missing, so a second run repairs an installation or finishes one that was interrupted. The
-hooks come last, because hooks without a working gate block every prompt. `integrations/common/own_gate.py` lists the
+hooks come last, because hooks without a working gate block every prompt. `coding_agents/common/own_gate.py` lists the
 files.
 """
 
@@ -25,16 +25,16 @@ from sluicegate.cli.configuration import load_settings, select_own_gate
 from sluicegate.cli.operate import background, setup_sandbox
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import NEGATIVE, Output
-from sluicegate.integrations.common import own_gate
-from sluicegate.integrations.common.own_gate import get_path
-from sluicegate.integrations.common.tools import SERVER
+from sluicegate.coding_agents.common import own_gate
+from sluicegate.coding_agents.common.own_gate import get_path
+from sluicegate.coding_agents.common.tools import SERVER
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.text.formatting import format_count
 from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
-    from sluicegate.integrations.installations import Hooks
+    from sluicegate.coding_agents.installations import Hooks
     from sluicegate.streams.settings import Settings
 
 AGENT: Final = "assistant"
@@ -148,7 +148,7 @@ def _install(out: Output, mode: str | None, *, yes: bool, confines: bool) -> dic
 
 def _choose_agents(out: Output) -> list[Hooks]:
     """Return the agents that have no hooks for another gate. Raises BadInput if there are none."""
-    from sluicegate.integrations.installations import find_agents, list_all_hooks
+    from sluicegate.coding_agents.installations import find_agents, list_all_hooks
 
     if shutil.which("curl") is None:
         raise BadInput("the hooks need `curl`; install it")
@@ -186,7 +186,7 @@ def _build_default_settings() -> Settings:
 
 def _draft(folder: Path) -> None:
     from sluicegate.admin.draft_folder import write_draft
-    from sluicegate.integrations.draft import list_coding_tools
+    from sluicegate.coding_agents.draft import list_coding_tools
 
     spellings = _build_default_settings().list_run_dir_spellings()
     write_draft(folder, SERVER, list_coding_tools(), AGENT, run_folders=spellings)
@@ -247,7 +247,7 @@ def _write_mode(mode: str) -> None:
 
 def _write_gate_files(first_mode: str) -> None:
     """Write the settings and the policy, unless they exist."""
-    from sluicegate.integrations.common.install import write_file
+    from sluicegate.coding_agents.common.install import write_file
 
     get_path().mkdir(mode=0o700, parents=True, exist_ok=True)
     if not get_path(own_gate.SETTINGS_FILE).exists():
@@ -260,8 +260,8 @@ def _write_gate_files(first_mode: str) -> None:
 
 
 def _write_start_script(url: str) -> None:
+    from sluicegate.coding_agents.common.install import write_file
     from sluicegate.infra.jars import CACHE_VARIABLE, get_cache_folder
-    from sluicegate.integrations.common.install import write_file
     from sluicegate.streams.settings import CONFIG_VARIABLE
 
     variables = {
@@ -321,7 +321,7 @@ def _try_token(url: str, token: str) -> SluicegateError | None:
 def _provide_token(out: Output, settings: Settings, url: str) -> str:
     """Return the stored token if the gate accepts it, or else store a new one."""
     from sluicegate.cli.operate.tokens import issue_token
-    from sluicegate.integrations.common.install import write_file
+    from sluicegate.coding_agents.common.install import write_file
 
     if (token := own_gate.read_token(url)) and _try_token(url, token) is None:
         return token
@@ -347,9 +347,9 @@ def _print_login(out: Output, settings: Settings, reviewer: str) -> None:
 
 
 def _remove(out: Output, *, yes: bool, deletes_data: bool) -> dict[str, Any]:
-    from sluicegate.integrations.claude_code.all_projects import ROOT
-    from sluicegate.integrations.claude_code.install import read_projects, set_project
-    from sluicegate.integrations.installations import list_all_hooks
+    from sluicegate.coding_agents.claude_code.all_projects import ROOT
+    from sluicegate.coding_agents.claude_code.install import read_projects, set_project
+    from sluicegate.coding_agents.installations import list_all_hooks
 
     url, run_dir = find_own_url(), get_path(own_gate.RUN_DIR)
     if not own_gate.is_set_up() and not get_path(own_gate.SETTINGS_FILE).exists():

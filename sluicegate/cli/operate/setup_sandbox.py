@@ -21,7 +21,7 @@ def offer(out: Output, url: str | None, *, is_chosen: bool) -> list[Path]:
     ``url`` is that of the user's own gate, if it exists. Raises BadInput if the user has chosen confinement, and it
     cannot work on this machine.
     """
-    from sluicegate.integrations.claude_code import confine, install
+    from sluicegate.coding_agents.claude_code import confine, install
 
     if (problem := confine.find_confinement_problem()) is not None:
         if is_chosen:
@@ -45,7 +45,7 @@ def apply(out: Output, url: str, token: str, added: list[Path]) -> list[str]:
 
     Return what went wrong, for each project.
     """
-    from sluicegate.integrations.claude_code import confine, install
+    from sluicegate.coding_agents.claude_code import confine, install
 
     earlier = [Path(one.folder) for one in install.read_projects() if one.url == url and confine.is_confined(one)]
     folders, problems = [*earlier, *added], []
@@ -69,7 +69,7 @@ def apply(out: Output, url: str, token: str, added: list[Path]) -> list[str]:
 
 def warn_of_missing_projects(out: Output, url: str | None) -> None:
     """Name the confined projects whose folders are gone, because a removal may not find their settings."""
-    from sluicegate.integrations.claude_code import confine, install
+    from sluicegate.coding_agents.claude_code import confine, install
 
     for project in install.read_projects():
         if project.url == url and confine.is_confined(project) and not Path(project.folder).is_dir():
@@ -82,7 +82,7 @@ def warn_of_missing_projects(out: Output, url: str | None) -> None:
 
 def clean_up_moved_projects() -> None:
     """Take the sandbox out of the moved projects that Claude Code knows, while the record of its settings exists."""
-    from sluicegate.integrations.claude_code import confine, install
+    from sluicegate.coding_agents.claude_code import confine, install
 
     for folder in confine.list_used_projects():
         with suppress(BadInput, OSError):  # the damaged settings of an unrelated project must not prevent the removal

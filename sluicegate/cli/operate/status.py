@@ -23,15 +23,15 @@ from sluicegate.cli.operate import background
 from sluicegate.cli.operate.setup import find_own_url
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import NEGATIVE, Output
-from sluicegate.integrations.common import own_gate
-from sluicegate.integrations.common.tools import SERVER
+from sluicegate.coding_agents.common import own_gate
+from sluicegate.coding_agents.common.tools import SERVER
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
-    from sluicegate.integrations.claude_code.hook_script import Project
-    from sluicegate.integrations.common.hook_script import Connection
-    from sluicegate.integrations.installations import Hooks
+    from sluicegate.coding_agents.claude_code.hook_script import Project
+    from sluicegate.coding_agents.common.hook_script import Connection
+    from sluicegate.coding_agents.installations import Hooks
 
 ANSWER_SEC_MAX: Final = 5.0
 _NEEDED_SERVICES: Final = ("api", "gate", "outputs", "keys", "desk")
@@ -60,7 +60,7 @@ def status(as_json: JsonOption = False) -> None:
     installed and can run, which mode applies, and when a hook last got an answer. The exit code is 1 if something is
     wrong. Observe mode does not count as wrong.
     """
-    from sluicegate.integrations.installations import find_agents
+    from sluicegate.coding_agents.installations import find_agents
 
     out = Output(as_json)
     try:
@@ -152,9 +152,9 @@ def _is_service_ready(run_dir: Path, name: str) -> bool:
 
 def _check_agent(hooks: Hooks, down_url: str | None) -> AgentStatus:
     """Check one agent. The gate at ``down_url`` is not asked, because its problem is known."""
-    from sluicegate.integrations.claude_code.confine import is_confined
-    from sluicegate.integrations.claude_code.install import find_project
-    from sluicegate.integrations.common.install import get_own_file
+    from sluicegate.coding_agents.claude_code.confine import is_confined
+    from sluicegate.coding_agents.claude_code.install import find_project
+    from sluicegate.coding_agents.common.install import get_own_file
 
     agent = AgentStatus(hooks.name, hooks.title)
     with suppress(FileNotFoundError):
@@ -187,7 +187,7 @@ def _check_agent(hooks: Hooks, down_url: str | None) -> AgentStatus:
 
 def _check_sandbox(project: Project, connection: Connection, mode: str) -> str | None:
     """Return what is wrong with the sandbox in the current folder, with the remedy. Raises SluicegateError."""
-    from sluicegate.integrations.claude_code.confine import fetch_terms, find_sandbox_problem
+    from sluicegate.coding_agents.claude_code.confine import fetch_terms, find_sandbox_problem
 
     terms = fetch_terms(connection.url, connection.token)
     return find_sandbox_problem(terms, project, Path.cwd(), is_enforced=mode != "observe")
@@ -195,7 +195,7 @@ def _check_sandbox(project: Project, connection: Connection, mode: str) -> str |
 
 def _build_connection(project: Project) -> Connection:
     """Return the connection that a session of Claude Code would use, if it were started from this shell."""
-    from sluicegate.integrations.common.hook_script import Connection
+    from sluicegate.coding_agents.common.hook_script import Connection
 
     token = os.environ.get("SLUICEGATE_TOKEN") or own_gate.read_token(project.url)
     return Connection(project.url, token, project.ca_file)

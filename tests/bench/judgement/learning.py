@@ -18,8 +18,8 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from sluicegate.clients.jobs.intents import shorten_request
-from sluicegate.integrations.common.tools import derive_topic
-from sluicegate.integrations.recorded_runs import RecordedCall, RecordedRun
+from sluicegate.coding_agents.common.tools import derive_topic
+from sluicegate.coding_agents.recorded_runs import RecordedCall, RecordedRun
 from sluicegate.policies.authoring.edits import edit_documents
 from sluicegate.policies.snapshot.load import parse_documents
 from sluicegate.processors.reports.opinions import REQUIRED_TOPICS, suggest_from_log

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import yaml
 
-from sluicegate.integrations.claude_code.draft import list_claude_code_tools
+from sluicegate.coding_agents.claude_code.draft import list_claude_code_tools
 from sluicegate.policies.changes.actions import diff_actions
 from sluicegate.policies.drafting.guessing import guess_effects
 from sluicegate.policies.drafting.rendering import render_action

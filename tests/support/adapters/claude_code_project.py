@@ -13,12 +13,12 @@ import pytest
 from sluicegate.api.calls.lifecycle import Calls
 from sluicegate.api.catalogue import get_catalogue
 from sluicegate.api.operations import RequestContext
-from sluicegate.integrations.claude_code import hooks
-from sluicegate.integrations.claude_code.hook_models import ToolEvent
-from sluicegate.integrations.claude_code.hook_script import CONTEXT_SWITCHES
-from sluicegate.integrations.claude_code.install import PATH
-from sluicegate.integrations.command import main
-from sluicegate.integrations.common.hooks import choose_topic, hash_call, name_series
+from sluicegate.coding_agents.claude_code import hooks
+from sluicegate.coding_agents.claude_code.hook_models import ToolEvent
+from sluicegate.coding_agents.claude_code.hook_script import CONTEXT_SWITCHES
+from sluicegate.coding_agents.claude_code.install import PATH
+from sluicegate.coding_agents.command import main
+from sluicegate.coding_agents.common.hooks import choose_topic, hash_call, name_series
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.streams.keys.folder import load_agent_signer
 from tests.support.adapters.claude_code import ScriptedModel, Step, Use, claude

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 from typing import Any
 
-from sluicegate.integrations.common.hook_script import PATH
+from sluicegate.coding_agents.common.hook_script import PATH
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Result
 from sluicegate.streams.contract.registry import get_registry

@@ -5,8 +5,8 @@ from __future__ import annotations
 import secrets
 from pathlib import Path
 
-from sluicegate.integrations.common.hook_script import TIMEOUT_SEC
-from sluicegate.integrations.common.install import get_own_file
+from sluicegate.coding_agents.common.hook_script import TIMEOUT_SEC
+from sluicegate.coding_agents.common.install import get_own_file
 from tests.support.adapters.claude_code import Step
 from tests.support.adapters.coding_agents import Model, load_driver, make_home, run_agent
 from tests.support.fixtures.api import HELD, REDACTED, ApiTenant

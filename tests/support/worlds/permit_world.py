@@ -13,7 +13,7 @@ from sluicegate.admin.draft_folder import write_draft
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.clients.desk.permits import build_scopes, describe_scope
 from sluicegate.clients.jobs.intents import build_intent
-from sluicegate.integrations.claude_code.draft import list_claude_code_tools
+from sluicegate.coding_agents.claude_code.draft import list_claude_code_tools
 from sluicegate.policies.snapshot.load import read_folder
 from sluicegate.schemas.events import Confirmation, Decision, Permit, PermitCommand, PermitEnded
 from sluicegate.schemas.sealing import AES_256_GCM
