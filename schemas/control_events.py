@@ -77,7 +77,7 @@ class TokenChanged(Event, kw_only=True):
     token_sha256: Annotated[str | None, "SHA-256 in hex of the new token; null if tokens are only revoked"] = None
     by: Annotated[str, "who changed it; must be the signer"]
     expires_at_ms: Annotated[int | None, "when the token stops working, ms since the epoch; null: never"] = None
-    keeps_others: Annotated[bool, "whether the agent's other tokens stay valid; since logic version 2"] = False
+    keeps_others: Annotated[bool, "whether the agent's other tokens stay valid"] = False
     revokes: Annotated[str | None, "with `keeps_others`: the id of one token that ends, the beginning of its hash"] = (
         None
     )

@@ -24,8 +24,6 @@ from typing import Final
 
 import msgspec
 
-PARTS_LOGIC_VERSION: Final = 2
-"""The logic version from which a manifest can be activated."""
 DOCUMENTS_BYTES_MAX: Final = 998_000
 """The largest `documents` of one record. The rest of Kafka's 1,000,000 bytes is for the other fields and headers."""
 SNAPSHOT_DIGITS: Final = 6

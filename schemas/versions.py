@@ -8,14 +8,14 @@ log says which versions apply.
 from typing import Final
 
 FIRST_VERSION: Final = 1
-"""Both versions of a log before its first `upgrade` command: those of release 0.3.0."""
-LOGIC_VERSION: Final = 2
+"""Both versions of a log before its first `upgrade` command: those of release 0.5.0."""
+LOGIC_VERSION: Final = 1
 """The newest logic that this build has. It keeps all earlier ones, so that `verify` can replay them.
 
 Raise it once per release in which a schema changes, or a step gives other events for the same input, and put the new
 behaviour under `if ctx.logic_version >= N`. Wording does not count.
 """
-DETECTOR_VERSION: Final = 2
+DETECTOR_VERSION: Final = 1
 """The version of the code and tables that read payloads and outputs: command parsers and output review.
 
 Raise it once per release that changes them. A build contains only its own detectors, so a replay accepts the findings

@@ -66,7 +66,6 @@ class Subject(msgspec.Struct, frozen=True):
     ``fault`` says how the payload breaks the schema of its action. Such a payload is denied, and so is a payload with a
     redaction mark (``has_redaction_mark``). ``changed_tool`` is the hash of the tool's definition if that differs from
     the recorded definition. ``effects`` explain the tags that the gate has derived from the arguments.
-    ``ignores_pools`` is for logic version 1, in which the `pools` of an agent had no effect.
     """
 
     topic: str
@@ -79,7 +78,6 @@ class Subject(msgspec.Struct, frozen=True):
     has_redaction_mark: bool = False
     changed_tool: str | None = None
     effects: tuple[Effect, ...] = ()
-    ignores_pools: bool = False
 
 
 class Judgement(msgspec.Struct, frozen=True):

@@ -218,7 +218,7 @@ class CompiledPolicy:
     def judge(self, subject: Subject) -> Judgement:
         """Evaluate the policy for a subject. Do not mutate the result: it may be cached and shared."""
         judgement = self._judge_by_rules(subject)
-        agent = None if subject.ignores_pools else self.agents.get(subject.agent_id)
+        agent = self.agents.get(subject.agent_id)
         pools = None if agent is None else agent.pools
         if subject.fault is None and subject.changed_tool is None and not subject.has_redaction_mark and pools is None:
             return judgement

@@ -87,7 +87,7 @@ def _check_conflict(ctx: DeskContext, request: ApprovalRequest, person: str) -> 
 
 def _is_current_owner(ctx: DeskContext, request: ApprovalRequest, person: str) -> bool:
     """Return whether a policy that was published after the request has made this person the owner of its agent."""
-    owner = ctx.control.get_agent_owner(request.agent_id) if ctx.logic_version >= 2 else None
+    owner = ctx.control.get_agent_owner(request.agent_id)
     return owner not in (None, request.agent_owner) and is_known_as(ctx, person, lambda name: name == owner)
 
 

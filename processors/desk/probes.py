@@ -30,7 +30,7 @@ def on_planted(ctx: DeskContext, event: ProbePlanted) -> None:
 
 def pause_if_late(ctx: DeskContext, alarm: Alarm) -> None:
     """Pause the probes of a queue that misses its service level. An alarm without a queue is about all of them."""
-    if alarm.code not in _LATE_CODES or ctx.logic_version < 2:
+    if alarm.code not in _LATE_CODES:
         return
     late = {queue: until_ms for queue, until_ms in ctx.state.late_queues.items() if until_ms > ctx.at_ms}
     ctx.state.late_queues = late | {alarm.queue or "": ctx.at_ms + PAUSE_MS}

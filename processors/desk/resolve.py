@@ -182,9 +182,7 @@ def open_request(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest
         expires_at_ms=entry.expires_at_ms,
         tier=request.tier,
         escalates_at_ms=entry.escalates_at_ms or None,
-        may_be_probe=ctx.logic_version >= 2
-        and ctx.control.desk.probes.rate > 0
-        and request.kind in ("intent", "audit"),
+        may_be_probe=ctx.control.desk.probes.rate > 0 and request.kind in ("intent", "audit"),
         is_probe=entry.probe is not None,
         source_id=None if entry.probe is None else entry.probe.source_id,
         model_id=request.model_id if entry.asks_model else None,

@@ -109,7 +109,7 @@ def on_request(ctx: DeskContext, request: ApprovalRequest) -> None:
         raw=None,
         output=None,
         redaction_details=[],
-        facts=[fact for fact in request.facts if fact.name == AMOUNT and ctx.logic_version >= 2],  # to score a limit
+        facts=[fact for fact in request.facts if fact.name == AMOUNT],  # to score a limit
     )
     entry = RequestEntry(
         request=ctx.codec.encode(stripped),

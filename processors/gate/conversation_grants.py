@@ -4,8 +4,6 @@ A server can keep state, such as an open page, in one worker's process. A worker
 the conversation from another worker, has no such state and cannot know that there was any. So each grant names the last
 grant that has run for the same conversation and server. If the worker has not run that one, it tells the model that the
 state is gone.
-
-This begins with logic version 2.
 """
 
 from __future__ import annotations
@@ -32,7 +30,7 @@ class LastGrant(msgspec.Struct, array_like=True):
 
 def _name_entry(ctx: StepContext[Any], intent: Intent) -> str | None:
     """Return the name of the entry for a job's conversation and server, or None if no worker's server runs the job."""
-    if ctx.logic_version < 2 or not intent.correlation_id:
+    if not intent.correlation_id:
         return None
     action, server = ctx.control.policy.get_action(intent.topic), intent.topic.rpartition(".")[0]
     is_workers_tool = action.tool_definition is not None and action.pool != AGENT_POOL

@@ -9,8 +9,6 @@ the arguments and the folders. For example, a reviewer denies a payment in the c
 There are two cases in which the gate cannot simply deny: the agent names no conversation, or it asks for a person
 explicitly. The call then goes to a reviewer, who sees the denial. Neither a permit, emergency access nor the user's
 confirmation can replace that reviewer, and the reviewer's approval lifts the denial.
-
-All of this begins with logic version 2.
 """
 
 from __future__ import annotations
@@ -56,10 +54,6 @@ def get_conversation_id(intent: Intent) -> str:
     return intent.conversation_id or intent.correlation_id or ""
 
 
-def _is_tracked(ctx: GateContext, intent: Intent) -> bool:
-    return intent.call_hash is not None and ctx.logic_version >= 2
-
-
 def _history_name(intent: Intent) -> str:
     return f"call/{intent.call_hash}"
 
@@ -70,7 +64,9 @@ def _denial_name(intent: Intent) -> str:
 
 def find_denial(ctx: GateContext, intent: Intent, job: JobEntry) -> IdenticalCall | None:
     """Return the denial that stands against a job, or None. None stands against a job that a person has approved."""
-    denial = ctx.get(_denial_name(intent), StandingDenial) if _is_tracked(ctx, intent) and not job.labelled else None
+    denial = (
+        ctx.get(_denial_name(intent), StandingDenial) if intent.call_hash is not None and not job.labelled else None
+    )
     return None if denial is None or denial.forget_at_ms <= ctx.at_ms else denial.call
 
 
@@ -81,7 +77,7 @@ def is_denied_at_once(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
 
 def list_for_reviewer(ctx: GateContext, intent: Intent, job: JobEntry) -> list[IdenticalCall]:
     """Return the identical calls that the reviewer of a job should know of."""
-    if not _is_tracked(ctx, intent):
+    if intent.call_hash is None:
         return []
     others, denial = _list_calls(ctx, intent), find_denial(ctx, intent, job)
     return others if denial is None or denial in others else [denial, *others]
@@ -94,14 +90,14 @@ def list_denials(calls: Iterable[IdenticalCall]) -> list[str]:
 
 def add_request(ctx: GateContext, intent: Intent, request_id: str) -> None:
     """Remember a new request."""
-    if _is_tracked(ctx, intent):
+    if intent.call_hash is not None:
         own = IdenticalCall(request_id=request_id, job_id=intent.job_id, at_ms=ctx.at_ms)
         _save_calls(ctx, intent, [*_list_calls(ctx, intent), own])
 
 
 def record_denial(ctx: GateContext, intent: Intent, request_id: str, by: str, reason: str | None) -> None:
     """Remember that a person has denied a request."""
-    if not _is_tracked(ctx, intent):
+    if intent.call_hash is None:
         return
     denied = IdenticalCall(
         request_id=request_id,

@@ -103,7 +103,7 @@ def find_paused_scope(ctx: GateContext, intent: Intent, job: JobEntry) -> str | 
 
 def close_if_revoked(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
     """Close the job if an operator has revoked it, or removed its agent, since it arrived. Return whether it was."""
-    if ctx.logic_version >= 2 and ctx.control.policy.get_agent(intent.agent_id) is None:
+    if ctx.control.policy.get_agent(intent.agent_id) is None:
         # Judging it again would treat the agent as one of the class `default`, which may be allowed more than it was.
         close_job(ctx, intent, job, "withdrawn", "its agent was removed from the policy", "gate")
         return True
@@ -191,7 +191,7 @@ def judge_unless_stopped(ctx: GateContext, intent: Intent, job: JobEntry) -> Non
     if close_if_revoked(ctx, intent, job):
         return
     scope = find_paused_scope(ctx, intent, job)
-    if scope is not None and ctx.logic_version >= 2 and not _is_readable(ctx, intent):
+    if scope is not None and not _is_readable(ctx, intent):
         close_erased(ctx, intent, job)  # it can never run, so its agent need not wait for the end of the pause
     elif scope is not None:
         hold_job(ctx, intent, job, scope)
@@ -205,13 +205,6 @@ def evaluate_policy(ctx: GateContext, intent: Intent, job: JobEntry, payload: An
     """Collect the facts of an intent and evaluate the active policy on them."""
     session = open_session(ctx.control.policy, ctx.control.keys, intent, ctx.at_ms)
     computed = collect_facts(get_history(ctx, trust.get_level(ctx, intent.topic), session), intent, job, payload)
-    return judge_facts(ctx, computed)
-
-
-def judge_facts(ctx: GateContext, computed: ComputedFacts) -> tuple[ComputedFacts, Judgement]:
-    """Evaluate the active policy on these facts, as the step's logic version does."""
-    if ctx.logic_version < 2:
-        computed = replace(computed, subject=replace(computed.subject, ignores_pools=True))
     return computed, ctx.control.policy.judge(computed.subject)
 
 
@@ -249,7 +242,7 @@ def _obtain_approval(
     has_user = intent.user_can_confirm and job.confirmation is None and job.requests == int(job.is_passed_on)
     runs_itself = policy.get_action(intent.topic).pool == AGENT_POOL
     asks_user = is_routine and has_user and runs_itself and can_user_confirm(policy, subject, coverage.reasons)
-    model_id = find_first_reviewer(policy, subject, reasons) if is_routine and ctx.logic_version >= 2 else None
+    model_id = find_first_reviewer(policy, subject, reasons) if is_routine else None
     # A model gets one chance per call. Otherwise an agent could ask until the model happens to approve.
     had_chance = refusals.record_question(ctx, intent, job) or job.requests
     if model_id and (had_chance or judgement.missing or identical_calls.list_for_reviewer(ctx, intent, job)):
@@ -346,9 +339,7 @@ def _journal_decision(
 
 
 def _list_file_marks(ctx: GateContext, intent: Intent, computed: ComputedFacts) -> list[int]:
-    is_tracked = (
-        ctx.logic_version >= 2 and intent.correlation_id and ctx.control.policy.get_action(intent.topic).effects
-    )
+    is_tracked = intent.correlation_id and ctx.control.policy.get_action(intent.topic).effects
     return ctx.control.read_sealed(hash_file_marks, ctx, intent, computed.subject) if is_tracked else []
 
 

@@ -55,7 +55,7 @@ def refuse_if_bad_sender(ctx: GateContext, job_id: str, agent_id: str, subject: 
     checked = ctx.verify_input()
     principal = checked.principal
     code, message = checked.code, checked.message
-    if code == "stale" and subject == "withdrawal" and agent_id.startswith(WORKFLOW) and ctx.logic_version >= 2:
+    if code == "stale" and subject == "withdrawal" and agent_id.startswith(WORKFLOW):
         # After an outage a workflow signs with the time of its input, and it never repeats a withdrawal. A replay can
         # do no harm, because a workflow never uses a job id twice.
         code = None

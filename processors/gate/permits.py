@@ -186,7 +186,7 @@ def suspend_during_prompt(ctx: GateContext, intent: Intent) -> None:
     Claude Code reports a yes at once, but a no only at the end of its turn. Until then the agent could otherwise go on
     under permits that this no has ended.
     """
-    if ctx.logic_version >= 2 and (conversation := get_conversation(intent)) is not None:
+    if (conversation := get_conversation(intent)) is not None:
         name, job_ids = f"prompts/{conversation}", [*_list_open_prompts(ctx, intent)[-OFFERED_MAX:], intent.job_id]
         prompts = _Prompts(job_ids, ctx.at_ms + DAY_MS)
         ctx.put_expiring(name, prompts, queue="prompts", new=ctx.get(name, _Prompts) is None)
@@ -207,7 +207,7 @@ def get_conversation(intent: Intent) -> str | None:
 def _find_wide_scopes(
     ctx: GateContext, intent: Intent, subject: Subject, reasons: Reasons, payload: Any
 ) -> WideCoverage:
-    if ctx.logic_version < 2 or intent.correlation_id is None:
+    if intent.correlation_id is None:
         return WideCoverage()
     found = ((reason, find_conversation_limits(ctx.control.policy, reasons, reason)) for reason in reasons.entries)
     limits = {reason.tag: maximum for reason, maximum in found if maximum is not None}
@@ -473,7 +473,7 @@ def end_after_denial(ctx: GateContext, intent: Intent, by: str | None) -> None:
 
     The gate cannot tell which part of a call a person objected to, so all of these permits end.
     """
-    if ctx.logic_version >= 2 and (conversation := get_conversation(intent)) is not None:
+    if (conversation := get_conversation(intent)) is not None:
         store.end_permits(
             ctx, store.list_conversation_permits(ctx, conversation), "denied", by=by, job_id=intent.job_id
         )

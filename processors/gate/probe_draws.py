@@ -62,7 +62,7 @@ def draw_probe(ctx: GateContext, intent: Intent, request: ApprovalRequest) -> No
     terms = ctx.control.policy.desk
     model = terms.models.get(request.model_id or "")
     rate = max(terms.probes.rate, 0 if model is None else model.probe_rate)
-    if not rate or ctx.logic_version < 2 or ctx.control.state.epoch is None or ctx.key.startswith(WORKFLOW):
+    if not rate or ctx.control.state.epoch is None or ctx.key.startswith(WORKFLOW):
         return
     source_id, people_rate = request.request_id, terms.probes.rate
     if ctx.state.probes_owed and people_rate:  # many real calls offer nothing to change, and the rate must still hold

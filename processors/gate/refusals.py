@@ -29,7 +29,7 @@ class _Questions(msgspec.Struct):
 
 def record_question(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
     """Record that a job is asked about. Return whether an earlier question, open or refused, keeps it from a model."""
-    if not ctx.control.policy.desk.models or ctx.logic_version < 2:
+    if not ctx.control.policy.desk.models:
         return False
     scopes = {"conversation": get_conversation_id(intent), "call": intent.call_hash}
     job.refusal_names = [f"refusal/{kind}/{value}" for kind, value in scopes.items() if value]

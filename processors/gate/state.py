@@ -381,8 +381,7 @@ def judged_tags(ctx: GateContext, intent: Intent) -> list[str]:
 def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     """Grant the next attempt: journal its terms and send the grant to the pool's workers.
 
-    If Kafka would refuse the grant, the job ends as not run. This applies in every logic version: version 1 could not
-    commit such a step at all, so no older log contains one.
+    If Kafka would refuse the grant, the job ends as not run.
     """
     action = ctx.control.policy.get_action(intent.topic)
     attempt = job.attempt + 1
@@ -417,7 +416,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         on_behalf_of=intent.on_behalf_of,
         context=intent.context if by_agent else None,
         tool_hash=action.tool_definition and definition_hash(action.tool_definition),
-        session=intent.session if by_agent and ctx.logic_version >= 2 else None,
+        session=intent.session if by_agent else None,
         earlier_grant_id=find_earlier_grant(ctx, intent),
     )
     if not ctx.control.can_write(GRANTS_PREFIX + action.pool, _estimate_record_bytes(ctx, grant_event)):
@@ -441,7 +440,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         may_be_audited=job.inclusion is not None,
     )
     route = GRANTS_PREFIX + action.pool, _choose_grant_key(ctx, grant_event)
-    job.grant_route = route if intent.call_hash and not by_agent and ctx.logic_version >= 2 else None
+    job.grant_route = route if intent.call_hash and not by_agent else None
     ctx.send(*route, grant_event, grant_id)
 
 
@@ -464,8 +463,6 @@ def withdraw_grant(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
 
 def _choose_grant_key(ctx: GateContext, grant: Grant) -> str:
     """Return the Kafka key of a grant. Usually that is the job's id, so that workers share one agent's jobs."""
-    if ctx.logic_version < 2:
-        return grant.job_id
     if grant.pool == AGENT_POOL:  # an agent API needs an agent's grants in the same partition as its decisions
         return grant.agent_id
     if grant.tool_hash and grant.correlation_id:  # an MCP server may keep state, which only one worker has
@@ -515,7 +512,7 @@ def hold_job(ctx: GateContext, intent: Intent, job: JobEntry, scope: str) -> Non
         job_hash=intent.job_hash,
         until_ms=job.hold_until_ms,
         title=job.title,
-        correlation_id=intent.correlation_id if ctx.logic_version >= 2 else None,
+        correlation_id=intent.correlation_id,
     )
     ctx.set_timer(timer_name(intent.job_id), job.hold_until_ms, after_command=scope != REQUEST_LIMIT_SCOPE)
     save_job(ctx, intent, job)
@@ -548,7 +545,7 @@ def close_job(
         by=by,
         request_id=job.approval_id,
         run_id=intent.run_id,
-        is_refused=is_refused and not job.lost and ctx.logic_version >= 2,
+        is_refused=is_refused and not job.lost,
     )
     mark_closed(ctx, intent, job, outcome)
     save_job(ctx, intent, job)

@@ -202,7 +202,7 @@ def _is_harmless_retry(ctx: GateContext, intent: Intent, existing: JobEntry | No
     An agent takes a refusal to mean that the job has not run. If the first submission did run, the agent might submit
     the job under a new id, and it would run twice.
     """
-    if ctx.logic_version < 2 or code not in ("intents_per_min_max", PAYLOAD_ERASED):
+    if code not in ("intents_per_min_max", PAYLOAD_ERASED):
         return False
     return existing is not None and existing.job_hash == intent.job_hash
 
@@ -367,7 +367,7 @@ def _grant_with_edits(ctx: GateContext, intent: Intent, job: JobEntry, event: Re
         return
     if new_intent is not intent:
         job.edited_hash = new_intent.job_hash
-        if event.edits is not None and ctx.logic_version >= 2:
+        if event.edits is not None:
             job.edits = [*job.edits, event.edits]
         job.intent = ctx.codec.encode(new_intent)
         job.digest = ""  # makes `grant_next_attempt` judge the job again
@@ -480,7 +480,7 @@ def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
     is_last_attempt = job.attempt >= ctx.control.settings.attempts_max
     if job.withdrawn_because is not None:
         close_job(ctx, intent, job, "withdrawn", job.withdrawn_because, f"agent/{event.agent_id}")
-    elif event.outcome == "lapsed" and event.worker_id is None and ctx.logic_version >= 2:
+    elif event.outcome == "lapsed" and event.worker_id is None:
         # The pool has had no worker for a week. Another grant could make the job run weeks after it was allowed.
         close_job(ctx, intent, job, "lapsed", event.detail, "gate")
     elif event.outcome == "lapsed" and is_last_attempt:
@@ -564,7 +564,7 @@ def on_incident(ctx: GateContext, event: Incident) -> None:
 
 def on_timer(ctx: GateContext, event: TimerFired) -> None:
     """Judge a held job again unless its scope is still paused, or end a job that its user has not confirmed in time."""
-    if event.timer_id.startswith(probe_draws.PREFIX) and ctx.logic_version >= 2:
+    if event.timer_id.startswith(probe_draws.PREFIX):
         probes.on_timer(ctx, event)
         return
     job_id = event.timer_id.removeprefix("hold/")

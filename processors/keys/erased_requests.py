@@ -16,8 +16,6 @@ from typing import Final
 from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import ApprovalRequest, RequestErased
 
-FIRST_LOGIC_VERSION: Final = 2
-"""Under an earlier logic version, the desk would refuse `RequestErased` as an unknown event."""
 RECHECK_MS: Final = 600_000
 """How often all open requests are checked again although nothing new was erased, in case the desk missed a message."""
 

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from sluicegate.processors.base.context import DEFAULT_DESK
-from sluicegate.processors.keys.erased_requests import FIRST_LOGIC_VERSION, ErasedRequestFinder
+from sluicegate.processors.keys.erased_requests import ErasedRequestFinder
 from sluicegate.processors.keys.ledger import KeyManager, LogEntry
 from sluicegate.processors.keys.service import KeyResponder, KeyService
 from sluicegate.schemas.codec import Codec
@@ -156,18 +156,14 @@ class ErasedRequestWatch:
     def __init__(self, manager: KeyManager, requests: RequestIndex, writer: EventWriter) -> None:
         self._manager, self._requests, self._writer = manager, requests, writer
         self._finder = ErasedRequestFinder(self._get_key, self._tell_desk)
-        self.is_upgraded = False
         self._retry_at = 0.0
 
-    def poll(self, get_state: Callable[[], ControlState]) -> None:
+    def poll(self) -> None:
         """Check the open requests that are new, or all of them if something was erased since the last call."""
         if time.monotonic() < self._retry_at:
             return
         try:
-            if not self.is_upgraded:
-                # The first check comes one call later, so that the desk has read the `upgrade` command, too.
-                self.is_upgraded = get_state().logic_version >= FIRST_LOGIC_VERSION
-            elif open_requests := self._requests.list_open():
+            if open_requests := self._requests.list_open():
                 self._finder.check(open_requests, self._manager.generation(), now_ms())
         except SluicegateError as error:
             self._retry_at = time.monotonic() + TELL_DESK_RETRY_SEC
@@ -288,8 +284,8 @@ def serve(
                     has_store = _check_store(manager, was_available=has_store)
                     if not has_store:
                         continue
-                    erased_requests.poll(get_state)
-                    if must_convert and erased_requests.is_upgraded:  # 0.3.0 refuses the log from now on
+                    erased_requests.poll()
+                    if must_convert:
                         must_convert = False
                         _convert_to_slots(store)
                     if time.monotonic() >= erase_at:

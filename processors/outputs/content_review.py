@@ -7,7 +7,7 @@
 
 The separate key keeps everybody who may read the job, including its agent, from reading a held output. For the same
 reason, a worker encrypts what it returns with a key that the agent cannot get. An output arrives under the job's key
-only if the agent has made it, or if its worker follows logic version 1. The detectors are in `policies/output`.
+only if the agent has made it. The detectors are in `policies/output`.
 """
 
 from __future__ import annotations
@@ -72,7 +72,6 @@ def review_content(
         raise
     except SealingError as error:
         return "malformed", str(error)
-    # A salted hash counts in every logic version, because a worker can learn of the upgrade before this step does.
     if not matches_output_hash(event.output_hash, content, salt) or len(content) != event.output_size_bytes:
         return "hash_mismatch", "the output does not match its hash or size"
     review = hold_if_breached(_review(ctx, event, content, attempt), broken)
@@ -84,7 +83,7 @@ def review_content(
             released = _seal_output(ctx, event, content, salt) if is_unreviewed(event.output) else event.output
             return ReviewedOutput(review, released, event.output_hash)
         released = _seal_output(ctx, event, document, redacted_salt)
-        return ReviewedOutput(review, released, hash_redacted(ctx, document, redacted_salt))
+        return ReviewedOutput(review, released, hash_payload(document, redacted_salt))
     redacted = None if review.redacted is None else _seal_output(ctx, event, review.redacted, redacted_salt)
     raw = _seal_output(ctx, event, content, raw_salt, get_quarantine_key_id(event, request_id(event)))
     fits = redacted is not None and len(redacted.content) + len(event.output.content) <= REQUEST_BYTES_MAX
@@ -149,19 +148,11 @@ def _get_event_id(ctx: OutputsContext, event: Output) -> str:
 def _choose_salts(ctx: OutputsContext, event: Output, worker_salt: bytes) -> tuple[bytes, bytes]:
     """Return the salts for the envelopes of the raw output and of its redacted form.
 
-    Since logic version 2, the second salt is a one-way function of the first. If readers of a redacted result knew the
+    The second salt is a one-way function of the first. If readers of a redacted result knew the
     raw output's salt, they could guess the removed values and test each guess against the output's hash.
     """
     event_id = _get_event_id(ctx, event).encode()
-    if ctx.logic_version >= 2:
-        return worker_salt, hashlib.sha256(b"redacted/" + event_id + worker_salt).digest()[:SALT_BYTES]
-    public_salt = hashlib.sha256(event_id).digest()[:SALT_BYTES]
-    return public_salt, public_salt
-
-
-def hash_redacted(ctx: OutputsContext, content: bytes, salt: bytes) -> str:
-    """Return the `result_hash` of a redacted output, given the salt in its envelope."""
-    return hash_payload(content, salt if ctx.logic_version >= 2 else b"")
+    return worker_salt, hashlib.sha256(b"redacted/" + event_id + worker_salt).digest()[:SALT_BYTES]
 
 
 def _seal_output(ctx: OutputsContext, event: Output, content: bytes, salt: bytes, key_id: str | None = None) -> Sealed:

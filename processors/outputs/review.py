@@ -26,7 +26,6 @@ from sluicegate.processors.outputs.content_review import (
     RELEASE_REDACTED,
     ReviewedOutput,
     get_release_key_id,
-    hash_redacted,
     request_id,
     review_output,
 )
@@ -55,7 +54,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.key_ids import check_key_id
-from sluicegate.schemas.payload import NONE
+from sluicegate.schemas.payload import NONE, hash_payload
 
 RELEASE: Final = "release"
 PART_ENTRIES_MAX: Final = 2_000
@@ -318,7 +317,7 @@ def release_output(
         return "ALLOW", keys.seal(content, salt, get_release_key_id(raw), event.request_id), ""
     # Use the redaction made when the output was held, even if the policy has changed: the reviewers saw that one.
     if choice == RELEASE_REDACTED and redacted is not None:
-        return "REDACT", redacted, hash_redacted(ctx, *keys.open(redacted))
+        return "REDACT", redacted, hash_payload(*keys.open(redacted))
     return "QUARANTINE", None, ""
 
 

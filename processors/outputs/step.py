@@ -184,7 +184,7 @@ def on_granted(ctx: OutputsContext, event: Granted) -> None:
             return
         attempt.lease_until_ms = event.start_by_ms
         _track_lease(ctx, event.job_id, attempt)
-    elif ctx.logic_version >= 2:
+    else:
         untaken.watch(ctx, event.job_id, event.grant_id, event.start_by_ms + GRANT_RETENTION_MS)
     ctx.journal(AttemptOpened, **get_attempt_ids(event, attempt), job_hash=event.job_hash)
     ctx.put(entry_name(event.job_id), attempt)

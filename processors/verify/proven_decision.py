@@ -206,5 +206,4 @@ def _build_subject(
         fault=schema_violation,
         has_redaction_mark=REDACTION_MARK in failed_checks,
         changed_tool=intent.tool_hash if has_changed else None,
-        ignores_pools=decision.logic_version < 2,
     )

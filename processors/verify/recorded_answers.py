@@ -228,7 +228,7 @@ class RecordedAnswers:
         if self.decision is None and judge.is_at_request_limit(ctx, job) and self.use_recorded_findings():
             self.used_recorded = True
             return computed, _HELD_JUDGEMENT
-        return judge.judge_facts(ctx, computed)
+        return computed, ctx.control.policy.judge(computed.subject)
 
     def _get_comparison(
         self, ctx: GateContext, intent: ev.Intent, job: FactFields, payload: Any

@@ -121,12 +121,12 @@ def _get_agent_id(loaded: LoadedRun, step: str) -> str:
 def _build_key_id(loaded: LoadedRun, agent_id: str, job_id: str) -> str:
     """Return the key id for a job or an approval request of the run.
 
-    Both contain a copy of the run's trigger. Since logic version 2, their key therefore depends on the trigger's key,
+    Both contain a copy of the run's trigger. Their key therefore depends on the trigger's key,
     so that erasing the trigger also erases the copies.
     """
     ctx, trigger = loaded.ctx, loaded.start.trigger
     key_id = job_key(ctx.control.tenant, agent_id, ctx.at_ms, job_id)
-    if ctx.logic_version < 2 or trigger.algorithm == NONE:
+    if trigger.algorithm == NONE:
         return key_id.text
     return msgspec.structs.replace(key_id, trigger=parse_key_id(trigger.key_id)).text
 

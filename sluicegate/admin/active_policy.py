@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any
 from sluicegate.clients.operator import read_control_state
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput
-from sluicegate.schemas.snapshot_parts import PARTS_LOGIC_VERSION
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.control.checkpoint import CheckpointedFold
@@ -40,36 +39,14 @@ def to_snapshot(bundle: Bundle) -> Snapshot:
     return Snapshot(bundle.snapshot_name, bundle.snapshot_digest, bundle.published, 0, bundle.parts)
 
 
-def fit_to_log(state: ControlState, bundle: Bundle) -> Bundle:
-    """Return the bundle in the form in which this log takes it: in parts, or as one record.
-
-    A policy with many agents is one record until `control upgrade`. It also stays one record for as long as it is
-    unchanged, because another digest would be a new policy that people must sign off.
-    """
-    from sluicegate.policies.snapshot.load import to_one_record
-
-    if not bundle.parts or state.logic_version < PARTS_LOGIC_VERSION:
-        return to_one_record(bundle)
-    current = (state.active, None if state.proposed is None else state.proposed.snapshot)
-    is_unchanged = any(one and not one.parts and to_documents(one) == bundle.documents for one in current)
-    return to_one_record(bundle) if is_unchanged else bundle
-
-
 def check_size(state: ControlState, bundle: Bundle) -> None:
-    """Raise BadInput if a bundle from `fit_to_log` is too large to be published."""
-    from sluicegate.policies.snapshot.agent_parts import find_many_agents
+    """Raise BadInput if a bundle is too large to be published."""
     from sluicegate.policies.snapshot.size import find_size_faults
 
     faults = find_size_faults(bundle, adds_keys=False)
     if not faults or state.find_snapshot(bundle.snapshot_digest, bundle.snapshot_name) is not None:
         return
-    lines = [str(fault) for fault in faults]
-    if not bundle.parts and find_many_agents(bundle.documents) is not None:
-        lines.append(
-            "after `sluicegate control upgrade`, agents are published in records of their own; if the tenant is not "
-            "running, start it with `sluicegate up --prefer active`, run that command, and then publish the policy"
-        )
-    raise BadInput("\n".join(lines))
+    raise BadInput("\n".join(str(fault) for fault in faults))
 
 
 def compare_with_active(state: ControlState, bundle: Bundle, step_settings: StepSettings) -> dict[str, Any]:

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
 
-from sluicegate.admin.active_policy import fit_to_log, to_bundle
+from sluicegate.admin.active_policy import to_bundle
 from sluicegate.admin.agent_logins import list_login_agents, list_planned_agents
 from sluicegate.admin.folder_cache import remember_folder
 from sluicegate.admin.folder_sync import FolderSync, add_public_keys, get_pending_proposal, list_differing_files
@@ -129,7 +129,6 @@ def prepare(
         publishes = sync is not None and (active is None or (prefer or choose_policy_source(out, sync)) == "folder")
         bundle = folder_bundle if publishes else active
         assert bundle is not None
-        bundle = fit_to_log(state, bundle)
         policy = compile_bundle(bundle)
         if required_bundle is None or required_bundle.documents != bundle.documents:
             with_pools = _make_policy_keys(with_pools, policy)
@@ -373,7 +372,7 @@ def provision_tenant(settings: Settings, agents: tuple[str, ...], out: Reporter 
 def activate_if_new(
     settings: Settings, state: ControlState, bundle: Bundle, folder: Path, operator: str
 ) -> ActivationResult:
-    """Publish and activate a bundle from `fit_to_log`, unless it is already active or proposed with these settings."""
+    """Publish and activate a bundle, unless it is already active or proposed with these settings."""
     from sluicegate.admin.active_policy import check_size, compare_with_active, to_snapshot
     from sluicegate.clients.operator import Operator
     from sluicegate.processors.base.control import load_snapshot_terms

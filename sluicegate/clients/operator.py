@@ -283,7 +283,7 @@ class Operator(SigningClient):
             agent_id: The agent.
             token_sha256: The SHA-256 of the new token, in hex; None only revokes.
             expires_at_ms: When it stops working, in milliseconds since the epoch; None for never.
-            keeps_others: Whether the agent's other tokens stay valid. Before logic version 2 they always end.
+            keeps_others: Whether the agent's other tokens stay valid.
             revokes: With ``keeps_others``: the id of one token that ends, which is the first 12 digits of its hash.
 
         Returns:

@@ -45,9 +45,6 @@ class WorkerControl(Protocol):
     def lease_sec(self) -> int: ...
 
     @property
-    def logic_version(self) -> int: ...
-
-    @property
     def members(self) -> Mapping[str, Member]: ...
 
     @property

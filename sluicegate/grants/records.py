@@ -44,7 +44,6 @@ from sluicegate.schemas.ids import AGENT_POOL, derive_id
 from sluicegate.schemas.key_ids import to_unreviewed_key_id
 from sluicegate.schemas.payload import SALT_BYTES, hash_payload
 from sluicegate.schemas.sealing import Keyring, NoKeyring, to_output_event_id
-from sluicegate.schemas.versions import FIRST_VERSION
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record
 from sluicegate.streams.contract.topics import DEFAULT_TENANT, OUTPUTS, STARTS, to_kafka_name
 from sluicegate.streams.kafka.client import build_event_headers, build_signed_headers
@@ -55,14 +54,12 @@ from sluicegate.streams.keys.request import KeyRefused
 class WorkerEvents:
     """Builds the records that a worker writes, keyed by agent id. They are signed after `set_signer`.
 
-    The caller must keep ``logic_version`` equal to the log's logic version. From version 2 on, the hash of an output
-    includes its salt, so that nobody can guess a short output from the log, and a worker encrypts the output with a key
-    that the agent cannot get. Output review of an older release would refuse such an output.
+    The hash of an output includes its salt, so that nobody can guess a short output from the log. A worker encrypts the
+    output with a key that the agent cannot get.
     """
 
     def __init__(self, codec: Codec, worker_id: str, keys: Keyring | None = None, tenant: str = DEFAULT_TENANT) -> None:
         self._codec, self._worker_id, self._tenant = codec, worker_id, tenant
-        self.logic_version = FIRST_VERSION
         self._signing: tuple[Signer, Callable[[], int]] | None = None
         self._keys: Keyring = NoKeyring() if keys is None else keys
 
@@ -167,7 +164,7 @@ class WorkerEvents:
 
     def _get_output_key_id(self, grant: Grant) -> str:
         """Return the id of the key with which the output of an attempt is encrypted. Raises SealingError."""
-        if self.logic_version < 2 or grant.pool == AGENT_POOL:  # an agent has seen the output of a job that it ran
+        if grant.pool == AGENT_POOL:  # an agent has seen the output of a job that it ran
             return grant.payload.key_id
         return to_unreviewed_key_id(grant.payload.key_id)
 
@@ -215,7 +212,7 @@ class WorkerEvents:
             succeeded=result.succeeded,
             interrupted=result.interrupted or result.stopped,
             output=sealed,
-            output_hash=hash_payload(result.content, salt if self.logic_version >= 2 else b""),
+            output_hash=hash_payload(result.content, salt),
             output_size_bytes=len(result.content),
             breached=list(broken),
             api_review=result.api_review,

@@ -9,7 +9,7 @@ in `tests/support/worlds/world.py`. Both write events, call `run` to let the ste
     >>> tenant.publish(bundle, settings={})
     >>> tenant.run()
     >>> [command.kind for _, command in tenant.read_by_type(Command)]
-    ['upgrade', 'activate']
+    ['activate']
 
 Time passes only in `advance_ms`, which also does the work of the timer service.
 """
@@ -191,7 +191,7 @@ class Tenant:
         self._decoded: dict[str, list[tuple[Record, Event]]] = {}
         self._timers: list[TimerRequest] = []
         self._timers_read = 0
-        # An empty log starts at an earlier logic version. Tests run the current version.
+        # An empty log starts at the first logic version. Tests run the current version.
         if self.state().can_upgrade:
             self.command("upgrade", logic_version=LOGIC_VERSION, detector_version=DETECTOR_VERSION)
 

@@ -156,7 +156,6 @@ class Worker:
         breaches = [*attempt.breaches, *completion.breaches]
         for index, breach in enumerate(breaches):
             self._write(self._events.build_breached(grant, index + 1, breach, headers))
-        self._events.logic_version = self._tenant.state().logic_version
         violated = dict.fromkeys(breach.constraint for breach in breaches)
         self._write(*self._events.build_output(completion, headers, violated))
 

@@ -375,8 +375,7 @@ class Worker:
         self._health.record_tick(source, len(self._running), assigned=grants.assigned)
         if grants.assigned:
             self._ready.set()
-        latest = get_latest_control(source)
-        self._lease_sec, self._events.logic_version = latest.lease_sec, latest.logic_version
+        self._lease_sec = get_latest_control(source).lease_sec
         aborted: NothingWritten | None = None
         self._collect_results()
         self._handlers.end_idle_processes(time.monotonic())
@@ -509,7 +508,7 @@ class Worker:
             on_behalf_of=grant.on_behalf_of,
             tool_hash=grant.tool_hash,
             credentials=self._handlers.get_credentials(start),
-            output_bytes_max=self._choose_output_bytes_max(handler_index, grant, control),
+            output_bytes_max=self._choose_output_bytes_max(handler_index, grant),
         )
         for name in start.limits.by_handler:
             _LOGGER.info("job %s: constraint `%s` is enforced only by the handler itself", grant.job_id, name)
@@ -521,9 +520,9 @@ class Worker:
             partial(self._parts.store, control) if call_message.output_bytes_max > OUTPUT_BYTES_MAX else None,
         )
 
-    def _choose_output_bytes_max(self, handler_index: int, grant: Grant, control: WorkerControl) -> int:
+    def _choose_output_bytes_max(self, handler_index: int, grant: Grant) -> int:
         # A workflow's next step would take a summary for the output itself.
-        may_be_large = control.logic_version >= 2 and grant.run_id is None
+        may_be_large = grant.run_id is None
         return (
             LARGE_OUTPUT_BYTES_MAX
             if may_be_large and self._handlers.has_large_outputs(handler_index)

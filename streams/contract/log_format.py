@@ -16,7 +16,7 @@ from typing import Final
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.engine import Record
 
-LOG_FORMAT: Final = "0.3"
+LOG_FORMAT: Final = "0.5"
 """The format that this version reads and writes. Later versions only add to it; see `schemas/versions.py`."""
 FORMAT_HEADER: Final = "sluicegate-format"
 FORMAT_FILE: Final = "log-format"

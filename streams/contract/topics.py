@@ -189,7 +189,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     ),
     _define_topic(
         "job.grants",
-        "job (since logic version 2: agent for the pool `agent-itself`, and conversation for MCP tools)",
+        "job (agent for the pool `agent-itself`, and conversation for MCP tools)",
         "gate",
         "worker api",
         "Grant GrantWithdrawn",

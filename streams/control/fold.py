@@ -39,8 +39,7 @@ from sluicegate.schemas.events import (
     TokenChanged,
 )
 from sluicegate.schemas.ids import TOKEN_ID_CHARS
-from sluicegate.schemas.snapshot_parts import PARTS_LOGIC_VERSION, SNAPSHOT_DIGITS, read_manifest
-from sluicegate.schemas.versions import FIRST_VERSION
+from sluicegate.schemas.snapshot_parts import SNAPSHOT_DIGITS, read_manifest
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.log_format import (
     check_tenant_format,
@@ -240,7 +239,7 @@ class ControlFold:
                 return _refuse(state, event.command_id, new_epochs)
             return _accept(state, event.command_id, epochs=new_epochs)
         if event.kind == "upgrade":
-            return _upgrade(state, event, record.timestamp_ms)
+            return _upgrade(state, event)
         return _apply_scoped_command(state, record, event)
 
     def _apply_membership(
@@ -290,11 +289,10 @@ class ControlFold:
         """Add a token for the agent API, and remove those of the agent's tokens that the event ends."""
         kind, _, agent_id = event.scope.partition(":")
         own = [digest for digest, agent in state.tokens.items() if agent == agent_id]
-        keeps_others = event.keeps_others and state.logic_version >= 2
         ended = [
             digest
             for digest in own
-            if not keeps_others
+            if not event.keeps_others
             or digest[:TOKEN_ID_CHARS] == event.revokes
             or state.token_terms[digest].has_expired(record.timestamp_ms)
         ]
@@ -372,8 +370,7 @@ class ControlFold:
         if entry.appended_at_ms > until_ms:
             return None
         snapshot = entry.with_documents(self._collect_documents([entry])[entry.digest])
-        # Older processes cannot read parts, and must agree with this one about which policy is active.
-        manifest = read_manifest(snapshot.documents) if state.logic_version >= PARTS_LOGIC_VERSION else None
+        manifest = read_manifest(snapshot.documents)
         if manifest is None:
             return snapshot
         parts = [part for part in map(state.find_part, manifest.digests) if part and part.appended_at_ms <= until_ms]
@@ -575,7 +572,7 @@ def _apply_scoped_command(state: ControlState, record: Record, event: Command) -
     return _accept(state, event.command_id, **changes)
 
 
-def _upgrade(state: ControlState, event: Command, at_ms: int) -> ControlState:
+def _upgrade(state: ControlState, event: Command) -> ControlState:
     """Raise the logic and detector versions that the log requires. A command that would lower one is refused.
 
     A build that lacks the new versions accepts the command too, and then stops (`ControlState.check_understood`).
@@ -583,8 +580,6 @@ def _upgrade(state: ControlState, event: Command, at_ms: int) -> ControlState:
     logic, detectors = event.logic_version or 0, event.detector_version or 0
     if logic < state.logic_version or detectors < state.detector_version_min:
         return _refuse(state, event.command_id, "older_version")
-    if state.active is not None and state.logic_version == FIRST_VERSION < logic:
-        state = msgspec.structs.replace(state, left_first_logic_at_ms=at_ms)
     return _accept(state, event.command_id, logic_version=logic, detector_version_min=detectors)
 
 

@@ -176,8 +176,6 @@ class ControlState(msgspec.Struct, frozen=True):
     """When the tenant's keys were renewed, in ms since the epoch."""
     has_newer_keys: bool = False
     """Whether the log has a renewal that this host's files lack."""
-    left_first_logic_at_ms: int = 0
-    """When a tenant that had run with the first logic version was upgraded, in ms since the epoch; otherwise 0."""
 
     @property
     def can_upgrade(self) -> bool:

@@ -194,7 +194,7 @@ def test_a_refused_verdict_says_whether_a_person_signed_it(world: World) -> None
         ("agent:", {"scope": "agent:"}, "bad_scope"),
         ("topic:job.?", {"scope": "topic:job.?"}, "bad_scope"),
         ("everything", {"by": "operator/someone"}, "wrong_signer"),
-        ("everything", {"command_id": "command-2"}, None),
+        ("everything", {"command_id": "command-2"}, "repeated"),
         ("everything", {"kind": "activate", "policy_digest": "0" * 64}, "unknown_snapshot"),
         ("everything", {"kind": "activate", "settings": '{"attempts_max":"three"}'}, "bad_settings"),
         ("everything", {"kind": "activate", "settings": '{"no_such_limit":1}'}, "bad_settings"),

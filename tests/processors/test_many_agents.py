@@ -4,32 +4,28 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from functools import reduce
 from typing import Any
 
 import msgspec
 import pytest
 import rfc8785
 
-from sluicegate.admin.active_policy import check_size, compare_with_active, fit_to_log, to_bundle, to_snapshot
+from sluicegate.admin.active_policy import compare_with_active, to_bundle, to_snapshot
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.agent_parts import split_agents
-from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents, to_one_record
+from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents
 from sluicegate.processors.base.control import load_snapshot_terms
 from sluicegate.processors.verify.proof import check_proof
-from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Command, Decision, SnapshotPublished
 from sluicegate.schemas.snapshot_parts import Manifest, compute_digest
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import COMMANDS, SNAPSHOTS
-from sluicegate.streams.control.fold import ControlFold
-from sluicegate.streams.control.state import ControlState, Snapshot
-from sluicegate.testing.tenant import CODEC, TENANT
+from sluicegate.streams.control.state import Snapshot
 from tests.support.many_agents import build_agents, with_agents
 from tests.support.policies.control import files, send_command
 from tests.support.worlds.forged_proofs import sign_anew
 from tests.support.worlds.tree_world import KEY, SignedLog
-from tests.support.worlds.world import OPERATOR, OPERATORS, World, policy_files
+from tests.support.worlds.world import OPERATOR, World, policy_files
 
 MANY = build_agents(400)
 NEWCOMER = {"id": "newcomer", "owner": "mia", "version": "1", "key": {"kind": "hmac"}}
@@ -112,33 +108,6 @@ def test_a_policy_that_lacks_a_part_is_never_active() -> None:
     assert world.state().active == before
     assert activate(world, bundle) is None
     assert len(world.policy.agents) == len(MANY) + 3
-
-
-def test_before_the_upgrade_a_policy_stays_one_record() -> None:
-    """Parts are refused as a 0.3.0 process refuses them. After the upgrade, only a change splits the policy."""
-    world, bundle = World(with_agents(policy_files(), MANY)), build_bundle(MANY)
-    _upgrade, activation = world.log.records(COMMANDS)
-    fold = ControlFold(CODEC, TENANT, OPERATORS, load_snapshot_terms)
-    old = reduce(fold, [*world.log.records(SNAPSHOTS), activation], ControlState())
-    assert old.last_result is not None
-    assert (old.active, old.last_result.code) == (None, "unusable_snapshot")
-    whole = fit_to_log(old, bundle)
-    assert whole.snapshot_digest == compute_digest(rfc8785.dumps(dict(bundle.documents)).decode())
-    world.publish(whole, {}, **compare_with_active(world.state(), whole, StepSettings()))
-    assert world.policy.snapshot_digest == whole.snapshot_digest
-    assert world.last(COMMANDS, Command).difference == []
-    assert fit_to_log(world.state(), bundle).snapshot_digest == whole.snapshot_digest
-    assert fit_to_log(world.state(), build_bundle([*MANY, NEWCOMER])).parts
-
-
-def test_a_policy_that_is_too_large_before_the_upgrade_says_what_to_do() -> None:
-    """As parts it fits."""
-    issuer = {"issuer": "https://login.example.com"}
-    agents = [{**agent, "subjects": [f"{agent['id']}-{n:0200d}" for n in range(12)]} for agent in MANY]
-    bundle = parse_documents({"agents.yaml": {"agents": agents, "oidc": issuer}})
-    check_size(ControlState(), bundle)
-    with pytest.raises(BadInput, match="control upgrade"):
-        check_size(ControlState(), to_one_record(bundle))
 
 
 _LEVEL = {"level": 7, "reason": "trusted", "signer": "ken"}

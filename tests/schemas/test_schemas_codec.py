@@ -15,7 +15,7 @@ import msgspec
 import pytest
 
 from sluicegate.schemas import codec as codec_module
-from sluicegate.schemas.catalogue import list_versions
+from sluicegate.schemas.catalogue import list_versions, parse_schema
 from sluicegate.schemas.codec import MAGIC, Codec, get_decoder
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.schemas.events import EVENT_TYPES, Event, TimerFired
@@ -99,20 +99,29 @@ def test_peeking_finds_the_job_id_that_decoding_finds(name: str) -> None:
         assert CODEC.peek_job_id(CODEC.encode(event)) == getattr(event, "job_id", None)
 
 
-@pytest.mark.parametrize("name", [name for name in NAMES if len(list_versions(name)) > 1])
+@pytest.mark.parametrize("name", ["Intent", "Result", "Verdict"])
 def test_cutting_off_new_fields_gives_the_bytes_of_a_round_trip(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """`verify` compares bytes, so the quick way to an older schema must choose exactly as the general way does."""
-    oldest = struct.pack(">bI", MAGIC, list_versions(name)[0].id)
+    """`verify` compares bytes, so the quick way to an older schema must choose exactly as the general way does.
+
+    The test pretends that an earlier release lacked the event's last two fields.
+    """
+    current = list_versions(name)[-1]
+    earlier, schema = current._replace(id=1), parse_schema(current)
+    schemas = {earlier: schema | {"fields": schema["fields"][:-2]}, current: schema}
+    monkeypatch.setattr(codec_module, "list_versions", lambda _: tuple(schemas))
+    monkeypatch.setattr(codec_module, "parse_schema", schemas.get)
+    registry = FileRegistry()
+    monkeypatch.setattr(registry, "get_version", {version.id: version for version in schemas}.get)
+    codec, oldest = Codec(registry), struct.pack(">bI", MAGIC, earlier.id)
     events = events_of(name)
     for event in events_of(name):
-        with contextlib.suppress(ValueError):  # the oldest schema lacks one of its enum values
-            plain = CODEC.decode(CODEC.encode_like(oldest, event))
-            added = event.__struct_fields__[CODEC.count_fields(oldest) :]
-            events += [plain, *(msgspec.structs.replace(plain, **{key: getattr(event, key)}) for key in added)]
-    quick = [CODEC.encode(event) for event in events]
+        plain = codec.decode(codec.encode_like(oldest, event))
+        added = event.__struct_fields__[codec.count_fields(oldest) :]
+        events += [plain, *(msgspec.structs.replace(plain, **{key: getattr(event, key)}) for key in added)]
+    quick = [codec.encode(event) for event in events]
     assert {value.startswith(oldest) for value in quick} == {True, False}
     monkeypatch.setattr(codec_module, "_find_tail", lambda *_: None)
-    assert [*map(Codec(get_registry("")).encode, events)] == quick
+    assert [*map(Codec(registry).encode, events)] == quick
 
 
 def test_threads_may_decode_the_first_event_of_a_type_concurrently() -> None:

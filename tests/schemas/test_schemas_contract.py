@@ -43,8 +43,6 @@ def test_the_command_writes_every_schema(tmp_path: Path) -> None:
     subprocess.run([sys.executable, "-m", "sluicegate.schemas.export", tmp_path / "avro"], check=True)
     written = {path.stem: json.loads(path.read_text("utf-8")) for path in (tmp_path / "avro").glob("*.avsc")}
     assert written == {name: schema_json(name) for name in EVENT_TYPES}
-    earlier = {path.name.partition(".")[0] for path in (tmp_path / "avro" / "earlier").iterdir()}
-    assert "Resolution" in earlier, "most resolutions are still written with the schema of 0.3.0"
 
 
 def test_no_two_enums_have_the_same_values() -> None:

@@ -47,7 +47,7 @@ def iter_breaks(old: Any, new: Any, path: str) -> Iterator[str]:
 def test_todays_schemas_only_add_to_the_released_ones() -> None:
     """A released file never changes, and a new schema needs a new `LOGIC_VERSION`."""
     released = list_released()
-    assert len({(version.name, version.id) for version in released}) == len(released) > 50
+    assert len({(version.name, version.id) for version in released}) == len(released)
     for version in released:
         assert compute_schema_id(load_schema(version)) == version.id, version.path
         assert list(iter_breaks(load_schema(version), schema_json(version.name), version.name)) == []

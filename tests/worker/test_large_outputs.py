@@ -15,7 +15,6 @@ from sluicegate.grants.outcomes import Finished
 from sluicegate.grants.records import WorkerEvents
 from sluicegate.schemas.errors import SealingError
 from sluicegate.schemas.events import Result, StoredPart
-from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.testing.tenant import CODEC, TENANT
 from tests.support.adapters.conformance import make_png
 from tests.support.worlds.erasure_world import SSN, TOKEN, make_erasure_world, make_granted_job
@@ -37,7 +36,6 @@ class LargeJob:
         parts = tuple(StoredPart(part_id=part_id, partition=0, offset=0) for part_id in self.records)
         finished = Finished(grant=grant, succeeded=True, content=split.content, api_review=split.review, parts=parts)
         events = WorkerEvents(CODEC, "w1", world.keys)
-        events.logic_version = LOGIC_VERSION
         world.write_unsigned(
             "job.outputs", grant.agent_id, CODEC.decode(events.build_output(finished, (), (), SALT)[0].value)
         )

@@ -191,12 +191,3 @@ def test_a_shorter_lease_holds_at_once_without_a_waiting_grant(running: Running)
     run_iteration(of, Grants(), control)
     assert of._lease_sec == 1
     assert attempt._next_heartbeat_at < 1e12
-
-
-def test_a_worker_follows_the_logic_version_of_the_log() -> None:
-    """It decides whether the hashes of its outputs include their salts."""
-    control = Control()
-    of = worker(control)
-    control.state = ControlState(logic_version=2)
-    run_iteration(of, Grants(), control)
-    assert of._events.logic_version == 2

@@ -89,5 +89,5 @@ class Conversations:
             return
         event = UserRequest(job_id=name, agent_id=jobs.agent_id, request=sealed)
         offset = await jobs.notify_gate(event, derive_id("request", name, sealed.nonce.hex(), wall_clock.now_ms()))
-        if offset is not None and self._unread.get(name) == (math.inf, text):
+        if self._unread.get(name) == (math.inf, text):
             self._unread[name] = offset, text

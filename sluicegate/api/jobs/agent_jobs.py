@@ -341,12 +341,9 @@ class AgentJobs:
         )
         return (await self.run_in_thread(self._backend.publisher.publish, INTENTS, key, value, headers))[:2]
 
-    async def notify_gate(self, event: Delivery | UserRequest | ConversationEnded, record_id: str) -> int | None:
-        """Write an event that needs no answer, without waiting for the gate. Return the record's offset.
-
-        Before logic version 2 a gate may not know the event. Nothing is written then, and the result is None.
-        """
-        return None if self._backend.logic_version < 2 else (await self._publish(event, record_id))[1]
+    async def notify_gate(self, event: Delivery | UserRequest | ConversationEnded, record_id: str) -> int:
+        """Write an event that needs no answer, without waiting for the gate. Return the record's offset."""
+        return (await self._publish(event, record_id))[1]
 
     async def encrypt(self, content: bytes, name: str) -> Sealed:
         """Encrypt content with the key that a new job with the id ``name`` would get. Raises SealingError."""
@@ -428,10 +425,10 @@ class AgentJobs:
 
     async def _has_folders(self, job: TrackedJob, call: Call) -> bool:
         """Return whether the caller runs in the folders for which the gate judged the job."""
-        if call.has_folders is None or job.grant is None or job.decision is None:
+        if call.has_folders is None or job.grant is None:
             return True
-        if job.grant.session is None:  # a grant of logic version 1 never has one
-            return job.decision.logic_version < 2 or call.has_folders(Session(), None)
+        if job.grant.session is None:
+            return call.has_folders(Session(), None)
         payload = None
         try:
             session = from_json(await self.decrypt(job.grant.session), Session)
@@ -561,8 +558,7 @@ class AgentJobs:
 
     async def reinstate(self, job_id: str) -> None:
         """Take back any cancellation of a job that waits for a worker. The job may have ended meanwhile."""
-        if self._backend.logic_version >= 2:
-            await self._await_reply(Reinstatement(job_id=job_id, agent_id=self.agent_id))
+        await self._await_reply(Reinstatement(job_id=job_id, agent_id=self.agent_id))
 
     async def _await_reply(self, event: Withdrawal | Reinstatement) -> None:
         """Write an event about a job that has its grant, and wait until the gate has handled it."""
@@ -653,7 +649,6 @@ class AgentJobs:
 
     def _create_worker_events(self, runner: str) -> WorkerEvents:
         events = WorkerEvents(self._backend.codec, runner, self._keys, self.tenant)
-        events.logic_version = self._backend.logic_version
         events.set_signer(self._backend.pool_signer, wall_clock.now_ms)
         return events
 

@@ -144,16 +144,6 @@ class Backend:
         return active.rules_documents
 
     @property
-    def logic_version(self) -> int:
-        """The logic version that the log was last known to have."""
-        return self._control.latest.logic_version
-
-    @property
-    def latest_control(self) -> ControlState:
-        """The last known control state. It may be out of date, so never permit anything by it."""
-        return self._control.latest
-
-    @property
     def retention_ms(self) -> int:
         """How long the index keeps a job after its end."""
         return self._control.latest.settings.idempotency_window_sec * 1000 + KEPT_LONGER_MS

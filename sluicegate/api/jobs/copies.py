@@ -6,20 +6,15 @@
 from __future__ import annotations
 
 import re
-import sqlite3
 from collections.abc import Callable, Collection, Mapping
-from contextlib import closing, suppress
-from pathlib import Path
 from typing import TYPE_CHECKING
 
-from sluicegate.api.jobs.feed import GRANTS, TOPICS, Host, IndexFeed, get_old_grants_end_ms
+from sluicegate.api.jobs.feed import TOPICS, Host, IndexFeed
 from sluicegate.api.jobs.index import JobIndex, delete_index
 from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract import wall_clock
-from sluicegate.streams.contract.topics import DECISIONS
-from sluicegate.streams.kafka.client import CLOCK_SKEW_MS_MAX
 from sluicegate.streams.keys.logins import API_LOGIN
-from sluicegate.streams.views.partitions import LAG_SEC_MAX, PartitionFollower
+from sluicegate.streams.views.partitions import PartitionFollower
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -36,7 +31,7 @@ class Copies:
     ) -> None:
         self._settings, self._codec, self._host, self._find_first_use_ms = settings, codec, host, find_first_use_ms
         self._folder = settings.run_dir / "state" / API_LOGIN / instance
-        self._follower = PartitionFollower(settings, API_LOGIN, TOPICS, self._open_feed, shared_topics=(GRANTS,))
+        self._follower = PartitionFollower(settings, API_LOGIN, TOPICS, self._open_feed)
         self._needed_since_ms: dict[int, int] = {}
         self.owned: frozenset[int] = frozenset()
         """The partitions that Kafka has assigned to this instance."""
@@ -71,19 +66,8 @@ class Copies:
     def open_stored(self) -> None:
         """Follow the partitions whose index is on the disk. Raises Unavailable or OSError."""
         tenant = self._settings.tenant
-        self._replace_old_index(self._folder / f"{tenant}.sqlite")
         names = (re.fullmatch(rf"{re.escape(tenant)}\.(\d+)\.sqlite", path.name) for path in self._folder.glob("*"))
         self.keep([int(name[1]) for name in names if name and int(name[1]) < self._settings.partitions])
-
-    def _replace_old_index(self, path: Path) -> None:
-        """Delete the file in which version 0.3.0 kept all partitions. The new indexes begin at its oldest job."""
-        uri, oldest_ms = f"{path.resolve().as_uri()}?mode=ro", None
-        with suppress(sqlite3.Error), closing(sqlite3.connect(uri, uri=True)) as db:
-            (oldest_ms,) = db.execute("SELECT min(at_ms) FROM entries WHERE topic = ?", (DECISIONS,)).fetchone()
-        if isinstance(oldest_ms, int):
-            since_ms = min(oldest_ms, wall_clock.now_ms() - self._host.retention_ms) - CLOCK_SKEW_MS_MAX
-            self.note_needed_since(dict.fromkeys(range(self._settings.partitions), since_ms))
-        delete_index(path)
 
     def keep(self, partitions: Collection[int]) -> None:
         """Follow these partitions, and delete the indexes of all others. Raises Unavailable or OSError."""
@@ -91,14 +75,6 @@ class Copies:
             delete_index(feed.index.path)
         if any(feed.index.is_rebuilding for feed in self.feeds.values()):
             self.gap_at_ms = wall_clock.now_ms()
-        # An index that is current has read all but the last moment.
-        if wall_clock.now_ms() - LAG_SEC_MAX * 1000 > get_old_grants_end_ms(self._host.latest_control):
-            finished = [feed for feed in self.feeds.values() if feed.reads_old_grants]
-            finished = [feed for feed in finished if self.is_current(feed.partition)]
-            for feed in finished:
-                feed.finish_old_grants()
-            if finished:
-                self._follower.reconnect()
 
     def close(self) -> None:
         """Stop reading. The files stay for the next start."""

@@ -1,8 +1,7 @@
 """Fill the index of one partition from the log.
 
-Decisions and results are keyed by agent, so one partition has all those of an agent. Since logic version 2, the same
-holds for the grants of jobs that agents run themselves. Logic version 1 keys those grants by job, so they can be in any
-partition. An index therefore also reads the other partitions of the grants, but only up to the tenant's upgrade.
+Decisions, results and the grants of jobs that agents run themselves are keyed by agent, so one partition has all those
+of an agent.
 """
 
 from __future__ import annotations
@@ -28,30 +27,22 @@ from sluicegate.schemas.events import (
     UserRequestRecorded,
 )
 from sluicegate.schemas.ids import AGENT_POOL
-from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import DECISIONS, GRANTS_PREFIX, INTENTS, RESULTS
-from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.client import CLOCK_SKEW_MS_MAX, Offsets
 from sluicegate.streams.views.follower import Source
 
 GRANTS: Final = GRANTS_PREFIX + AGENT_POOL
 TOPICS: Final = (DECISIONS, RESULTS, GRANTS)
-UPGRADE_MS_MAX: Final = 600_000
-"""How long after `control upgrade` a gate may still write a grant of the old logic. `verify` allows one minute."""
 MEASURE_SEC: Final = 1.0
-"""How often the size of a changing index is measured, and how often the offsets of other partitions are stored."""
+"""How often the size of a changing index is measured."""
 
 Replies = Mapping[tuple[int, int], Refused | Repeated | NotWithdrawn]
 
 
 class Host(Protocol):
     """What a feed needs from the agent API's process."""
-
-    @property
-    def latest_control(self) -> ControlState:
-        """The last known control state."""
 
     @property
     def retention_ms(self) -> int:
@@ -62,13 +53,6 @@ class Host(Protocol):
 
     def count_records(self, partition: int, count: int) -> None:
         """Count records that were read for a partition's index."""
-
-
-def get_old_grants_end_ms(state: ControlState) -> float:
-    """Return until when grants may be keyed by job, in ms since the epoch; 0 if they never were."""
-    if state.logic_version < 2:
-        return math.inf
-    return state.left_first_logic_at_ms and state.left_first_logic_at_ms + UPGRADE_MS_MAX
 
 
 class IndexFeed:
@@ -92,9 +76,6 @@ class IndexFeed:
         self._host, self._find_start_ms = host, find_start_ms
         self._ends: Offsets = {}
         self._stored_at = self._measured_at = -math.inf
-        self._has_old_grants = False
-        self.reads_old_grants = False
-        """Whether it reads other partitions of the grants."""
         self.size_bytes = 0
         """The size of the index, measured within `MEASURE_SEC` of its last change."""
         self.needed_since_ms = 0
@@ -109,20 +90,9 @@ class IndexFeed:
             starts = source.offsets_at(self._find_start_ms())
             offsets = {place: starts[place] for place in offsets}
         needed = {place: offset for place, offset in offsets.items() if place[1] == self.partition}
-        old_end_ms = get_old_grants_end_ms(self._host.latest_control)
-        if wall_clock.now_ms() <= old_end_ms:
-            needed = dict(offsets)
-        elif old_end_ms and not self._has_old_grants:
-            old_ends = source.offsets_at(int(old_end_ms))
-            needed |= {place: offset for place, offset in offsets.items() if offset < old_ends[place]}
-        self.reads_old_grants = len(needed) > len(TOPICS)
         self._ends = {place: source.spans[place][1] for place in needed}
         self._measured_at, self.needed_since_ms = -math.inf, 0
         return needed
-
-    def finish_old_grants(self) -> None:
-        """Note that the index has all grants of logic version 1, so that the next `resume` leaves them out."""
-        self._has_old_grants, self.reads_old_grants = not self.index.damaged, False
 
     def apply(self, events: Sequence[tuple[Event, Record]], offsets: Offsets) -> None:
         """Store the events of this partition's agents, and wake the calls that wait for them."""
@@ -140,9 +110,7 @@ class IndexFeed:
                     replies[event.cause.partition, event.cause.offset] = event
             elif isinstance(event, (SubmissionEvent, Grant, DeliveryRecorded, UserRequestRecorded)):
                 entries.append((agent_id, job_id, Entry(record, event)))
-        # Otherwise each old grant would cost a transaction in the index of every partition.
-        has_own_records = any(record.partition == self.partition for _, record in events)
-        if entries or has_own_records or time.monotonic() > self._stored_at + MEASURE_SEC:
+        if events or time.monotonic() > self._stored_at + MEASURE_SEC:
             behind = [place for place, end in self._ends.items() if offsets[place] < end]
             self.index.add(entries, offsets, self._host.retention_ms, behind)
             self._stored_at = time.monotonic()
@@ -152,8 +120,6 @@ class IndexFeed:
 
     def maintain(self, now_ms: int, caught_up_at_ms: int) -> None:
         """Let a rebuilt index answer once it has caught up, and measure it. Raises DamagedState."""
-        if self.index.damaged:
-            self._has_old_grants = False
         self.index.raise_if_damaged()
         if caught_up_at_ms and self.index.is_rebuilding:
             self.index.is_rebuilding = False

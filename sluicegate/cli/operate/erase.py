@@ -91,12 +91,10 @@ def erase(
                 out.note(f"note: {note}")
         off_terminal = "this cannot be undone; confirm it on a terminal, or give --yes"
         out.confirm("erase", f"erase the data of {target}", "nothing was erased", off_terminal)
-    results = [_erase_with_steps(out, settings, operator, plan.erasure, plan.target) for plan in plans]
-    (_, command_id, has_steps), first = results[0], plans[0]
-    if has_steps and not first.is_run:
-        target += ", and the steps of workflow runs from before `control upgrade`"
+    results = [_erase_and_record(out, settings, operator, plan.erasure, plan.target) for plan in plans]
+    (_, command_id), first = results[0], plans[0]
     fields = {"scope": first.erasure.scope, "by": f"operator/{operator}", "reason": reason, "command_id": command_id}
-    _print_result(out, target, fields, tuple(unit for units, _, _ in results for unit in units), notes)
+    _print_result(out, target, fields, tuple(unit for units, _ in results for unit in units), notes)
 
 
 class _Plan(NamedTuple):
@@ -138,11 +136,10 @@ def _plan_erasures(out: Output, settings: Settings, operator: str, given: Erasur
     return plans, notes + [str(error).removeprefix(_NOTHING_ERASED) for error in obstacles]
 
 
-def _erase_with_steps(
+def _erase_and_record(
     out: Output, settings: Settings, operator: str, erasure: Erasure, target: str
-) -> tuple[tuple[ErasedUnit, ...], str, bool]:
-    """Delete the keys and record that. Return the units, the command's id, and whether steps had keys of their own."""
-    from sluicegate.admin.erasure import list_steps_with_own_keys
+) -> tuple[tuple[ErasedUnit, ...], str]:
+    """Delete the keys and record that. Return the erased units and the command's id."""
     from sluicegate.clients.operator import Operator
     from sluicegate.streams.keys.client import create_key_client
     from sluicegate.streams.keys.folder import load_operator_signer
@@ -152,30 +149,19 @@ def _erase_with_steps(
     # Opened first, so that nothing is erased unless an operator can log the erasure.
     with Operator(settings, operator) as operator_client:
         client = create_key_client(settings, load_operator_signer(settings, operator))
-
-        def erase_and_record(part: Erasure, logged_reason: str) -> tuple[tuple[ErasedUnit, ...], str]:
-            erased: tuple[ErasedUnit, ...] = ()
-            try:
-                for piece in _split(part):
-                    erased += client.request(ErasureResult, verb="erase", erasure=piece).units
-                if part.units and not erased:
-                    raise BadInput(f"nothing was erased: {target} names only keys that never existed")
-                return erased, operator_client.command("erase", part.scope, logged_reason)
-            except SluicegateError:
-                if erased:
-                    out.note(
-                        f"error: keys of {target} are deleted, but this is not recorded yet; run the command again"
-                    )
-                raise
-
-        logged_target = _describe_logged_target(agent, job, months)
-        full_reason = f"{reason} ({logged_target})" if months or (agent and job) else reason
-        units, command_id = erase_and_record(erasure, full_reason)
-        # The steps are read after the trigger is erased, so that no later step can still copy the trigger.
-        steps = list_steps_with_own_keys(settings, erasure)
-        for step in steps:
-            erase_and_record(step, f"{reason} (a workflow step with a copy of {logged_target})")
-    return units, command_id, bool(steps)
+        if months or (agent and job):
+            reason = f"{reason} ({_describe_logged_target(agent, job, months)})"
+        erased: tuple[ErasedUnit, ...] = ()
+        try:
+            for piece in _split(erasure):
+                erased += client.request(ErasureResult, verb="erase", erasure=piece).units
+            if erasure.units and not erased:
+                raise BadInput(f"nothing was erased: {target} names only keys that never existed")
+            return erased, operator_client.command("erase", erasure.scope, reason)
+        except SluicegateError:
+            if erased:
+                out.note(f"error: keys of {target} are deleted, but this is not recorded yet; run the command again")
+            raise
 
 
 def _check_subject(agent: str | None, job: str | None) -> tuple[str, str]:

@@ -65,7 +65,7 @@ def publish(
         sluicegate policy publish my-policies --reason "review refunds above 50 USD"
         sluicegate policy publish --rollback --reason "too many requests"
     """
-    from sluicegate.admin.active_policy import fit_to_log, load_control_state, load_snapshot, to_bundle
+    from sluicegate.admin.active_policy import load_control_state, load_snapshot, to_bundle
     from sluicegate.admin.prepare import read_git_state
 
     out, settings = Output(as_json), load_settings()
@@ -82,7 +82,6 @@ def publish(
         bundle, sync = _read_publishable(out, settings, folder)
         source_folder, git = sync.folder, read_git_state(sync.folder)
         _print_warnings(out, settings, bundle, source_folder)
-        bundle = fit_to_log(sync.state, bundle)
         result, fields = _activate(out, settings, sync.state, bundle, settings.step_settings(), reason, operator, git)
         fields |= {"git_commit": git[0], "git_dirty": git[1]}
         message = f"{describe_publication(bundle, result)} from {escape_line(str(source_folder))}"
@@ -138,7 +137,7 @@ def publish_edit(
     Returns the new policy, the gates' answer, and the fields for --json. Raises BadInput while a proposal is pending,
     or if the change does not fit the active policy.
     """
-    from sluicegate.admin.active_policy import fit_to_log, to_documents
+    from sluicegate.admin.active_policy import to_documents
     from sluicegate.policies.parsing.faults import PolicyFaults
     from sluicegate.policies.snapshot.load import parse_documents
 
@@ -147,7 +146,7 @@ def publish_edit(
     if sync.pending is not None:
         raise BadInput(f"this would discard the proposal {sync.pending.snapshot.name}; run it again after the sign-off")
     try:
-        bundle = fit_to_log(state, parse_documents(edit(to_documents(state.active))))
+        bundle = parse_documents(edit(to_documents(state.active)))
     except PolicyFaults as faults:
         raise BadInput(
             f"{faults}\nthis change depends on unpublished edits in `{sync.folder}`; publish the folder first"

@@ -16,7 +16,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
-from sluicegate.admin.active_policy import check_size, compare_with_active, fit_to_log, to_bundle, to_snapshot
+from sluicegate.admin.active_policy import check_size, compare_with_active, to_bundle, to_snapshot
 from sluicegate.admin.commands import REFUSAL_ADVICE
 from sluicegate.admin.folder_sync import get_pending_proposal
 from sluicegate.admin.policy_folder import resolve_policy_folder
@@ -99,7 +99,7 @@ class KafkaPolicyPublisher:
         return self._preview_change(self._control.latest, person, bundle)
 
     def _preview_change(self, state: ControlState, person: str, bundle: Bundle) -> PolicyChange:
-        bundle = fit_to_log(state, add_keys_to_bundle(self._settings, bundle))
+        bundle = add_keys_to_bundle(self._settings, bundle)
         snapshot = to_snapshot(bundle)
         blocked_reason = ""
         try:

@@ -107,7 +107,6 @@ class Actors:
         self._get_person = cache(lambda person: keys.load_person_signer(settings, person))
         self._worker = WorkerEvents(services.codec, "worker-1", services.keyring, settings.tenant)
         self._worker.set_signer(keys.load_pool_signer(settings, topics.DEFAULT_POOL), lambda: self._now_ms)
-        self._worker.logic_version = services.state.control.logic_version
         self._oversight = keys.load_oversight_signer(settings)
         self._epochs = EpochScheduler(
             lambda: services.get_control("gate"),

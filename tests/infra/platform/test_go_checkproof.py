@@ -12,7 +12,7 @@ import pytest
 from sluicegate.processors.tree.witness import Witness
 from sluicegate.processors.verify.proof import check_proof, parse_proof
 from sluicegate.streams.log.notes import NoteKey
-from tests.support.generators.reformatted_proofs import FORGERIES, REFORMATS, load_released_proof
+from tests.support.generators.reformatted_proofs import FORGERIES, REFORMATS, build_proof
 from tests.support.project_sources import ROOT
 from tests.support.servers.witness import running_witness
 from tests.support.worlds.tree_world import KEY, SignedLog
@@ -47,8 +47,8 @@ def test_go_accepts_our_proofs_and_refuses_changed_ones(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("log", ["edit", "encrypted", "workflow"])
 def test_go_accepts_a_reformatted_proof_and_refuses_a_forged_one(tmp_path: Path, log: str) -> None:
-    """The proofs were made by 0.3.0."""
-    proof, key = load_released_proof(log)
+    """The layout of the JSON does not count, but every value does."""
+    proof, key = build_proof(log)
     errors = {name: run_go(tmp_path, rewrite(proof), key=key).stderr for name, rewrite in REFORMATS.items()}
     assert errors == dict.fromkeys(REFORMATS, "")
     errors = {name: run_go(tmp_path, forge(proof), key=key).stderr[:10] for name, forge in FORGERIES.items()}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import closing
-from typing import Any
 
 import pytest
 import yaml
@@ -37,14 +36,6 @@ class PoolWorld(World):
         return [*super().records(), *self.log.records(WIKI)]
 
 
-class NotUpgraded(PoolWorld):
-    """A tenant of version 0.3.0, before `control upgrade`."""
-
-    def command(self, kind: Any, scope: str = "everything", **fields: Any) -> None:
-        if kind != "upgrade":
-            super().command(kind, scope, **fields)
-
-
 def files(pools: list[str] | None = None, **extra: str) -> dict[str, str]:
     """The policy, in which `deployer` has these `pools`."""
     texts = policy_files(**{"safety-policy.yaml": RULES, "actions.yaml": ACTIONS, **extra})
@@ -65,10 +56,9 @@ def decide(world: World, job_id: str, topic: str, agent: str = "deployer") -> st
     return world.last("job.decisions", Decision).decision
 
 
-@pytest.mark.parametrize("make_world", [PoolWorld, NotUpgraded])
-def test_a_job_whose_topic_is_missing_ends_as_not_run(make_world: type[World]) -> None:
+def test_a_job_whose_topic_is_missing_ends_as_not_run() -> None:
     """Its end names the topic. Other jobs go on, and so does the pool once the topic exists."""
-    world = make_world(files())
+    world = PoolWorld(files())
     world.missing_topics = frozenset({WIKI})
     world.submit("j1", "job.wiki.find")
     closed = world.last("job.decisions", Closed)
@@ -159,14 +149,6 @@ def test_in_observe_mode_another_pool_is_only_recorded() -> None:
     world = PoolWorld(files(["default"], **{"bundle.yaml": "mode: observe"}))
     assert decide(world, "j1", "job.wiki.find") == "ALLOW"
     assert getattr(world.last("job.decisions", Decision).observed, "decision", None) == "DENY"
-
-
-def test_pools_count_only_after_the_upgrade() -> None:
-    """Version 0.3.0 ignored them, and its logs must keep verifying."""
-    world = NotUpgraded(files(["default"]))
-    assert decide(world, "j1", "job.wiki.find") == "ALLOW"
-    assert decide(world, "j2", "job.wiki.edit") == "REQUIRE_APPROVAL"
-    assert_provable(world, "j1", "j2")
 
 
 @pytest.mark.parametrize(

@@ -3,26 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import msgspec
 import pytest
 
-from sluicegate.admin import erasure as old_steps
 from sluicegate.schemas.errors import KeyErased, SealingError
-from sluicegate.schemas.events import Journal, Sealed
+from sluicegate.schemas.events import Sealed
 from sluicegate.schemas.key_ids import job_key, parse_key_id
 from sluicegate.schemas.sealing import AES_256_GCM
-from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
-from sluicegate.streams.contract.engine import OutputRecord
-from sluicegate.streams.contract.topics import DAY_MS, RUNS
+from sluicegate.streams.contract.topics import DAY_MS
 from sluicegate.streams.contract.wall_clock import now_ms
-from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.keys.request import Erasure
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
-from tests.support.fixtures.kafka import TenantFactory
 from tests.support.worlds.erasure_world import ErasureWorld, incidents, report_erased_requests
 from tests.support.worlds.workflow_world import SUPPORT, WorkflowWorld
 from tests.support.worlds.world import CODEC, TENANT, policy_files
@@ -44,22 +38,14 @@ ERASURES = [Erasure("", "private", [], "asked to"), Erasure("deployer", "", [], 
 
 
 class RunWorld(WorkflowWorld, ErasureWorld):
-    """A tenant that stays at logic version 1, as release 0.3.0 left it, until `upgrade` is called."""
+    """A tenant with a real key store and the workflow `slow`."""
 
     def __init__(self, folder: Path) -> None:
         self.store = KeyStore(folder / "keystore.db", make=True)
         self.keys = StoreKeyring(self.store, may_create=True)
-        self._may_upgrade = False
         super().__init__(sealing=AES_256_GCM)
         self.activate(policy_files(**{"support.yaml": SUPPORT, "slow.yaml": WORKFLOW}), sealing=AES_256_GCM)
         self.log.clock_ms = now_ms()  # the key store notes the real time of an erasure
-
-    def command(self, kind: Any, *args: Any, **fields: Any) -> Any:
-        return super().command(kind, *args, **fields) if kind != "upgrade" or self._may_upgrade else None
-
-    def upgrade(self) -> None:
-        self._may_upgrade = True
-        self.command("upgrade", logic_version=LOGIC_VERSION, detector_version=DETECTOR_VERSION)
 
     def begin_two_runs(self) -> None:
         """Start the run `private` of `deployer` and the run `other` of `reader`, and let both wait for people."""
@@ -101,11 +87,9 @@ def assert_only_the_private_run_is_gone(world: RunWorld) -> None:
 def test_the_steps_are_erased_with_the_trigger(tmp_path: Path, erasure: Erasure) -> None:
     """One erasure is enough, and it uses up none of the workflow's own erasures. The run ends."""
     world = RunWorld(tmp_path)
-    world.upgrade()
     world.begin_two_runs()
     world.erase(erasure.job_id, agent=erasure.agent_id)
     assert_only_the_private_run_is_gone(world)
-    assert old_steps.select_steps(world.events(RUNS, Journal), erasure) == []
     report_erased_requests(world)
     ended = world.ended("private")
     assert ended is not None
@@ -117,7 +101,6 @@ def test_the_steps_are_erased_with_the_trigger(tmp_path: Path, erasure: Erasure)
 def test_the_held_output_of_a_step_is_erased_with_the_trigger(tmp_path: Path) -> None:
     """A held output has a key of its own, which depends on the trigger's key, too."""
     world = RunWorld(tmp_path)
-    world.upgrade()
     world.begin("private", "slow")
     world.work("private", "look", {"token": TOKEN})
     assert TOKEN.encode() in world.read_everything()
@@ -129,7 +112,6 @@ def test_the_held_output_of_a_step_is_erased_with_the_trigger(tmp_path: Path) ->
 def test_a_step_can_still_be_erased_alone(tmp_path: Path) -> None:
     """The trigger stays readable."""
     world = RunWorld(tmp_path)
-    world.upgrade()
     world.begin("private", "slow", {"customer": "private customer"})
     world.erase("private/look/1")
     with pytest.raises(KeyErased):
@@ -137,12 +119,9 @@ def test_a_step_can_still_be_erased_alone(tmp_path: Path) -> None:
     assert b"private customer" in world.read_everything()
 
 
-@pytest.mark.parametrize("is_upgraded", [False, True])
-def test_a_run_that_continues_long_after_an_erasure_verifies(tmp_path: Path, is_upgraded: bool) -> None:
+def test_a_run_that_continues_long_after_an_erasure_verifies(tmp_path: Path) -> None:
     """`verify` said that the next step had used the erased trigger, although it had gone on or failed without it."""
     world = RunWorld(tmp_path)
-    if is_upgraded:
-        world.upgrade()
     steps = "{ a: { type: action, topic: job.crm.read }, b: { type: approval, reason: look, depends_on: [a] } }"
     world.activate(policy_files() | {"two.yaml": f"{{ name: two, trigger: two, steps: {steps} }}"}, sealing=AES_256_GCM)
     world.begin("r1", "two")
@@ -151,7 +130,7 @@ def test_a_run_that_continues_long_after_an_erasure_verifies(tmp_path: Path, is_
     world.erase("r1")
     world.log.advance(DAY_MS)
     world.send_run_command("r1", "resume")
-    assert world.step_events("r1")[-1] == ("b failed" if is_upgraded else "b requested")
+    assert world.step_events("r1")[-1] == "b failed"
     assert world.verify().faults == []
 
 
@@ -162,56 +141,3 @@ def test_only_a_workflow_has_keys_that_depend_on_a_trigger() -> None:
     assert parse_key_id(step_key.text) == step_key
     with pytest.raises(SealingError, match="is not a key id"):
         parse_key_id(msgspec.structs.replace(step_key, agent_id="deployer").text)
-
-
-@pytest.mark.parametrize("erasure", ERASURES, ids=["run", "agent"])
-def test_steps_from_before_the_upgrade_are_erased_one_by_one(tmp_path: Path, erasure: Erasure) -> None:
-    """They have keys of their own. Erasing them uses up no erasures of agents that are not workflows."""
-    world = RunWorld(tmp_path)
-    world.begin_two_runs()
-    world.upgrade()
-    world.erase(erasure.job_id, agent=erasure.agent_id)
-    assert b"private customer" in world.read_everything()
-    for step in old_steps.select_steps(world.events(RUNS, Journal), erasure):
-        units = world.store.erase_job(TENANT, step.agent_id, step.job_id, step.reason, "operator/olga", step.months)
-        assert {unit.agent_id for unit in units} == {"workflow/slow"}
-        world.command("erase", step.scope, reason=step.reason)
-    assert_only_the_private_run_is_gone(world)
-    other_month = msgspec.structs.replace(erasure, months=["2001-01"])
-    assert old_steps.select_steps(world.events(RUNS, Journal), other_month) == []
-
-
-@pytest.mark.parametrize("is_approved", [False, True])
-def test_an_old_action_that_asks_for_its_own_approval_is_erased(tmp_path: Path, is_approved: bool) -> None:
-    """No event of the run names its job until it is approved. It stayed readable, and could still run."""
-    world = RunWorld(tmp_path)
-    one_action = "\n".join(line for line in WORKFLOW.splitlines() if "mail" not in line)
-    world.activate(policy_files(**{"support.yaml": SUPPORT, "slow.yaml": one_action}), sealing=AES_256_GCM)
-    world.begin_two_runs()
-    world.upgrade()
-    if is_approved:
-        world.decide("private/pay/1", "approve")
-    world.erase("private")
-    for step in old_steps.select_steps(world.events(RUNS, Journal), ERASURES[0]):
-        world.erase(step.job_id)
-    assert_only_the_private_run_is_gone(world)
-
-
-@pytest.mark.kafka
-def test_only_the_log_from_before_the_upgrade_is_searched(
-    tmp_path: Path, tenant: TenantFactory, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Every `erase --job` read a whole partition of `workflow.runs`, which took longer each day."""
-    world, settings = RunWorld(tmp_path), tenant()
-    world.begin_two_runs()
-    old_events = world.events(RUNS, Journal)
-    world.upgrade()
-    for number in range(20):
-        world.begin(f"new-{number}", "slow", agent="reader")
-    with closing(Publisher(settings, "workflows")) as publisher:
-        publisher.publish_all([OutputRecord(RUNS, one.key, one.value, one.headers) for one in world.log.records(RUNS)])
-    for erasure in ERASURES:
-        assert old_steps.list_steps_with_own_keys(settings, erasure) == old_steps.select_steps(old_events, erasure)
-    monkeypatch.setattr(old_steps, "UPGRADE_SPREAD_MS", -1)  # here all records were appended at the same time
-    read_count = len(list(old_steps._read_events_before_upgrade(settings, "")))
-    assert len(old_events) < read_count <= len(old_events) + settings.partitions

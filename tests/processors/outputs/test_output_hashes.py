@@ -16,7 +16,6 @@ from sluicegate.schemas.events import Output, Result
 from sluicegate.schemas.key_ids import QUARANTINE, parse_key_id
 from sluicegate.schemas.payload import hash_payload
 from sluicegate.schemas.sealing import open_with
-from sluicegate.schemas.versions import FIRST_VERSION, LOGIC_VERSION
 from sluicegate.testing.tenant import CODEC
 from tests.support.worlds.erasure_world import ErasureWorld, make_erasure_world, make_granted_job
 
@@ -30,13 +29,12 @@ def world(tmp_path: Path) -> ErasureWorld:
     return make_erasure_world(tmp_path)
 
 
-def run_job(world: ErasureWorld, content: bytes, logic_version: int = LOGIC_VERSION) -> None:
+def run_job(world: ErasureWorld, content: bytes) -> None:
     """Run job `j1`, and report its output with the code of a real worker."""
     make_granted_job(world)
     grant = world.grants("j1")[-1]
     world.start(grant)
     events = WorkerEvents(CODEC, "w1", world.keys)
-    events.logic_version = logic_version
     (record,) = events.build_output(Finished(grant=grant, succeeded=True, content=content), ())
     world.write_unsigned("job.outputs", grant.agent_id, CODEC.decode(record.value))
     world.run()
@@ -78,14 +76,6 @@ def test_the_salt_of_a_redacted_result_does_not_follow_from_the_log(tmp_path: Pa
         run_job(world := make_erasure_world(tmp_path / name), REDACTED)
         hashes.add(world.last("job.results", Result).result_hash)
     assert len(hashes) == 2
-
-
-def test_a_worker_adds_no_salt_before_the_upgrade_and_its_output_still_counts_after_it(world: ErasureWorld) -> None:
-    """Output review of 0.3.0 would refuse a salted hash, and workers of 0.3.0 never send one."""
-    run_job(world, PLAIN, FIRST_VERSION)
-    assert world.last("job.outputs", Output).output_hash == hashlib.sha256(PLAIN).hexdigest()
-    assert world.last("job.results", Result).output_safety_decision == "ALLOW"
-    assert world.verify().faults == []
 
 
 @pytest.mark.parametrize("content", [PLAIN, REDACTED, HELD])

@@ -58,16 +58,17 @@ def test_this_version_can_record_its_logs(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_next_version_verifies_them(tmp_path: Path) -> None:
-    """It would have found a secret that 0.3.0 let pass, and says so."""
+    """It would have found a secret that this version lets pass, and says so."""
+    record_logs(logs := tmp_path / "logs")
     command: list[Path | str] = [
         build_next_version(tmp_path).bin_dir / "python",
         ROOT / "tests/support/releases/released_logs.py",
         "verify",
     ]
-    printed = subprocess.run([*command, RELEASED_LOGS], stdout=subprocess.PIPE, check=True, timeout=600).stdout
+    printed = subprocess.run([*command, logs], stdout=subprocess.PIPE, check=True, timeout=600).stdout
     reports = msgspec.json.decode(printed, type=dict[str, Reports])
     assert list_faults(reports) == []
-    encrypted = reports["0.3.0/encrypted.jsonl.gz"].with_keys
+    encrypted = reports["encrypted.jsonl.gz"].with_keys
     assert encrypted.can_upgrade
     assert encrypted.assumed["detectors_differ"] == 1 < encrypted.assumed["older_detectors"]
     assert encrypted.assumed["wording"]

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-import gzip
 import json
 import re
 from collections.abc import Callable
+from contextlib import closing
+from functools import cache
 from typing import Any, Final
 
 import msgspec
 
+from sluicegate.schemas.events import Decision
 from sluicegate.streams.keys.identity import parse_public_key
 from sluicegate.streams.log.notes import NoteKey, list_log_keys
-from tests.support.project_sources import ROOT
-from tests.support.releases.released_logs import LogSecrets, read_log
+from tests.support.releases.released_worlds import build_released_worlds
+from tests.support.worlds.tree_world import SignedLog
+from tests.support.worlds.world import TENANT
 
 
 def _parse_like_javascript(text: str) -> Any:
@@ -49,9 +52,12 @@ FORGERIES: Final[dict[str, Callable[[str], str]]] = {
 """Each changes the compact JSON of a proof with a payload."""
 
 
-def load_released_proof(name: str = "edit") -> tuple[str, NoteKey]:
-    """Return a proof with a payload that 0.3.0 made, as compact JSON, and the key of its log."""
-    folder = ROOT / "tests" / "corpus" / "released" / "0.3.0"
-    recorded = msgspec.json.decode(gzip.decompress((folder / f"{name}.json.gz").read_bytes()), type=LogSecrets)
-    keys = {key_id: parse_public_key(key) for key_id, key in recorded.public_keys.items()}
-    return recorded.proofs[0], list_log_keys(read_log(folder / f"{name}.jsonl.gz")[0], keys)[-1]
+@cache
+def build_proof(name: str = "edit") -> tuple[str, NoteKey]:
+    """Return a proof of the last job of a test log, with its payload and as compact JSON, and the key of the log."""
+    world = next(world for world_name, world in build_released_worlds() if world_name == name)
+    decision = world.events("job.decisions", Decision)[-1]
+    with closing(SignedLog(world)) as log:
+        proof = log.prove(decision.job_id, decision.agent_id, payload=True)
+        keys = {key_id: parse_public_key(key) for key_id, key in log.writer.public_keys.items()}
+    return msgspec.json.encode(proof).decode(), list_log_keys(TENANT, keys)[-1]

@@ -114,10 +114,8 @@ class Actors:
                 self._run_if_allowed(self.grants[event.grant_id][1], runner)
         self._read = len(entries)
         oldest_ms = self.tenant.log.clock_ms - GRANT_RETENTION_MS
-        for grant_id, (appended_ms, grant) in list(self.grants.items()):
-            # A workflow's grant of logic version 1 is kept, because only a worker can end it.
-            is_kept = grant.run_id is not None and self.tenant.states[grant.control_offset].logic_version == 1
-            if appended_ms <= oldest_ms and not is_kept:
+        for grant_id, (appended_ms, _) in list(self.grants.items()):
+            if appended_ms <= oldest_ms:
                 del self.grants[grant_id]
 
     def _run_if_allowed(self, grant: ev.Grant, runner: str) -> None:
@@ -280,7 +278,7 @@ class Actors:
         self.tenant.state()
         model = self.tenant.policy.desk.models.get("screener")
         for state in [*self.tenant.requests.open_requests.values()]:
-            if model and state.request and state.request.job_id == job_id and self.tenant.state().logic_version >= 2:
+            if model and state.request and state.request.job_id == job_id:
                 verdict = ev.ModelVerdict(
                     verdict_id=self.tenant.new_id("verdict"),
                     request_id=state.request_id,
@@ -349,9 +347,6 @@ class Actors:
     def set_pool_writable(self, is_writable: bool) -> None:
         """Kafka's administrator takes away the gate's right to write the workers' grants, or gives it back."""
         self.tenant.missing_topics = frozenset(() if is_writable else ("job.grants.default",))
-
-    def upgrade(self) -> None:
-        self.tenant.upgrade()
 
     def stop(self, process: str) -> None:
         self.tenant.stopped.add(process)

@@ -108,7 +108,7 @@ class Checks:
         for job in sorted(self._changed | (still_open if is_idle else set())):
             self._check_shown_state(*job, is_idle=is_idle)
         self._changed.clear()
-        if is_idle and self._tenant.state().logic_version >= 2:
+        if is_idle:
             for state in self._tenant.requests.open_requests.values():
                 is_erased = state.request is not None and self._tenant.keys.is_erased(state.request.payload.key_id)
                 require(not is_erased, "the request of an erased job leaves the queue", state.opened_event.job_id)
@@ -183,10 +183,6 @@ class Checks:
 
     def _check_gate_event(self, event: ev.Journal) -> None:
         withdrawal = self._withdrawals.get((event.cause.topic, event.cause.partition, event.cause.offset))
-        # Release 0.3.0 refused the withdrawal of a workflow that had been down for a day, and its logic cannot change.
-        is_refused_by_old_logic = event.logic_version == 1 and isinstance(event, ev.Refused) and event.code == "stale"
-        if is_refused_by_old_logic:
-            return
         if withdrawal is not None and (key := self._latest.get((withdrawal.agent_id, withdrawal.job_id))):
             self.submissions[key].is_cancelled = True
         if not isinstance(event, ev.SubmissionEvent):
@@ -256,7 +252,7 @@ class Checks:
             return
         request, is_workflow = state.request, state.request.agent_id.startswith(WORKFLOW)
         digests = [request.policy_digest]
-        if not is_workflow and event.logic_version >= 2:
+        if not is_workflow:
             active = self._tenant.states[event.control_offset].active
             digests += [active.digest] if active else []
         has_owner = request.run_id is not None or not is_workflow
@@ -322,9 +318,8 @@ class Checks:
                 is_known = event.seq < refused.seq and (
                     not earlier.outcome or earlier.closed_at_ms + 86_400_000 > refused.at_ms
                 )
-                is_false = is_known and refused.logic_version >= 2
                 require(
-                    not is_false, "the retry of a known job is not shown as denied", f"{event.job_id}: {refused.code}"
+                    not is_known, "the retry of a known job is not shown as denied", f"{event.job_id}: {refused.code}"
                 )
 
     def _check_outcome(self, key: SubmissionKey, fold: JobFold) -> None:

@@ -46,7 +46,6 @@ class Setup(NamedTuple):
     """How a tenant begins."""
 
     policy: str
-    is_upgraded: bool
     has_outside_auditor: bool
     """Whether the log is also verified without keys, and proofs are checked. That takes longer than the rest."""
 
@@ -62,7 +61,7 @@ class Simulation:
     """One tenant, to which actions are applied. Every method raises Violation."""
 
     def __init__(self, setup: Setup) -> None:
-        self.tenant = SimulatedTenant(setup.policy, is_upgraded=setup.is_upgraded)
+        self.tenant = SimulatedTenant(setup.policy)
         self._has_outside_auditor = setup.has_outside_auditor
         self.actors = Actors(self.tenant)
         self.checks = Checks(self.actors)
@@ -87,14 +86,12 @@ class Simulation:
         """Bring everything back, let weeks pass, and check what must hold at the end."""
         for process in sorted(self.tenant.stopped):
             self.do("restart", process)
-        self.do("upgrade")
         self.do("set_pool_writable", True)
         for scope in self.tenant.state().pauses:
             self.do("command", "resume", scope)
         for run_id in sorted(self.checks.open_runs):
             self.do("steer_workflow", run_id, "resume")
         self._check_bystander_works()
-        self._end_grants_of_logic_1()
         for _ in range(QUIET_WEEKS_MAX):
             self._answer_audits()
             if not self.checks.list_unfinished():
@@ -110,13 +107,6 @@ class Simulation:
         self.do("finish", "probe", "ok")
         outcomes = [one.outcome for key, one in self.checks.submissions.items() if key[:2] == (BYSTANDER, "probe")]
         require(outcomes == ["succeeded"], "nobody stops the work of others", outcomes)
-
-    def _end_grants_of_logic_1(self) -> None:
-        """Release 0.3.0 set no timer for a grant, so such a job ends only if it is cancelled or a worker comes."""
-        for (_, job_id, _), submission in list(self.checks.submissions.items()):
-            granted = submission.granted
-            if submission.outcome is None and granted is not None and granted.logic_version == 1:
-                self.do("cancel" if job_id in self.actors.jobs else "take", job_id)
 
     def _answer_audits(self) -> None:
         """An audit never expires: it is escalated until somebody answers it."""
@@ -267,15 +257,12 @@ class Chooser:
             ("delegate", self._pick("rosa", "tom"), self._pick("ken", "rosa")),
             ("report_incident", agent),
             ("set_pool_writable", bool(self._tenant.missing_topics)),
-            ("upgrade",),
         )
 
 
 def choose_setup(seed: int) -> Setup:
     dice = random.Random(f"setup {seed}")
-    return Setup(
-        dice.choice([*POLICIES, "usual", "usual"]), is_upgraded=dice.random() < 0.85, has_outside_auditor=seed % 10 == 0
-    )
+    return Setup(dice.choice([*POLICIES, "usual", "usual"]), has_outside_auditor=seed % 10 == 0)
 
 
 def _run(simulation: Simulation, actions: Iterable[Action]) -> tuple[Violation | None, list[Action]]:

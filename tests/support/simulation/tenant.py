@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from sluicegate.admin.active_policy import compare_with_active
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle
 from sluicegate.processors.base.control import load_snapshot_terms
-from sluicegate.processors.keys.erased_requests import FIRST_LOGIC_VERSION, ErasedRequestFinder
+from sluicegate.processors.keys.erased_requests import ErasedRequestFinder
 from sluicegate.processors.timers.schedule import Timer, TimerSchedule, may_end_pause
 from sluicegate.processors.verify.verifier import PROCESSORS
 from sluicegate.schemas import events as ev
@@ -201,15 +201,12 @@ class RecordingLog(FaultyLog):
 
 
 class SimulatedTenant(World):
-    """Nothing is processed until `settle` or `pass_time` is called, and only by the processes that are not ``stopped``.
-
-    With ``is_upgraded`` false, the log begins under logic version 1, as a tenant of release 0.3.0 does.
-    """
+    """Nothing is processed until `settle` or `pass_time` is called, and never by a process that is ``stopped``."""
 
     log: RecordingLog
     keys: ErasableKeys
 
-    def __init__(self, policy_name: str, *, is_upgraded: bool) -> None:
+    def __init__(self, policy_name: str) -> None:
         self.keys, self.stopped = ErasableKeys(), set[str]()
         self.requests = RequestsView("texts")
         self.states = {-1: ControlState()}
@@ -221,12 +218,12 @@ class SimulatedTenant(World):
         self._schedule, self._last_fired = TimerSchedule(0), list[Timer]()
         self._finder = ErasedRequestFinder(self.keys.leaf, self._tell_desk)
         self._months: set[str] = set()
-        self._start_log(is_upgraded=is_upgraded)
+        self._start_log()
         self.activate_policy(policy_name)
         key = derive_epoch_key(self.audit_master, 1)
         self.command("epoch", epoch=1, commitment=compute_commitment(key), scale="1")
 
-    def _start_log(self, *, is_upgraded: bool) -> None:
+    def _start_log(self) -> None:
         self.log, self.numbers = RecordingLog(), 0
         self.fold = ControlFold(CODEC, TENANT, dict(self.trusted), load_snapshot_terms)
         self._sources = [ControlSource(self, processor.name) for processor in PROCESSORS]
@@ -234,14 +231,10 @@ class SimulatedTenant(World):
             one.name: FaultyEngine(self.log, APPLICATIONS[one.name], one.bind(CODEC, TENANT, PARTITIONS), source)
             for one, source in zip(PROCESSORS, self._sources, strict=True)
         }
-        if is_upgraded:
-            self.upgrade()
-
-    # --- what operators do
-
-    def upgrade(self) -> None:
         if self.state().can_upgrade:
             self.command("upgrade", logic_version=LOGIC_VERSION, detector_version=DETECTOR_VERSION)
+
+    # --- what operators do
 
     def activate_policy(self, name: str) -> None:
         policy = POLICIES[name]
@@ -325,7 +318,7 @@ class SimulatedTenant(World):
         return self.faults.effects > effects
 
     def _run_key_service(self) -> None:
-        if "keys" not in self.stopped and self.state().logic_version >= FIRST_LOGIC_VERSION:
+        if "keys" not in self.stopped:
             requests = [state.request for state in self.requests.open_requests.values() if state.request]
             self._finder.check(requests, str(len(self.keys.erased_at_ms)), self.log.clock_ms)
 
