@@ -1,4 +1,4 @@
-# How requests are worked on. `sluicegate reviewers list --check` shows whether your people can keep these targets.
+# How requests are worked on. The board in the web UI shows whether your people keep these targets.
 version: v1
 approval_queue_policy:
   target_median_wait_sec: 600           # ten minutes; if agents wait longer, people look for ways around the gate

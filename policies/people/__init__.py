@@ -6,5 +6,4 @@ Start with `requests`, which gives each approval request its queue, risk tier, d
 - `thresholds` counts verdicts until a request is approved or denied.
 - `offers` lists the requests that a reviewer can take next.
 - `timeout_checks` warns about rules that let a job run if nobody answers.
-- `staffing` estimates how many reviewers a queue needs.
 """

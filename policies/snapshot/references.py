@@ -168,7 +168,7 @@ def _check_approvers(
 ) -> None:
     """Check that a rule's queue has enough approvers, and warn if the only one owns an agent."""
     rules = enumerate(model.rules if isinstance(model, docs.RulesDocument) else ())
-    terms = DeskTerms(None, assume_keys(reviewers))
+    terms = DeskTerms(None, _assume_keys(reviewers))
     for index, rule in rules:
         if rule.route is None or rule.route not in reviewers.queues:
             continue
@@ -191,7 +191,7 @@ def _check_threshold(source: Source, path: Path, threshold: ThresholdEntry, revi
     """Check that enough people are eligible to meet a threshold."""
     if threshold.groups is None:
         return
-    terms = DeskTerms(None, assume_keys(reviewers))
+    terms = DeskTerms(None, _assume_keys(reviewers))
     eligible = [
         person for person in reviewers.people if any(terms.is_in_group(person.id, group) for group in threshold.groups)
     ]
@@ -209,13 +209,13 @@ def _check_queue(source: Source, path: Path, queue: str, reviewers: ReviewersDoc
         message = f"there is no queue `{queue}` in reviewers.yaml"
         source.add_fault(path, message, suggest(queue, reviewers.queues))
         return
-    terms = DeskTerms(None, assume_keys(reviewers))
+    terms = DeskTerms(None, _assume_keys(reviewers))
     if not any(terms.can_serve(person.id, queue) for person in reviewers.people):
         message = f"nobody can work on the queue `{queue}`: no member has its skills"
         source.add_fault(path, message, "add members in reviewers.yaml, or use another queue")
 
 
-def assume_keys(reviewers: ReviewersDocument) -> ReviewersDocument:
+def _assume_keys(reviewers: ReviewersDocument) -> ReviewersDocument:
     """Return a copy in which everybody has a placeholder key, because keys may be added at publication."""
     people = [person.model_copy(update={"public_key": person.public_key or "-"}) for person in reviewers.people]
     return reviewers.model_copy(update={"people": people})

@@ -11,12 +11,21 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from sluicegate.processors.oversight.working_hours import is_working
+from sluicegate.policies.parsing.hours import Hours
 
 if TYPE_CHECKING:
     from sluicegate.policies.people.terms import DeskTerms
     from sluicegate.processors.oversight.service_levels import ServiceLevels
     from sluicegate.streams.views.requests import RequestState
+
+
+def is_working(hours: Hours | None, at_ms: int) -> bool:
+    """Check whether somebody with these hours works at a time.
+
+    A person without hours always counts as working. So does a person with an unknown time zone, so that a typing error
+    does not remove a reviewer. `sluicegate policy check` reports such an error.
+    """
+    return hours is None or hours.contains(at_ms) is not False
 
 
 class Staff:

@@ -25,13 +25,13 @@ from typing import Final
 
 import msgspec
 
+from sluicegate.policies.trust.sampling import OTHER_STRATUM, UNIFORM_STRATUM, AuditTerms
 from sluicegate.policies.trust.statistics import (
     StratumCounts,
     correct_for_misses,
     count_actions_to_detect,
     estimate_error_rate,
 )
-from sluicegate.processors.reports.allocation import Allocation, compute_allocation, compute_current_rates
 from sluicegate.processors.reports.control import BreakGlassCommand, ControlSummary, EpochSummary, summarize_control
 from sluicegate.processors.reports.impact import LISTED_MAX, rank_counts
 from sluicegate.processors.reports.samples import AuditLog, BreakGlassJob, FinishedJob, TimeoutApproval, read_audits
@@ -173,7 +173,6 @@ class AuditReport(msgspec.Struct, frozen=True, kw_only=True):
     judged_share: float | None
     """The reviewed share of the samples; None without samples."""
     detection: list[Detection]
-    allocation: Allocation
     errors_count: int
     errors: list[WrongJob]
     errors_by_class: dict[str, int]
@@ -212,7 +211,7 @@ def build_audit_report(
     waiting = [_to_unreviewed_job(job, log.newest_ms) for job in finished if job.waiting]
     samples = sum(job.event.drawn for job in finished)
     # The current rates depend on all agents.
-    rates = compute_current_rates(control.terms, Decimal(control.rate_scale), log.drawn)
+    rates = _compute_current_rates(control.terms, Decimal(control.rate_scale), log.drawn)
     return AuditReport(
         timed_out_count=len(timed_out),
         timed_out=timed_out[:LISTED_MAX],
@@ -226,7 +225,6 @@ def build_audit_report(
         strata=_estimate_rates_by(finished, lambda job: job.event.stratum),
         judged_share=round(sum(job.judged for job in finished) / samples, 4) if samples else None,
         detection=[_compute_detection(stratum, rate) for stratum, rate in rates.items()],
-        allocation=compute_allocation(finished, control.terms, rates),
         errors_count=len(wrong),
         errors=wrong[:LISTED_MAX],
         errors_by_class=rank_counts(Counter(job.error_class or UNNAMED for job in wrong)),
@@ -288,6 +286,31 @@ def _count_sample(finished: Sequence[FinishedJob]) -> StratumCounts:
         wrong=sum(job.wrong for job in finished),
         waiting=sum(job.waiting for job in finished),
     )
+
+
+def _compute_current_rates(
+    terms: AuditTerms | None, scale: Decimal, finished: Sequence[FinishedJob]
+) -> dict[str, Decimal]:
+    """Return the current sampling rate of each stratum.
+
+    The active policy gives the rate. A stratum that the policy does not name gets the rate of its last job.
+    """
+    rates: dict[str, Decimal] = {}
+    for job in finished:
+        if job.event.mandatory:
+            continue
+        # In epoch 0 there is no sampling key, so every job is sampled. That rate of 1 must not replace a real rate.
+        had_sampling_key = job.event.epoch != 0
+        if had_sampling_key or job.event.stratum not in rates:
+            rates[job.event.stratum] = job.probability
+    if terms is None:
+        return dict(sorted(rates.items()))
+    if not terms.stratified:
+        rates[UNIFORM_STRATUM] = terms.compute_probability(Decimal(1), scale)
+    else:
+        rates.update({tag: terms.compute_probability(weight, scale) for tag, weight in terms.weights.items()})
+        rates[OTHER_STRATUM] = terms.compute_probability(Decimal(1), scale)
+    return dict(sorted(rates.items()))
 
 
 def _compute_detection(stratum: str, rate: Decimal) -> Detection:

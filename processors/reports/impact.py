@@ -32,6 +32,8 @@ HELD_SHARE: Final = (0.05, 0.10)
 """The share of intents that should need approval in a well-calibrated system."""
 LISTED_MAX: Final = 10_000
 """How many changes a report lists; all of them are counted."""
+ASSUMED_HANDLING_SEC: Final = 240.0
+"""How long a reviewer needs for one request, unless the user gives another time."""
 HOUR_MS: Final = 3_600_000
 
 ImpactDecision = DecisionKind | Literal["REFUSED"]
@@ -59,13 +61,13 @@ class BreakGlass(msgspec.Struct, frozen=True):
 
 
 class JudgedIntent(msgspec.Struct, kw_only=True):
-    """One intent with both decisions, and its outcome. ``at_ms`` is None if the time is unknown."""
+    """One intent with both decisions, and its outcome."""
 
     agent_id: str
     job_id: str
     topic: str
-    at_ms: int | None
-    before: PolicyDecision | None
+    at_ms: int
+    before: PolicyDecision
     after: PolicyDecision
     only_observed: bool = False
     """Whether the new policy would hold or deny the intent, but lets it through because it only observes."""
@@ -82,7 +84,7 @@ class JudgedIntent(msgspec.Struct, kw_only=True):
 class BreakGlassRun(msgspec.Struct, frozen=True, kw_only=True):
     """A job that ran without the required approval, during emergency access."""
 
-    at_ms: int | None
+    at_ms: int
     job_id: str
     agent_id: str
     topic: str
@@ -96,7 +98,7 @@ class BreakGlassRun(msgspec.Struct, frozen=True, kw_only=True):
 class WidenedDecision(msgspec.Struct, frozen=True, kw_only=True):
     """A decision that is less strict than before. ``loosened`` are the constraints that were removed or loosened."""
 
-    at_ms: int | None
+    at_ms: int
     job_id: str
     agent_id: str
     topic: str
@@ -109,7 +111,7 @@ class WidenedDecision(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PolicySummary(msgspec.Struct, frozen=True, kw_only=True):
-    """The decisions of one policy. Requests per hour are None if the times of the intents are unknown."""
+    """The decisions of one policy. Requests per hour are None if there are no intents."""
 
     decisions: dict[str, int]
     held: int
@@ -148,14 +150,11 @@ class ImpactReport(msgspec.Struct, frozen=True, kw_only=True):
     policy_snapshot: str
     intents: int
     agents: int
-    new: int
-    """Intents without an earlier decision."""
     from_ms: int | None
     to_ms: int | None
     span_hours: float | None
     skipped: dict[str, int]
     """Intents that could not be judged again, by reason."""
-    without_time: int
     only_observed: int
     enrols_nobody: bool
     """Whether the new policy lists no agents."""
@@ -185,47 +184,39 @@ def format_rules(rules: Iterable[RuleRef]) -> tuple[str, ...]:
 def build_impact_report(
     judged: Iterable[JudgedIntent], policy: CompiledPolicy, skipped: Mapping[str, int]
 ) -> ImpactReport:
-    """Build the report. Intents are ordered by time (those without one first), then by agent."""
-    intents = sorted(judged, key=lambda intent: (intent.at_ms or 0, intent.agent_id))
-    times = [intent.at_ms for intent in intents if intent.at_ms is not None]
-    timed = len(times) == len(intents) > 0
-    compared = [intent for intent in intents if intent.before is not None]
+    """Build the report. Intents are ordered by time, then by agent."""
+    intents = sorted(judged, key=lambda intent: (intent.at_ms, intent.agent_id))
+    times = [intent.at_ms for intent in intents]
     changes, stricter = [], []
-    for intent in compared:
+    for intent in intents:
         change = _find_widening(intent, policy)
         if change is not None:
             changes.append(change)
         elif _is_tightened(intent):
             stricter.append(intent)
     break_glass_runs = [_to_break_glass_run(intent) for intent in intents if intent.break_glass is not None]
-    summary_before = None
-    if compared:
-        decisions_before = [(intent.at_ms, intent.before) for intent in compared if intent.before]
-        summary_before = _summarize_policy(decisions_before, timed)
     return ImpactReport(
         break_glass_count=len(break_glass_runs),
         break_glass=break_glass_runs[:LISTED_MAX],
         policy_snapshot=policy.snapshot_name,
         intents=len(intents),
         agents=len({intent.agent_id for intent in intents}),
-        new=len(intents) - len(compared),
         from_ms=min(times, default=None),
         to_ms=max(times, default=None),
         span_hours=round((max(times) - min(times)) / HOUR_MS, 3) if times else None,
         skipped=dict(sorted(skipped.items())),
-        without_time=len(intents) - len(times),
         only_observed=sum(intent.only_observed for intent in intents),
         enrols_nobody=not policy.agents,
-        before=summary_before,
-        after=_summarize_policy([(intent.at_ms, intent.after) for intent in intents], timed),
-        held_rules=_count_held_by_rule(intents, len(compared)),
+        before=_summarize_policy([(intent.at_ms, intent.before) for intent in intents]) if intents else None,
+        after=_summarize_policy([(intent.at_ms, intent.after) for intent in intents]),
+        held_rules=_count_held_by_rule(intents),
         held_topics=rank_counts(Counter(intent.topic for intent in intents if intent.after.decision == _HELD)),
         widened_count=len(changes),
         widened=changes[:LISTED_MAX],
         tightened_count=len(stricter),
         tightened=rank_counts(Counter(rule for intent in stricter for rule in intent.after.rules)),
-        newly_spared=_count_newly_spared(compared),
-        newly_asked=_count_newly_asked(compared),
+        newly_spared=_count_newly_spared(intents),
+        newly_asked=_count_newly_asked(intents),
         refused=_count_refusals(intents),
     )
 
@@ -240,7 +231,7 @@ def _is_tightened(intent: JudgedIntent) -> bool:
     Call this only if `_find_widening` found nothing. Only then do different constraints mean tighter constraints.
     """
     before, after = intent.before, intent.after
-    if before is None or after.decision == "REFUSED":
+    if after.decision == "REFUSED":
         return False
     if before.decision == after.decision:
         return before.constraints != after.constraints
@@ -249,7 +240,7 @@ def _is_tightened(intent: JudgedIntent) -> bool:
 
 def _find_widening(intent: JudgedIntent, policy: CompiledPolicy) -> WidenedDecision | None:
     before, after = intent.before, intent.after
-    if before is None or after.decision == "REFUSED":
+    if after.decision == "REFUSED":
         return None
     strictness_drop = _rank_strictness(before.decision) - _rank_strictness(after.decision)
     loosened: set[str] = set()
@@ -281,23 +272,23 @@ def _to_break_glass_run(intent: JudgedIntent) -> BreakGlassRun:
         topic=intent.topic,
         by=intent.break_glass.by,
         reason=intent.break_glass.reason,
-        rules=() if intent.before is None else intent.before.rules,
+        rules=intent.before.rules,
         review=intent.review,
         after=intent.after.decision,
     )
 
 
-def _summarize_policy(decisions: Sequence[tuple[int | None, PolicyDecision]], timed: bool) -> PolicySummary:
+def _summarize_policy(decisions: Sequence[tuple[int, PolicyDecision]]) -> PolicySummary:
     held = [at_ms for at_ms, decided in decisions if decided.decision == _HELD]
     share = compute_share(len(held), len(decisions))
     mean: float | None = None
     busiest_hour_ms: int | None = None
     busiest_count: int | None = None
-    if timed:
-        times = [at_ms for at_ms, _ in decisions if at_ms is not None]
+    if decisions:
+        times = [at_ms for at_ms, _ in decisions]
         # Less than an hour counts as an hour, so that the mean is not exaggerated.
         mean = round(len(held) * HOUR_MS / max(HOUR_MS, max(times) - min(times)), 2)
-        hours = Counter(at_ms // HOUR_MS for at_ms in held if at_ms is not None)
+        hours = Counter(at_ms // HOUR_MS for at_ms in held)
         # If several hours are equally busy, take the earliest.
         hour, busiest_count = max(hours.items(), key=lambda item: (item[1], -item[0]), default=(None, 0))
         busiest_hour_ms = None if hour is None else hour * HOUR_MS
@@ -327,13 +318,8 @@ def rate_share(share: float) -> ShareRating:
     return "within"
 
 
-def _count_held_by_rule(intents: Sequence[JudgedIntent], compared_count: int) -> list[RuleShare]:
-    before = Counter(
-        rule
-        for intent in intents
-        if intent.before is not None and intent.before.decision == _HELD
-        for rule in intent.before.rules
-    )
+def _count_held_by_rule(intents: Sequence[JudgedIntent]) -> list[RuleShare]:
+    before = Counter(rule for intent in intents if intent.before.decision == _HELD for rule in intent.before.rules)
     after = Counter(rule for intent in intents if intent.after.decision == _HELD for rule in intent.after.rules)
     names = sorted({*before, *after}, key=lambda rule: (-after[rule], -before[rule], rule))
     return [
@@ -341,7 +327,7 @@ def _count_held_by_rule(intents: Sequence[JudgedIntent], compared_count: int) ->
             rule=rule,
             before=before[rule],
             after=after[rule],
-            share_before=compute_share(before[rule], compared_count),
+            share_before=compute_share(before[rule], len(intents)),
             share_after=compute_share(after[rule], len(intents)),
             place=rate_share(compute_share(after[rule], len(intents))),
         )
@@ -354,23 +340,17 @@ def rank_counts(counts: Counter[str]) -> dict[str, int]:
     return dict(sorted(counts.items(), key=lambda item: (-item[1], item[0])))
 
 
-def _count_newly_spared(compared: Sequence[JudgedIntent]) -> dict[str, int]:
+def _count_newly_spared(intents: Sequence[JudgedIntent]) -> dict[str, int]:
     spared = [
         intent
-        for intent in compared
-        if intent.before is not None
-        and intent.before.decision == _HELD
-        and _rank_strictness(intent.after.decision) < RANKS[_HELD]
+        for intent in intents
+        if intent.before.decision == _HELD and _rank_strictness(intent.after.decision) < RANKS[_HELD]
     ]
     return {"intents": len(spared), **rank_counts(Counter(intent.request_outcome for intent in spared))}
 
 
-def _count_newly_asked(compared: Sequence[JudgedIntent]) -> dict[str, int]:
-    asked = [
-        intent
-        for intent in compared
-        if intent.before is not None and intent.before.decision != _HELD and intent.after.decision == _HELD
-    ]
+def _count_newly_asked(intents: Sequence[JudgedIntent]) -> dict[str, int]:
+    asked = [intent for intent in intents if intent.before.decision != _HELD and intent.after.decision == _HELD]
     return {
         "intents": len(asked),
         "failed": sum(intent.failed for intent in asked),

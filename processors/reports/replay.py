@@ -12,8 +12,7 @@ Time windows, retries, first-time actions and the anomaly score therefore work a
 missing or cannot be decrypted are skipped and counted. The log is kept in a temporary file, so memory grows only with
 the number of jobs in the report's period.
 
-Start at `compute_log_impact` for the log, or at `compute_intents_impact` for a file of recorded intents. `impact.py`
-builds the report.
+Start at `compute_log_impact`. `impact.py` builds the report.
 """
 
 from __future__ import annotations
@@ -25,9 +24,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, TypeVar
 
 import msgspec
-import rfc8785
 
-from sluicegate.policies.authoring.recorded import RecordedIntent
 from sluicegate.policies.rules.evaluate import Judgement, Subject
 from sluicegate.policies.rules.facts import DONE_BEFORE
 from sluicegate.policies.snapshot.compile import CompiledPolicy
@@ -72,7 +69,7 @@ from sluicegate.schemas.events import (
     Result,
 )
 from sluicegate.schemas.ids import BY_MODEL
-from sluicegate.schemas.payload import SALT_BYTES, parse_strict, wrap_unencrypted
+from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.session import Session
 from sluicegate.streams.contract.engine import Record
@@ -93,7 +90,6 @@ INTENT_DELETED_REASON: Final = "the intent is not in the log any more, or is lon
 SEALED: Final = "there is no key to decrypt the payload"
 ERASED: Final = "the key of the payload was erased"
 UNREADABLE: Final = "the intent cannot be read"
-NO_TIME: Final = "the time is unknown"
 _NOT_ENROLLED: Final = "the policy does not list the agent"
 _OPEN_REQUESTS_SCOPE: Final = "open_requests_max"
 _ENTRIES_UNPRUNED_MAX: Final = 1_000
@@ -154,11 +150,11 @@ class PolicyReplay:
         self,
         intent: Intent,
         payload: Any,
-        at_ms: int | None,
+        at_ms: int,
         level: int | None = None,
         recorded_facts: Sequence[Fact] = (),
     ) -> Judgement | str:
-        """Return the decision on an intent, or why it would be refused. Without a time, the agent has no past.
+        """Return the decision on an intent, or why it would be refused.
 
         ``level`` is the level that the agent had earned; by default its initial level in the policy. Each agent is
         judged alone, so facts about the jobs of others are taken from ``recorded_facts``, the facts of the real
@@ -168,13 +164,13 @@ class PolicyReplay:
         return _NOT_ENROLLED if job is None else self.policy.judge(job.subject)
 
     def rebuild_job(
-        self, intent: Intent, payload: Any, at_ms: int | None, level: int | None, recorded_facts: Sequence[Fact]
+        self, intent: Intent, payload: Any, at_ms: int, level: int | None, recorded_facts: Sequence[Fact]
     ) -> PastJob | None:
         """Return the job with the facts that `judge` would use, or None if the policy does not list the agent."""
         policy = self.policy
         if policy.agents and policy.get_agent(intent.agent_id) is None:
             return None
-        session = open_session(policy, self._keys, intent, at_ms or 0)
+        session = open_session(policy, self._keys, intent, at_ms)
         subject = self.build_subject(intent, payload, at_ms, session, level)
         names = policy.get_cross_agent_facts(intent.topic) & subject.facts.keys()
         shared_facts = {
@@ -183,15 +179,15 @@ class PolicyReplay:
             if fact.name in names
         }
         subject = msgspec.structs.replace(subject, facts={**subject.facts, **shared_facts})
-        return PastJob.from_intent(intent, payload, session, subject, at_ms or 0)
+        return PastJob.from_intent(intent, payload, session, subject, at_ms)
 
     def build_subject(
-        self, intent: Intent, payload: Any, at_ms: int | None, session: Session, level: int | None = None
+        self, intent: Intent, payload: Any, at_ms: int, session: Session, level: int | None = None
     ) -> Subject:
         """Return an intent as the gate would judge it, and add it to its agent's past."""
-        agent = _AgentHistory() if at_ms is None else self._agents[intent.agent_id]
+        agent = self._agents[intent.agent_id]
         job = agent.jobs.setdefault(intent.job_id, FactFields())
-        history = agent.advance_to(self.policy, at_ms or 0, level, session)
+        history = agent.advance_to(self.policy, at_ms, level, session)
         subject = collect_facts(history, intent, job, payload).subject
         history.remember_files(intent, job, history.hash_file_marks(intent, subject))
         return subject
@@ -403,9 +399,9 @@ class _JournalPass:
         if not in_period or event.rules == [DENIED_BEFORE]:  # no policy changes what a reviewer has denied
             return
         after = _NOT_ENROLLED if job is None else self._replay.policy.judge(job.subject)
-        entry = _build_judged_intent(event.at_ms, intent, after, event.observed is not None)
+        entry = _build_judged_intent(event, intent, after)
         # A period can have a million jobs, but has only a few different decisions, agents and topics.
-        entry.before, entry.after = self._share(_to_recorded_decision(event, intent)), self._share(entry.after)
+        entry.before, entry.after = self._share(entry.before), self._share(entry.after)
         entry.agent_id, entry.topic = sys.intern(entry.agent_id), sys.intern(entry.topic)
         self._add_review_outcomes(event, entry)
         self._entries[entry.agent_id][entry.job_id] = entry
@@ -456,64 +452,12 @@ def _to_recorded_decision(event: Decision, intent: Intent) -> PolicyDecision:
     return _to_policy_decision(intent, judgement)
 
 
-# --- from a file
-
-
-def compute_intents_impact(
-    intents: Iterable[RecordedIntent],
-    policy: CompiledPolicy,
-    against: CompiledPolicy | None,
-    since_ms: int | None = None,
-) -> ImpactReport:
-    """Report what a policy would decide about recorded intents, in order of time, optionally against another one.
-
-    There are no results to learn from, so every action counts as a first one. An intent without a time is judged alone.
-    """
-    new = PolicyReplay(policy)
-    old = None if against is None else PolicyReplay(against)
-    skipped: Counter[str] = Counter()
-    judged: list[JudgedIntent] = []
-    for recorded in sorted(intents, key=lambda item: item.at_ms or 0):
-        if recorded.at_ms is None and since_ms is not None:
-            skipped[NO_TIME] += 1
-            continue
-        intent = _to_intent(recorded)
-        before = None if old is None else old.judge(intent, recorded.payload, recorded.at_ms)
-        after = new.judge(intent, recorded.payload, recorded.at_ms)
-        # Without an earlier decision, show what a policy in observe mode would enforce.
-        observed = before is None or (isinstance(before, Judgement) and before.observed is not None)
-        entry = _build_judged_intent(recorded.at_ms, intent, after, observed)
-        if isinstance(before, Judgement):
-            entry.before = _to_policy_decision(intent, before.observed or before)
-        elif before is not None:
-            entry.before = PolicyDecision("REFUSED", why=before)
-        if since_ms is None or (recorded.at_ms or 0) >= since_ms:
-            judged.append(entry)
-    return build_impact_report(judged, policy, skipped)
-
-
-def _to_intent(recorded: RecordedIntent) -> Intent:
-    return Intent(
-        job_id=recorded.job_id,
-        agent_id=recorded.agent_id,
-        agent_version="",
-        topic=recorded.topic,
-        risk_tags=recorded.risk_tags,
-        payload=wrap_unencrypted(rfc8785.dumps(recorded.payload), bytes(SALT_BYTES)),
-        job_hash="",
-        confidence=recorded.confidence,
-        tenant="",
-    )
-
-
 # --- decisions for the report
 
 
-def _build_judged_intent(
-    at_ms: int | None, intent: Intent, after: Judgement | str, before_observed: bool
-) -> JudgedIntent:
-    """Pair an intent with its new decision. If the old policy only observed, use the new observed decision too."""
-    only_observed = False
+def _build_judged_intent(event: Decision, intent: Intent, after: Judgement | str) -> JudgedIntent:
+    """Pair an intent with both decisions. If the old policy only observed, use the new observed decision too."""
+    before_observed, only_observed = event.observed is not None, False
     if isinstance(after, str):
         decision = PolicyDecision("REFUSED", why=after)
     else:
@@ -525,8 +469,8 @@ def _build_judged_intent(
         agent_id=intent.agent_id,
         job_id=intent.job_id,
         topic=intent.topic,
-        at_ms=at_ms,
-        before=None,
+        at_ms=event.at_ms,
+        before=_to_recorded_decision(event, intent),
         after=decision,
         only_observed=only_observed,
     )

@@ -38,6 +38,7 @@ from sluicegate.cli.operate.up import up
 from sluicegate.cli.operate.worker import worker
 from sluicegate.cli.policy import activation, enforce, impact, new, offline, suggest
 from sluicegate.cli.policy.traces import add_default_traces
+from sluicegate.cli.removed_options import refuse_removed_options
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.streams.process.disk import describe_full_disk, is_disk_full, is_out_of_space
 
@@ -155,6 +156,7 @@ def run(arguments: Sequence[str] | None = None) -> int:
     try:
         if args and args[0] in ADAPTER_COMMANDS:
             return run_adapter_command(args[0], args[1:])
+        refuse_removed_options(args)
         with select_own_gate() if is_for_own_gate(args) else nullcontext():
             build_command_tree()(args=add_default_traces(args), prog_name="sluicegate")
     except SystemExit as exit_request:

@@ -224,7 +224,7 @@ class Worker:
         """Return the constraints that this worker can enforce.
 
         Returns:
-            JSON for `sluicegate policy check --workers`.
+            A JSON object with the pool, the names of its credentials, and the topics and constraints of each handler.
         """
         return build_manifest(self.pool, self._handlers.capabilities, self._handlers.credential_set_names)
 

@@ -177,12 +177,11 @@ def test_json_has_all_that_the_report_has(workspace: Workspace, records: list[Re
 
 
 def test_the_report_can_be_filtered_by_agent(workspace: Workspace, records: list[Record]) -> None:
-    """Sampling weights must not be derived from one agent's jobs, and the report says so."""
+    """The report has only that agent's jobs, and says so."""
     actual = workspace.json(records, "--since", "30d", "--agent", "reader")
     assert [agent["name"] for agent in actual["agents"]] == ["reader"]
     out, _ = workspace.report(records, "--since", "30d", "--agent", "reader")
     assert "finished jobs of agent reader" in out
-    assert "make this report without --agent" in workspace.render_html(records, "--agent", "reader").lower()
 
 
 def test_text_in_the_log_cannot_control_the_terminal(workspace: Workspace, records: list[Record]) -> None:
@@ -225,9 +224,8 @@ def test_the_page_has_the_six_parts_in_their_order_and_a_place_to_sign(
         "Emergency access by person/rosa",
         "2. How often",
         "3. How long a defect",
-        "4. How to distribute",
-        "5. Errors found",
-        "6. Sources",
+        "4. Errors found",
+        "5. Sources",
         "sluicegate verify",
         "Signature",
     )

@@ -426,16 +426,6 @@ def test_audit_commands_query_clickhouse(cli: Cli) -> None:
     assert cli("audit", "query", "DROP TABLE events").code == 2
 
 
-def test_the_check_of_reviewers_measures_the_running_log(cli: Cli, up: Tenant) -> None:
-    """How much comes to each queue, and how many of the jobs wait for a person."""
-    cli.submit_held_job()
-    result = cli("reviewers", "list", "--check", "--policies", str(up.policies), "--json")
-    work = result.json()["work"]
-    assert 0 < work["held"] <= work["jobs"]
-    assert sum(queue["requests"] for queue in work["queues"].values()) >= work["held"]
-    assert "no measurements" not in result.err
-
-
 def test_a_bundle_with_faults_is_not_published(cli: Cli, up: Tenant, tmp_path: Path) -> None:
     """Publishing refuses what does not compile, exit 2, and the active policy stays."""
     before = cli("control", "show", "--json").json()

@@ -1,7 +1,4 @@
-"""The commands `sluicegate reviewers list`, which shows each reviewer's duty and record, and `reviewers login`.
-
-The option `list --check` is implemented in `staffing.py`.
-"""
+"""The commands `sluicegate reviewers list`, which shows each reviewer's duty and record, and `reviewers login`."""
 
 from __future__ import annotations
 
@@ -16,9 +13,8 @@ from typer import Argument, Option
 
 from sluicegate.cli.approvals.answers import load_control, load_desk_terms
 from sluicegate.cli.approvals.request import BOUND_CAVEAT
-from sluicegate.cli.approvals.staffing import DEFAULT_SINCE, HandlingOption, PerHourOption, check_staff
 from sluicegate.cli.configuration import load_settings, resolve_actor
-from sluicegate.cli.options import AsPerson, JsonOption, LogOption, PoliciesOption, SinceOption
+from sluicegate.cli.options import AsPerson, JsonOption
 from sluicegate.cli.output import Columns, Output, format_time_left
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.streams.contract import wall_clock
@@ -40,14 +36,6 @@ LISTED_PEOPLE_MAX: Final = 20
 
 @app.command("list")
 def list_(
-    check: Annotated[
-        bool, Option("--check", help="Check whether the reviewers can keep up with the requests.")
-    ] = False,
-    per_hour: PerHourOption = None,
-    handling_sec: HandlingOption = None,
-    policies: PoliciesOption = None,
-    since: SinceOption = DEFAULT_SINCE,
-    log: LogOption = None,
     reader: AsPerson = "",
     as_json: JsonOption = False,
 ) -> None:
@@ -58,14 +46,8 @@ def list_(
 
     While probes are on, the command also shows how many of them you have caught. Auditors see everybody's results. If a
     model reviews first, the command shows its status under each rule.
-
-    With --check, the command estimates whether the reviewers can meet the targets for waiting times, and exits with
-    code 1 if they cannot. The estimate uses the log. If Kafka is unavailable, it uses only the numbers in the options.
     """
     out = Output(as_json)
-    if check:
-        check_staff(out, policies, per_hour, handling_sec, since, log)
-        return
     control = load_control()
     terms = control.desk
     from sluicegate.clients.desk.scores import build_scoreboard

@@ -22,7 +22,6 @@ from sluicegate.text.safe_text import escape_line
 if TYPE_CHECKING:
     from jinja2 import Template
 
-    from sluicegate.processors.reports.allocation import Allocation
     from sluicegate.processors.reports.audit import AuditReport
 
 TEMPLATE: Final = "audit_report.html"
@@ -46,7 +45,6 @@ def render_report(audit_report: AuditReport, *, source: str, tenant: str) -> str
         counted=format_count,
         duration=report_wording.format_span,
         thousands=lambda number: "never" if number is None else f"{number:,}",
-        weight=lambda number: "-" if number is None else f"{number:.4f}",
         to_x=lambda value, top: round(SCALE_LEFT + SCALE * value / top, 1) if top else SCALE_LEFT,
     )
     return template.render(
@@ -58,7 +56,6 @@ def render_report(audit_report: AuditReport, *, source: str, tenant: str) -> str
         describe_correction=_with_no_break_percent(report_wording.describe_correction),
         describe_open_samples=report_wording.describe_open_samples,
         review_texts=report_wording.REVIEW_TEXTS,
-        advice=build_sampling_advice(audit_report.allocation, audit_report.agent_id),
         tables=(("agent", audit_report.agents), ("topic", audit_report.topics), ("stratum", audit_report.strata)),
         entries_max=ENTRIES_MAX,
     )
@@ -83,18 +80,3 @@ def _with_no_break_percent(formatter: Callable[..., str]) -> Callable[..., str]:
 def _escape_value(value: Any) -> Any:
     """Escape invisible characters in a string; markup comes only from the template's own macros."""
     return escape_line(value, TEXT_CHARS_MAX) if type(value) is str else value
-
-
-def build_sampling_advice(allocation: Allocation, agent_id: str | None) -> list[str]:
-    """Return advice on applying the suggested sampling weights. ``agent_id`` is set for a report on one agent."""
-    if allocation.sampling_rate is None:
-        if allocation.stratified:
-            return []
-        return ["the active policy does not sample by stratum, so there are no weights to write"]
-    lines = [f"write audit.sampling.rate: {allocation.sampling_rate:g} with these weights; other tags keep their rates"]
-    if allocation.normalised:
-        lines.append("the policy scales the rates to the mix of jobs, so only the ratios of the weights count")
-    lines.append("a job with several weighted tags counts for the heaviest tag, so new weights may move it")
-    if agent_id is not None:
-        lines.append("weights apply to all agents: make this report without --agent before you write any")
-    return lines

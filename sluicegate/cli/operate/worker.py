@@ -85,8 +85,7 @@ def worker(
     Agents call the server's tools at /mcp of the agent API, so they never need the server's credentials. Write the
     policy first, with `sluicegate policy draft --worker -- SERVER`.
 
-    The worker prints the constraints that it can enforce, and refuses a job that has any other constraint. With --json,
-    it prints a manifest that `policy check --workers` can read.
+    The worker prints the constraints that it can enforce, and refuses a job that has any other constraint.
 
     Example:
         sluicegate worker --name git -- uvx mcp-server-git

@@ -1,7 +1,6 @@
 """The command `sluicegate policy impact`, which shows what a policy would have decided before you publish it.
 
     sluicegate policy impact --since 7d      # judge the intents in the log again
-    sluicegate policy impact --intents FILE  # judge the intents in a file
     sluicegate policy impact --traces PATH   # judge recorded runs of agents; see traces.py
     sluicegate policy impact --baseline      # instead, learn the baseline for anomaly scores from the log
 
@@ -24,7 +23,7 @@ from sluicegate.cli.log.since import LOOK_BACK_MS, find_newest_ms, parse_since_m
 from sluicegate.cli.options import JsonOption, LogOption, PoliciesOption, SinceOption
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy.impact_text import print_impact
-from sluicegate.cli.policy.loading import errors_as_json, load_policy, read_text_file
+from sluicegate.cli.policy.loading import errors_as_json, load_policy
 from sluicegate.cli.policy.traces import report_on_traces
 from sluicegate.schemas.errors import BadInput
 from sluicegate.text.formatting import format_count
@@ -59,19 +58,12 @@ HandlingOption = Annotated[
         help="Seconds that a reviewer needs for one request, to estimate the workload. Default: 240.",
     ),
 ]
-IntentsOption = Annotated[
-    Path | None, Option(metavar="FILE", help="Judge the intents in this file instead of the log.")
-]
 
 
 def impact(
     *,
     policies: PoliciesOption = None,
     since: SinceOption = "",
-    intents: IntentsOption = None,
-    against: Annotated[
-        list[Path] | None, Option(metavar="OLD", help="With --intents: the old policies to compare with.")
-    ] = None,
     traces: TracesOption = None,
     name: NameOption = "claude",
     agent: AgentOption = "",
@@ -96,34 +88,25 @@ def impact(
         sluicegate policy impact --policies my-policies --since 7d
         sluicegate policy impact --traces ~/.claude/projects
     """
-    from sluicegate.processors.reports.staffing import ASSUMED_SEC
+    from sluicegate.processors.reports.impact import ASSUMED_HANDLING_SEC
 
     out = Output(as_json)
     if traces is not None:
         with errors_as_json(out):
-            if intents or log or against or baseline or since:
-                raise BadInput(
-                    "--traces does not go with --intents, --log, --against, --baseline or --since; remove one"
-                )
+            if log or baseline or since:
+                raise BadInput("--traces does not go with --log, --baseline or --since; remove one")
             report_on_traces(out, policies, traces, name, agent)
         return
     if baseline:
         _run_baseline(out, since, to, log)
         return
     with errors_as_json(out):
-        if intents is not None and log is not None:
-            raise BadInput("give either --intents or --log")
-        if against and intents is None:
-            raise BadInput("--against needs --intents; without it the log already holds the earlier decisions")
         _, policy = load_policy(out, policies)
-        if intents is None:
-            report = _replay_log(out, log, policy, since)
-        else:
-            report = _replay_file(intents, policy, load_policy(out, against)[1] if against else None, since)
-    request_sec = handling_sec or ASSUMED_SEC
+        report = _replay_log(out, log, policy, since)
+    request_sec = handling_sec or ASSUMED_HANDLING_SEC
     minutes = round(report.after.held * request_sec / 60, 1)
     out.print_json({"ok": True, **msgspec.to_builtins(report), "handling_sec": request_sec, "people_minutes": minutes})
-    print_impact(out, report, recorded=intents is not None)
+    print_impact(out, report)
     if report.after.held:
         basis = f"one person and {request_sec:g} s each"
         if not handling_sec:
@@ -154,15 +137,6 @@ def read_for_replay(out: Output, log: Path | None, policy: CompiledPolicy, since
     if history_ms is None:
         return read_topics(out, log, REQUIRED_TOPICS)
     return read_topics(out, log, REQUIRED_TOPICS, since, history_ms + LOOK_BACK_MS)
-
-
-def _replay_file(file: Path, policy: CompiledPolicy, against: CompiledPolicy | None, since: str) -> ImpactReport:
-    from sluicegate.policies.authoring.recorded import read_recorded
-    from sluicegate.processors.reports.replay import compute_intents_impact
-
-    recorded = read_recorded(str(file), read_text_file(file))
-    newest_ms = max((intent.at_ms or 0 for intent in recorded), default=0)
-    return compute_intents_impact(recorded, policy, against, parse_since_ms(since, newest_ms))
 
 
 def _run_baseline(out: Output, since: str, file: Path, log: Path | None) -> None:

@@ -23,8 +23,8 @@ WIDENED_COLUMNS: Final[Columns] = {
 }
 
 
-def print_impact(out: Output, report: ImpactReport, *, recorded: bool) -> None:
-    """Print the whole report. ``recorded`` means that the intents came from a file, which holds no results."""
+def print_impact(out: Output, report: ImpactReport) -> None:
+    """Print the whole report."""
     if report.break_glass_count:
         out.print_list("EMERGENCY ACCESS", report.break_glass_count, report.break_glass, EMERGENCY_COLUMNS)
     span = "" if report.from_ms is None else f", {format_time(report.from_ms)} to {format_time(report.to_ms)}"
@@ -32,7 +32,7 @@ def print_impact(out: Output, report: ImpactReport, *, recorded: bool) -> None:
     out.say(f"{report.policy_snapshot} on {counts}{span}")
     for reason, count in report.skipped.items():
         out.say(f"skipped {count}: {escape_line(reason)}")
-    for note in _collect_notes(report, recorded):
+    for note in _collect_notes(report):
         out.say(f"note: {note}")
     before, title = (None, "if enforced") if _observes_same_rules(report) else (report.before, "after")
     _print_summaries(out, {"before": before, title: report.after})
@@ -49,8 +49,6 @@ def print_impact(out: Output, report: ImpactReport, *, recorded: bool) -> None:
         refused_columns = {"agent": "agent_id", "intents": "intents", "reason": "why"}
         out.print_list("refused agents", len(report.refused), report.refused, refused_columns)
     if before is not None:
-        if report.new:
-            out.say(f"without an earlier decision: {report.new}")
         print_widened(out, report.widened_count, report.widened)
         tightened = list(report.tightened.items())
         rule_columns: dict[str, Any] = {"rule": lambda pair: pair[0], "intents": lambda pair: pair[1]}
@@ -61,18 +59,14 @@ def print_impact(out: Output, report: ImpactReport, *, recorded: bool) -> None:
 
 def _observes_same_rules(report: ImpactReport) -> bool:
     """Check whether the policy only observes, and decides as the earlier policy did, so there is nothing to compare."""
-    has_changes = report.widened_count or report.tightened_count or report.new
+    has_changes = report.widened_count or report.tightened_count
     return bool(report.only_observed) and report.before == report.after and not has_changes
 
 
-def _collect_notes(report: ImpactReport, recorded: bool) -> list[str]:
+def _collect_notes(report: ImpactReport) -> list[str]:
     notes = []
     if report.enrols_nobody and report.intents:
         notes.append("the policies name no agent, so the gate would refuse everything; judged as if it accepted all")
-    if recorded:
-        notes.append("a file of intents has no results, so every action counts as a first time and no anomaly is known")
-    if report.without_time:
-        notes.append(f"{format_count(report.without_time, 'intent')} without a time, each judged as the agent's first")
     if report.only_observed:
         notes.append(
             f"{format_count(report.only_observed, 'intent')} would be held or denied if every rule was enforced"

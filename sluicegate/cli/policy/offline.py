@@ -32,7 +32,6 @@ from sluicegate.cli.policy.loading import (
     format_paths,
     load_policy,
     print_fault,
-    read_policy_files,
     read_text_file,
     resolve_paths,
     try_load_bundle,
@@ -62,12 +61,6 @@ def check(
     against: Annotated[
         Path | None, Option(metavar="OLD", help="Also describe what has changed since this older policy.")
     ] = None,
-    workers: Annotated[
-        Path | None,
-        Option(
-            metavar="FILE", help="Also report constraints that none of the workers in this file of manifests enforces."
-        ),
-    ] = None,
     as_json: JsonOption = False,
 ) -> None:
     """Check policies or workflows for errors, and run their test cases. This needs no Kafka.
@@ -81,14 +74,12 @@ def check(
 
     out, policy_paths = Output(as_json), resolve_paths(paths)
     with errors_as_json(out):
-        if against is None and workers is None and are_workflows(policy_paths):
+        if against is None and are_workflows(policy_paths):
             check_workflows(policy_paths, as_json)
             return
         bundle, faults = try_load_bundle(policy_paths)
         if bundle is not None:
             faults = (*faults, *find_size_faults(bundle, adds_keys=True))
-        if workers is not None:
-            faults = tuple(sorted((*faults, *_find_worker_faults(workers, policy_paths, bundle))))
         cases, case_faults = ([], ()) if bundle is None else run_case_files(policy_paths, bundle)
         faults = reject_ineffective_keys((*faults, *case_faults))
         changes = {} if bundle is None or against is None else _compare_policies(out, against, bundle)
@@ -118,19 +109,6 @@ def check(
         out.note("these are built-in policies; to check your own, name their folder")
     elif len(policy_paths) == 1 and out.on_terminal:
         out.suggest(f"sluicegate policy publish{format_folder_argument(load_settings(offline=True), policy_paths[0])}")
-
-
-def _find_worker_faults(file: Path, paths: Sequence[Path], bundle: Bundle | None) -> tuple[Fault, ...]:
-    """Return the errors in the file of workers, or else the constraints that no worker enforces. Raises BadInput."""
-    from sluicegate.policies.authoring.workers import check_workers, read_workers
-    from sluicegate.policies.parsing.faults import PolicyFaults
-    from sluicegate.worker.proxy.allowlist import find_allowlist_problem
-
-    try:
-        manifests = read_workers(str(file), read_text_file(file))
-    except PolicyFaults as error:
-        return error.faults
-    return () if bundle is None else check_workers(read_policy_files(paths), bundle, manifests, find_allowlist_problem)
 
 
 def _compare_policies(out: Output, before: Path, bundle: Bundle) -> dict[str, Any]:

@@ -81,7 +81,7 @@ def suggest(
     """
     from sluicegate.policies.suggestions.evaluate import suggest_changes
     from sluicegate.policies.suggestions.wording import apply_suggestions
-    from sluicegate.processors.reports.staffing import ASSUMED_SEC
+    from sluicegate.processors.reports.impact import ASSUMED_HANDLING_SEC
 
     out = Output(as_json)
     with errors_as_json(out):
@@ -102,7 +102,7 @@ def suggest(
         chosen = [one for one in report.suggestions if not only or one.id in only]
         texts = _read_texts(paths)
         passing = _list_passing_cases(paths, bundle, ())
-        entries = [_build_entry(one, texts, handling_sec or ASSUMED_SEC) for one in chosen]
+        entries = [_build_entry(one, texts, handling_sec or ASSUMED_HANDLING_SEC) for one in chosen]
         for one, entry in zip(chosen, entries, strict=True):
             still_passing = _list_passing_cases(paths, bundle, one.edits) if passing else []
             entry["breaks"] = [case for case in passing if case not in still_passing]

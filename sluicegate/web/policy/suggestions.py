@@ -14,7 +14,7 @@ from starlette.responses import Response
 from sluicegate.policies.authoring.edits import edit_texts
 from sluicegate.policies.suggestions.evaluate import Suggestion, SuggestionReport
 from sluicegate.policies.suggestions.wording import apply_suggestions, describe_suggestion, format_diff
-from sluicegate.processors.reports.staffing import ASSUMED_SEC
+from sluicegate.processors.reports.impact import ASSUMED_HANDLING_SEC
 from sluicegate.schemas.errors import BadInput
 from sluicegate.web.policy import wording
 from sluicegate.web.policy.drafts import Draft, edit_draft, hash_active_file
@@ -49,7 +49,7 @@ def _describe(suggestion: Suggestion, texts: dict[str, str]) -> _ShownSuggestion
         diff, error = format_diff(texts, apply_suggestions(texts, [suggestion])), ""
     except BadInput as fault:
         diff, error = "", str(fault)
-    title, sentences = describe_suggestion(suggestion, ASSUMED_SEC, _)
+    title, sentences = describe_suggestion(suggestion, ASSUMED_HANDLING_SEC, _)
     return _ShownSuggestion(suggestion.id, title, sentences, bool(suggestion.objections_met), diff, error)
 
 

@@ -229,7 +229,7 @@ def _parse_amount(value: Any) -> Decimal | None:
 
 
 def build_manifest(pool: str, handlers: Iterable[Capability], set_names: Collection[str]) -> dict[str, Any]:
-    """Describe what a worker can enforce, for `policy check --workers`. Handlers are listed in matching order."""
+    """Describe what a worker can enforce. Handlers are listed in matching order."""
     handles = [{"topics": handler.topics, "constraints": handler.describe()} for handler in handlers]
     return {"pool": pool, "credentials": sorted(set_names), "handles": handles}
 

@@ -211,9 +211,6 @@ def check_permits(subject: Subject) -> None:
 def check_reviewers(subject: Subject) -> None:
     people = subject.ask("reviewers list")
     expect("the people", sorted(person["record"]["person"] for person in people), sorted(policy.PEOPLE))
-    label = "reviewers list --check"
-    measured = subject.ask("reviewers list", "--check", "--since", subject.since, label=label)["work"]
-    expect("the jobs", measured["jobs"], subject.known.count("at_ms >= ?", subject.since_ms))
     with subject.tenant.log_in(subject.ask("reviewers login", policy.OWNER)["link"]) as web:
         expect("who is logged in", web.get("/api/me").json()["id"], policy.OWNER)
 

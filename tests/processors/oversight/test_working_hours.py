@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from sluicegate.policies.parsing.hours import Hours, find_time_zone
-from sluicegate.processors.oversight.working_hours import is_working
+from sluicegate.processors.oversight.staff import is_working
 
 
 def at(text: str) -> int:

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from decimal import Decimal
 from functools import cache
 
 import msgspec
 import pytest
 
-from sluicegate.processors.reports.allocation import compute_deviation, compute_neyman_rates
 from sluicegate.schemas.events import AuditDrawn, Command
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.control.epochs import REVEAL_AFTER_MS
@@ -87,52 +85,6 @@ def test_detection_is_counted_job_by_job() -> None:
     for detection in detections.values():
         counted = {str(defect): second.until_found(defect, detection.rate) for defect in (0.01, 0.05, 0.1)}
         assert detection.jobs_by_defect == counted
-
-
-def test_the_allocation_is_neymans_with_as_many_samples() -> None:
-    """The reference finds its factor by bisection. Mandatory jobs are excluded, and the expected sample count stays."""
-    allocation = build_report_from_log(log()).allocation
-    free = [job for job in second.jobs_of(log(), 0, 2**60) if not job[0].mandatory]
-    rates = {"read": 0.25, "prod": 1.0, "other": 0.5}
-    strata = {}
-    for name, rate in rates.items():
-        mine = [item for item in free if item[0].stratum == name]
-        judged = sum(item[1] is not None for item in mine)
-        strata[name] = (len(mine), judged, sum(map(second.is_wrong, mine)), rate)
-    expected = second.neyman(strata)
-    for share in allocation.shares:
-        assert (share.jobs, share.judged, share.wrong, share.rate) == strata[share.stratum]
-        assert share.suggested == pytest.approx(expected[share.stratum], abs=2e-6)
-    assert sum(share.suggested_expected for share in allocation.shares) == pytest.approx(allocation.expected, abs=1e-4)
-    assert allocation.expected == sum(jobs * rate for jobs, _, _, rate in strata.values())
-    assert allocation.mandatory == sum(draw.mandatory for draw in drawn_in(log()))
-
-
-def test_the_reported_weights_give_the_suggested_rates() -> None:
-    """A bundle with the rate and the weights of the report has the suggested rates in force."""
-    allocation = build_report_from_log(log()).allocation
-    assert allocation.weights is not None
-    weights = ", ".join([f"{tag}: {weight}" for tag, weight in allocation.weights.items()])
-    sampling = f"rate: {allocation.sampling_rate}, strategy: stratified, weights: {{ risk_tags: {{ {weights} }} }}"
-    world = audit_world(
-        **{"audit-policy.yaml": AUDIT.replace(AUDIT[AUDIT.index("rate:") : AUDIT.index(" }\n")], sampling)}
-    )
-    run(world, "j", "job.x")
-    after = {detection.stratum: detection.rate for detection in build_report_from_log(world.records()).detection}
-    assert after == pytest.approx({share.stratum: share.suggested for share in allocation.shares}, abs=1e-5)
-
-
-def test_a_rate_is_capped_at_one_and_the_others_get_the_rest() -> None:
-    """Capped strata give what they cannot use to the others."""
-    strata = {"few": (2, 0, 0, 1.0), "many": (100, 98, 0, 0.2), "more": (50, 40, 3, 0.76)}
-    neyman_rates = compute_neyman_rates(
-        {name: item[0] for name, item in strata.items()},
-        {name: compute_deviation(item[2], item[1]) for name, item in strata.items()},
-        Decimal(60),
-    )
-    assert {name: float(rate) for name, rate in neyman_rates.items()} == pytest.approx(second.neyman(strata), abs=1e-9)
-    assert neyman_rates["few"] == 1
-    assert sum(neyman_rates[name] * item[0] for name, item in strata.items()) == pytest.approx(Decimal(60))
 
 
 def test_errors_are_listed_and_counted() -> None:
@@ -213,14 +165,13 @@ def test_jobs_without_an_epoch_key_count_with_probability_one() -> None:
 
 
 def test_without_an_audit_policy_the_last_draw_gives_the_rate() -> None:
-    """The rates come from all agents' jobs, even in a report on one agent. No weights are suggested."""
+    """The rates come from all agents' jobs, even in a report on one agent."""
     world = audit_world()
     run(world, "a", "job.x")
     run(world, "b", "job.deploy", agent="reader")
     world.activate({name: text for name, text in files().items() if name != "audit-policy.yaml"})
     report = build_report_from_log(world.records(), agent="reader")
     assert {detection.stratum: detection.rate for detection in report.detection} == {"other": 0.5, "prod": 1.0}
-    assert (report.allocation.stratified, report.allocation.weights) == (False, None)
 
 
 # --- warnings: break-glass and approvals by timeout

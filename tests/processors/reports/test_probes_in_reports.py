@@ -11,7 +11,6 @@ from sluicegate.processors.reports.audit import build_audit_report
 from sluicegate.processors.reports.confidence import build_confidence_report
 from sluicegate.processors.reports.opinions import _Opinions
 from sluicegate.processors.reports.replay import compute_log_impact
-from sluicegate.processors.reports.workload import measure_workload
 from sluicegate.processors.telemetry.jobs import Jobs
 from sluicegate.processors.telemetry.meters import JobMetrics
 from sluicegate.processors.telemetry.order import JOURNALS, JournalEntry
@@ -55,7 +54,6 @@ def test_a_flagged_persons_approval_is_no_evidence() -> None:
     assert [*map(opinions.find, world.events("job.decisions", ev.Decision)[-2:])] == ["none", "approved"]
     impact = compute_log_impact(world.records(), CODEC, ProbeWorld(ALLOWING).policy)
     assert impact.newly_spared == {"intents": 8, "approved": 7, "not_counted": 1}
-    assert [rule.approved for rule in measure_workload(world.records(), CODEC, 0).rules] == [7]
 
 
 def test_a_flagged_persons_approval_does_not_show_that_a_job_was_correct() -> None:
@@ -77,13 +75,6 @@ def test_a_models_approval_is_no_evidence() -> None:
     asked = {job.job_id: job.asked for job in compute_log_impact(world.records(), CODEC, world.policy).widened}
     endings = [asked[jobs[name]] for name in ("approved", "confirmed", "passed on")]
     assert endings == ["not_counted", "nobody_asked", "approved"]
-
-
-def test_the_workload_has_only_the_real_requests_that_people_got() -> None:
-    """The model has approved one job, and people also got its sign-off and one second review."""
-    workload = measure_workload(build_measured_world().records(), CODEC, 0)
-    assert sum(flow.requests for flow in workload.queues.values()) == workload.jobs - 1 + 2
-    assert [rule.approved for rule in workload.rules] == [workload.jobs - 2]
 
 
 def test_telemetry_has_no_probes_and_takes_no_model_for_a_person() -> None:

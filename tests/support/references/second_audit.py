@@ -103,23 +103,6 @@ def until_found(rate: float, chance_drawn: float, at: float = 0.95) -> int:
     return count
 
 
-def neyman(strata: dict[str, tuple[int, int, int, float]]) -> dict[str, float]:
-    """Rates for (jobs, judged, wrong, rate in force) of each stratum: the factor is found by bisection."""
-    spread = {}
-    for name, (_, judged, wrong, _) in strata.items():
-        share = (wrong + 1) / (judged + 2)
-        spread[name] = math.sqrt(share * (1 - share))
-    wanted = sum(jobs * rate for jobs, _, _, rate in strata.values())
-    low, high = 0.0, 1 / min(spread.values())
-    for _ in range(200):
-        factor = (low + high) / 2
-        if sum(jobs * min(1.0, factor * spread[name]) for name, (jobs, _, _, _) in strata.items()) < wanted:
-            low = factor
-        else:
-            high = factor
-    return {name: min(1.0, high * spread[name]) for name in strata}
-
-
 def binomial_bounds(errors: int, count: int) -> tuple[float, float]:
     """Clopper and Pearson's 95 % bounds on a grid of millionths: the low one down, the high one up."""
     risk = Fraction(25, 1000)
