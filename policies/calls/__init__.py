@@ -36,7 +36,7 @@ Here is one command on its way through the package:
 Other calls need the remaining modules. `shell_outputs` predicts what `$(...)` or a pipe delivers, `scripts` reads the
 languages of `sed`, `awk` and `find`, and `sql` reads SQL. `targets` decides whether a recipient or a URL is known.
 `tool_scopes` says whether an approval can cover a whole tool, and `harmful_words` lists the names that rule that out.
-`checks` validates these parts of a policy when the policy is loaded.
+`checks` validates these parts of a policy when the policy is loaded. `coding_tools` names the tools of coding agents.
 
 The examples in this package use the workspace `/home/dev/shop`. The *workspace* is the folder of the project that the
 agent works on. The *run folder*, usually `.sluicegate`, is where Sluicegate keeps its keys and tokens.

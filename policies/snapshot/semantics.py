@@ -22,10 +22,10 @@ from typing import Any, Final, NamedTuple
 
 from pydantic import BaseModel
 
-from sluicegate.coding_agents.claude_code.tools import UNREVIEWED_TOPICS
 from sluicegate.files.faults import find_nearest, suggest
 from sluicegate.files.names import LEVEL
 from sluicegate.files.source import Source, as_mapping, iter_mappings, iter_strings
+from sluicegate.policies.calls.coding_tools import UNREVIEWED_TOPICS
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument
 from sluicegate.policies.documents.output import OutputPolicyDocument

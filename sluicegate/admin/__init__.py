@@ -6,5 +6,5 @@ Start with `prepare.py`, which sets up a tenant for `sluicegate up` and `sluiceg
 - Publishing a policy: `active_policy`, `sign_off`, `commands`, `pools`, `kafka_gaps` and `observe_mode`.
 - Hosts, keys and logins: `enrolment`, `renewal`, `tokens` and `oidc_provider`.
 - Reading the log: `verify_log`, `proofs`, `permits` and `erasure`.
-- Trying a policy on recorded runs of agents: `trace_files` and `trace_impact`.
+- Trying a policy on recorded runs of agents: `recorded_runs` and `trace_impact`.
 """

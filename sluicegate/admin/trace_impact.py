@@ -17,9 +17,9 @@ from typing import Any, Final
 
 import msgspec
 
+from sluicegate.admin.recorded_runs import RecordedCall, RecordedRun
 from sluicegate.clients.jobs.intents import shorten_request
-from sluicegate.coding_agents.common.tools import derive_topic
-from sluicegate.coding_agents.recorded_runs import RecordedCall, RecordedRun
+from sluicegate.policies.calls.coding_tools import derive_topic
 from sluicegate.policies.calls.effects import describe_effect, get_rank, select_serious
 from sluicegate.policies.output.loggable import make_output_loggable, make_payload_loggable
 from sluicegate.policies.parsing.json_paths import parse_json_path

@@ -9,6 +9,6 @@ To follow one request, read these modules in order:
     jobs/agent_jobs.py    writes the agent's events to Kafka, and waits for the answers
     status.py             builds the response, including the message for the model
 
-`process.py` starts the service, and `mcp_tools.py` offers the jobs that workers run as MCP tools.
-`docs/reference/agent-api.md` describes the API for its users.
+`process.py` runs the service, to which `coding_agents/endpoints.py` adds the operations for hooks. `mcp_tools.py`
+offers the jobs that workers run as MCP tools. `docs/reference/agent-api.md` describes the API for its users.
 """

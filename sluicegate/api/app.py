@@ -17,7 +17,7 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import Coroutine, Mapping
+from collections.abc import Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import cache, partial
 from importlib import import_module
@@ -40,18 +40,14 @@ from sluicegate.api.jobs.backend import Backend
 from sluicegate.api.jobs.large_jobs import SlotMiddleware
 from sluicegate.api.models import JobStatus
 from sluicegate.api.openapi import build_document
-from sluicegate.api.operations import JOB_OPERATIONS, Operation, RequestContext
+from sluicegate.api.operations import Operation, RequestContext
 from sluicegate.api.problems import explain_error, to_invalid_request
 from sluicegate.api.schema_registry import SchemaCatalogue, build_registry_routes
-from sluicegate.coding_agents.claude_code.confinement import SANDBOX_OPERATION
-from sluicegate.coding_agents.claude_code.hooks import HOOK_OPERATIONS
-from sluicegate.coding_agents.common.hooks import EVENT_OPERATIONS
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.traceparent import TRACEPARENT, log_fields
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.process.problems import build_problem
 
-OPERATIONS: Final = (*JOB_OPERATIONS, *HOOK_OPERATIONS, SANDBOX_OPERATION, *EVENT_OPERATIONS)
 SMALL_BYTES_MAX: Final = 16_384
 """A larger body is parsed in a thread, because that can take long."""
 BODY_SEC_MAX: Final = 10.0
@@ -60,10 +56,10 @@ CALL_SEC_MAX: Final = 59.0
 RESOURCE_METADATA: Final = "/.well-known/oauth-protected-resource"
 
 
-def make_app(backend: Backend) -> Starlette:
+def make_app(backend: Backend, operations: Sequence[Operation]) -> Starlette:
     """Create the ASGI application. Only descriptions, schemas and `/ready`, for a load balancer, need no token."""
     callers, forwarder = Callers(backend), Forwarder(backend)
-    get_document = cache(partial(build_document, OPERATIONS))
+    get_document = cache(partial(build_document, operations))
 
     async def openapi(_: Request) -> Response:
         return JSONResponse(get_document())
@@ -90,8 +86,8 @@ def make_app(backend: Backend) -> Starlette:
         Route("/mcp", mcp),
         *[Route(RESOURCE_METADATA + suffix, mcp.describe_resource) for suffix in ("", "/mcp")],
     ]
-    for path in dict.fromkeys(operation.path for operation in OPERATIONS):
-        methods = {operation.method: operation for operation in OPERATIONS if operation.path == path}
+    for path in dict.fromkeys(operation.path for operation in operations):
+        methods = {operation.method: operation for operation in operations if operation.path == path}
         routes.append(Route(path, partial(_handle_request, callers, forwarder, methods), methods=list(methods)))
     app = Starlette(
         routes=routes,

@@ -7,6 +7,7 @@ to stop.
 from __future__ import annotations
 
 import resource
+from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from typing import Final
 
@@ -14,6 +15,7 @@ from sluicegate.admin.tokens import open_api_socket
 from sluicegate.api.app import make_app
 from sluicegate.api.instances.peers import find_own_address
 from sluicegate.api.jobs.backend import Backend
+from sluicegate.api.operations import Operation
 from sluicegate.processors.run import CONTROL_AGE_MS_MAX, RunningService, StepControl
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.ids import AGENT_POOL
@@ -38,8 +40,8 @@ def _raise_open_file_limit() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (10_240, files_max))
 
 
-def start_api(service: RunningService) -> None:
-    """Serve the agent API until asked to stop."""
+def serve_api(service: RunningService, operations: Sequence[Operation]) -> None:
+    """Serve the agent API with these operations until asked to stop."""
     settings, instance, stop = service.settings, service.instance, service.listen_for_stop()
     _raise_open_file_limit()  # each call that waits is an open connection
     codec = Codec(get_registry(settings.registry_url))
@@ -52,7 +54,8 @@ def start_api(service: RunningService) -> None:
         backend = stack.enter_context(closing(Backend(settings, instance, control, codec)))
         backend.start(find_own_address(settings, listener))
         tls = {"ssl_certfile": settings.api_tls_cert, "ssl_keyfile": settings.api_tls_key}
-        check_server = stack.enter_context(serve_in_thread(make_app(backend), listener, **UVICORN_OPTIONS, **tls))
+        app = make_app(backend, operations)
+        check_server = stack.enter_context(serve_in_thread(app, listener, **UVICORN_OPTIONS, **tls))
         stack.callback(backend.release_waiters)
         client = None
         if settings.sealing != NONE:

@@ -19,8 +19,8 @@ from sluicegate.coding_agents.common import own_gate
 from sluicegate.coding_agents.common.agent import CodingAgent
 from sluicegate.coding_agents.common.hook_script import Connection
 from sluicegate.coding_agents.common.install import get_own_file, install_hooks, remove_hooks
-from sluicegate.coding_agents.common.tools import SERVER
 from sluicegate.coding_agents.registry import NAMES, load_agents
+from sluicegate.policies.calls.coding_tools import SERVER
 from sluicegate.schemas.errors import BadInput, SluicegateError
 
 CLAUDE_CODE: Final = "claude"

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from sluicegate.coding_agents.claude_code.draft import list_claude_code_tools
-from sluicegate.coding_agents.common.tools import derive_topic, to_shared_call
+from sluicegate.coding_agents.common.tools import to_shared_call
 from sluicegate.coding_agents.registry import load_agents
+from sluicegate.policies.calls.coding_tools import derive_topic
 from sluicegate.policies.drafting.guessing import Guess
 
 

@@ -16,7 +16,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from sluicegate.coding_agents.common.tools import SERVER
+from sluicegate.policies.calls.coding_tools import SERVER
 from sluicegate.policies.calls.effects import describe_effect
 from sluicegate.policies.output.loggable import has_summary
 from sluicegate.policies.output.redaction import REDACTED

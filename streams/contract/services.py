@@ -58,7 +58,7 @@ SERVICES: Final = {
         Service("keys", "processors.run:start_keys", 7, ("agent_master",)),
         Service("projector", "processors.run:start_projector", 8),
         Service("web", "web.process:start_web", 9, ("names_key",), is_required=False),
-        Service("api", "api.process:start_api", 10, is_required=False),
+        Service("api", "coding_agents.endpoints:start_api", 10, is_required=False),
         Service("notify", "processors.run:start_notify", 11, is_required=False),
         Service(MODEL, "model_reviewer.service:start_model", 12, is_required=False),
     )

@@ -14,7 +14,7 @@ import yaml
 from sluicegate.api.status import MESSAGES
 from sluicegate.cli.main import run
 from sluicegate.coding_agents.claude_code.draft import list_claude_code_tools
-from sluicegate.coding_agents.claude_code.tools import OUTPUT_ROUTES, UNREVIEWED_TOPICS
+from sluicegate.policies.calls.coding_tools import OUTPUT_ROUTES, UNREVIEWED_TOPICS
 from tests.support.adapters.claude_code import NODE_MODULES, ScriptedModel, Step, Use, claude
 from tests.support.adapters.claude_code_project import ALLOWED, MANAGED, Project, bash, project
 from tests.support.fixtures.api import REDACTED

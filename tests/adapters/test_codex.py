@@ -16,7 +16,6 @@ from typing import Any
 
 import pytest
 
-from sluicegate.admin.trace_files import TraceReader, list_histories
 from sluicegate.api.status import MESSAGES, WITHHELD
 from sluicegate.coding_agents.claude_code.sandbox_settings import OWN_FOLDERS
 from sluicegate.coding_agents.codex import AGENT, install
@@ -26,7 +25,9 @@ from sluicegate.coding_agents.common import own_gate
 from sluicegate.coding_agents.common.agent import CallAnswer, End, FileEdit, Prompt, ResultAnswer, ToolCall, ToolResult
 from sluicegate.coding_agents.common.hook_script import BLOCKED, Connection
 from sluicegate.coding_agents.common.install import get_own_file, install_hooks, write_file
-from sluicegate.coding_agents.common.tools import MCP, to_shared_call
+from sluicegate.coding_agents.common.tools import to_shared_call
+from sluicegate.coding_agents.trace_files import TraceReader, list_histories
+from sluicegate.policies.calls.coding_tools import MCP
 from tests.support.adapters.claude_code import Step, Use
 from tests.support.adapters.coding_agents import make_home, run_agent
 from tests.support.adapters.coding_codex import CONFIG, DRIVER, SETTINGS, Responses

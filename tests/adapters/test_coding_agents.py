@@ -12,7 +12,6 @@ from pathlib import Path
 
 import pytest
 
-from sluicegate.admin.trace_files import TraceReader, list_histories
 from sluicegate.api.status import MESSAGES, WITHHELD
 from sluicegate.coding_agents.codex.install import NOISY_SHELL
 from sluicegate.coding_agents.command import main
@@ -20,6 +19,7 @@ from sluicegate.coding_agents.common.hook_script import BLOCKED, UNREVIEWED
 from sluicegate.coding_agents.common.hooks import RETRY_ADVICE
 from sluicegate.coding_agents.common.install import are_hooks_installed, get_own_file
 from sluicegate.coding_agents.registry import NAMES, load_agents
+from sluicegate.coding_agents.trace_files import TraceReader, list_histories
 from tests.support.adapters.coding_agents import run_agent
 from tests.support.adapters.hook_events import list_outcomes
 from tests.support.adapters.machine import Machine

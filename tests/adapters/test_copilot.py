@@ -13,7 +13,6 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from sluicegate.admin.trace_files import TraceReader
 from sluicegate.api.status import MESSAGES
 from sluicegate.coding_agents.command import main
 from sluicegate.coding_agents.common import hooks
@@ -25,6 +24,7 @@ from sluicegate.coding_agents.copilot import AGENT
 from sluicegate.coding_agents.copilot.events import ERROR_WARNING, build_answer, build_refusal, parse_event
 from sluicegate.coding_agents.copilot.install import build_hooks, find_problem
 from sluicegate.coding_agents.copilot.tools import TOOLS, translate_call
+from sluicegate.coding_agents.trace_files import TraceReader
 from tests.support.adapters import coding_copilot
 from tests.support.adapters.coding_agents import Model
 from tests.support.adapters.hook_events import send_event

@@ -12,7 +12,6 @@ from typing import Any
 
 import pytest
 
-from sluicegate.admin.trace_files import TraceReader, list_histories
 from sluicegate.api.status import MESSAGES
 from sluicegate.coding_agents.command import main
 from sluicegate.coding_agents.common.agent import CallAnswer, Prompt, ResultAnswer, ToolResult
@@ -21,6 +20,7 @@ from sluicegate.coding_agents.common.tools import to_own_arguments, to_shared_ca
 from sluicegate.coding_agents.gemini.events import HAS_RUN, UNSAFE_EDIT, build_answer, deny, parse_event
 from sluicegate.coding_agents.gemini.install import NO_EDITORS, add_hooks, build_hooks, find_problem, remove_hooks
 from sluicegate.coding_agents.gemini.tools import SHELL, TOOLS
+from sluicegate.coding_agents.trace_files import TraceReader, list_histories
 from tests.support.adapters.coding_agents import make_home, run_agent
 from tests.support.adapters.coding_gemini import DRIVER, SETTINGS
 from tests.support.fixtures.api import REDACTED, ApiTenant

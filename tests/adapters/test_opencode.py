@@ -12,6 +12,7 @@ from typing import Any, Final
 
 import pytest
 
+from sluicegate.admin.recorded_runs import WrongShape
 from sluicegate.api.status import MESSAGES, WITHHELD
 from sluicegate.coding_agents.command import main
 from sluicegate.coding_agents.common.agent import CallAnswer, End, Prompt, ResultAnswer, ToolCall, ToolResult
@@ -22,7 +23,6 @@ from sluicegate.coding_agents.opencode import AGENT
 from sluicegate.coding_agents.opencode.events import build_answer, name_tool, parse_event
 from sluicegate.coding_agents.opencode.tools import TOOLS
 from sluicegate.coding_agents.opencode.transcripts import read_database
-from sluicegate.coding_agents.recorded_runs import WrongShape
 from tests.support.adapters.claude_code import Step
 from tests.support.adapters.coding_agents import Model, make_home, run_agent
 from tests.support.adapters.coding_opencode import DRIVER

@@ -21,10 +21,10 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from sluicegate.admin.trace_files import TraceReader
+from sluicegate.admin.recorded_runs import RecordedCall
 from sluicegate.coding_agents.codex.install import build_handler
 from sluicegate.coding_agents.common.hook_script import Connection, render_headers, render_script
-from sluicegate.coding_agents.recorded_runs import RecordedCall
+from sluicegate.coding_agents.trace_files import TraceReader
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.keys.logins import ADMIN

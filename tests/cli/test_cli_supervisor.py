@@ -253,7 +253,7 @@ def test_nothing_that_is_imported_before_a_fork_starts_a_thread() -> None:
     """A fork has only the thread that forked it; and nothing that the first job needs is left to import."""
     code = (
         "import os, sys, sluicegate.cli.operate.preloaded\nbefore = set(sys.modules)\n"
-        "import sluicegate.cli.operate.run, sluicegate.processors.gate.step, sluicegate.api.process\n"
+        "import sluicegate.cli.operate.run, sluicegate.processors.gate.step, sluicegate.coding_agents.endpoints\n"
         "print(len(os.listdir('/proc/self/task')), len(set(sys.modules) - before))"
     )
     result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60)

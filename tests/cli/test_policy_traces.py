@@ -9,8 +9,8 @@ from typing import Any, Final
 
 import pytest
 
-from sluicegate.admin.trace_files import TraceReader
-from sluicegate.coding_agents.common.tools import derive_topic
+from sluicegate.coding_agents.trace_files import TraceReader
+from sluicegate.policies.calls.coding_tools import derive_topic
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.schemas.session import Session
 from sluicegate.testing import Gate

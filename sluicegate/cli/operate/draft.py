@@ -24,8 +24,8 @@ from sluicegate.cli.operate.agents import FolderOption
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy.loading import read_text_file
-from sluicegate.coding_agents.common.tools import SERVER
 from sluicegate.files.names import to_topic_segment
+from sluicegate.policies.calls.coding_tools import SERVER
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.text.safe_text import escape_line

@@ -11,7 +11,7 @@ from typing import Final
 
 PRELOADED_MODULES: Final = (
     "cli.main",
-    "api.process",
+    "coding_agents.endpoints",
     "processors.clickhouse.on_demand",
     "processors.oversight.process",
     "processors.desk.step",

@@ -27,7 +27,7 @@ from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.coding_agents.common import own_gate
 from sluicegate.coding_agents.common.own_gate import get_path
-from sluicegate.coding_agents.common.tools import SERVER
+from sluicegate.policies.calls.coding_tools import SERVER
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.text.formatting import format_count
@@ -194,9 +194,9 @@ def _draft(folder: Path) -> None:
 
 def _preview(out: Output) -> None:
     """Print what the policy would have asked in the agents' past sessions."""
-    from sluicegate.admin.trace_files import list_histories
     from sluicegate.cli.policy.loading import load_policy
     from sluicegate.cli.policy.traces import judge_traces
+    from sluicegate.coding_agents.trace_files import list_histories
 
     if out.as_json or not (histories := list_histories()):
         out.say("your agents have recorded no sessions on which to try the policy")

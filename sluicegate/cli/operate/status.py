@@ -24,7 +24,7 @@ from sluicegate.cli.operate.setup import find_own_url
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.coding_agents.common import own_gate
-from sluicegate.coding_agents.common.tools import SERVER
+from sluicegate.policies.calls.coding_tools import SERVER
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.text.safe_text import escape_line
 

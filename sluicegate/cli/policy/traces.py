@@ -2,7 +2,7 @@
 
     sluicegate policy impact --traces ~/.claude/projects
 
-This module prints the report. `trace_files.py` and `trace_impact.py` in `sluicegate/admin` read and judge the runs.
+This module prints the report. `coding_agents/trace_files.py` and `admin/trace_impact.py` read and judge the runs.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from sluicegate.text.formatting import format_count
 from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
-    from sluicegate.admin.trace_files import BadLine
     from sluicegate.admin.trace_impact import Score, TraceJudge, TraceReport
+    from sluicegate.coding_agents.trace_files import BadLine
     from sluicegate.policies.snapshot.compile import CompiledPolicy
     from sluicegate.policies.snapshot.load import Bundle
 
@@ -65,7 +65,7 @@ def add_default_traces(args: list[str]) -> list[str]:
 
 
 def _resolve_traces(out: Output, traces: Path) -> list[Path]:
-    from sluicegate.admin.trace_files import list_histories
+    from sluicegate.coding_agents.trace_files import list_histories
 
     if traces != AUTO or traces.exists():
         return [traces]
@@ -79,8 +79,8 @@ def judge_traces(
     out: Output, policy: CompiledPolicy, traces: Path | list[Path], server: str, agent: str, *, keeps_jobs: bool = False
 ) -> JudgedTraces:
     """Judge the runs, and print the lines that were skipped. Raises BadInput if no run can be read."""
-    from sluicegate.admin.trace_files import TraceReader
     from sluicegate.admin.trace_impact import TraceJudge
+    from sluicegate.coding_agents.trace_files import TraceReader
 
     reader = TraceReader(*(traces if isinstance(traces, list) else _resolve_traces(out, traces)))
     if agent and policy.agents and policy.get_agent(agent) is None:

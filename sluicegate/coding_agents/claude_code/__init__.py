@@ -5,7 +5,6 @@ that script before and after each tool call, and the script forwards the event t
 with the formats in `hook_models`).
 
 - `all_projects` installs the hooks for `sluicegate setup`.
-- `tools` lists Claude Code's tools, and how the output of each one reaches the model.
 - `conversations` tells the user's own words from other prompts, and finds the project of a conversation.
 - `draft` describes the tools for `sluicegate policy draft --claude-code`.
 - `transcripts` reads past conversations for `sluicegate policy impact --traces`.

@@ -26,7 +26,8 @@ from sluicegate.coding_agents.claude_code.sandbox_settings import ALWAYS_CONFINE
 from sluicegate.coding_agents.common.agent import CallAnswer
 from sluicegate.coding_agents.common.hook_models import CommonOptions
 from sluicegate.coding_agents.common.hooks import NOT_ACCEPTED, HookCall, decide_call, parse_options, report_failure
-from sluicegate.coding_agents.common.tools import LEAVES_SANDBOX, asks_to_leave_sandbox, derive_topic
+from sluicegate.coding_agents.common.tools import LEAVES_SANDBOX, asks_to_leave_sandbox
+from sluicegate.policies.calls.coding_tools import derive_topic
 from sluicegate.policies.calls.effects import ROUTINE_TAGS
 from sluicegate.policies.calls.knowledge import load_shipped_documents
 from sluicegate.policies.rules.evaluate import Subject

@@ -7,7 +7,7 @@ from html import unescape
 from pathlib import PurePosixPath
 from typing import Final, NamedTuple
 
-from sluicegate.coding_agents.common.tools import MCP
+from sluicegate.policies.calls.coding_tools import MCP
 
 _NOTIFICATION: Final = re.compile(r"(?m)^\s*<task-notification>")
 _NOTIFICATION_HEAD: Final = re.compile(

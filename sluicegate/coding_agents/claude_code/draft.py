@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from sluicegate.coding_agents.common.tools import SERVER
 from sluicegate.files.names import tool_topic
+from sluicegate.policies.calls.coding_tools import SERVER
 from sluicegate.policies.drafting.guessing import (
     EVERYDAY_TAGS,
     REASON_RUNS_COMMAND,

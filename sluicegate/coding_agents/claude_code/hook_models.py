@@ -11,7 +11,7 @@ from pydantic.alias_generators import to_camel
 from sluicegate.api.models import Id, Model
 from sluicegate.coding_agents.common.agent import parse_structured
 from sluicegate.coding_agents.common.hook_models import CommonOptions
-from sluicegate.coding_agents.common.tools import MCP, derive_topic
+from sluicegate.policies.calls.coding_tools import MCP, derive_topic
 from sluicegate.policies.output.redaction import REDACTED
 
 Name = Annotated[str, Field(pattern=r"^[!-~]{1,99}$")]

@@ -49,7 +49,6 @@ from sluicegate.coding_agents.claude_code.hook_models import (
     normalize_edit,
 )
 from sluicegate.coding_agents.claude_code.hook_script import MOD_NOT_RUNNING
-from sluicegate.coding_agents.claude_code.tools import UNREVIEWED_TOPICS
 from sluicegate.coding_agents.claude_code.turns import Turns
 from sluicegate.coding_agents.common.hook_script import UNREVIEWED
 from sluicegate.coding_agents.common.hooks import (
@@ -68,7 +67,8 @@ from sluicegate.coding_agents.common.hooks import (
     report,
     report_failure,
 )
-from sluicegate.coding_agents.common.tools import MCP, UNREVIEWED_TAG
+from sluicegate.coding_agents.common.tools import UNREVIEWED_TAG
+from sluicegate.policies.calls.coding_tools import MCP, UNREVIEWED_TOPICS
 from sluicegate.policies.output.loggable import LoggableValue, make_loggable, restore
 from sluicegate.policies.output.review import Review
 from sluicegate.policies.snapshot.subject import build_subject

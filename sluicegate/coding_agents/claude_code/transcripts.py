@@ -6,8 +6,8 @@ import os
 from pathlib import Path
 from typing import Any, Final
 
+from sluicegate.admin.recorded_runs import RecordedCall, RecordedRun, expect_type, parse_time_ms
 from sluicegate.coding_agents.claude_code.conversations import find_project_folder, is_users_text
-from sluicegate.coding_agents.recorded_runs import RecordedCall, RecordedRun, expect_type, parse_time_ms
 
 _REJECTION: Final = "want to proceed with this tool use"
 

@@ -11,7 +11,8 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-from sluicegate.coding_agents.common.tools import MCP, SharedCall, Tool, convert_patch
+from sluicegate.coding_agents.common.tools import SharedCall, Tool, convert_patch
+from sluicegate.policies.calls.coding_tools import MCP
 
 UNHOOKED: Final = frozenset({"exec", "wait", "write_stdin", "tool_search", "web_search"})
 """The tools for which Codex runs no hook. It does run hooks for each tool that a script of `exec` calls."""

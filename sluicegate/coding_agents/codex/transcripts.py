@@ -14,10 +14,11 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote
 
+from sluicegate.admin.recorded_runs import RecordedCall, RecordedRun, expect_type, parse_time_ms
 from sluicegate.coding_agents.codex.install import find_home
 from sluicegate.coding_agents.codex.tools import TOOLS, UNHOOKED, choose_name, name_tool
-from sluicegate.coding_agents.common.tools import MCP, to_shared_call
-from sluicegate.coding_agents.recorded_runs import RecordedCall, RecordedRun, expect_type, parse_time_ms
+from sluicegate.coding_agents.common.tools import to_shared_call
+from sluicegate.policies.calls.coding_tools import MCP
 
 _SHELL_TOOLS: Final = ("exec_command", "shell_command", "shell")
 """The last two are those of older versions."""

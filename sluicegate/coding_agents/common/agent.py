@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
+from sluicegate.admin.recorded_runs import RecordedRun
 from sluicegate.coding_agents.common.tools import Tool
-from sluicegate.coding_agents.recorded_runs import RecordedRun
 from sluicegate.schemas.errors import BadPayload
 
 

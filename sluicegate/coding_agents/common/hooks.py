@@ -41,16 +41,10 @@ from sluicegate.coding_agents.common.agent import (
 )
 from sluicegate.coding_agents.common.hook_models import AgentAnswer, AgentEvent, CommonOptions, EventOptions
 from sluicegate.coding_agents.common.hook_script import PATH, UNREVIEWED
-from sluicegate.coding_agents.common.tools import (
-    MCP,
-    SERVER,
-    asks_to_leave_sandbox,
-    derive_topic,
-    to_own_arguments,
-    to_shared_call,
-)
+from sluicegate.coding_agents.common.tools import asks_to_leave_sandbox, to_own_arguments, to_shared_call
 from sluicegate.coding_agents.registry import load_agents
 from sluicegate.files.names import tool_topic
+from sluicegate.policies.calls.coding_tools import MCP, SERVER, derive_topic
 from sluicegate.policies.output.loggable import LoggableValue
 from sluicegate.schemas.constraints import LEAVING_TAG, find_unenforced
 from sluicegate.schemas.session import Session

@@ -18,12 +18,9 @@ import shlex
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-from sluicegate.files.names import tool_topic
+from sluicegate.policies.calls.coding_tools import MCP
 from sluicegate.policies.calls.patches import parse_patch
 
-SERVER: Final = "claude"
-"""The middle part of the topics of the shared tools."""
-MCP: Final = "mcp__"
 UNREVIEWED_TAG: Final = "unreviewed_output"
 """The risk tag of a call whose output can reach the model without passing a hook, such as a subagent's background task.
 Drafted rules allow `Bash` and `Monitor` only with the tags that they list, so such a call waits."""
@@ -86,15 +83,6 @@ class Tool(NamedTuple):
 def escape_tilde(path: str) -> str:
     """Spell the path of a tool for which `~` is an ordinary name. The gate would take it for the home folder."""
     return f"./{path}" if path.startswith("~") else path
-
-
-def derive_topic(tool_name: str, server: str = SERVER) -> str:
-    """Return the topic of a tool: `mcp__files__read` is `job.files.read`, and any other name belongs to ``server``."""
-    if not tool_name.startswith(MCP):
-        return tool_topic(server, tool_name)
-    mcp_server, _, tool = tool_name.removeprefix(MCP).partition("__")
-    # An MCP server must not be able to pick a name that matches the rules for the shared tools.
-    return tool_topic("mcp_claude" if mcp_server.lower() == SERVER else mcp_server, tool)
 
 
 def asks_to_leave_sandbox(tool_name: str, arguments: Any) -> bool:

@@ -13,7 +13,8 @@ import re
 from functools import partial
 from typing import Any, Final
 
-from sluicegate.coding_agents.common.tools import MCP, SharedCall, Tool, convert_patch, escape_tilde, to_shared_call
+from sluicegate.coding_agents.common.tools import SharedCall, Tool, convert_patch, escape_tilde, to_shared_call
+from sluicegate.policies.calls.coding_tools import MCP
 
 NAME: Final = "copilot"
 _NAME_LENGTH_MAX: Final = 64

@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+from sluicegate.admin.recorded_runs import RecordedCall, RecordedRun, expect_type, parse_time_ms
 from sluicegate.coding_agents.copilot.events import is_users_text
 from sluicegate.coding_agents.copilot.install import find_home
 from sluicegate.coding_agents.copilot.tools import has_command_failed, translate_call
-from sluicegate.coding_agents.recorded_runs import RecordedCall, RecordedRun, expect_type, parse_time_ms
 
 
 def find_history() -> Path:

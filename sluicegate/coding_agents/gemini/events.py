@@ -10,6 +10,7 @@ import json
 import re
 from typing import Any, Final
 
+from sluicegate.admin.recorded_runs import expect_type
 from sluicegate.coding_agents.common.agent import (
     CallAnswer,
     End,
@@ -28,7 +29,6 @@ from sluicegate.coding_agents.gemini.tools import (
     name_tool,
     pin_path,
 )
-from sluicegate.coding_agents.recorded_runs import expect_type
 
 HAS_RUN: Final = "This call has run. This is its reviewed output, although it is shown as an error."
 UNSAFE_EDIT: Final = "This call has not run: a reviewer has removed an argument or changed the folder. Tell the user."

@@ -14,7 +14,8 @@ import re
 from functools import partial
 from typing import Any, Final
 
-from sluicegate.coding_agents.common.tools import MCP, SharedCall, Tool, to_shared_call
+from sluicegate.coding_agents.common.tools import SharedCall, Tool, to_shared_call
+from sluicegate.policies.calls.coding_tools import MCP
 
 NAME: Final = "gemini"
 SHELL: Final = "run_shell_command"

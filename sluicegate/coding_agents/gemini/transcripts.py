@@ -11,11 +11,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from sluicegate.admin.recorded_runs import RecordedCall, RecordedRun, expect_type, parse_time_ms
 from sluicegate.coding_agents.common.tools import to_shared_call
 from sluicegate.coding_agents.gemini.events import find_users_words
 from sluicegate.coding_agents.gemini.install import find_config_folder
 from sluicegate.coding_agents.gemini.tools import NAME, TOOLS, find_cwd, has_command_failed, name_tool
-from sluicegate.coding_agents.recorded_runs import RecordedCall, RecordedRun, expect_type, parse_time_ms
 
 _MCP_TITLE: Final = re.compile(r"(?P<tool>\S+) \((?P<server>.+) MCP Server\)")
 _REJECTION: Final = "User denied execution"

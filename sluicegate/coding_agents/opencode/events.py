@@ -19,6 +19,7 @@ import re
 from collections.abc import Sequence
 from typing import Any
 
+from sluicegate.admin.recorded_runs import expect_type
 from sluicegate.coding_agents.common.agent import (
     CallAnswer,
     End,
@@ -29,9 +30,8 @@ from sluicegate.coding_agents.common.agent import (
     ToolResult,
     parse_structured,
 )
-from sluicegate.coding_agents.common.tools import MCP
 from sluicegate.coding_agents.opencode.tools import TOOLS, find_cwd, resolve_path
-from sluicegate.coding_agents.recorded_runs import expect_type
+from sluicegate.policies.calls.coding_tools import MCP
 
 
 def name_tool(tool: str, registered: Sequence[str], servers: Sequence[str]) -> str:

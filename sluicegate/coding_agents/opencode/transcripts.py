@@ -14,10 +14,10 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
+from sluicegate.admin.recorded_runs import RecordedCall, RecordedRun, WrongShape
 from sluicegate.coding_agents.common.tools import to_shared_call
 from sluicegate.coding_agents.opencode.events import is_users_text, name_tool
 from sluicegate.coding_agents.opencode.tools import NAME, TOOLS, find_cwd
-from sluicegate.coding_agents.recorded_runs import RecordedCall, RecordedRun, WrongShape
 
 DATABASE: Final = "opencode.db"
 _REJECTION: Final = "The user rejected permission"

@@ -17,10 +17,10 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from sluicegate.admin.recorded_runs import RecordedCall, RecordedRun
 from sluicegate.clients.jobs.intents import shorten_request
-from sluicegate.coding_agents.common.tools import derive_topic
-from sluicegate.coding_agents.recorded_runs import RecordedCall, RecordedRun
 from sluicegate.policies.authoring.edits import edit_documents
+from sluicegate.policies.calls.coding_tools import derive_topic
 from sluicegate.policies.snapshot.load import parse_documents
 from sluicegate.processors.reports.opinions import REQUIRED_TOPICS, suggest_from_log
 from sluicegate.schemas.events import ApprovalRequest, Decision, Grant, Output, Started, Verdict

@@ -19,10 +19,10 @@ from typing import Final
 
 from sluicegate.admin.draft_folder import write_draft
 from sluicegate.admin.policy_folder import get_built_in_folder
-from sluicegate.admin.trace_files import TraceReader
+from sluicegate.admin.recorded_runs import RecordedCall, RecordedRun
 from sluicegate.admin.trace_impact import TraceJudge
 from sluicegate.coding_agents.claude_code.draft import list_claude_code_tools
-from sluicegate.coding_agents.recorded_runs import RecordedCall, RecordedRun
+from sluicegate.coding_agents.trace_files import TraceReader
 from sluicegate.policies.calls.knowledge import load_shipped_documents
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder

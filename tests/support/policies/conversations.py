@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any
 
 from sluicegate.admin.draft_folder import write_draft
+from sluicegate.admin.recorded_runs import RecordedCall, RecordedRun
 from sluicegate.admin.trace_impact import TraceJudge
 from sluicegate.coding_agents.claude_code.draft import list_claude_code_tools
-from sluicegate.coding_agents.recorded_runs import RecordedCall, RecordedRun
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 

@@ -1,11 +1,20 @@
-"""Claude Code's tools, and how the output of each one reaches the model. Pure."""
+"""The tools of coding agents as a policy sees them: their job topics, and whose output can be reviewed. Pure.
+
+All coding agents share one set of tools, which have the names of Claude Code's. An MCP server has its own topics:
+
+    >>> derive_topic("mcp__files__read")
+    'job.files.read'
+"""
 
 from __future__ import annotations
 
 from typing import Final, Literal
 
-from sluicegate.coding_agents.common.tools import SERVER
 from sluicegate.files.names import tool_topic
+
+SERVER: Final = "claude"
+"""The middle part of the topics of the shared tools."""
+MCP: Final = "mcp__"
 
 Route = Literal["result", "background", "notification", "no hook", "not measured"]
 """How the output of a tool travels to the model:
@@ -35,3 +44,12 @@ UNREVIEWED_TOPICS: Final = frozenset(
     tool_topic(SERVER, name) for name, route in OUTPUT_ROUTES.items() if route not in ("result", "background")
 )
 """The tools whose output cannot be reviewed as the output of their job. No draft allows them."""
+
+
+def derive_topic(tool_name: str, server: str = SERVER) -> str:
+    """Return the topic of a tool: `mcp__files__read` is `job.files.read`, and any other name belongs to ``server``."""
+    if not tool_name.startswith(MCP):
+        return tool_topic(server, tool_name)
+    mcp_server, _, tool = tool_name.removeprefix(MCP).partition("__")
+    # An MCP server must not be able to pick a name that matches the rules for the shared tools.
+    return tool_topic("mcp_claude" if mcp_server.lower() == SERVER else mcp_server, tool)

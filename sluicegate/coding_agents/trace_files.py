@@ -18,10 +18,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from sluicegate.admin.recorded_runs import RecordedCall, RecordedRun, WrongShape, expect_type
 from sluicegate.coding_agents.claude_code.transcripts import Transcript as ClaudeTranscript
 from sluicegate.coding_agents.claude_code.transcripts import find_history
 from sluicegate.coding_agents.common.agent import Transcript
-from sluicegate.coding_agents.recorded_runs import RecordedCall, RecordedRun, WrongShape, expect_type
 from sluicegate.coding_agents.registry import load_agents
 from sluicegate.schemas.errors import BadInput
 
