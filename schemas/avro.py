@@ -65,7 +65,7 @@ def _to_avro_type(kind: Any, seen: set[str]) -> Any:
 
 
 def _to_avro_field(field: msgspec.structs.FieldInfo, seen: set[str]) -> dict[str, Any]:
-    avro_field = {"name": field.encode_name, "type": _to_avro_type(field.type, seen), "doc": _get_doc(field.type)}
+    avro_field = {"name": field.name, "type": _to_avro_type(field.type, seen), "doc": _get_doc(field.type)}
     if field.default_factory is not msgspec.NODEFAULT:
         return avro_field | {"default": field.default_factory()}
     return avro_field if field.required else avro_field | {"default": field.default}

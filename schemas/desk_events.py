@@ -6,8 +6,6 @@ comparisons with the jobs of other agents, and notifications.
 
 from typing import Annotated
 
-import msgspec
-
 from sluicegate.schemas.records import (
     WORDING,
     AgentId,
@@ -55,7 +53,7 @@ class Handling(Event, kw_only=True):
     handling_id: Annotated[str, "id, chosen by the writer"]
     request_id: RequestId
     desk: DeskName
-    action: HandlingAction = msgspec.field(name="word")
+    action: HandlingAction
     to: Annotated[str | None, "for hand_over: a person; for move: a queue"] = None
     note: Annotated[str | None, "a note for the next reader, the question, or the recommendation"] = None
     until_ms: Annotated[int | None, "for snooze and extend: until when, ms since the epoch"] = None
@@ -69,7 +67,7 @@ class Handled(Journal, kw_only=True):
     request_id: RequestId
     job_id: JobId
     handling_id: Annotated[str, "id of the `Handling` event"]
-    action: HandlingAction = msgspec.field(name="word")
+    action: HandlingAction
     by: Annotated[str, "verified key id of the person"]
     to: Annotated[str | None, "the person or the queue that has it now"] = None
     note: Annotated[str | None, "their words"] = None
@@ -84,7 +82,7 @@ class Duty(Event, kw_only=True):
 
     duty_id: Annotated[str, "id, chosen by the writer"]
     desk: DeskName
-    action: DutyAction = msgspec.field(name="word")
+    action: DutyAction
     person: Person
     to: StandIn | None = None
     queues: DutyQueues = []
@@ -96,7 +94,7 @@ class DutyChanged(Journal, kw_only=True):
     """The desk accepted a change of duty."""
 
     duty_id: Annotated[str, "id of the `Duty` event; empty if the desk itself took the person off duty"]
-    action: DutyAction = msgspec.field(name="word")
+    action: DutyAction
     person: Person
     by: Annotated[str | None, "key id of the person who asked; null if the desk did it"] = None
     to: StandIn | None = None
@@ -289,7 +287,7 @@ class Notice(Event, kw_only=True):
     notice_id: Annotated[str, "id, the same for all stages of one notification"]
     channel: Annotated[str, "name of the channel"]
     subject: Annotated[str, "what it is about, one word"]
-    status: NoticeStatus = msgspec.field(name="word")
+    status: NoticeStatus
     attempt: Attempt
     cause: Annotated[Cause, "the event that it is about"]
     request_id: RequestId | None = None

@@ -115,7 +115,7 @@ class Score(msgspec.Struct, kw_only=True):
     terms_digest: Annotated[str, "for a model: hash of its entry in the policy, to which the score belongs"] = ""
     fingerprint: Fingerprint = ""
     sign_off_id: Annotated[str | None, "for a model: the request for its sign-off, open or approved"] = None
-    reviewer_ids: Annotated[str, "for a queue: who decided the probes that are counted, as a JSON list"] = "[]"
+    reviewer_ids: Annotated[list[str], "for a queue: who decided the probes that are counted, sorted"] = []
 
 
 class ScoresRecorded(Journal, kw_only=True):

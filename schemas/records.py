@@ -198,10 +198,7 @@ class Sealed(msgspec.Struct, kw_only=True):
     algorithm: Annotated[str, "`none` or the name of an AEAD cipher"]
     key_id: Annotated[str, "id of the key in the key store; empty for `none`"]
     nonce: Annotated[bytes, "nonce of the cipher; empty for `none`"]
-    # Called `bytes` in the schema. In the class, that name would hide the built-in type.
-    content: Annotated[bytes, "the encrypted content: 16 bytes of salt, then the exact bytes submitted"] = (
-        msgspec.field(name="bytes")
-    )
+    content: Annotated[bytes, "the encrypted content: 16 bytes of salt, then the exact bytes submitted"]
 
 
 Payload = Annotated[Sealed, "arguments of the call as JSON, encrypted"]
@@ -273,7 +270,7 @@ class SameAction(msgspec.Struct, kw_only=True):
 
     job_id: JobId
     agent_id: AgentId
-    word: SameActionState
+    state: SameActionState
     at_ms: Annotated[int, "when it was submitted or ended, ms since the epoch"]
 
 
@@ -301,7 +298,7 @@ class Threshold(msgspec.Struct, kw_only=True):
     rule: Annotated[str, "id of the rule"]
     approve: Annotated[int, "how many people must approve"] = 1
     deny: Annotated[int, "how many people must deny to end it"] = 1
-    groups: Annotated[str, "queues and roles whose members count, separated by commas; empty: all reviewers"] = ""
+    groups: Annotated[list[str], "queues and roles whose members count; empty: all reviewers"] = []
 
 
 class Permit(msgspec.Struct, kw_only=True):

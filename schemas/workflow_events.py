@@ -2,8 +2,6 @@
 
 from typing import Annotated
 
-import msgspec
-
 from sluicegate.schemas.records import (
     AgentId,
     Attempt,
@@ -47,7 +45,7 @@ class RunCommand(Event, kw_only=True):
 
     run_id: RunId
     command_id: CommandId
-    action: RunAction = msgspec.field(name="word")
+    action: RunAction
     step: Annotated[str | None, "for retry: the step to continue from"] = None
     reason: Annotated[str | None, "why, in an operator's words; an agent's are in its context"] = None
     context: Context | None = None
@@ -74,7 +72,7 @@ class StepChanged(Journal, kw_only=True):
     run_id: RunId
     workflow: Workflow
     step: Annotated[str, "name of the step; empty for the whole run"]
-    word: StepEventKind
+    change: StepEventKind
     attempt: Attempt
     job_id: JobId | None = None
     request_id: RequestId | None = None
@@ -87,7 +85,7 @@ class RunChanged(Journal, kw_only=True):
 
     run_id: RunId
     workflow: Workflow
-    action: RunAction = msgspec.field(name="word")
+    action: RunAction
     by: Annotated[str, "verified key id of who did it"]
     step: Annotated[str | None, "for retry: the step that it continues from"] = None
     reason: Reason | None = None

@@ -30,7 +30,7 @@ def _start(demo: DemoRunner, runs: Runs, run_id: str, order_id: str, total_usd: 
     amount = demo.decrypt(demo.expect(Trigger, run_id=run_id).payload)["order"]["total_usd"]
     demo.screen.say("Agent", f'{run.agent_id} starts the workflow "{run.workflow}" for an order of {amount} USD')
     _show_step(demo, run_id, "assess")
-    weighed = demo.expect(StepChanged, run_id=run_id, step="weigh", word="completed")
+    weighed = demo.expect(StepChanged, run_id=run_id, step="weigh", change="completed")
     demo.screen.say("Workflow", f'step "{weighed.step}" takes the branch "{weighed.branch}"')
 
 
@@ -60,11 +60,11 @@ def large_refund(demo: DemoRunner) -> None:
     """The workflow and the gate's own rule both want an approval. The person is asked once, for both."""
     with Runs(demo.settings, "supporter") as runs:
         _start(demo, runs, "refund-1400", "o-7202", 1400)
-        asked = demo.expect(StepChanged, run_id="refund-1400", step="second-opinion", word="requested")
+        asked = demo.expect(StepChanged, run_id="refund-1400", step="second-opinion", change="requested")
         demo.screen.say("Workflow", f'step "{asked.step}" requires an approval of the payment')
         _show_step(demo, "refund-1400", "pay")
         request = demo.expect(ApprovalRequest, job_id="refund-1400/pay/1")
         require(len(request.rules) >= 2, "one request covers the workflow's approval and the gate's own rule")
         demo.approve("mei", "refund-1400/pay/1", "the parcel was lost")
-        demo.expect(StepChanged, run_id="refund-1400", step="second-opinion", word="approved")
+        demo.expect(StepChanged, run_id="refund-1400", step="second-opinion", change="approved")
         _show_end(demo, runs, "refund-1400")

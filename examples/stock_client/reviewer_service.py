@@ -100,7 +100,7 @@ class Service:
     def decrypt(self, envelope: Any, request_id: str) -> Any:
         """Ask the key service for the key of an envelope, and return the JSON in it."""
         if envelope["algorithm"] == "none":
-            return json.loads(envelope["bytes"][16:])
+            return json.loads(envelope["content"][16:])
         fields = {"tenant": self._args.tenant, "key_id": envelope["key_id"], "request_id": request_id}
         once = {"issued_at_ms": now_ms(), "nonce": secrets.token_hex(16), "records_looks": True}
         question = json.dumps(fields | once).encode()
@@ -113,7 +113,7 @@ class Service:
             key = base64.b64decode(json.load(response)["key"])
         cipher = AESGCM(hmac.digest(key, frame("sluicegate.seal.key.v1"), "sha256"))
         associated = frame("sluicegate.seal.v1", "AES-256-GCM", envelope["key_id"])
-        return json.loads(cipher.decrypt(envelope["nonce"], envelope["bytes"], associated)[16:])
+        return json.loads(cipher.decrypt(envelope["nonce"], envelope["content"], associated)[16:])
 
     def send(self, name: str, record_id: str, event: dict[str, Any]) -> tuple[str, Any]:
         """Sign and write an event, and return the desk's answer as (name, fields)."""
@@ -144,7 +144,7 @@ def decide(service: Service, args: argparse.Namespace) -> tuple[str, Any]:
     """Show the request, and send the person's verdict. Returns the desk's last answer."""
     request, look_id, verdict_id = service.find_request(args.request), secrets.token_hex(16), secrets.token_hex(16)
     about = {"request_id": args.request, "desk": request["desk"]}
-    name, answer = service.send("Handling", look_id, about | {"handling_id": look_id, "word": "look", "whole": True})
+    name, answer = service.send("Handling", look_id, about | {"handling_id": look_id, "action": "look", "whole": True})
     if name == "Refused":
         return name, answer
     parts = ("payload", "context", "session")  # the session has what the user asked for

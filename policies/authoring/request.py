@@ -88,9 +88,9 @@ def _describe_approvers(rules: Iterable[RuleRef], settings: RequestSettings) -> 
             f"{threshold.approve} of {_format_groups(threshold.groups, settings.queue)}" for threshold in thresholds
         ]
         if not texts:  # a rule without thresholds needs one person
-            texts = [f"1 of {_format_groups('', settings.queue)}"]
+            texts = [f"1 of {_format_groups([], settings.queue)}"]
         yield f"`{rule.layer}/{rule.id}`: {' or '.join(texts)}"
 
 
-def _format_groups(groups: str, queue: str) -> str:
-    return " or ".join(f"`{group}`" for group in groups.split(",")) if groups else f"the members of `{queue}`"
+def _format_groups(groups: list[str], queue: str) -> str:
+    return " or ".join(f"`{group}`" for group in groups) if groups else f"the members of `{queue}`"

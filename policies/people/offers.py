@@ -14,7 +14,7 @@ from collections.abc import Hashable, Iterable, Mapping, Sequence
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
-from msgspec.structs import astuple
+from msgspec import msgpack
 
 from sluicegate.policies.people.thresholds import CountedVerdict, Thresholds
 from sluicegate.schemas.records import RiskTier, RuleRef, Threshold, VerdictKind
@@ -185,5 +185,5 @@ def _make_cache_key(offer: Offer) -> Hashable:
     """Return a cache key of everything that `can_decide` reads from a request without votes."""
     base_key = offer.agent_owner, offer.on_behalf_of, tuple(offer.queues), tuple(offer.rules)
     if offer.excluded or offer.approved_by or offer.thresholds:
-        return base_key, (*offer.excluded, *offer.approved_by), *map(astuple, offer.thresholds)
+        return base_key, (*offer.excluded, *offer.approved_by), msgpack.encode(offer.thresholds)
     return base_key

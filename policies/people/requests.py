@@ -59,11 +59,11 @@ _RuleKey = tuple[str, str, str]
 
 
 class Quorum(msgspec.Struct, frozen=True):
-    """One way to satisfy a rule: how many approvals or denials, from which queues and roles (comma-separated)."""
+    """One way to satisfy a rule: how many approvals or denials, from which queues and roles."""
 
     approve: int = 1
     deny: int = 1
-    groups: str = ""
+    groups: tuple[str, ...] = ()
 
 
 class RuleSettings(msgspec.Struct, frozen=True):
@@ -94,9 +94,9 @@ class RuleSettings(msgspec.Struct, frozen=True):
         ``queue`` is the request's queue. Pass None if people from outside that queue may decide too. A rule with a
         `route` then gets a quorum that only the people of that route can meet.
         """
-        if self.any_of or self.route in (None, queue):
+        if self.any_of or self.route is None or self.route == queue:
             return self.any_of
-        return (Quorum(groups=self.route or ""),)
+        return (Quorum(groups=(self.route,)),)
 
 
 class RequestSettings(msgspec.Struct, frozen=True):
@@ -206,7 +206,9 @@ class RequestPolicy:
         # If one rule names people outside the queue, the rule that chose the queue needs an explicit quorum too.
         # Otherwise an approval by one of those people would satisfy both rules.
         names_outsiders = any(
-            quorum.groups not in ("", queue) for _, settings in rule_settings for quorum in settings.get_quorums(queue)
+            quorum.groups not in ((), (queue,))
+            for _, settings in rule_settings
+            for quorum in settings.get_quorums(queue)
         )
         return RequestSettings(
             queue=queue,
@@ -215,7 +217,7 @@ class RequestPolicy:
             timeout_sec=min(timeouts, default=None),
             thresholds=[
                 Threshold(
-                    layer=rule.layer, rule=rule.id, approve=quorum.approve, deny=quorum.deny, groups=quorum.groups
+                    layer=rule.layer, rule=rule.id, approve=quorum.approve, deny=quorum.deny, groups=list(quorum.groups)
                 )
                 for rule, settings in rule_settings
                 for quorum in settings.get_quorums(None if names_outsiders else queue)
@@ -316,13 +318,13 @@ def check_permit(chosen: Permit, maximum: Permit) -> str | None:
 
 def _settings_from_rule(rule: Rule) -> RuleSettings:
     any_of: tuple[Quorum, ...] = ()
+    route = (rule.route,) if rule.route else ()
     if rule.thresholds is not None:
         any_of = tuple(
-            Quorum(threshold.approve, threshold.deny, ",".join(threshold.groups or ()) or (rule.route or ""))
-            for threshold in rule.thresholds
+            Quorum(threshold.approve, threshold.deny, tuple(threshold.groups or route)) for threshold in rule.thresholds
         )
     elif rule.approvals is not None:
-        any_of = (Quorum(approve=rule.approvals, groups=rule.route or ""),)
+        any_of = (Quorum(approve=rule.approvals, groups=route),)
     permit = rule.permit
     permit_limits = None
     if permit:

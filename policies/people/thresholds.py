@@ -33,7 +33,7 @@ class CountedVerdict(msgspec.Struct, frozen=True):
 
 def list_named_groups(thresholds: Iterable[Threshold]) -> list[str]:
     """Return the queues and roles whose people a request asks for by name, sorted. An escalation adds none."""
-    return sorted({group for threshold in thresholds for group in threshold.groups.split(",") if group})
+    return sorted({group for threshold in thresholds for group in threshold.groups})
 
 
 class Thresholds:
@@ -80,10 +80,10 @@ class Thresholds:
             self._count(threshold.groups, votes, "deny") >= threshold.deny for threshold in alternatives
         )
 
-    def _count(self, groups: str, votes: Iterable[CountedVerdict], verdict: VerdictKind) -> int:
+    def _count(self, groups: list[str], votes: Iterable[CountedVerdict], verdict: VerdictKind) -> int:
         """Count the different people in these groups who gave this verdict. Without groups, everybody counts."""
         voters = (vote.member for vote in votes if vote.verdict == verdict)
         return len({voter for voter in voters if not groups or self._is_in_groups(voter, groups)})
 
-    def _is_in_groups(self, person: str, groups: str) -> bool:
-        return any(self._terms.is_in_group(person, group) for group in groups.split(","))
+    def _is_in_groups(self, person: str, groups: list[str]) -> bool:
+        return any(self._terms.is_in_group(person, group) for group in groups)

@@ -8,7 +8,7 @@ The table of an event class is derived from its Avro schema, so a new field beco
 Topic, partition and offset identify each row. Encrypted content is never stored in ClickHouse. The columns and the JSON
 body keep only its algorithm, key id and size:
 
-    >>> strip_ciphertext({"payload": {"algorithm": "aes", "key_id": "k1", "nonce": b"...", "bytes": b"secret"}})
+    >>> strip_ciphertext({"payload": {"algorithm": "aes", "key_id": "k1", "nonce": b"...", "content": b"secret"}})
     {'payload': {'algorithm': 'aes', 'key_id': 'k1', 'size_bytes': 6}}
 """
 
@@ -157,8 +157,8 @@ def strip_ciphertext(value: Any) -> Any:
     """Prepare an event for storage: reduce envelopes to algorithm, key id and size, and turn other bytes into text."""
     if isinstance(value, dict):
         # The headers in a dead letter can have the same names, but their values are all bytes.
-        if "nonce" in value and "bytes" in value and "key_id" in value and isinstance(value.get("algorithm"), str):
-            return {"algorithm": value["algorithm"], "key_id": value["key_id"], "size_bytes": len(value["bytes"])}
+        if "nonce" in value and "content" in value and "key_id" in value and isinstance(value.get("algorithm"), str):
+            return {"algorithm": value["algorithm"], "key_id": value["key_id"], "size_bytes": len(value["content"])}
         return {key: inner if type(inner) in _SCALARS else strip_ciphertext(inner) for key, inner in value.items()}
     if isinstance(value, list):
         return [strip_ciphertext(inner) for inner in value]
@@ -168,7 +168,7 @@ def strip_ciphertext(value: Any) -> Any:
 def from_stored_body(name: str, body: str) -> Event:
     """The event that was stored as this JSON, with empty bytes in its envelopes. Raises msgspec.ValidationError."""
     cls = EVENT_TYPES[name]
-    bytes_fields = {field.encode_name for field in msgspec.structs.fields(cls) if get_args(field.type)[:1] == (bytes,)}
+    bytes_fields = {field.name for field in msgspec.structs.fields(cls) if get_args(field.type)[:1] == (bytes,)}
     fields = {
         key: value.encode() if key in bytes_fields else _restore_envelope(value)
         for key, value in json.loads(body).items()
@@ -181,7 +181,7 @@ def _restore_envelope(value: Any) -> Any:
     if isinstance(value, list):
         return [_restore_envelope(item) for item in value]
     if isinstance(value, dict) and value.keys() == {"algorithm", "key_id", "size_bytes"}:
-        return {"algorithm": value["algorithm"], "key_id": value["key_id"], "nonce": b"", "bytes": b""}
+        return {"algorithm": value["algorithm"], "key_id": value["key_id"], "nonce": b"", "content": b""}
     if isinstance(value, dict):
         return {key: _restore_envelope(inner) for key, inner in value.items()}
     return value
@@ -280,12 +280,17 @@ def _build_array_columns(
     columns: list[Column] = []
     for field in items["fields"]:
         kind, nullable = _resolve_type(field["type"], named_types)
+        is_list = isinstance(kind, dict) and kind["type"] == "array" and not nullable
+        if is_list:
+            kind, nullable = _resolve_type(kind["items"], named_types)
         if isinstance(kind, dict) and kind["type"] != "enum":
             raise TypeError(
                 f"field `{name}.{field['name']}` has more levels than a table can show; flatten the event class"
             )
         scalar_type = "String" if isinstance(kind, dict) else _PRIMITIVES[kind]
         array_type = f"Array(Nullable({scalar_type}))" if nullable else f"Array({scalar_type})"
+        if is_list:
+            array_type = f"Array({array_type})"
         columns.append(
             Column(f"{name}.{field['name']}", array_type, field["doc"], _make_array_reader(read, field["name"]))
         )

@@ -38,8 +38,8 @@ _TIMELINE_COLUMNS: Final = """
         e.type = 'AuditDrawn', if(JSONExtractBool(e.body, 'drawn'), 'drawn', 'not drawn'),
         e.type = 'Finding', JSONExtractString(e.body, 'finding'),
         e.type = 'LevelChanged', JSONExtractString(e.body, 'change'),
-        e.type IN ('Handling', 'Handled'), JSONExtractString(e.body, 'word'),
-        e.type = 'StepChanged', concat(JSONExtractString(e.body, 'step'), ' ', JSONExtractString(e.body, 'word')),
+        e.type IN ('Handling', 'Handled'), JSONExtractString(e.body, 'action'),
+        e.type = 'StepChanged', concat(JSONExtractString(e.body, 'step'), ' ', JSONExtractString(e.body, 'change')),
         JSONExtractString(e.body, 'outcome')
     ) AS outcome,
     multiIf(
@@ -402,13 +402,13 @@ SELECT * FROM (
     FROM periods ARRAY JOIN people AS one ARRAY JOIN one.away AS absence WHERE absence.deputy != ''
     UNION ALL
     SELECT deputy, [], queues, 'delegation', person, at, least(until, next_at), NULL FROM (
-        SELECT ifNull(to, '') AS deputy, queues, person, word, log_timestamp AS at,
+        SELECT ifNull(to, '') AS deputy, queues, person, action, log_timestamp AS at,
             fromUnixTimestamp64Milli(ifNull(until_ms, 0), 'UTC') AS until,
             leadInFrame(log_timestamp, 1, open_end) OVER (
                 PARTITION BY person, to ORDER BY seq ROWS BETWEEN CURRENT ROW AND UNBOUNDED FOLLOWING
             ) AS next_at
-        FROM {{db}}.duty_changed WHERE word IN ('delegate', 'undelegate')
-    ) WHERE word = 'delegate'
+        FROM {{db}}.duty_changed WHERE action IN ('delegate', 'undelegate')
+    ) WHERE action = 'delegate'
 )
 WHERE valid_from < valid_until ORDER BY person, valid_from, source"""
 
@@ -483,7 +483,7 @@ SELECT
 FROM (
     SELECT log_timestamp AS at, replaceRegexpOne(by, '^person/', '') AS person, request_id, job_id, 'look' AS how,
         shown_ms, whole
-    FROM {db}.handled WHERE word = 'look'
+    FROM {db}.handled WHERE action = 'look'
     UNION ALL
     SELECT log_timestamp, approver_id, request_id, job_id, 'unmasked', NULL, false FROM {db}.view_accepted
     UNION ALL
@@ -509,7 +509,7 @@ FROM {db}.run_started AS s
 LEFT ANY JOIN {db}.run_ended AS e ON e.run_id = s.run_id
 LEFT JOIN (
     SELECT
-        run_id, argMax(step, seq) AS last_step, argMax(toString(word), seq) AS last_word,
+        run_id, argMax(step, seq) AS last_step, argMax(toString(change), seq) AS last_word,
         arraySort(groupUniqArray(job_id)) AS jobs,
         groupUniqArrayIf(assumeNotNull(request_id), request_id IS NOT NULL) AS own
     FROM {db}.step_changed GROUP BY run_id
@@ -519,7 +519,8 @@ LEFT JOIN (
     FROM {db}.approval_requests WHERE run_id IS NOT NULL GROUP BY of_run
 ) AS q ON q.of_run = s.run_id
 LEFT JOIN (
-    SELECT run_id, arrayMap(told -> told.2, arraySort(groupArray((seq, concat(toString(word), ' by ', by))))) AS steered
+    SELECT run_id,
+        arrayMap(told -> told.2, arraySort(groupArray((seq, concat(toString(action), ' by ', by))))) AS steered
     FROM {db}.run_changed GROUP BY run_id
 ) AS m ON m.run_id = s.run_id
 ORDER BY began_at, run_id"""

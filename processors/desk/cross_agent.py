@@ -69,7 +69,7 @@ def on_ended(ctx: DeskContext, event: ActionEnded) -> None:
         entry.done = SameAction(
             job_id=event.job_id,
             agent_id=event.agent_id,
-            word="done" if event.outcome == "succeeded" else "unknown",
+            state="done" if event.outcome == "succeeded" else "unknown",
             at_ms=ctx.at_ms,
         )
     _save_action(ctx, event.action, entry)
@@ -81,7 +81,7 @@ def _register_action(ctx: DeskContext, event: Comparison, action: str) -> SameAc
     entry = _load_action(ctx, action)
     others = [job for job in (entry.done, *entry.running) if job is not None and not _is_same_job(job, event)]
     if len(entry.running) < RUNNING_MAX and not any(_is_same_job(job, event) for job in entry.running):
-        this_job = SameAction(job_id=event.job_id, agent_id=event.agent_id, word="running", at_ms=ctx.at_ms)
+        this_job = SameAction(job_id=event.job_id, agent_id=event.agent_id, state="running", at_ms=ctx.at_ms)
         entry.running = [*entry.running, this_job]
     _save_action(ctx, action, entry)
     return others[0] if others else None

@@ -9,7 +9,6 @@ of the journal start at a recent day, so the desk also repeats all scores once p
 
 from __future__ import annotations
 
-import json
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -141,7 +140,7 @@ def score_person(ctx: DeskContext, person: str, queue: str, *, is_caught: bool) 
     entry = load_score(ctx, "queue", queue)
     entry.probes.add(is_good=is_caught)
     entry.reviewers = [*entry.reviewers, person][-RESULTS_MAX:]
-    entry.score.skipped, entry.score.reviewer_ids = 0, json.dumps(sorted({*entry.reviewers}))
+    entry.score.skipped, entry.score.reviewer_ids = 0, sorted({*entry.reviewers})
     save_score(ctx, entry)
 
 

@@ -126,4 +126,4 @@ def get_shared_windows(policy: CompiledPolicy) -> list[Window]:
 
 def _describe_duplicate(same: SameAction) -> str:
     """Describe the job that had the same action, and when."""
-    return f"job {same.job_id} of {same.agent_id}, {_STATUS_TEXTS[same.word]} {format_utc_time(same.at_ms)}"
+    return f"job {same.job_id} of {same.agent_id}, {_STATUS_TEXTS[same.state]} {format_utc_time(same.at_ms)}"

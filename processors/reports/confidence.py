@@ -89,7 +89,7 @@ class ConfidenceReport(msgspec.Struct, frozen=True, kw_only=True):
     from_ms: int
     to_ms: int
     agent_id: str | None
-    without_confidence: int = msgspec.field(name="silent")
+    without_confidence: int
     labels_min: int
     whole: Calibration
     groups: list[Calibration]

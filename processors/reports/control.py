@@ -31,7 +31,7 @@ class BreakGlassCommand(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     at_ms: int | None = None
     until_ms: int | None = None
-    accepted: bool = msgspec.field(default=False, name="counted")
+    accepted: bool = False
 
 
 class EpochSummary(msgspec.Struct, kw_only=True):
@@ -43,11 +43,11 @@ class EpochSummary(msgspec.Struct, kw_only=True):
 
     number: int
     commitment: str
-    rate_scale: str = msgspec.field(name="scale")
+    rate_scale: str
     began_at_ms: int
     ended_at_ms: int | None = None
     revealed_at_ms: int | None = None
-    revealed_key: str | None = msgspec.field(default=None, name="revealed")
+    revealed_key: str | None = None
 
 
 class ControlSummary(msgspec.Struct, frozen=True, kw_only=True):

@@ -116,7 +116,7 @@ class PolicySummary(msgspec.Struct, frozen=True, kw_only=True):
     decisions: dict[str, int]
     held: int
     held_share: float
-    held_rating: ShareRating = msgspec.field(name="held_place")
+    held_rating: ShareRating
     requests_per_hour_mean: float | None
     requests_busiest_hour: int | None
     busiest_hour_ms: int | None

@@ -109,7 +109,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.RequestTitled: "request {request_id} gets the title of the edited job",
     ev.Compared: f"the gate compares {JOB} with the jobs of other agents",
     ev.Comparison: f"the desk is asked what other agents did, for {JOB}",
-    ev.ComparisonAnswered: f"what other agents did, for {JOB}{{same.word:: the same action is @}}"
+    ev.ComparisonAnswered: f"what other agents did, for {JOB}{{same.state:: the same action is @}}"
     "{same.job_id:, job @}{same.agent_id: of @}",
     ev.ActionEnded: f"the desk learns that {JOB} ended: {{outcome}}",
     # the desk
@@ -130,7 +130,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.Trigger: "{agent_id} reports {trigger}, to start run {run_id}",
     ev.RunCommand: "request to {action} run {run_id}{step: from step @}{reason:: @}",
     ev.RunStarted: "run {run_id} of workflow {workflow} starts, by {agent_id}",
-    ev.StepChanged: "run {run_id}{step:, step @}: {word}, attempt {attempt}{branch:, continues with @}{reason:: @}",
+    ev.StepChanged: "run {run_id}{step:, step @}: {change}, attempt {attempt}{branch:, continues with @}{reason:: @}",
     ev.RunChanged: "{by}: {action} run {run_id}{step: from step @}{reason:: @}",
     ev.RunEnded: "run {run_id} of workflow {workflow} ended: {outcome}{reason:, @}",
     # control
@@ -285,7 +285,7 @@ _TEMPLATE_CHOOSERS: Final[Mapping[type[ev.Event], Callable[[Any], str]]] = {
 }
 """Events whose template depends on a field."""
 _ENUM_FIELDS: Final = frozenset(
-    ("kind", "outcome", "state", "word", "action", "status", "change", "answer", "code", "end", "flaw", "skipped")
+    ("kind", "outcome", "state", "action", "status", "change", "answer", "code", "end", "flaw", "skipped")
 )
 """Fields that hold enum values, whose underscores are printed as spaces."""
 

@@ -460,7 +460,9 @@ class ApprovalChecker:
             queues = self._list_queues(request, settings.route)
             return any(desk.can_serve(vote.member, queue) for desk in self._desks for vote in votes for queue in queues)
         thresholds = [
-            ev.Threshold(layer=rule.layer, rule=rule.id, approve=quorum.approve, deny=quorum.deny, groups=quorum.groups)
+            ev.Threshold(
+                layer=rule.layer, rule=rule.id, approve=quorum.approve, deny=quorum.deny, groups=list(quorum.groups)
+            )
             for quorum in settings.any_of
         ]
         return any(not Thresholds(desk, [rule], thresholds).count_missing(votes) for desk in self._desks)

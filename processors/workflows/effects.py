@@ -103,7 +103,7 @@ def _journal_step(loaded: LoadedRun, machine: RunStateMachine, change: StepEvent
         run_id=loaded.ctx.key,
         workflow=loaded.start.workflow,
         step=change.step,
-        word=change.kind,
+        change=change.kind,
         attempt=change.attempt,
         job_id=loaded.job_id(change.step, change.attempt) if is_action else None,
         request_id=loaded.request_id(change.step, change.attempt) if has_own_request and not is_action else None,

@@ -155,7 +155,7 @@ class Run:
     def steps(self) -> tuple[str, ...]:
         """What happened to its steps, in order, such as `("assess completed", "pay started")`."""
         events = [event for event in self._gate.events(StepChanged) if event.run_id == self.id]
-        return tuple(f"{event.step} {event.word}" for event in events)
+        return tuple(f"{event.step} {event.change}" for event in events)
 
     @property
     def outcome(self) -> str | None:

@@ -87,7 +87,7 @@ def view(world: World, request_id: str) -> Request:
         {"agent_owner": "ken"},
         {"excluded": ["rosa"], "queue": "leads"},
         {"approved_by": ["ken"]},
-        {"thresholds": [Threshold(layer="a", rule="b", groups="leads,payments")]},
+        {"thresholds": [Threshold(layer="a", rule="b", groups=["leads", "payments"])]},
     ],
 )
 def test_what_is_offered_is_granted_and_nothing_else(world: World, person: str, more: dict[str, Any]) -> None:
@@ -124,7 +124,7 @@ def test_a_request_has_one_claim_slot_per_required_approval(world: World) -> Non
     [
         {"queues": ("leads",)},
         {"rules": ("a/b",)},
-        {"thresholds": (Threshold(layer="a", rule="c", groups="leads"),)},
+        {"thresholds": (Threshold(layer="a", rule="c", groups=["leads"]),)},
         {"agent_owner": "ken"},
         {"on_behalf_of": "ken"},
         {"excluded": ("ken",)},
@@ -135,7 +135,7 @@ def test_a_request_has_one_claim_slot_per_required_approval(world: World) -> Non
 )
 def test_similar_requests_get_their_own_answers(world: World, more: dict[str, Any]) -> None:
     """One field that bars a person is enough, even if the request before it is the same in all others."""
-    open_request(world, "r1", thresholds=[Threshold(layer="a", rule="b", groups="leads")])
+    open_request(world, "r1", thresholds=[Threshold(layer="a", rule="b", groups=["leads"])])
     free = msgspec.structs.replace(view(world, "r1"), rules=("a/c",))
     assert list_claimable(terms(world), [free, msgspec.structs.replace(free, **more)], "ken") == [free]
 

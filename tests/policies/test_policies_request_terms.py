@@ -122,8 +122,8 @@ def test_each_rule_keeps_its_own_people() -> None:
     both = policy(", route: finance, approvals: 2", ", route: legal")
     assert terms(both).queue == "finance"
     assert terms(both).thresholds == [
-        Threshold(layer="a", rule="r", approve=2, deny=1, groups="finance"),
-        Threshold(layer="b", rule="r", approve=1, deny=1, groups="legal"),
+        Threshold(layer="a", rule="r", approve=2, deny=1, groups=["finance"]),
+        Threshold(layer="b", rule="r", approve=1, deny=1, groups=["legal"]),
     ]
 
 

@@ -45,6 +45,12 @@ def test_the_command_writes_every_schema(tmp_path: Path) -> None:
     assert written == {name: schema_json(name) for name in EVENT_TYPES}
 
 
+@pytest.mark.parametrize("name", NAMES)
+def test_a_field_has_the_same_name_in_code_and_in_the_log(name: str) -> None:
+    """Somebody who reads a field in ClickHouse or in a proof can search the code for it."""
+    assert EVENT_TYPES[name].__struct_encode_fields__ == EVENT_TYPES[name].__struct_fields__
+
+
 def test_no_two_enums_have_the_same_values() -> None:
     """The values are how a schema finds the name of an enum."""
     words = [kind for kind in vars(records).values() if get_origin(kind) is Annotated]

@@ -57,7 +57,7 @@ def build_short_log() -> list[Record]:
     world.decide("j38", "deny")
     world.submit("j39", "job.never")
     for request in world.events("approval.requests", ApprovalRequest):
-        look = sample("Handled", request_id=request.request_id, job_id=request.job_id, word="look", shown_ms=None)
+        look = sample("Handled", request_id=request.request_id, job_id=request.job_id, action="look", shown_ms=None)
         world.log.produce("approval.events", b"desk", CODEC.encode(look))
     return world.records()
 

@@ -192,7 +192,7 @@ def test_the_owner_is_told_why_somebody_else_decides(web_ui: WebUi) -> None:
 def test_a_member_of_the_queue_is_told_whom_the_rules_ask_for(web_ui: WebUi) -> None:
     """The page said that they do not serve their own queue."""
     web_ui.desk.ask(
-        "r1", thresholds=[Threshold(layer="safety", rule="hold", approve=1, deny=1, groups="cfo")], rules=[]
+        "r1", thresholds=[Threshold(layer="safety", rule="hold", approve=1, deny=1, groups=["cfo"])], rules=[]
     )
     assert "The rules require a reviewer from cfo." in web_ui.browser("ken").get("/requests/r1").text
 

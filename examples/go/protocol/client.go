@@ -135,9 +135,9 @@ func (c *Client) Open(e Event, field string, extra Fields) (json.RawMessage, err
 	if !ok {
 		return nil, nil
 	}
-	s := Sealed{envelope["algorithm"].(string), envelope["key_id"].(string), envelope["nonce"].([]byte), envelope["bytes"].([]byte)}
-	if s.Algorithm == "none" && len(s.Bytes) >= saltSize {
-		return s.Bytes[saltSize:], nil
+	s := Sealed{envelope["algorithm"].(string), envelope["key_id"].(string), envelope["nonce"].([]byte), envelope["content"].([]byte)}
+	if s.Algorithm == "none" && len(s.Content) >= saltSize {
+		return s.Content[saltSize:], nil
 	}
 	key, err := c.Key(s.KeyID, extra)
 	if err != nil {

@@ -104,7 +104,7 @@ type Sealed struct {
 	Algorithm string `avro:"algorithm"`
 	KeyID     string `avro:"key_id"`
 	Nonce     []byte `avro:"nonce"`
-	Bytes     []byte `avro:"bytes"`
+	Content   []byte `avro:"content"`
 }
 
 func newGCM(jobKey []byte) cipher.AEAD {
@@ -123,7 +123,7 @@ func Seal(jobKey []byte, keyID string, nonce, salt []byte, content string) Seale
 // open returns the content, without the salt.
 func (s Sealed) open(jobKey []byte) ([]byte, error) {
 	if s.Algorithm == algorithm && len(s.Nonce) == NonceSize {
-		text, err := newGCM(jobKey).Open(nil, s.Nonce, s.Bytes, Frame("sluicegate.seal.v1", algorithm, s.KeyID))
+		text, err := newGCM(jobKey).Open(nil, s.Nonce, s.Content, Frame("sluicegate.seal.v1", algorithm, s.KeyID))
 		if err == nil && len(text) >= saltSize {
 			return text[saltSize:], nil
 		}

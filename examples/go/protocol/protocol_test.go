@@ -44,7 +44,7 @@ func TestVectors(t *testing.T) {
 		"job_hash":           JobHash(given.Payload, given.Topic, "bot", given.RiskTags, salt),
 		"key_id":             keyID,
 		"nonce":              hex.EncodeToString(sealed.Nonce),
-		"sealed":             hex.EncodeToString(sealed.Bytes),
+		"sealed":             hex.EncodeToString(sealed.Content),
 		"agent_signature":    hex.EncodeToString(bot.signRecord("acme.job.intents", "r1", now, "bot", []byte("value"))),
 		"person_signature":   hex.EncodeToString(ken.signRecord("acme.approval.verdicts", "r1", now, "desk", []byte("value"))),
 		"question_signature": hex.EncodeToString(bot.signQuestion([]byte("{}"))),

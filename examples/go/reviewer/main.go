@@ -53,7 +53,7 @@ func run() (answer protocol.Event, err error) {
 	}
 
 	look := request.Pick("request_id", "desk")
-	look["word"], look["whole"] = "look", true
+	look["action"], look["whole"] = "look", true
 	if answer, err = tell(c, "Handling", "handling_id", look, "Handled"); err != nil || answer.Kind == "Refused" {
 		return answer, err
 	}

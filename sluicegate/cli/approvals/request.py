@@ -188,7 +188,7 @@ def _list_fields(request: Request, next_queue: str | None) -> Iterator[tuple[str
 
 def _format_threshold(threshold: Threshold) -> str:
     people = f"{threshold.approve} to approve, {threshold.deny} to deny"
-    return f"{people} of {threshold.groups.replace(',', ' or ')}" if threshold.groups else people
+    return f"{people} of {' or '.join(threshold.groups)}" if threshold.groups else people
 
 
 def _print_permit_scopes(out: Output, request: Request, maximum: Permit) -> None:

@@ -6,7 +6,6 @@ decide in a queue, Mei is not shown that queue's catch rate: she knows her own r
 
 from __future__ import annotations
 
-import json
 import math
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
@@ -105,7 +104,7 @@ def build_scoreboard(scores: Sequence[Score], policy: CompiledPolicy, terms: Des
 
 
 def _build_queue_score(score: Score, terms: DeskTerms, reader: str) -> QueueScore:
-    private = [person for person in json.loads(score.reviewer_ids) if not terms.may_see_results(reader, person)]
+    private = [person for person in score.reviewer_ids if not terms.may_see_results(reader, person)]
     is_mixed = score.probes >= QUEUE_PROBES_MIN and len(private) > 1
     is_shown = is_mixed or not private
     return QueueScore(score.name, score.probes, score.caught if is_shown else None, score.skipped)

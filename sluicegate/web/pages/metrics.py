@@ -46,7 +46,7 @@ class ReviewerLoad(msgspec.Struct, frozen=True, kw_only=True):
 
     person: str
     name: str
-    claim_count: int = msgspec.field(name="holds")
+    claim_count: int
     record: ReviewerRecord
     wrong_at_most: float | None
     """With 95 % confidence, a second person would deny at most this share of their approvals."""

@@ -97,7 +97,7 @@ def test_a_dead_letter_keeps_no_value(audit_store: AuditStore) -> None:
 
 def test_headers_are_never_taken_for_an_envelope(audit_store: AuditStore) -> None:
     """A writer chooses the names of its headers. Those of an envelope's fields do not stop the projector."""
-    names = ("algorithm", "key_id", "nonce", "bytes")
+    names = ("algorithm", "key_id", "nonce", "content")
     project(audit_store, [record("dead.letters", 0, sample("DeadLetter", headers=dict.fromkeys(names, b"x")))])
     assert rows(audit_store, "SELECT headers FROM dead_letters") == [[dict.fromkeys(names, "x")]]
 

@@ -48,8 +48,8 @@ def test_a_timeline_tells_what_was_drawn_and_found(audit_store: AuditStore) -> N
             record("agent.audits", 1, event),
             record("agent.audits", 2, sample("Finding", job_id="j", **expected)),
             record("agent.autonomy", 3, sample("LevelChanged", job_id="j", change="demoted", by=None, reason="errors")),
-            record("approval.events", 4, sample("Handled", job_id="j", word="look", by="ken", note=None)),
-            record("workflow.runs", 5, sample("StepChanged", job_id="j", step="pay", word="started")),
+            record("approval.events", 4, sample("Handled", job_id="j", action="look", by="ken", note=None)),
+            record("workflow.runs", 5, sample("StepChanged", job_id="j", step="pay", change="started")),
         ],
     )
     lines = rows(audit_store, "SELECT type, outcome, by, reason FROM job_timeline WHERE job_id = 'j'")

@@ -333,10 +333,10 @@ def test_who_looked_at_what(audit_store: AuditStore) -> None:
         audit_store,
         [
             record("approval.requests", 0, sample("ApprovalRequest", **asked, agent_id="a", kind="output")),
-            record("approval.events", 1, sample("Handled", **asked, word="look", by="person/mei", shown_ms=None)),
-            record("approval.events", 2, sample("Handled", **asked, word="look", by="person/mei", shown_ms=2500)),
+            record("approval.events", 1, sample("Handled", **asked, action="look", by="person/mei", shown_ms=None)),
+            record("approval.events", 2, sample("Handled", **asked, action="look", by="person/mei", shown_ms=2500)),
             record("approval.events", 3, sample("ViewAccepted", **asked, approver_id="ken")),
-            record("approval.events", 4, sample("Handled", **asked, word="claim", by="person/ada")),
+            record("approval.events", 4, sample("Handled", **asked, action="claim", by="person/ada")),
             record("approval.events", 5, sample("ViewAccepted", **asked, approver_id="mei")),
             record("key.issues", 6, sample("KeyIssued", request_id="r", person="ole", records_looks=False)),
             record("key.issues", 7, sample("KeyIssued", request_id="r", person="ada", records_looks=True)),
@@ -355,9 +355,9 @@ def test_who_looked_at_what(audit_store: AuditStore) -> None:
 def test_a_run_is_listed_with_its_outcome_or_current_step(audit_store: AuditStore) -> None:
     """Each run has one row: its outcome, last step, jobs and requests, and the commands sent to it."""
     steps: list[dict[str, object]] = [
-        {"run_id": "r1", "step": "check", "word": "completed", "job_id": "r1/check/1", "request_id": None},
-        {"run_id": "r1", "step": "pay", "word": "requested", "job_id": None, "request_id": "q"},
-        {"run_id": "r2", "step": "check", "word": "started", "job_id": None, "request_id": None},
+        {"run_id": "r1", "step": "check", "change": "completed", "job_id": "r1/check/1", "request_id": None},
+        {"run_id": "r1", "step": "pay", "change": "requested", "job_id": None, "request_id": "q"},
+        {"run_id": "r2", "step": "check", "change": "started", "job_id": None, "request_id": None},
     ]
     project(
         audit_store,
@@ -365,7 +365,7 @@ def test_a_run_is_listed_with_its_outcome_or_current_step(audit_store: AuditStor
             *(record("workflow.runs", at, sample("RunStarted", run_id=run)) for at, run in enumerate(("r1", "r2"))),
             *(record("workflow.runs", at, sample("StepChanged", **step, seq=at)) for at, step in enumerate(steps, 2)),
             record("approval.requests", 0, sample("ApprovalRequest", run_id="r1", request_id="g")),
-            record("workflow.runs", 5, sample("RunChanged", run_id="r2", word="cancel", by="operator/ada")),
+            record("workflow.runs", 5, sample("RunChanged", run_id="r2", action="cancel", by="operator/ada")),
             record("workflow.runs", 6, sample("RunEnded", run_id="r2", outcome="cancelled", took_ms=7)),
         ],
     )

@@ -31,8 +31,8 @@ def desk() -> Desk:
     return Desk(NO_SECOND_REVIEW_CONTRACT)
 
 
-def make_threshold(approve: int, groups: str = "", deny: int = 1, rule: str = "hold") -> Threshold:
-    return Threshold(layer="safety", rule=rule, approve=approve, deny=deny, groups=groups)
+def make_threshold(approve: int, *groups: str, deny: int = 1, rule: str = "hold") -> Threshold:
+    return Threshold(layer="safety", rule=rule, approve=approve, deny=deny, groups=list(groups))
 
 
 # --- claims

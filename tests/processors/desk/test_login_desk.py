@@ -25,8 +25,8 @@ from tests.support.worlds.world import CODEC, TENANT
 
 VALID_MS = 8 * 3_600_000
 WEEK_SEC = 7 * 86_400
-TWO = [Threshold(layer="safety", rule="hold", approve=2, deny=1, groups="")]
-TWO_TREASURERS = [Threshold(layer="safety", rule="hold", approve=2, deny=1, groups="treasurer")]
+TWO = [Threshold(layer="safety", rule="hold", approve=2, deny=1, groups=[])]
+TWO_TREASURERS = [Threshold(layer="safety", rule="hold", approve=2, deny=1, groups=["treasurer"])]
 Edit = Callable[[dict[str, Any]], object]
 
 

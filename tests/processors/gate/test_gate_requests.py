@@ -84,7 +84,7 @@ def test_a_request_carries_what_its_rules_say(world: World) -> None:
     request = world.request("j1")
     assert (request.queue, request.category, request.tier, request.on_timeout) == ("finance", "money", "high", "deny")
     assert (request.expires_at_ms - request.created_at_ms, request.extension_sec) == (120_000, 60)
-    assert request.thresholds == [Threshold(layer="rules", rule="pay", approve=2, deny=1, groups="finance")]
+    assert request.thresholds == [Threshold(layer="rules", rule="pay", approve=2, deny=1, groups=["finance"])]
     assert (request.permit, request.editable) == (
         Permit(uses_max=3, lasts_sec=600, budget_usd=100.0, scopes=[1]),
         ["amount"],

@@ -65,7 +65,7 @@ def change_requests(patch: pytest.MonkeyPatch, change: Callable[[ev.ApprovalRequ
     ("rule", "change", "people"),
     [
         (TWO, lambda one: {"thresholds": [*one.thresholds, replace(one.thresholds[0], approve=1)]}, ["ken"]),
-        (TWO, lambda one: {"thresholds": [replace(one.thresholds[0], groups="")], "queue": "any"}, ["ken", "ian"]),
+        (TWO, lambda one: {"thresholds": [replace(one.thresholds[0], groups=[])], "queue": "any"}, ["ken", "ian"]),
         (TWO, lambda _: {"thresholds": [], "rules": []}, ["ken"]),
         ({}, lambda _: {"queue": "helpdesk"}, ["ian"]),
         ({}, lambda _: {"agent_owner": None}, ["rosa"]),

@@ -147,8 +147,8 @@ def check_run_invariants(records: Iterable[Record], runs: int, effects: Counter[
         elif isinstance(event, RunEnded):
             ended[event.run_id].append(event)
         elif isinstance(event, StepChanged):
-            steps[event.run_id, event.step, event.attempt, event.word] += 1
-            words[event.run_id].append((event.step, event.word))
+            steps[event.run_id, event.step, event.attempt, event.change] += 1
+            words[event.run_id].append((event.step, event.change))
         elif isinstance(event, Intent) and record.key.startswith(b"workflow/"):
             intents[event.job_id] += 1
         elif isinstance(event, Resolved):

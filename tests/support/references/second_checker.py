@@ -54,7 +54,7 @@ def framed(*parts: bytes) -> bytes:
 def hash_of(event: Any) -> str:
     if event["payload"]["algorithm"] != "none":
         return str(event["job_hash"])  # computing it needs the key; the decision must still have the same hash
-    salt, payload = event["payload"]["bytes"][:16], event["payload"]["bytes"][16:]
+    salt, payload = event["payload"]["content"][:16], event["payload"]["content"][16:]
     tags = framed(*[tag.encode() for tag in event["risk_tags"]])
     parts = [b"sluicegate.job.v1", payload, event["topic"].encode(), event["agent_id"].encode(), tags, salt]
     return hashlib.sha256(framed(*parts)).hexdigest()

@@ -33,7 +33,7 @@ QUEUES = ("ops-approvers", "finance-approvers", "security-approvers", "leads")
 WAYS: tuple[list[Threshold], ...] = (
     [],
     [Threshold(layer="safety", rule="hold", approve=2)],
-    [Threshold(layer="safety", rule="hold", groups="lead")],
+    [Threshold(layer="safety", rule="hold", groups=["lead"])],
 )
 PERSON = st.sampled_from(["ann", "ann", "bob", "bob", "cleo", "dan", "eva"])
 PICK = st.integers(0, 30)

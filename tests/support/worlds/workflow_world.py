@@ -52,7 +52,7 @@ class WorkflowWorld(World):
     def step_events(self, run_id: str) -> list[str]:
         """What happened to the steps of a run."""
         step_changed_events = [event for event in self.events("workflow.runs", StepChanged) if event.run_id == run_id]
-        return [f"{step_changed.step} {step_changed.word}" for step_changed in step_changed_events]
+        return [f"{step_changed.step} {step_changed.change}" for step_changed in step_changed_events]
 
     def ended(self, run_id: str) -> RunEnded | None:
         run_ended_events = [event for event in self.events("workflow.runs", RunEnded) if event.run_id == run_id]
