@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from confluent_kafka import OFFSET_BEGINNING, OFFSET_END
 
+from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Event
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.kafka.client import RECORDS_PER_POLL_MAX, Offsets, Tail
@@ -43,8 +44,6 @@ class PartitionFollower(Generic[S]):
         user: The Kafka login.
         topics: The logical topics, which have the same number of partitions.
         open_sink: Opens the sink of a partition number.
-        shared_topics: Those of ``topics`` that have another key, so that a sink may need any of their partitions. A
-            sink gets only the partitions for which its `resume` returns an offset.
     """
 
     def __init__(
@@ -53,10 +52,9 @@ class PartitionFollower(Generic[S]):
         user: str,
         topics: tuple[str, ...],
         open_sink: Callable[[int], S],
-        shared_topics: Collection[str] = (),
     ) -> None:
         self._settings, self._user, self._open_sink = settings, user, open_sink
-        self._topics, self._shared_topics = topics, shared_topics
+        self._topics = topics
         self._followers: Mapping[int, _LiveFollower] = {}
         self.sinks: Mapping[int, S] = {}
         """The sink of each partition number that is followed."""
@@ -84,7 +82,7 @@ class PartitionFollower(Generic[S]):
             sink.close()
         self._replace([], added)
         if len({follower for follower in self._followers.values() if follower.is_current}) > 1:
-            self.reconnect()
+            self._merge_followers()
         return removed
 
     def is_current(self, partition: int) -> bool:
@@ -97,7 +95,7 @@ class PartitionFollower(Generic[S]):
         for follower in self._followers.values():
             follower.is_doubted = True
 
-    def reconnect(self) -> None:
+    def _merge_followers(self) -> None:
         """Ask the current sinks again where to resume, and read for all of them with one follower."""
         current = {follower for follower in self._followers.values() if follower.is_current}
         self._replace(current, [number for follower in current for number in follower.partitions])
@@ -115,7 +113,9 @@ class PartitionFollower(Generic[S]):
             follower.detach()
         followers = {number: follower for number, follower in self._followers.items() if follower not in old}
         if partitions:
-            fan_out = _FanOut({number: self.sinks[number] for number in partitions}, self._topics, self._shared_topics)
+            fan_out = _FanOut(
+                {number: self.sinks[number] for number in partitions}, self._topics, self._settings.partitions
+            )
             new = _LiveFollower(self._settings, self._user, fan_out)
             # Connecting takes a moment, in which the sinks need not stop answering.
             new.polled_at = min((one.polled_at if one.is_current else -math.inf for one in old), default=-math.inf)
@@ -124,39 +124,29 @@ class PartitionFollower(Generic[S]):
 
 
 class _FanOut:
-    """The `Sink` that passes each record on to the sinks that have asked for its partition."""
+    """The `Sink` that passes each record on to the sink of its partition."""
 
     key: Final = None
 
-    def __init__(self, sinks: Mapping[int, Sink], topics: tuple[str, ...], shared_topics: Collection[str]) -> None:
-        self.sinks, self.topics, self._shared_topics = sinks, topics, shared_topics
+    def __init__(self, sinks: Mapping[int, Sink], topics: tuple[str, ...], partitions: int) -> None:
+        self.sinks, self.topics, self._partitions = sinks, topics, partitions
         self._offsets: dict[int, Offsets] = {}
 
     def resume(self, source: Source) -> Offsets:
+        if (count := len({partition for _, partition in source.spans})) != self._partitions:
+            raise BadInput(f"the tenant has {count} partitions, but the setting `partitions` is {self._partitions}")
         source = source._replace(offsets_at=cache(source.offsets_at))
-        earliest: dict[tuple[str, int], int] = {}
         for number, sink in self.sinks.items():
-            spans = {
-                (topic, partition): span
-                for (topic, partition), span in source.spans.items()
-                if partition == number or topic in self._shared_topics
-            }
+            spans = {place: span for place, span in source.spans.items() if place[1] == number}
             self._offsets[number] = sink.resume(source._replace(spans=spans))
-            for place, offset in self._offsets[number].items():
-                earliest[place] = min(offset, earliest.get(place, offset))
-        return earliest
+        return {place: offset for offsets in self._offsets.values() for place, offset in offsets.items()}
 
     def apply(self, events: Sequence[tuple[Event, Record]], offsets: Offsets) -> None:
         for number, sink in self.sinks.items():
             before = self._offsets[number]
             after = {place: max(offset, offsets[place]) for place, offset in before.items()}
             if after != before:
-                unread = [
-                    (event, record)
-                    for event, record in events
-                    if record.offset >= before.get((record.topic, record.partition), math.inf)
-                ]
-                sink.apply(unread, after)
+                sink.apply([(event, record) for event, record in events if record.partition == number], after)
                 self._offsets[number] = after
 
     def maintain(self, now_ms: int, caught_up_at_ms: int) -> None:

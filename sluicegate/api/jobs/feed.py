@@ -13,7 +13,6 @@ from typing import Final, Protocol
 
 from sluicegate.api.jobs.index import JobIndex
 from sluicegate.api.jobs.job import Entry
-from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import (
     AttemptOpened,
     AttemptRenewed,
@@ -82,17 +81,14 @@ class IndexFeed:
         """Another index of this partition needs no earlier record; in ms since the epoch, and 0 if unknown."""
 
     def resume(self, source: Source) -> Offsets:
-        """Return the next offset to read in each partition that the index needs. Raises BadInput or Unavailable."""
-        if (count := sum(topic == GRANTS for topic, _ in source.spans)) != self._partitions:
-            raise BadInput(f"the tenant has {count} partitions, but the setting `partitions` is {self._partitions}")
+        """Return the next offset to read in each partition that the index needs. Raises Unavailable."""
         offsets = self.index.resume(source.name, source.spans)
         if self.index.is_new:
             starts = source.offsets_at(self._find_start_ms())
             offsets = {place: starts[place] for place in offsets}
-        needed = {place: offset for place, offset in offsets.items() if place[1] == self.partition}
-        self._ends = {place: source.spans[place][1] for place in needed}
+        self._ends = {place: source.spans[place][1] for place in offsets}
         self._measured_at, self.needed_since_ms = -math.inf, 0
-        return needed
+        return offsets
 
     def apply(self, events: Sequence[tuple[Event, Record]], offsets: Offsets) -> None:
         """Store the events of this partition's agents, and wake the calls that wait for them."""
