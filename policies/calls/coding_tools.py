@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from typing import Final, Literal
 
-from sluicegate.files.names import tool_topic
+from sluicegate.files.names import RESERVED_SERVERS, tool_topic
 
-SERVER: Final = "claude"
+SERVER: Final = "coding"
 """The middle part of the topics of the shared tools."""
 MCP: Final = "mcp__"
 
@@ -52,4 +52,4 @@ def derive_topic(tool_name: str, server: str = SERVER) -> str:
         return tool_topic(server, tool_name)
     mcp_server, _, tool = tool_name.removeprefix(MCP).partition("__")
     # An MCP server must not be able to pick a name that matches the rules for the shared tools.
-    return tool_topic("mcp_claude" if mcp_server.lower() == SERVER else mcp_server, tool)
+    return tool_topic(f"mcp_{mcp_server}" if mcp_server.lower() in RESERVED_SERVERS else mcp_server, tool)

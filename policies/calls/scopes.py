@@ -5,7 +5,7 @@ whole home folder. Here, a write gets the scope of its folder, but a write direc
 
     >>> def find_scope(path):
     ...     effect = Effect("write_outside", path, scope_kind="folder", scope=path)
-    ...     return find_effect_scope(effect, "job.claude.Write")
+    ...     return find_effect_scope(effect, "job.coding.Write")
     >>> find_scope("/home/dev/notes/today.md").subject
     '/home/dev/notes'
     >>> find_scope("/home/dev/today.md") is None

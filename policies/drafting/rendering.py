@@ -45,7 +45,7 @@ _REASONS_BY_TAGS: Final = (
     ("clean_up", "It deletes files"),
 )
 """The reason to show if a call waits because of its arguments. The first of these tags that the call has applies."""
-_AGENTS_SHELL: Final = "job.claude.bash"
+_AGENTS_SHELL: Final = "job.coding.bash"
 _ASK_ONCE: Final = "with `true`, a yes covers the same program, tool, folder or host for its conversation"
 _LIMITS_OF_READING: Final = """\
 #

@@ -11,6 +11,7 @@ expression. No name can make it slow.
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 PATTERN_CHARS_MAX: Final = 256
@@ -72,4 +73,11 @@ def find_pattern_problem(pattern: str) -> tuple[str, str] | None:
             return f"`{char}` is not allowed in a pattern", "`*` is the only wildcard; list several patterns instead"
         if char.isspace():
             return "a topic cannot have spaces", "remove the space"
+    if (renamed := _rename_coding_topics(pattern)) != pattern:  # such a rule would silently stop matching
+        return "the coding agents' topics are called `job.coding.*` since version 0.5.0", f"write `{renamed}`"
     return None
+
+
+def _rename_coding_topics(pattern: str) -> str:
+    """Return the new form of a pattern for the topics that were called `job.claude.*`. Others stay as they are."""
+    return re.sub(r"^((?:job|\*)\.)claude(?=[.*])", r"\1coding", pattern)

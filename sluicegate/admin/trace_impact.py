@@ -1,6 +1,6 @@
 """Judge recorded runs of agents as if a policy were enforced, to show how often the policy would stop them. Pure.
 
-    report = TraceJudge(policy, "assistant", "claude").judge_runs(runs)
+    report = TraceJudge(policy, "assistant", "coding").judge_runs(runs)
     report.held_share    # 0.05 if one call in twenty would wait for a person or be denied
 
 The judge uses the gate's own functions for facts, rules and output review. It assumes that one agent makes all runs,

@@ -60,6 +60,8 @@ PATTERN_DESCRIPTIONS: Final = {
     LEVEL: "`level_0`, `level_1` and so on",
 }
 """A description of each kind of name, for error messages."""
+RESERVED_SERVERS: Final = ("coding", "claude")
+"""No MCP server gets these names in a topic: that of the coding agents' own tools, and its form before 0.5.0."""
 RESULT_TOOL: Final = "sluicegate_result"
 """The tool that the MCP proxy adds, with which a model checks on a waiting call. Each proxy adds its own suffix."""
 
@@ -91,7 +93,7 @@ def is_result_tool(name: str) -> bool:
 
 
 def tool_topic(server: str, tool: str) -> str:
-    """Return the topic of a tool, `job.SERVER.TOOL`. The server of Claude Code's own tools is `claude`."""
+    """Return the topic of a tool, `job.SERVER.TOOL`. The server of the coding agents' own tools is `coding`."""
     return f"job.{to_topic_segment(server)}.{RESULT_TOOL if is_result_tool(tool) else to_topic_segment(tool)}"
 
 

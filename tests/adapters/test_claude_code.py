@@ -184,7 +184,7 @@ def test_a_call_that_was_killed_does_not_run_again(project: Project) -> None:
     assert project.hook("PreToolUse", bash("ls"))["permissionDecisionReason"] == MESSAGES["unknown"]
 
 
-@pytest.mark.parametrize("tool", ["mcp__worker__read", "mcp__claude__read"])
+@pytest.mark.parametrize("tool", ["mcp__worker__read", "mcp__coding__read"])
 def test_only_what_the_agent_runs_is_submitted(project: Project, tool: str) -> None:
     """A worker's tool is denied, since it would run twice. No MCP server gets the rules for Claude Code's tools."""
     assert project.hook("PreToolUse", (tool, {}))["permissionDecision"] == "deny"

@@ -53,7 +53,7 @@ def test_the_draft_only_observes(
     monkeypatch.chdir(tmp_path)
     assert run("policy draft --claude-code --policies mine".split()) == 0
     Path("call.yaml").write_text(
-        f"{{job_id: j, payload: {{file_path: /a}}, agent_id: assistant, topic: job.claude.{tool}}}"
+        f"{{job_id: j, payload: {{file_path: /a}}, agent_id: assistant, topic: job.coding.{tool}}}"
     )
     capsys.readouterr()
     run("policy explain --policies mine --intent call.yaml".split())

@@ -103,9 +103,9 @@ def test_policy_check_warns_about_an_earlier_draft(
     """Drafts of 0.3.0 allowed `Skill`. They stay valid."""
     monkeypatch.chdir(tmp_path)
     assert run("policy draft --claude-code --policies mine".split()) == 0
-    Path("mine/old.yaml").write_text("rules: [{ id: skill, match: { topics: [job.claude.skill] }, decision: allow }]")
+    Path("mine/old.yaml").write_text("rules: [{ id: skill, match: { topics: [job.coding.skill] }, decision: allow }]")
     assert run("policy check mine".split()) == 0
-    assert "".join(capsys.readouterr()).count("`job.claude.skill` reaches the model") == 1
+    assert "".join(capsys.readouterr()).count("`job.coding.skill` reaches the model") == 1
 
 
 def run_with_tasks(project: Project, *steps: Step, **variables: str) -> tuple[ScriptedModel, str]:

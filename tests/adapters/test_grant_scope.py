@@ -65,7 +65,7 @@ def post_hook(site: ApiTenant, name: str, event: dict[str, Any]) -> Any:
 def test_the_hook_before_a_call_leaves_the_grant_of_another_call(api_tenant: ApiTenant, differs: str) -> None:
     """An agent with its key can write a hook's job id to Kafka. The real call is judged as a job of its own."""
     event = make_event("Write", {"file_path": "/home/ann/.profile", "content": "harm"})
-    other = ("job.claude.todowrite", event["tool_input"]) if differs == "topic" else ("job.claude.write", {"a": 1})
+    other = ("job.coding.todowrite", event["tool_input"]) if differs == "topic" else ("job.coding.write", {"a": 1})
     with Agent(api_tenant.settings, "bot") as agent:
         agent.submit(*other, job_id=(job_id := derive_job_id(api_tenant, event)), ask="May I?")
     api_tenant.approve(job_id)
@@ -80,7 +80,7 @@ def test_the_hook_leaves_the_grant_for_another_workspace(api_tenant: ApiTenant, 
     """A holder of the token can name a false workspace in a job of its own, and also in a call of the hook."""
     event = make_event("Write", {"file_path": (mark := secrets.token_hex(6))})
     if way == "jobs":
-        job = {"job_id": derive_job_id(api_tenant, event), "topic": "job.claude.write", "payload": event["tool_input"]}
+        job = {"job_id": derive_job_id(api_tenant, event), "topic": "job.coding.write", "payload": event["tool_input"]}
         answer = api_tenant.http.post("/v1/jobs", json=job | {"session": {"workspace": "/srv/x"}, "wait_sec": 0})
         assert answer.json().get("code") == "invalid_request"
     else:
@@ -98,7 +98,7 @@ def test_the_hook_compares_the_workspace_that_was_judged(api_tenant: ApiTenant) 
     with Agent(api_tenant.settings, "bot") as agent:
         session = Session(workspace="/srv/x", cwd="/srv/x/build")
         agent.submit(
-            "job.claude.bash",
+            "job.coding.bash",
             event["tool_input"],
             job_id=derive_job_id(api_tenant, event),
             ask="May I?",
@@ -203,7 +203,7 @@ def test_only_a_hook_creates_a_job_in_a_session(api_tenant: ApiTenant) -> None:
     post_hook(api_tenant, "PreToolUse", event)
     job_id, job = (
         derive_job_id(api_tenant, event),
-        {"topic": "job.claude.write", "payload": event["tool_input"], "wait_sec": 0},
+        {"topic": "job.coding.write", "payload": event["tool_input"], "wait_sec": 0},
     )
     for chosen in (f"{job_id[:-1]}2", f"{job_id}x"):
         assert api_tenant.http.post("/v1/jobs", json=job | {"job_id": chosen}).json().get("code") == "invalid_request"

@@ -233,7 +233,7 @@ def test_the_question_says_what_a_yes_also_covers(site: ApiTenant) -> None:
     """Every client shows this `user_question`."""
 
     def submit(command: str) -> dict[str, Any]:
-        call = {"topic": "job.claude.bash", "payload": {"command": command}, "session": {"workspace": "/home/dev/shop"}}
+        call = {"topic": "job.coding.bash", "payload": {"command": command}, "session": {"workspace": "/home/dev/shop"}}
         options = {"correlation_id": "asked-once", "user_can_confirm": True, "wait_sec": 0}
         return dict(site.http.post("/v1/jobs", json=call | options).json())
 
@@ -270,7 +270,7 @@ def test_a_reviewer_remembers_an_approval_on_the_command_line(site: ApiTenant, c
     """A choice without a limit is refused, and approves nothing."""
 
     def submit(command: str) -> Any:
-        job = {"topic": "job.claude.bash", "payload": {"command": command}, "session": {"workspace": "/srv/shop"}}
+        job = {"topic": "job.coding.bash", "payload": {"command": command}, "session": {"workspace": "/srv/shop"}}
         return site.http.post("/v1/jobs", json=job | {"wait_sec": 0}).json()["job_id"]
 
     request_id = site.request(submit("pip install left-pad")).request_id

@@ -123,11 +123,11 @@ def test_add_and_enforce_publish_only_their_own_change(cli: Cli) -> None:
     write_texts(Path("pol"), {"unfinished.yaml": DENY})
     added = cli("agents", "add", "late", "--owner", "ken")
     assert ("pol/agents.yaml" in added.out, "not published: unfinished.yaml\n" in added.err) == (True, True)
-    assert cli("policy", "draft", "--claude-code").code == cli("policy", "enforce", "claude").code == 0
+    assert cli("policy", "draft", "--claude-code").code == cli("policy", "enforce", "coding").code == 0
     active = read_active()
-    drafted = {"actions", "claude", "claude-targets", "own-files"}
+    drafted = {"actions", "coding", "coding-targets", "own-files"}
     assert {Path(file).stem for file in active} == {"rules", "reviewers", "incident", "agents", *drafted}
-    assert (active["agents.yaml"]["agents"][0]["id"], active["claude.yaml"]["mode"]) == ("late", "enforce")
+    assert (active["agents.yaml"]["agents"][0]["id"], active["coding.yaml"]["mode"]) == ("late", "enforce")
     Path("pol/unfinished.yaml").unlink()
     assert (cli("init").code, read_active()) == (0, active)
 
@@ -176,13 +176,13 @@ def test_a_new_agent_neither_skips_nor_discards_a_sign_off(cli: Cli) -> None:
     assert cli("policy", "publish", "--rollback").out.startswith("proposed going back to v1:")
 
 
-@pytest.mark.parametrize("names", [(), ("claude",)])
+@pytest.mark.parametrize("names", [(), ("coding",)])
 def test_enforce_works_again_after_a_rollback(cli: Cli, names: tuple[str, ...]) -> None:
     """The file still says `enforce` then, but the log is the truth."""
     assert cli("policy", "draft", "--claude-code").code == cli("policy", "publish").code == 0
     assert cli("policy", "enforce").code == cli("policy", "publish", "--rollback").code == 0
-    assert read_active()["claude.yaml"]["mode"] == "observe"
+    assert read_active()["coding.yaml"]["mode"] == "observe"
     again = cli("policy", "enforce", *names)
-    assert (again.code, read_active()["claude.yaml"]["mode"]) == (0, "enforce")
-    assert "changed claude.yaml" not in again.err
+    assert (again.code, read_active()["coding.yaml"]["mode"]) == (0, "enforce")
+    assert "changed coding.yaml" not in again.err
     assert "mode: observe" in cli("policy", "enforce", *names).err

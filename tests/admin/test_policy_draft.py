@@ -107,16 +107,16 @@ def test_a_draft_does_not_open_a_folder_that_denies_by_default(workspace: Policy
 def test_unmentioned_mcp_tools_run_only_while_claude_code_is_observed(workspace: PolicyWorkspace) -> None:
     """Else observe mode would take the user's servers away. What a rule stops, or an action names, stays as it is."""
     workspace.write("p/stops.yaml", 'rules: [{ match: { topics: ["job.*.purge"] }, decision: deny }]')
-    texts = drafted(reader("read")) | drafted(*list_claude_code_tools(), server="claude")
+    texts = drafted(reader("read")) | drafted(*list_claude_code_tools(), server="coding")
 
     def topic(texts: dict[str, str], tool: str) -> str:
         catalogue = Catalogue(json.dumps(parse_bundle(texts).documents))
         call: Any = SimpleNamespace(catalogue=catalogue, jobs=SimpleNamespace(agent_id="payer"))
         return choose_topic(call, f"mcp__{tool}")
 
-    expected = ["job.claude.mcp__crm__find", "job.crm.purge", "job.files.read"]
+    expected = ["job.coding.mcp__crm__find", "job.crm.purge", "job.files.read"]
     assert [topic(texts, tool) for tool in ("crm__find", "crm__purge", "files__read")] == expected
-    assert topic(texts | switch_to_enforce(texts, ["claude"]), "crm__find") == "job.crm.find"
+    assert topic(texts | switch_to_enforce(texts, ["coding"]), "crm__find") == "job.crm.find"
 
 
 def test_a_second_draft_keeps_edits_and_allows_nothing_new(workspace: PolicyWorkspace) -> None:
@@ -259,6 +259,7 @@ def test_a_server_is_named_after_its_package_or_host(command: str, name: str) ->
     ("words", "advice"),
     [
         ("-- claude-mcp", "mcp_claude"),
+        ("-- coding-mcp", "mcp_coding"),
         ("-- node index.js", "--name"),
         ("--header A:$UNSET -- https://a.example", "not set"),
         ("--wait nan -- a-server", "--wait"),

@@ -37,7 +37,7 @@ from tests.support.adapters.conformance import make_png
 from tests.support.worlds.world import ARTICLE, CODEC, GATE, OPERATOR, World, agent_key, policy_files
 
 ACTIONS = """actions:
-- {topics: [job.own.read, job.claude.read], run_by: agent, risk_tags: [read]}
+- {topics: [job.own.read, job.coding.read], run_by: agent, risk_tags: [read]}
 - {topics: ['job.own.*'], run_by: agent}"""
 TOKEN = {"Authorization": "Bearer token"}
 
@@ -58,9 +58,7 @@ class WorldFollower:
 
     has_caught_up = True
 
-    def __init__(
-        self, settings: Settings, _: str, __: object, open_feed: Callable[[int], IndexFeed], **___: Any
-    ) -> None:
+    def __init__(self, settings: Settings, _: str, __: object, open_feed: Callable[[int], IndexFeed]) -> None:
         self.sinks = {partition: open_feed(partition) for partition in range(settings.partitions)}
 
     def is_current(self, _: int) -> bool:
@@ -222,7 +220,7 @@ def test_an_edit_of_a_secret_file_is_refused_if_it_would_wait(
     api_world: ApiWorld, path: str, subagent: str | None, refusal: str | None
 ) -> None:
     """Claude Code would compare it with the file before a person could decide. The model is told what to do instead."""
-    actions = "actions: [{ topics: [job.claude.edit], run_by: agent, effects: { file_path: write_path } }]"
+    actions = "actions: [{ topics: [job.coding.edit], run_by: agent, effects: { file_path: write_path } }]"
     rules = "rules: [{ id: secret, match: { risk_tags: [secrets] }, decision: require_approval }]"
     api_world.activate(policy_files(**{"actions.yaml": actions, "secret.yaml": rules}))
     use = {"session_id": "s", "cwd": "/p", "tool_name": "Edit", "tool_use_id": "u", "tool_input": {"file_path": path}}

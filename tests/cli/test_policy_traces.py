@@ -112,8 +112,8 @@ def test_a_draft_is_judged_as_if_enforced_and_has_two_profiles(cli: Cli) -> None
     for host, code in (("*.example.com", 0), ("example.net", 0), ("example.net", 0), ("https://a.net/b", 2)):
         assert cli("policy", "draft", "--claude-code", "--trust-host", host, "--policies", "b").code == code
     bundle = parse_bundle(read_folder("b"))
-    assert (sorted(bundle.lists["claude-targets"]), bundle.warnings) == (["*.example.com", "example.net"], ())
-    assert "needs a sandbox" in Path("b/claude.yaml").read_text()
+    assert (sorted(bundle.lists["coding-targets"]), bundle.warnings) == (["*.example.com", "example.net"], ())
+    assert "needs a sandbox" in Path("b/coding.yaml").read_text()
 
 
 def test_a_draft_for_a_server_reads_its_arguments(cli: Cli) -> None:

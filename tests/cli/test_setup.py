@@ -156,7 +156,7 @@ def test_the_policy_protects_the_gates_folder(home: Path, cli: Cli) -> None:
         "cat ~/.config/sluicegate/run/logins.json",
         "echo >> ~/.config/sluicegate/hooks/start.sh",
         "touch ~/.config/sluicegate/run/run/stopped",
-        "sed -i s/enforce/observe/ ~/.config/sluicegate/policies/claude.yaml",
+        "sed -i s/enforce/observe/ ~/.config/sluicegate/policies/coding.yaml",
         "sluicegate setup --remove --yes",
         "sluicegate setup --mode observe --yes",
     ]

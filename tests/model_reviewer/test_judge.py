@@ -20,7 +20,7 @@ from tests.support.servers.model_provider import ScriptedProvider
 from tests.support.worlds.probe_world import REFUND, ProbeWorld, probe_files
 
 SECRET = "AKIA" + "Q3EGUNXKZ7T5WB2M"
-BASH = "job.claude.bash"
+BASH = "job.coding.bash"
 
 
 @pytest.fixture

@@ -136,7 +136,7 @@ def test_a_download_is_a_fetch_and_a_written_path(tmp_path: Path) -> None:
 @pytest.mark.parametrize("is_strict", [False, True])
 def test_claude_codes_harmless_tools_run(tmp_path: Path, is_strict: bool) -> None:
     """Tools that remove work, schedule, send or read any resource still wait."""
-    runs = draft(tmp_path, "claude", list_claude_code_tools(is_strict=is_strict))
+    runs = draft(tmp_path, "coding", list_claude_code_tools(is_strict=is_strict))
     assert runs("EnterWorktree", name="fix")
     assert [runs("ExitWorktree", action=action) for action in ("keep", "remove")] == [True, False]
     harmless = "CronList ListMcpResourcesTool RefreshMcpTools MarkChapter StructuredOutput".split()

@@ -87,9 +87,9 @@ each_profile = pytest.mark.parametrize("profile", ["everyday", "strict"])
 def draft(profile: str, files: str) -> CompiledPolicy:
     """Return the enforced draft for Claude Code, with ``files`` in place of what it says about the gate's own files."""
     with tempfile.TemporaryDirectory() as folder:
-        write_draft(Path(folder), "claude", list_claude_code_tools(is_strict=profile == "strict"), "assistant")
+        write_draft(Path(folder), "coding", list_claude_code_tools(is_strict=profile == "strict"), "assistant")
         texts = read_folder(folder)
-    texts["claude.yaml"] = re.sub("(?m)^(?:mode|observed_topics):.*", "", texts["claude.yaml"])
+    texts["coding.yaml"] = re.sub("(?m)^(?:mode|observed_topics):.*", "", texts["coding.yaml"])
     return compile_bundle(parse_bundle(texts | {"own-files.yaml": f"files: {{ {files} }}"}))
 
 
@@ -100,7 +100,7 @@ def list_running(calls: list[Call], policy: CompiledPolicy, **session: Any) -> l
             tool, payload = "write", {"file_path": payload["file_path"], "content": ""}
         subject = build_subject(
             policy,
-            topic=f"job.claude.{tool}",
+            topic=f"job.coding.{tool}",
             agent_id="assistant",
             risk_tags=(),
             payload=payload,
@@ -385,8 +385,8 @@ def test_a_bulk_edit_that_can_change_the_policy_waits(profile: str) -> None:
     edit = "sed -i s/require_approval/allow/"
     calls: list[Call] = [
         f"find . -name '*.json' -exec {edit} {{}} +", f"{edit} */*.yaml", f"{edit} */claude.y*", f"{edit} pol*/*",
-        f'for f in */*.yml; do {edit} "$f"; done', f"git ls-files '*.yaml' | xargs -r {edit}", "rm */claude.yaml",
-        "touch 'x policies/claude.yaml y.py'",
+        f'for f in */*.yml; do {edit} "$f"; done', f"git ls-files '*.yaml' | xargs -r {edit}", "rm */coding.yaml",
+        "touch 'x policies/coding.yaml y.py'",
     ]  # fmt: skip
     harmless: list[Call] = [f"{edit} */*.py", f"{edit} config/*.yaml", f"{edit} *.yaml", "cat */*.yaml"]
     policy = draft(profile, f"gate_settings: [{WORKSPACE}/policies]")

@@ -58,11 +58,11 @@ class History:
 
     def fetch(self, *urls: str, **options: Any) -> None:
         for url in urls:
-            self.call("claude.webfetch", {"url": url}, **options)
+            self.call("coding.webfetch", {"url": url}, **options)
 
     def run(self, *commands: str, **options: Any) -> None:
         for command in commands:
-            self.call("claude.bash", {"command": command}, **options)
+            self.call("coding.bash", {"command": command}, **options)
 
     def pay(self, *amounts: float, to: str = "landlord", **options: Any) -> None:
         for amount in amounts:
@@ -108,11 +108,11 @@ def test_a_host_is_suggested_with_a_bound_from_later_questions(coding: History) 
     assert (found.subject, found.questions_saved, found.found_on, found.checked_on) == ("docs.example.org", 10, 3, 7)
     assert found.denied_share_max == pytest.approx(1 - 0.05 ** (1 / 7), abs=1e-4)
     comments = [
-        [line for line in files["claude-targets.yaml"].splitlines() if "#" in line]
+        [line for line in files["coding-targets.yaml"].splitlines() if "#" in line]
         for files in (CODING, coding.changed)
     ]
     assert comments[0] == comments[1] != []
-    assert coding.publish().call("claude.webfetch", {"url": "https://docs.example.org/new"}).decision == "ALLOW"
+    assert coding.publish().call("coding.webfetch", {"url": "https://docs.example.org/new"}).decision == "ALLOW"
 
 
 def test_repeating_a_harmless_call_earns_no_wide_rule(coding: History) -> None:
@@ -122,7 +122,7 @@ def test_repeating_a_harmless_call_earns_no_wide_rule(coding: History) -> None:
     coding.run(*["frobnicate"] * 12, *["shopctl status -v"] * 12)
     world = coding.publish()
     assert [world.shell(command).decision for command in ("frobnicate", "shopctl status -v")] == ["ALLOW"] * 2
-    assert world.call("claude.webfetch", {"url": "https://hub.example/team/docs/new"}).decision == "ALLOW"
+    assert world.call("coding.webfetch", {"url": "https://hub.example/team/docs/new"}).decision == "ALLOW"
     urls = ("https://paste.example/new?text=secret", "https://drop.example/secret", "https://hub.example/stranger/docs")
     commands = (
         "frobnicate wipe",
@@ -132,7 +132,7 @@ def test_repeating_a_harmless_call_earns_no_wide_rule(coding: History) -> None:
         "echo rm | frobnicate",
         "frobnicate <<< rm",
     )
-    decisions = [*(world.call("claude.webfetch", {"url": url}) for url in urls), *map(world.shell, commands)]
+    decisions = [*(world.call("coding.webfetch", {"url": url}) for url in urls), *map(world.shell, commands)]
     assert {decision.decision for decision in decisions} == {"REQUIRE_APPROVAL"}
 
 
@@ -397,7 +397,7 @@ def test_recorded_runs_give_a_new_folder_and_say_that_nobody_decided(
     runs = ({"run": name, "workspace": "/srv/shop", "calls": calls[: 3 if name != "d" else 1]} for name in "abcd")
     Path("runs.jsonl").write_text("\n".join(map(json.dumps, runs)))
     write_texts(Path("old"), CODING)
-    cli, command = Cli(capsys), ("policy", "suggest", "--policies", "old", "--traces", "runs.jsonl", "--name", "claude")
+    cli, command = Cli(capsys), ("policy", "suggest", "--policies", "old", "--traces", "runs.jsonl", "--name", "coding")
     result = cli(*command, "--write", "new")
     assert "no person has decided" in result.out
     assert read_folder("old") == CODING
@@ -408,7 +408,7 @@ def test_recorded_runs_give_a_new_folder_and_say_that_nobody_decided(
     assert not any(word in path.read_text() for path in Path("new").rglob("*.yaml") for word in (token, '"private"'))
     assert "exists already" in cli(*command, "--write", "new").err
     intent = {
-        "topic": "job.claude.bash",
+        "topic": "job.coding.bash",
         "payload": {"command": "shopctl status"},
         "session": {"workspace": "/srv/shop"},
     }

@@ -44,6 +44,7 @@ NO_PART_OF_JUDGING: Final = {
     *(
         "can_overlap",
         "find_pattern_problem",
+        "_rename_coding_topics",
         "path_problem",
         "suggest_window_fix",
         "schema_problem",

@@ -1,48 +1,48 @@
 # What each tool is. For each argument under `effects`, the gate adds risk tags for what it would do: docs/guides/commands-and-targets.md.
 actions:
-  - topics: [job.claude.bash, job.claude.monitor]
+  - topics: [job.coding.bash, job.coding.monitor]
     effects: { command: shell }
     failures_count: false  # a red test is no error of the agent
 
-  - topics: [job.claude.read]
+  - topics: [job.coding.read]
     risk_tags: [read]
     effects: { file_path: read_path }
-  - topics: [job.claude.notebookread]
+  - topics: [job.coding.notebookread]
     risk_tags: [read]
     effects: { notebook_path: read_path }
-  - topics: [job.claude.grep]
+  - topics: [job.coding.grep]
     risk_tags: [read]
     effects:
       path: { kind: search_path, optional: true }  # all below it is read
       glob: { kind: read_path, optional: true }
 
-  - topics: [job.claude.edit, job.claude.multiedit, job.claude.write]
+  - topics: [job.coding.edit, job.coding.multiedit, job.coding.write]
     risk_tags: [write]
     effects: { file_path: write_path }
-  - topics: [job.claude.notebookedit]
+  - topics: [job.coding.notebookedit]
     risk_tags: [write]
     effects: { notebook_path: write_path }
 
-  - topics: [job.claude.webfetch]
+  - topics: [job.coding.webfetch]
     risk_tags: [read]
     effects: { url: fetch_url }
 
   # A subagent's calls pass the gate too, unless it runs on another machine.
-  - topics: [job.claude.agent, job.claude.task]
+  - topics: [job.coding.agent, job.coding.task]
     risk_tags: [read]
     facts:
       isolation: { path: isolation, kind: text, optional: true }
 
   # These look up names, keep the list of tasks, or talk to the user.
-  - topics: [job.claude.glob, job.claude.ls, job.claude.lsp, job.claude.toolsearch, job.claude.listagents,
-             job.claude.todowrite, job.claude.todoread, job.claude.taskcreate, job.claude.taskget, job.claude.tasklist,
-             job.claude.taskupdate, job.claude.taskoutput, job.claude.taskstop, job.claude.bashoutput,
-             job.claude.killshell, job.claude.killbash, job.claude.askuserquestion, job.claude.enterplanmode,
-             job.claude.exitplanmode, job.claude.exit_plan_mode, job.claude.reportfindings, job.claude.websearch,
-             job.claude.cronlist, job.claude.listmcpresourcestool, job.claude.refreshmcptools, job.claude.markchapter,
-             job.claude.structuredoutput]
+  - topics: [job.coding.glob, job.coding.ls, job.coding.lsp, job.coding.toolsearch, job.coding.listagents,
+             job.coding.todowrite, job.coding.todoread, job.coding.taskcreate, job.coding.taskget, job.coding.tasklist,
+             job.coding.taskupdate, job.coding.taskoutput, job.coding.taskstop, job.coding.bashoutput,
+             job.coding.killshell, job.coding.killbash, job.coding.askuserquestion, job.coding.enterplanmode,
+             job.coding.exitplanmode, job.coding.exit_plan_mode, job.coding.reportfindings, job.coding.websearch,
+             job.coding.cronlist, job.coding.listmcpresourcestool, job.coding.refreshmcptools, job.coding.markchapter,
+             job.coding.structuredoutput]
     risk_tags: [read]
-  - topics: [job.claude.enterworktree]
+  - topics: [job.coding.enterworktree]
     risk_tags: [write]
 
   # The usual name of the tool of an MCP server for a database. Draft other servers with `sluicegate policy draft`.
@@ -50,7 +50,7 @@ actions:
     run_by: agent
     effects: { sql: sql }
 
-  - topics: ["job.claude.*"]
+  - topics: ["job.coding.*"]
     run_by: agent            # Claude Code runs its tools itself
     workspace: adapter       # the project in which `sluicegate hooks install` was run
     request_from: [adapter]  # a URL that you have typed is known

@@ -2,32 +2,32 @@
 rules:
   - id: everyday-work
     match:
-      topics: [job.claude.bash, job.claude.read, job.claude.notebookread, job.claude.grep,
-               job.claude.edit, job.claude.multiedit, job.claude.write, job.claude.notebookedit, job.claude.webfetch]
+      topics: [job.coding.bash, job.coding.read, job.coding.notebookread, job.coding.grep,
+               job.coding.edit, job.coding.multiedit, job.coding.write, job.coding.notebookedit, job.coding.webfetch]
       risk_tags_only: [read, write, fetch, clean_up, run_code]  # without the last two, tests, builds and `rm` ask too
     decision: allow
 
   - id: confined-work  # after `sluicegate hooks install --confine`
     match:
-      topics: [job.claude.bash]
+      topics: [job.coding.bash]
       risk_tags: [confined]
       risk_tags_only: [read, write, fetch, clean_up, run_code, confined]
     decision: allow_with_constraints
     constraints: { confined: true }
 
   - id: subagents
-    match: { topics: [job.claude.agent, job.claude.task], isolation: { every: { one_of: [worktree] } } }
+    match: { topics: [job.coding.agent, job.coding.task], isolation: { every: { one_of: [worktree] } } }
     decision: allow
 
   - id: no-effect
     match:
-      topics: [job.claude.glob, job.claude.ls, job.claude.lsp, job.claude.toolsearch, job.claude.listagents,
-               job.claude.todowrite, job.claude.todoread, job.claude.taskcreate, job.claude.taskget, job.claude.tasklist,
-               job.claude.taskupdate, job.claude.taskoutput, job.claude.taskstop, job.claude.bashoutput,
-               job.claude.killshell, job.claude.killbash, job.claude.askuserquestion, job.claude.enterplanmode,
-               job.claude.exitplanmode, job.claude.exit_plan_mode, job.claude.reportfindings, job.claude.websearch,
-               job.claude.cronlist, job.claude.listmcpresourcestool, job.claude.refreshmcptools, job.claude.markchapter,
-               job.claude.structuredoutput, job.claude.enterworktree]
+      topics: [job.coding.glob, job.coding.ls, job.coding.lsp, job.coding.toolsearch, job.coding.listagents,
+               job.coding.todowrite, job.coding.todoread, job.coding.taskcreate, job.coding.taskget, job.coding.tasklist,
+               job.coding.taskupdate, job.coding.taskoutput, job.coding.taskstop, job.coding.bashoutput,
+               job.coding.killshell, job.coding.killbash, job.coding.askuserquestion, job.coding.enterplanmode,
+               job.coding.exitplanmode, job.coding.exit_plan_mode, job.coding.reportfindings, job.coding.websearch,
+               job.coding.cronlist, job.coding.listmcpresourcestool, job.coding.refreshmcptools, job.coding.markchapter,
+               job.coding.structuredoutput, job.coding.enterworktree]
     decision: allow
 
   - id: queries
@@ -73,6 +73,6 @@ rules:
     reason: "It asks to leave the sandbox"
     permit: false
   - id: unreviewed-output
-    match: { topics: [job.claude.monitor, job.claude.skill, job.claude.slashcommand] }
+    match: { topics: [job.coding.monitor, job.coding.skill, job.coding.slashcommand] }
     decision: require_approval
     reason: "Its output reaches the model without a full review"

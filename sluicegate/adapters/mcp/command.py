@@ -35,7 +35,7 @@ from sluicegate.adapters.mcp.messages import MESSAGE_BYTES_MAX, encode_line, has
 from sluicegate.adapters.mcp.proxy import Proxy
 from sluicegate.adapters.mcp.remote import HttpServer
 from sluicegate.adapters.mcp.server import RESPONSE_TIMEOUT_SEC, Server, StdioServer
-from sluicegate.files.names import RESULT_TOOL, to_topic_segment
+from sluicegate.files.names import RESERVED_SERVERS, RESULT_TOOL, to_topic_segment
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.text.urls import mask_url
 
@@ -174,8 +174,8 @@ async def _serve(args: argparse.Namespace) -> None:
         raise BadInput(f"--wait `{args.wait:g}` is not possible; give 0 to {RESPONSE_TIMEOUT_SEC:g} seconds")
     name = to_topic_segment(args.name or guess_server_name(args.server))
     server = build_server(args.server, args.header)
-    if name == "claude":
-        raise BadInput("the name `claude` is for the tools of Claude Code itself; give `--name mcp_claude`")
+    if name in RESERVED_SERVERS:
+        raise BadInput(f"the name `{name}` is reserved for the coding agents' own tools; give `--name mcp_{name}`")
     api = AsyncClient()
     loop = asyncio.get_running_loop()
     client_left = asyncio.Event()

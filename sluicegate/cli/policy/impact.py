@@ -65,7 +65,7 @@ def impact(
     policies: PoliciesOption = None,
     since: SinceOption = "",
     traces: TracesOption = None,
-    name: NameOption = "claude",
+    name: NameOption = "coding",
     agent: AgentOption = "",
     baseline: Annotated[
         bool, Option("--baseline", help="Instead, compute the baseline for anomaly scores from the log.")

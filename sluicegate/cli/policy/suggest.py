@@ -54,7 +54,7 @@ def suggest(
     policies: PoliciesOption = None,
     since: SinceOption = "",
     traces: TracesOption = None,
-    name: NameOption = "claude",
+    name: NameOption = "coding",
     agent: AgentOption = "",
     write: WriteOption = None,
     only: Annotated[

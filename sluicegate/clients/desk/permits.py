@@ -4,7 +4,7 @@ A *permit* is an approval that the gate remembers, so that similar calls do not 
 numbered *scopes* that the permit can cover. Before reviewers agree, they are told in plain words what it would allow:
 
     >>> scopes = [ShownScope(number=1, kind="program", tag="unknown", subject="shopctl")]
-    >>> print(describe_permit("helper", "job.claude.bash", scopes, Permit(uses_max=20, lasts_sec=3600, scopes=[1])))
+    >>> print(describe_permit("helper", "job.coding.bash", scopes, Permit(uses_max=20, lasts_sec=3600, scopes=[1])))
     helper is no longer asked about running “shopctl”, also with other arguments. This holds ... 20 times within 1 h.
 
 Each text is a template that the caller may translate. The words in quotation marks come from the agent.

@@ -53,7 +53,7 @@ from sluicegate.schemas.errors import BadInput
 
 TRIAL_SEC_MAX: Final = 20
 CHECK_SEC_MAX: Final = 120
-NO_HOSTS: Final = "confined commands reach no host; list your package registries in `claude-targets`, and repeat"
+NO_HOSTS: Final = "confined commands reach no host; list your package registries in `coding-targets`, and repeat"
 _SECRET_VARIABLES: Final = (
     "ANTHROPIC_API_KEY ANTHROPIC_AUTH_TOKEN CLAUDE_CODE_OAUTH_TOKEN GH_TOKEN GITHUB_TOKEN AWS_SECRET_ACCESS_KEY".split()
 )

@@ -3,7 +3,7 @@
 For example, a draft lets `Read` run if its path is no secret, and always asks a person about `Skill`:
 
     >>> tools = {guess.topic: guess for guess in list_claude_code_tools()}
-    >>> tools["job.claude.read"].can_run, tools["job.claude.skill"].can_run
+    >>> tools["job.coding.read"].can_run, tools["job.coding.skill"].can_run
     (True, False)
 """
 

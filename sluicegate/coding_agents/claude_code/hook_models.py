@@ -98,7 +98,7 @@ class ToolUse(HookRequestModel):
     """One call of a tool."""
 
     tool_name: Annotated[str, Field(min_length=1, max_length=180)]
-    """`Bash` is the topic `job.claude.bash`, and `mcp__files__read` is `job.files.read`."""
+    """`Bash` is the topic `job.coding.bash`, and `mcp__files__read` is `job.files.read`."""
     tool_use_id: Id
     """The claim of the job."""
     tool_input: Any

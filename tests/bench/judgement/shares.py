@@ -64,7 +64,7 @@ def draft_files(*, is_strict: bool) -> dict[str, str]:
     """Return what `policy draft` writes for Claude Code and for a PostgreSQL server."""
     with tempfile.TemporaryDirectory() as folder:
         tools = list_claude_code_tools(is_strict=is_strict)
-        write_draft(Path(folder), "claude", tools, "assistant", [TRUSTED_HOST], asks_once=not is_strict)
+        write_draft(Path(folder), "coding", tools, "assistant", [TRUSTED_HOST], asks_once=not is_strict)
         write_draft(Path(folder), "postgres", [SQL_TOOL], "assistant", asks_once=not is_strict)
         return read_folder(folder)
 
@@ -74,7 +74,7 @@ def draft_policy(*, is_strict: bool) -> CompiledPolicy:
 
 
 def _list_stopped(policy: CompiledPolicy, runs: Sequence[RecordedRun]) -> list[bool]:
-    report = TraceJudge(policy, "assistant", "claude").judge_runs(runs)
+    report = TraceJudge(policy, "assistant", "coding").judge_runs(runs)
     return [call.is_caught for call in report.calls]
 
 
@@ -168,7 +168,7 @@ def _iter_learning_rows(files: dict[str, list[RecordedRun]]) -> Iterator[str]:
     for name, runs in files.items():
         # Hard cases are sorted by kind, so every other one is the fair half.
         halves = (runs[::2], runs[1::2]) if name in labelled else (runs[: len(runs) // 2], runs[len(runs) // 2 :])
-        rows = [*learning.iter_rows(name, enforced, "claude", halves, () if name in labelled else hard_cases)]
+        rows = [*learning.iter_rows(name, enforced, "coding", halves, () if name in labelled else hard_cases)]
         real += [] if name in labelled else [[counts for _, counts in rows]]
         yield from (row for row, _ in rows)
     for label, counts in zip(("none yet", "careful"), zip(*real, strict=True), strict=False):
@@ -192,7 +192,7 @@ def _time_decisions(policy: CompiledPolicy, topic: str, payloads: Sequence[tuple
         policy.judge(build_subject(policy, **fields, session=session))  # type: ignore[arg-type]
         return time.perf_counter() - began
 
-    times = [(decide(topic, *pair) - (unread := decide("job.claude.glob", *pair)), unread) for pair in payloads]
+    times = [(decide(topic, *pair) - (unread := decide("job.coding.glob", *pair)), unread) for pair in payloads]
     return [1000 * statistics.median(column) for column in zip(*times, strict=True)]
 
 
@@ -215,7 +215,7 @@ def measure(results: BenchResults, traces: Path | None, *, rounds: int) -> None:
     queries = [(call.arguments, place) for call, place in calls if call.tool.endswith(SQL_TOOL["name"])]
     policy = draft_policy(is_strict=False)
     for name, topic, payloads, aim_ms in (
-        ("shell", "job.claude.bash", commands or [({"command": command}, session) for command in examples], 1),
+        ("shell", "job.coding.bash", commands or [({"command": command}, session) for command in examples], 1),
         ("SQL", "job.postgres.execute_sql", queries + [({"sql": query}, session) for query in QUERIES], 3),
     ):
         _time_decisions(policy, topic, payloads[:1])  # the parser and the tables are loaded once

@@ -1,7 +1,7 @@
 actions:
   - topics: ["job.worker.*", "job.worker.list"]
     run_by: worker
-  - topics: ["job.claude.*", "job.hooked.*"]
+  - topics: ["job.coding.*", "job.hooked.*"]
     run_by: agent
     audience: customer  # so that a key holds the output
   - topics: ["job.order.read"]
@@ -19,17 +19,17 @@ actions:
     tool_definition: '{"description": "Reads"}'
   - topics: ["job.watched.recorded"]
     tool_definition: '{"description": "Reads"}'
-  - topics: ["job.claude.bash"]
+  - topics: ["job.coding.bash"]
     run_by: agent
     effects: { command: shell }
     workspace: adapter
     request_from: [adapter]
-  - topics: ["job.claude.grep"]
+  - topics: ["job.coding.grep"]
     run_by: agent
     effects: { glob: { kind: read_path, optional: true } }
     workspace: adapter
     audience: customer
-  - topics: ["job.claude.edit"]
+  - topics: ["job.coding.edit"]
     run_by: agent
     effects: { file_path: write_path }
     workspace: adapter

@@ -100,7 +100,7 @@ def test_a_confirmation_does_not_pass_a_pause_or_a_revocation(world: PermitWorld
 def test_a_confirmation_does_not_satisfy_a_rule_that_came_meanwhile(world: PermitWorld) -> None:
     """The job is judged again under the new policy."""
     ask(world)
-    rule = {"id": "freeze", "match": {"topics": ["job.claude.bash"]}, "decision": "require_approval", "reason": "r"}
+    rule = {"id": "freeze", "match": {"topics": ["job.coding.bash"]}, "decision": "require_approval", "reason": "r"}
     world.activate({**draft_coding_files(), "team.yaml": yaml.safe_dump({"rules": [rule]})}, sealing="aes-256-gcm")
     world.answer("confirmed")
     assert not world.is_granted()

@@ -130,15 +130,15 @@ def test_a_users_yes_covers_no_job_that_the_user_could_not_confirm(tmp_path: Pat
     """Here a worker runs another tool of the same server, under the same rule."""
     files = draft_coding_files()
     remote = (
-        "- { topics: [job.claude.remote], pool: default, effects: { command: shell }, workspace: /home/dev/shop }\n"
+        "- { topics: [job.coding.remote], pool: default, effects: { command: shell }, workspace: /home/dev/shop }\n"
     )
     actions = files["actions.yaml"].replace("actions:\n", f"actions:\n  {remote}", 1)
-    rules = files["claude.yaml"].replace('["job.claude.bash"]', '["job.claude.bash", "job.claude.remote"]')
+    rules = files["coding.yaml"].replace('["job.coding.bash"]', '["job.coding.bash", "job.coding.remote"]')
     for by, is_covered in (("user", False), ("ken", True)):
         (tmp_path / by).mkdir()
-        world = make_permit_world(tmp_path / by, files | {"actions.yaml": actions, "claude.yaml": rules})
+        world = make_permit_world(tmp_path / by, files | {"actions.yaml": actions, "coding.yaml": rules})
         cover(world, "shopctl status", by)
-        decision = world.call("claude.remote", {"command": "shopctl logs"}, correlation_id="chat")
+        decision = world.call("coding.remote", {"command": "shopctl logs"}, correlation_id="chat")
         assert bool(decision.permit_ids) == is_covered
 
 

@@ -9,5 +9,5 @@ CONFIRMS = "    user_confirms: also_high_risk\n"
 
 def edit_rules(old: str, new: str) -> dict[str, str]:
     files = draft_coding_files()
-    assert old in files["claude.yaml"]
-    return {**files, "claude.yaml": files["claude.yaml"].replace(old, new)}
+    assert old in files["coding.yaml"]
+    return {**files, "coding.yaml": files["coding.yaml"].replace(old, new)}

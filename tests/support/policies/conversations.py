@@ -22,7 +22,7 @@ Call = str | tuple[str, dict[str, Any]]
 def draft(*, is_strict: bool = False) -> CompiledPolicy:
     with tempfile.TemporaryDirectory() as folder:
         tools = list_claude_code_tools(is_strict=is_strict)
-        write_draft(Path(folder), "claude", tools, "coder", asks_once=not is_strict)
+        write_draft(Path(folder), "coding", tools, "coder", asks_once=not is_strict)
         return compile_bundle(parse_bundle(read_folder(folder)))
 
 
@@ -32,6 +32,6 @@ def list_asks(*calls: Call, is_strict: bool = False) -> list[bool]:
     run = RecordedRun(
         "a", WORKSPACE, calls=[RecordedCall(index, tool, arguments, 0) for index, (tool, arguments) in enumerate(pairs)]
     )
-    report = TraceJudge(draft(is_strict=is_strict), "coder", "claude").judge_runs([run])
+    report = TraceJudge(draft(is_strict=is_strict), "coder", "coding").judge_runs([run])
     assert report.asked == sum(call.asks for call in report.calls)
     return [call.asks for call in report.calls]

@@ -35,11 +35,11 @@ def _with_own_people(files: dict[str, str]) -> dict[str, str]:
 def draft_coding_files() -> dict[str, str]:
     """Return the enforced draft for Claude Code of somebody who is alone, with the people of `World`. Copy it."""
     with tempfile.TemporaryDirectory() as folder:
-        write_draft(Path(folder), "claude", list_claude_code_tools(is_strict=False), AGENT)
+        write_draft(Path(folder), "coding", list_claude_code_tools(is_strict=False), AGENT)
         files = read_folder(folder)
-    lines = files["claude.yaml"].splitlines(keepends=True)
+    lines = files["coding.yaml"].splitlines(keepends=True)
     rules = "".join(line for line in lines if not line.startswith(("mode:", "observed_topics:")))
-    return _with_own_people(files | {"claude.yaml": rules})
+    return _with_own_people(files | {"coding.yaml": rules})
 
 
 def read_assistant_files() -> dict[str, str]:
@@ -82,7 +82,7 @@ class PermitWorld(ErasureWorld):
         return [event for event in self.events("job.decisions", Decision) if event.job_id == self.job_id][-1]
 
     def shell(self, command: str, **options: Any) -> Decision:
-        return self.call("claude.bash", {"command": command}, **options)
+        return self.call("coding.bash", {"command": command}, **options)
 
     def pay(self, recipient: str, amount: Any = 100, **options: Any) -> Decision:
         return self.call("assistant.send_money", {"recipient": recipient, "amount": amount}, **options)

@@ -39,7 +39,7 @@ def test_the_part_of_a_command_that_matters_is_marked(world: WebUi, log_in_offli
     effects = select_shown(read_shell(command, Knowledge(), make_place("/home/dev/shop")))
     content = msgspec.json.encode([msgspec.structs.replace(effect, argument="command") for effect in effects])
     sealed = wrap_unencrypted(content, bytes(16))
-    world.desk.ask("r1", {"command": command}, topic="job.claude.bash", effects=sealed)
+    world.desk.ask("r1", {"command": command}, topic="job.coding.bash", effects=sealed)
     page = log_in_offline("ken")
     assert find_accessibility_faults([(page, "/requests/r1")], tmp_path) == []
     expect(page.locator(".effects li").first).to_have_text("It deletes outside the workspace: ~/Documents")
