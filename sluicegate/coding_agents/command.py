@@ -16,10 +16,9 @@ from sluicegate.adapters.client import WAIT_SEC, Client
 from sluicegate.coding_agents.claude_code import install as claude_code
 from sluicegate.coding_agents.claude_code.confine import install_confined
 from sluicegate.coding_agents.common import own_gate
-from sluicegate.coding_agents.common.agent import CodingAgent
+from sluicegate.coding_agents.common.command_hooks import CommandHookAgent
 from sluicegate.coding_agents.common.hook_script import Connection
-from sluicegate.coding_agents.common.install import get_own_file, install_hooks, remove_hooks
-from sluicegate.coding_agents.registry import NAMES, load_agents
+from sluicegate.coding_agents.registry import AGENTS, COMMAND_HOOK_AGENTS
 from sluicegate.policies.calls.coding_tools import SERVER
 from sluicegate.schemas.errors import BadInput, SluicegateError
 
@@ -28,19 +27,19 @@ WAIT_SEC_MAX: Final = 45
 """The agent API ends a request after 59 s, and needs part of that time after the wait."""
 
 
-def _find_agent(args: argparse.Namespace) -> CodingAgent | None:
+def _find_agent(args: argparse.Namespace) -> CommandHookAgent | None:
     """Return the agent that the command line names; None for Claude Code."""
     if args.agent != CLAUDE_CODE and args.settings is not None:
         raise BadInput(f"--settings is only for Claude Code; the hooks of `{args.agent}` apply to all your projects")
-    return load_agents().get(args.agent)
+    return COMMAND_HOOK_AGENTS.get(args.agent)
 
 
-def _install_agent(agent: CodingAgent, url: str, token: str, args: argparse.Namespace) -> list[str]:
+def _install_agent(agent: CommandHookAgent, url: str, token: str, args: argparse.Namespace) -> list[str]:
     ca_file = os.environ.get("SLUICEGATE_CA_FILE", "")
     enforces = " ".join(args.enforces)
-    files = install_hooks(agent, Connection(url, token, ca_file and str(Path(ca_file).absolute()), args.wait, enforces))
-    lines = [f"wrote the hooks to {' and '.join(map(str, files))}; they gate all your sessions"]
-    lines.append(f"stored the token in {get_own_file(agent.name, '.headers')}")
+    agent.connect(Connection(url, token, ca_file and str(Path(ca_file).absolute()), args.wait, enforces))
+    lines = [f"wrote the hooks to {' and '.join(map(str, agent.list_files()))}; they gate all your sessions"]
+    lines.append(f"stored the token in {agent.headers_file}")
     problem = agent.find_problem()
     return lines if problem is None else [*lines, f"warning: {problem}"]
 
@@ -61,7 +60,7 @@ def _install(args: argparse.Namespace) -> str:
         lines = _install_agent(agent, api.url, token, args)
     else:
         lines = install_confined(api.url, args, token) if args.confine else claude_code.install(api.url, args)
-    lines.append(f"{'Claude Code' if agent is None else agent.title} is agent `{catalog['agent_id']}`")
+    lines.append(f"{AGENTS[args.agent].title} is agent `{catalog['agent_id']}`")
     if not any(action["run_by"] == "agent" for action in actions):
         lines.append("warning: the policy does not name its tools; `sluicegate policy draft --claude-code` adds them")
     if any(action["observed"] for action in actions):
@@ -76,7 +75,7 @@ def _install(args: argparse.Namespace) -> str:
 def _remove(args: argparse.Namespace) -> str:
     if (agent := _find_agent(args)) is None:
         return claude_code.remove(args)
-    lines = [f"removed the hooks from {file}" for file in remove_hooks(agent)]
+    lines = [f"removed the hooks from {file}" for file in agent.remove()]
     return "\n".join([*lines, f"{agent.title} has no hooks of Sluicegate now"])
 
 
@@ -99,7 +98,7 @@ def build_parser() -> argparse.ArgumentParser:
     remove = subcommands.add_parser("remove", help=remove_help, description=remove_help)
     for subcommand, run in ((install, _install), (remove, _remove)):
         subcommand.set_defaults(run=run)
-        names = CLAUDE_CODE, *NAMES
+        names = tuple(AGENTS)
         agent_help = f"The coding agent: {', '.join(names)}. Default: {CLAUDE_CODE}."
         subcommand.add_argument(
             "agent", nargs="?", default=CLAUDE_CODE, choices=names, metavar="AGENT", help=agent_help

@@ -1,21 +1,24 @@
-"""The coding agents that Sluicegate gates through a command hook. This is the only place that names them all.
-
-Claude Code is not among them. It has hooks of type `http` and a mod, and so its own endpoints and installer.
-"""
+"""The coding agents that Sluicegate can gate. This is the only place that names them all."""
 
 from __future__ import annotations
 
-from functools import cache
-from importlib import import_module
+import shutil
 from typing import Final
 
+from sluicegate.coding_agents import claude_code, codex, copilot, gemini, opencode
 from sluicegate.coding_agents.common.agent import CodingAgent
+from sluicegate.coding_agents.common.command_hooks import CommandHookAgent
 
-NAMES: Final[tuple[str, ...]] = ("codex", "gemini", "copilot", "opencode")
-"""Each name is that of a package beside this module, which defines `AGENT`."""
+AGENTS: Final[dict[str, CodingAgent]] = {
+    agent.name: agent for agent in (claude_code.AGENT, codex.AGENT, gemini.AGENT, copilot.AGENT, opencode.AGENT)
+}
+COMMAND_HOOK_AGENTS: Final = {name: agent for name, agent in AGENTS.items() if isinstance(agent, CommandHookAgent)}
 
 
-@cache
-def load_agents() -> dict[str, CodingAgent]:
-    """Return the description of each agent, by its name."""
-    return {name: import_module(f"sluicegate.coding_agents.{name}").AGENT for name in NAMES}
+def find_agents() -> list[CodingAgent]:
+    """Return the agents that this user has. One in an editor may have a history but no program."""
+    return [
+        agent
+        for agent in AGENTS.values()
+        if shutil.which(agent.name) or agent.find_history().exists() or agent.read_connection()
+    ]

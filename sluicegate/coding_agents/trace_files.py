@@ -20,9 +20,8 @@ from typing import Any, Final
 
 from sluicegate.admin.recorded_runs import RecordedCall, RecordedRun, WrongShape, expect_type
 from sluicegate.coding_agents.claude_code.transcripts import Transcript as ClaudeTranscript
-from sluicegate.coding_agents.claude_code.transcripts import find_history
 from sluicegate.coding_agents.common.agent import Transcript
-from sluicegate.coding_agents.registry import load_agents
+from sluicegate.coding_agents.registry import AGENTS
 from sluicegate.schemas.errors import BadInput
 
 SUFFIXES: Final = (".jsonl", ".jsonl.gz")
@@ -41,12 +40,12 @@ class BadLine:
 
 def list_histories() -> list[Path]:
     """Return the files and folders in which this user's coding agents have recorded conversations."""
-    places = (find_history(), *(agent.find_history() for agent in load_agents().values()))
+    places = (agent.find_history() for agent in AGENTS.values())
     return [place for place in places if place.exists() and _list_files(place)]
 
 
 def _find_database_reader(file: Path) -> Callable[[Path], Iterable[RecordedRun]] | None:
-    readers = (agent.databases.get(file.name) for agent in load_agents().values() if agent.databases)
+    readers = (agent.databases.get(file.name) for agent in AGENTS.values() if agent.databases)
     return next(filter(None, readers), None)
 
 
@@ -89,7 +88,7 @@ class TraceReader:
             try:
                 entry = expect_type(json.loads(line), dict, "the line", "an object")
                 if transcript is None:
-                    opened = (agent.open_transcript(file, entry) for agent in load_agents().values())
+                    opened = (agent.open_transcript(file, entry) for agent in AGENTS.values())
                     transcript = next(filter(None, opened), None) or ClaudeTranscript(file, self._seen_calls)
                 if isinstance(transcript, ClaudeTranscript) and ("calls" in entry or "type" not in entry):
                     yield _parse_run(entry, f"{file.name}:{number}")

@@ -175,6 +175,16 @@ def test_two_projects_are_installed_and_removed_one_by_one(machine: Machine, mon
     assert (json.loads(machine.settings.read_text()), machine.script.exists()) == (OWN_SETTINGS, False)
 
 
+def test_the_last_removal_restores_the_text_of_the_settings(machine: Machine) -> None:
+    """This holds after a repeated install too. What the user has changed in the meantime is never undone."""
+    assert main(["remove"]) == 0
+    machine.settings.write_text(text := json.dumps(OWN_SETTINGS, indent=7))
+    assert (main(["install"]), main(["install"]), main(["remove"]), machine.settings.read_text()) == (0, 0, 0, text)
+    assert main(["install"]) == 0
+    machine.settings.write_text(json.dumps(json.loads(machine.settings.read_text()) | {"theme": "dark"}))
+    assert (main(["remove"]), json.loads(machine.settings.read_text())) == (0, OWN_SETTINGS | {"theme": "dark"})
+
+
 def test_hooks_without_their_script_can_be_removed(machine: Machine) -> None:
     """They block every session until then."""
     machine.script.unlink()

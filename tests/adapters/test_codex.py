@@ -24,7 +24,7 @@ from sluicegate.coding_agents.command import main
 from sluicegate.coding_agents.common import own_gate
 from sluicegate.coding_agents.common.agent import CallAnswer, End, FileEdit, Prompt, ResultAnswer, ToolCall, ToolResult
 from sluicegate.coding_agents.common.hook_script import BLOCKED, Connection
-from sluicegate.coding_agents.common.install import get_own_file, install_hooks, write_file
+from sluicegate.coding_agents.common.install import get_own_file, write_file
 from sluicegate.coding_agents.common.tools import to_shared_call
 from sluicegate.coding_agents.trace_files import TraceReader, list_histories
 from sluicegate.policies.calls.coding_tools import MCP
@@ -465,7 +465,7 @@ def test_the_hooks_are_trusted_behind_a_symlink(home: Path, monkeypatch: pytest.
         variables[linked] = str(link)
     driver = DRIVER._replace(build_command=lambda *given: (DRIVER.build_command(*given)[0], variables))
     monkeypatch.setattr("tests.support.adapters.coding_codex.DRIVER", driver)
-    install_hooks(AGENT, Connection("http://127.0.0.1:1", "token"))
+    AGENT.connect(Connection("http://127.0.0.1:1", "token"))
     model, printed = run_agent("codex", Path.cwd(), home, DRIVER.shell("touch ran"))
     assert (model.read, "UserPromptSubmit Blocked" in printed) == ("", True)
 

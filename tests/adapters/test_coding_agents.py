@@ -17,8 +17,8 @@ from sluicegate.coding_agents.codex.install import NOISY_SHELL
 from sluicegate.coding_agents.command import main
 from sluicegate.coding_agents.common.hook_script import BLOCKED, UNREVIEWED
 from sluicegate.coding_agents.common.hooks import RETRY_ADVICE
-from sluicegate.coding_agents.common.install import are_hooks_installed, get_own_file
-from sluicegate.coding_agents.registry import NAMES, load_agents
+from sluicegate.coding_agents.common.install import get_own_file
+from sluicegate.coding_agents.registry import COMMAND_HOOK_AGENTS
 from sluicegate.coding_agents.trace_files import TraceReader, list_histories
 from tests.support.adapters.coding_agents import run_agent
 from tests.support.adapters.hook_events import list_outcomes
@@ -28,7 +28,7 @@ from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
 pytestmark = pytest.mark.kafka
 
 
-@pytest.fixture(params=NAMES)
+@pytest.fixture(params=COMMAND_HOOK_AGENTS)
 def machine(
     request: pytest.FixtureRequest, api_tenant: ApiTenant, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Machine:
@@ -124,11 +124,11 @@ def test_a_shell_that_prints_text_at_its_start_hides_no_answer(machine: Machine)
 def test_the_removal_restores_the_users_settings(machine: Machine) -> None:
     """An installation can be repeated, and only the user can read the stored token."""
     assert main(["install", machine.name]) == 0
-    agent = load_agents()[machine.name]
-    assert (are_hooks_installed(agent), agent.find_problem()) == (True, None)
+    agent = COMMAND_HOOK_AGENTS[machine.name]
+    assert (agent.is_complete(), agent.find_problem()) == (True, None)
     with_token = [file for file in machine.home.rglob("*") if file.is_file() and machine.site.token in file.read_text()]
     assert [file.stat().st_mode & 0o777 for file in with_token] == [0o600]
-    assert (main(["remove", machine.name]), are_hooks_installed(agent)) == (0, False)
+    assert (main(["remove", machine.name]), agent.is_complete()) == (0, False)
     files = {
         str(file.relative_to(machine.home)): file.read_text() for file in machine.home.rglob("*") if file.is_file()
     }

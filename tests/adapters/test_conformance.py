@@ -17,7 +17,7 @@ from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
 from sluicegate.coding_agents.copilot.events import ERROR_WARNING
-from sluicegate.coding_agents.registry import NAMES
+from sluicegate.coding_agents.registry import COMMAND_HOOK_AGENTS
 from tests.support.adapters import conformance_coding_agents
 from tests.support.adapters.conformance import Call, CallResult, Gate, describe_content, make_pdf, make_png
 from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.kafka
 
 ADAPTERS: Final = ("function", "langchain", "openai", "pydantic", "mcp", "claude_code", "typescript")
 each_adapter = pytest.mark.parametrize(
-    "adapter", [*ADAPTERS, *(pytest.param(name, marks=pytest.mark.campaign) for name in NAMES)]
+    "adapter", [*ADAPTERS, *(pytest.param(name, marks=pytest.mark.campaign) for name in COMMAND_HOOK_AGENTS)]
 )
 # These limits of the programs are listed under "Limits" on their pages in `docs/integrations`.
 SHOWS_RAW_ERRORS: Final = {
@@ -67,7 +67,7 @@ def generate_values(count: int) -> list[Any]:
 def run_one(adapter: str, calls: list[Call], gate: Gate | None, folder: Path) -> list[CallResult]:
     """What is seen in one run, which gets a new folder."""
     folder.mkdir()
-    if adapter in NAMES:
+    if adapter in COMMAND_HOOK_AGENTS:
         results = conformance_coding_agents.run(adapter, calls, gate, folder)
     else:
         results = import_module(f"tests.support.adapters.conformance_{adapter}").run(calls, gate, folder)
@@ -81,7 +81,7 @@ def run_both(
     """What is seen without the gate, and with it."""
     gate = Gate(api_tenant.url, api_tenant.token, group)
     # The other drivers may run in this process, so only the coding agents can run side by side.
-    if adapter not in NAMES:
+    if adapter not in COMMAND_HOOK_AGENTS:
         return run_one(adapter, calls, None, folder / "alone"), run_one(adapter, calls, gate, folder / "gated")
     with ThreadPoolExecutor(1) as pool:
         alone = pool.submit(run_one, adapter, calls, None, folder / "alone")

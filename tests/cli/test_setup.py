@@ -31,7 +31,7 @@ from sluicegate.coding_agents.common import own_gate
 from sluicegate.coding_agents.common.hook_script import BLOCKED
 from sluicegate.coding_agents.common.install import get_own_file, write_file
 from sluicegate.coding_agents.common.own_gate import get_path
-from sluicegate.coding_agents.installations import Hooks, list_all_hooks
+from sluicegate.coding_agents.registry import AGENTS
 from sluicegate.infra.jars import CACHE_VARIABLE, get_cache_folder
 from sluicegate.schemas.errors import BadInput
 from tests.support.adapters.claude_code import NODE_MODULES, claude
@@ -74,15 +74,11 @@ def read_tree(folder: Path) -> dict[Path, bytes | None]:
     return {path: path.read_bytes() if path.is_file() else None for path in folder.rglob("*")}
 
 
-def get_hooks(name: str) -> Hooks:
-    return next(hooks for hooks in list_all_hooks() if hooks.name == name)
-
-
 def install_for(url: str, token: str, *names: str) -> None:
     """Install hooks as `setup` does, for a gate that it has not started."""
     write_file(get_path(own_gate.TOKEN_FILE), f"{url}\n{token}\n".encode())
     for name in names:
-        get_hooks(name).install(url, token)
+        AGENTS[name].install(url, token)
 
 
 def run_in_terminal(answer: str, *args: str) -> tuple[int, str]:
@@ -124,7 +120,7 @@ def test_damaged_settings_stop_setup_before_it_changes_anything(home: Path, cli:
 def test_hooks_for_another_gate_are_left_alone(home: Path, cli: Cli) -> None:
     """Neither `setup` nor its removal takes an agent away from a company's gate."""
     for name in ("claude", "codex"):
-        get_hooks(name).install(NOWHERE, "sgt_company")
+        AGENTS[name].install(NOWHERE, "sgt_company")
     before, result = read_tree(home), cli("setup", "--yes")
     assert (result.code, f"Codex stays with the gate at {NOWHERE}" in result.err) == (2, True)
     write_file(get_path(own_gate.START_SCRIPT), b"")
@@ -139,7 +135,7 @@ def test_removal_restores_the_home_folder(home: Path, cli: Cli, has_settings: bo
         (home / ".claude/settings.json").unlink()
     before = read_tree(home)
     for _ in range(2):
-        install_for(NOWHERE, "sgt_a", *(hooks.name for hooks in list_all_hooks()))
+        install_for(NOWHERE, "sgt_a", *AGENTS)
     setup._write_gate_files("enforce")
     setup._write_start_script(NOWHERE)
     assert cli("setup", "--remove").code == 2

@@ -34,7 +34,7 @@ from sluicegate.text.formatting import format_count
 from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
-    from sluicegate.coding_agents.installations import Hooks
+    from sluicegate.coding_agents.common.agent import CodingAgent
     from sluicegate.streams.settings import Settings
 
 AGENT: Final = "assistant"
@@ -102,14 +102,14 @@ def _install(out: Output, mode: str | None, *, yes: bool, confines: bool) -> dic
     from sluicegate.admin.tokens import resolve_api_url
 
     agents = _choose_agents(out)
-    files = [file for hooks in agents for file in hooks.list_files()]
-    out.say(f"found {', '.join(hooks.title for hooks in agents)}")
+    files = [file for agent in agents for file in agent.list_files()]
+    out.say(f"found {', '.join(agent.title for agent in agents)}")
     is_new = not get_path(own_gate.POLICIES).exists()
-    if is_new or not any(hooks.read_connection() for hooks in agents):
+    if is_new or not any(agent.read_connection() for agent in agents):
         _preview(out)
     out.say("\nsetup will start a gate in the background, and create or change:")
     out.say("\n".join(f"  {escape_line(str(file), 500)}" for file in (get_path(), *files)))
-    has_claude = any(hooks.name == "claude" for hooks in agents)
+    has_claude = any(agent.name == "claude" for agent in agents)
     if confines and not has_claude:
         raise BadInput("--confine needs Claude Code behind this gate; leave it out")
     offered = setup_sandbox.offer(out, find_own_url(), is_chosen=confines) if has_claude else []
@@ -127,41 +127,41 @@ def _install(out: Output, mode: str | None, *, yes: bool, confines: bool) -> dic
         url = resolve_api_url(settings)  # it differs from the hooks' URL if the user has changed `api_port`
         mode, reviewer = _apply_mode(out, settings, mode)
         token = _provide_token(out, settings, url)
-    for hooks in agents:
-        hooks.install(url, token)
+    for agent in agents:
+        agent.install(url, token)
     _write_start_script(url)
     out.say(
-        f"\ninstalled the hooks of {', '.join(hooks.title for hooks in agents)}; restart the sessions that are open"
+        f"\ninstalled the hooks of {', '.join(agent.title for agent in agents)}; restart the sessions that are open"
     )
     out.say(f"the mode is {mode}: {_MODES[mode]}")
     problems = setup_sandbox.apply(out, url, token, offered if confines else []) if has_claude else []
     _print_login(out, settings, reviewer)
-    problems += [f"{hooks.title}: {problem}" for hooks in agents if (problem := hooks.find_problem())]
+    problems += [f"{agent.title}: {problem}" for agent in agents if (problem := agent.find_problem())]
     if os.environ.get("SLUICEGATE_TOKEN", token) not in ("", token) and agents[0].name == "claude":
         problems.append("Claude Code would send SLUICEGATE_TOKEN instead of the stored token; unset that variable")
     for problem in problems:
         out.note(f"warning: {escape_line(problem, 1000)}")
     out.suggest("sluicegate status; `sluicegate setup --remove` undoes all this")
-    names = [hooks.name for hooks in agents]
+    names = [agent.name for agent in agents]
     return {"folder": str(get_path()), "url": url, "mode": mode, "agents": names, "problems": problems}
 
 
-def _choose_agents(out: Output) -> list[Hooks]:
+def _choose_agents(out: Output) -> list[CodingAgent]:
     """Return the agents that have no hooks for another gate. Raises BadInput if there are none."""
-    from sluicegate.coding_agents.installations import find_agents, list_all_hooks
+    from sluicegate.coding_agents.registry import AGENTS, find_agents
 
     if shutil.which("curl") is None:
         raise BadInput("the hooks need `curl`; install it")
     if not (found := find_agents()):
-        names = ", ".join(f"`{hooks.name}`" for hooks in list_all_hooks())
+        names = ", ".join(f"`{agent.name}`" for agent in AGENTS.values())
         raise BadInput(f"no coding agent was found; install one of {names}, or add its folder to PATH")
     chosen, own_url = [], find_own_url()
-    for hooks in found:
-        if (connection := hooks.read_connection()) is None or connection.url == own_url:
-            chosen.append(hooks)
+    for agent in found:
+        if (connection := agent.read_connection()) is None or connection.url == own_url:
+            chosen.append(agent)
         else:
             advice = "to move it to this gate, first remove its hooks with `sluicegate hooks remove`"
-            out.note(f"warning: {hooks.title} stays with the gate at {escape_line(connection.url)}; {advice}")
+            out.note(f"warning: {agent.title} stays with the gate at {escape_line(connection.url)}; {advice}")
     if not chosen:
         raise BadInput("all your coding agents have hooks for another gate; `sluicegate status` checks them")
     return chosen
@@ -349,14 +349,14 @@ def _print_login(out: Output, settings: Settings, reviewer: str) -> None:
 def _remove(out: Output, *, yes: bool, deletes_data: bool) -> dict[str, Any]:
     from sluicegate.coding_agents.claude_code.all_projects import ROOT
     from sluicegate.coding_agents.claude_code.install import read_projects, set_project
-    from sluicegate.coding_agents.installations import list_all_hooks
+    from sluicegate.coding_agents.registry import AGENTS
 
     url, run_dir = find_own_url(), get_path(own_gate.RUN_DIR)
     if not own_gate.is_set_up() and not get_path(own_gate.SETTINGS_FILE).exists():
         out.say("there is nothing to remove, because `sluicegate setup` has not run for this user")
         return {"removed": [], "kept": None}
-    agents = [hooks for hooks in list_all_hooks() if (found := hooks.read_connection()) and found.url == url]
-    titles = ", ".join(hooks.title for hooks in agents) or "no agent"
+    agents = [agent for agent in AGENTS.values() if (found := agent.read_connection()) and found.url == url]
+    titles = ", ".join(agent.title for agent in agents) or "no agent"
     setup_sandbox.warn_of_missing_projects(out, url)
     if not yes:
         data = ", and delete its policy and its audit log" if deletes_data else ""
@@ -367,8 +367,8 @@ def _remove(out: Output, *, yes: bool, deletes_data: bool) -> dict[str, Any]:
     # Without the gate, their hooks would block every prompt. A main checkout can take the place of a deleted worktree.
     while folders := [one.folder for one in read_projects() if one.url == url and one.folder != ROOT]:
         set_project(Path(folders[0]), None)
-    for hooks in agents:
-        hooks.remove()
+    for agent in agents:
+        agent.remove()
     background.stop_running(run_dir)
     if not deletes_data and (token := own_gate.read_token(url or "")):
         _revoke_token(out, token)
@@ -385,7 +385,7 @@ def _remove(out: Output, *, yes: bool, deletes_data: bool) -> dict[str, Any]:
         out.say("deleted the policy and the audit log")
     else:
         out.say(f"the policy and the audit log stay in {get_path()}; add --delete-data to delete them")
-    return {"removed": [hooks.name for hooks in agents], "kept": None if deletes_data else str(get_path())}
+    return {"removed": [agent.name for agent in agents], "kept": None if deletes_data else str(get_path())}
 
 
 def _revoke_token(out: Output, token: str) -> None:

@@ -30,8 +30,8 @@ from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.coding_agents.claude_code.hook_script import Project
+    from sluicegate.coding_agents.common.agent import CodingAgent
     from sluicegate.coding_agents.common.hook_script import Connection
-    from sluicegate.coding_agents.installations import Hooks
 
 ANSWER_SEC_MAX: Final = 5.0
 _NEEDED_SERVICES: Final = ("api", "gate", "outputs", "keys", "desk")
@@ -60,13 +60,13 @@ def status(as_json: JsonOption = False) -> None:
     installed and can run, which mode applies, and when a hook last got an answer. The exit code is 1 if something is
     wrong. Observe mode does not count as wrong.
     """
-    from sluicegate.coding_agents.installations import find_agents
+    from sluicegate.coding_agents.registry import find_agents
 
     out = Output(as_json)
     try:
         gate, gate_problem = _check_own_gate()
         down_url = find_own_url() if gate_problem else None
-        agents = [_check_agent(hooks, down_url) for hooks in find_agents()]
+        agents = [_check_agent(program, down_url) for program in find_agents()]
     except OSError as error:
         raise Unavailable(f"a file cannot be read ({error}); correct that, and run this again") from None
     problems = [gate_problem] if gate_problem else []
@@ -150,26 +150,26 @@ def _is_service_ready(run_dir: Path, name: str) -> bool:
     return False
 
 
-def _check_agent(hooks: Hooks, down_url: str | None) -> AgentStatus:
+def _check_agent(program: CodingAgent, down_url: str | None) -> AgentStatus:
     """Check one agent. The gate at ``down_url`` is not asked, because its problem is known."""
     from sluicegate.coding_agents.claude_code.confine import is_confined
     from sluicegate.coding_agents.claude_code.install import find_project
     from sluicegate.coding_agents.common.install import get_own_file
 
-    agent = AgentStatus(hooks.name, hooks.title)
+    agent = AgentStatus(program.name, program.title)
     with suppress(FileNotFoundError):
-        agent.heard_at_ms = int(get_own_file(hooks.name, ".heard").stat().st_mtime * 1000)
-    project = find_project(Path.cwd()) if hooks.name == "claude" else None
-    if (connection := hooks.read_connection() if project is None else _build_connection(project)) is None:
+        agent.heard_at_ms = int(get_own_file(program.name, ".heard").stat().st_mtime * 1000)
+    project = find_project(Path.cwd()) if program.name == "claude" else None
+    if (connection := program.read_connection() if project is None else _build_connection(project)) is None:
         agent.problem = f"no hooks gate it in this folder; {_RUN_SETUP}"
         return agent
     agent.url, is_own = connection.url, connection.url == find_own_url()
-    repair = _RUN_SETUP if is_own else f"run `sluicegate hooks install {hooks.name}` again"
+    repair = _RUN_SETUP if is_own else f"run `sluicegate hooks install {program.name}` again"
     try:
-        if not hooks.is_complete():
+        if not program.is_complete():
             agent.hooks, agent.problem = "changed", f"its hooks are incomplete, outdated or not trusted; {repair}"
         else:
-            agent.problem = hooks.find_problem()
+            agent.problem = program.find_problem()
             agent.hooks = "ineffective" if agent.problem else "active"
         if connection.url != down_url:
             agent.mode = _fetch_mode(connection)
@@ -179,7 +179,7 @@ def _check_agent(hooks: Hooks, down_url: str | None) -> AgentStatus:
             elif project is not None:
                 agent.confined = False
     except SluicegateError as error:
-        if hooks.name == "claude" and is_own and connection.token != own_gate.read_token(connection.url):
+        if program.name == "claude" and is_own and connection.token != own_gate.read_token(connection.url):
             repair = "unset SLUICEGATE_TOKEN, which takes precedence over the stored token"
         agent.problem = agent.problem or (f"{error}; if that does not help, {repair}" if is_own else str(error))
     return agent

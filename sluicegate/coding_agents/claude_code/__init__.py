@@ -9,3 +9,13 @@ with the formats in `hook_models`).
 - `draft` describes the tools for `sluicegate policy draft --claude-code`.
 - `transcripts` reads past conversations for `sluicegate policy impact --traces`.
 """
+
+from __future__ import annotations
+
+from typing import Final
+
+from sluicegate.coding_agents.claude_code.all_projects import ClaudeCode, find_problem
+from sluicegate.coding_agents.claude_code.settings_file import TITLE
+from sluicegate.coding_agents.claude_code.transcripts import find_history
+
+AGENT: Final = ClaudeCode(name="claude", title=TITLE, find_problem=find_problem, find_history=find_history)

@@ -14,7 +14,6 @@ import os
 import shlex
 import shutil
 from collections.abc import Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
@@ -32,8 +31,16 @@ from sluicegate.coding_agents.claude_code.hook_script import (
 )
 from sluicegate.coding_agents.claude_code.sandbox_settings import undo_in_moved_project, update_sandbox
 from sluicegate.coding_agents.claude_code.secrets_search import FIND_FILES, LOOK_UP_IN_GIT
-from sluicegate.coding_agents.claude_code.settings_file import build_settings_error, load_settings, save_settings
-from sluicegate.coding_agents.common.install import is_checkout, write_file
+from sluicegate.coding_agents.claude_code.settings_file import (
+    TITLE,
+    build_settings_error,
+    load_settings,
+    parse_settings,
+    render_settings,
+    save_settings,
+)
+from sluicegate.coding_agents.common.agent import FileEdit
+from sluicegate.coding_agents.common.install import Installer, is_checkout, remove_empty_folders, write_file
 from sluicegate.schemas.errors import BadInput
 
 __all__ = ["EVENTS", "PATH", "build_hook", "install", "read_projects", "remove", "write_hooks"]
@@ -103,32 +110,56 @@ def _remove_sluicegate_hooks(groups: list[Any]) -> list[Any]:
     return remaining
 
 
-def _read_settings(file: Path, *, needs_hooks: bool) -> tuple[dict[str, Any], dict[str, list[Any]]]:
-    """Return the settings in a file, and its hooks without Sluicegate's. Raises BadInput, OSError."""
+def _check_hooks_are_enabled(file: Path, settings: dict[str, Any]) -> None:
+    if settings.get("disableAllHooks"):
+        raise BadInput(f"`{file}` has `disableAllHooks`, so no call would be gated; remove that first")
+
+
+def _has_http_hooks(file: Path, *, needs_hooks: bool) -> bool:
     settings = load_settings(file)
+    _replace_hooks(file, settings, {})  # only to find a damaged file before anything is written
+    if needs_hooks:
+        _check_hooks_are_enabled(file, settings)
+    return PATH in json.dumps(settings.get("hooks"))
+
+
+def _replace_hooks(file: Path, settings: dict[str, Any], new_hooks: dict[str, dict[str, Any]]) -> dict[str, Any]:
+    """Return a file's settings with these hooks, by event, in place of Sluicegate's earlier ones. Raises BadInput."""
     try:
         hooks = {event: _remove_sluicegate_hooks(groups) for event, groups in settings.get("hooks", {}).items()}
     except (ValueError, TypeError, KeyError, AttributeError) as error:
         raise build_settings_error(file, error) from None
-    if needs_hooks and settings.get("disableAllHooks"):
-        raise BadInput(f"`{file}` has `disableAllHooks`, so no call would be gated; remove that first")
-    return settings, hooks
-
-
-def _has_http_hooks(file: Path, *, needs_hooks: bool) -> bool:
-    return PATH in json.dumps(_read_settings(file, needs_hooks=needs_hooks)[0].get("hooks"))
+    if new_hooks:
+        _check_hooks_are_enabled(file, settings)
+    for event, entry in new_hooks.items():
+        matcher = {"matcher": _MATCHERS[event]} if event in _MATCHERS else {}
+        hooks.setdefault(event, []).append({**matcher, "hooks": [entry]})
+    changed = settings | {"hooks": {event: groups for event, groups in hooks.items() if groups}}
+    if not changed["hooks"]:
+        del changed["hooks"]
+    return changed
 
 
 def write_hooks(file: Path, new_hooks: dict[str, dict[str, Any]]) -> None:
     """Replace Sluicegate's hooks in a settings file with these, by event; keep the rest. Raises BadInput, OSError."""
-    settings, hooks = _read_settings(file, needs_hooks=bool(new_hooks))
-    for event, entry in new_hooks.items():
-        matcher = {"matcher": _MATCHERS[event]} if event in _MATCHERS else {}
-        hooks.setdefault(event, []).append({**matcher, "hooks": [entry]})
-    settings["hooks"] = {event: groups for event, groups in hooks.items() if groups}
-    if not settings["hooks"]:
-        del settings["hooks"]
-    save_settings(file, settings)
+    save_settings(file, _replace_hooks(file, load_settings(file), new_hooks))
+
+
+def build_installer() -> Installer:
+    """Return the installer of the hooks that run the script, which are in the user's own settings."""
+    file, script = locate_user_files()
+
+    def add(text: str) -> str:
+        return render_settings(_replace_hooks(file, parse_settings(file, text), _build_script_hooks(script)))
+
+    def remove(text: str) -> str:
+        settings = parse_settings(file, text)
+        if SCRIPT_NAME not in json.dumps(settings.get("hooks")):
+            return text  # hooks of type `http` stay, because they do not need the script
+        remaining = _replace_hooks(file, settings, {})
+        return render_settings(remaining) if remaining else ""
+
+    return Installer(TITLE, script, [FileEdit(file, add, remove)])
 
 
 def locate_user_files() -> tuple[Path, Path]:
@@ -149,29 +180,31 @@ def _read_other_files() -> dict[str, str]:
         raise BadInput(f"`{record}` is damaged; delete it, and repeat each `hooks install --settings`") from None
 
 
-def _update_mod(other_files: dict[str, str]) -> None:
-    """Write the mod if any hooks of Sluicegate are installed, and otherwise delete it. Raises BadInput, OSError."""
+def _render_mod(other_files: dict[str, str]) -> dict[Path, bytes]:
+    """Return the content of each of the mod's files."""
     settings = locate_user_files()[0]
     folder = settings.parent / MOD_FOLDER
     source = Path(__file__).with_name("mod.js").read_text(encoding="utf-8")
     urls = json.dumps(sorted(set(other_files.values())))
     source = source.replace("SCRIPTS = {}", f"SCRIPTS = {json.dumps({'find': FIND_FILES, 'lookUp': LOOK_UP_IN_GIT})}")
-    files = {
+    return {
         settings.parent / MOD_FILE: source.replace("INSTALLED_URLS = []", f"INSTALLED_URLS = {urls}").encode(),
         folder / _OTHER_FILES_RECORD: json.dumps(other_files).encode(),
         folder / "hooks/hooks.json": json.dumps({"modules": ["./register.js"]}).encode(),
         folder / ".claude-plugin/plugin.json": json.dumps(_MOD_MANIFEST).encode(),
     }
-    hooks = json.dumps(_read_settings(settings, needs_hooks=False)[0].get("hooks"))
-    if other_files or PATH in hooks or SCRIPT_NAME in hooks:
+
+
+def _update_mod(other_files: dict[str, str], *, has_projects: bool) -> None:
+    """Write the mod if any hooks of Sluicegate need it, and otherwise delete it. Raises BadInput, OSError."""
+    files = _render_mod(other_files)
+    if has_projects or other_files or _has_http_hooks(locate_user_files()[0], needs_hooks=False):
         for file, content in files.items():
             write_file(file, content)
         return
     for file in files:
         file.unlink(missing_ok=True)
-    for subfolder in (folder / "hooks", folder / ".claude-plugin", folder):
-        with suppress(OSError):  # a folder stays if it has files of the user, such as a skill of the same name
-            subfolder.rmdir()
+    remove_empty_folders([file.parent for file in files])
 
 
 def read_projects() -> list[Project]:
@@ -201,26 +234,23 @@ def _replace_project(folder: Path, project: Project | None) -> list[str]:
             notes.append(f"{other.folder} no longer exists; its repository in {main_checkout} stays gated")
         else:
             notes.append(f"forgot the project {other.folder}, which no longer exists")
-    # The settings must never name a script that does not exist, because that blocks every session.
-    if kept:
-        write_file(script, os.fsencode(render_script(sorted(kept), TIMEOUT_SEC - 1)))
+    other_files = {file: url for file, url in _read_other_files().items() if file != str(local.resolve())}
+    script_bytes = os.fsencode(render_script(sorted(kept), TIMEOUT_SEC - 1))
     if project is not None:
-        write_hooks(settings, _build_script_hooks(script))
-    if not kept:
-        if SCRIPT_NAME in json.dumps(_read_settings(settings, needs_hooks=False)[0].get("hooks")):
-            write_hooks(settings, {})
+        build_installer().install({script: script_bytes, **_render_mod(other_files)})
+    elif kept:
+        write_file(script, script_bytes)
+        _update_mod(other_files, has_projects=True)
+    else:
+        # The installer can restore the user's text and folders only after everything else of ours has gone.
+        update_sandbox(settings, settings.parent, ())
+        _update_mod(other_files, has_projects=False)
+        if build_installer().remove():
             notes.append(f"removed the hooks from {settings}, because no project is left")
-        script.unlink(missing_ok=True)
-    _update_mod({file: url for file, url in _read_other_files().items() if file != str(local.resolve())})
     if has_old_hooks:
         write_hooks(local, {})
         notes.append(f"removed the hooks that an earlier version wrote to {local}")
     return notes
-
-
-def check_user_settings() -> None:
-    """Raise BadInput if the user's own settings cannot take hooks. Raises OSError."""
-    _read_settings(locate_user_files()[0], needs_hooks=True)
 
 
 def set_project(folder: Path, project: Project | None) -> None:
@@ -296,13 +326,13 @@ def _write_settings_file(file: Path, new_hooks: dict[str, dict[str, Any]]) -> st
     if new_hooks or file.exists():
         write_hooks(file, new_hooks)
     if file.resolve() == users_settings.resolve():
-        script.unlink(missing_ok=True)
+        build_installer().remove()
     elif new_hooks:
         other_files[str(file.resolve())] = new_hooks["UserPromptSubmit"]["url"]
     else:
         other_files.pop(str(file.resolve()), None)
     try:
-        _update_mod(other_files)
+        _update_mod(other_files, has_projects=script.exists())
     except (BadInput, OSError) as error:  # In a container, for example, the home folder may be read-only.
         return f"warning: the mod could not be written ({error}), so prompts are blocked unless you {WITHOUT_MOD}"
     return _describe_mod()

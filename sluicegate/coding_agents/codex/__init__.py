@@ -8,9 +8,9 @@ from sluicegate.coding_agents.codex.events import build_answer, parse_event
 from sluicegate.coding_agents.codex.install import find_problem, list_edits
 from sluicegate.coding_agents.codex.tools import TOOLS
 from sluicegate.coding_agents.codex.transcripts import find_history, open_transcript
-from sluicegate.coding_agents.common.agent import CodingAgent
+from sluicegate.coding_agents.common.command_hooks import CommandHookAgent
 
-AGENT: Final = CodingAgent(
+AGENT: Final = CommandHookAgent(
     name="codex",
     title="Codex",
     tools=TOOLS,

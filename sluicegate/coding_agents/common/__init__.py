@@ -9,6 +9,6 @@ For example, Gemini CLI is about to call its tool `run_shell_command`:
    The job's topic is therefore `job.coding.bash`, as for Claude Code, and the same rules judge it.
 4. The package `gemini` turns the gate's `CallAnswer` into the form that Gemini CLI expects.
 
-To add an agent, write a package that defines `AGENT`, a `CodingAgent` from the module `agent`, and add the package's
-name to `registry.NAMES`.
+To add an agent, write a package that defines `AGENT`, a `CommandHookAgent` from the module `command_hooks`, and add
+it to `registry.AGENTS`.
 """

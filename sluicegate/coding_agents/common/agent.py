@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -9,7 +10,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
 from sluicegate.admin.recorded_runs import RecordedRun
-from sluicegate.coding_agents.common.tools import Tool
+from sluicegate.coding_agents.common.hook_script import Connection
 from sluicegate.schemas.errors import BadPayload
 
 
@@ -150,31 +151,45 @@ class Transcript(Protocol):
 
 
 @dataclass(frozen=True, kw_only=True)
-class CodingAgent:
+class CodingAgent(ABC):
     """All that the rest of Sluicegate knows about a coding agent.
 
+    The methods concern the hooks that gate the agent in all projects. They raise OSError, or BadInput for a damaged
+    file.
+
     Attributes:
-        name: The name of its package and of its program, such as `gemini`.
+        name: The name of its program, such as `gemini`.
         title: Its name for people, such as `Gemini CLI`.
-        tools: What each of its own tools does, by name.
-        parse_event: Translates an event, given its name, its body and the folder that the hook has reported. Raises
-            KeyError, TypeError or ValueError if the body has another shape than expected.
-        build_answer: Returns the JSON that the hook prints for an event. The answer is None for a `Prompt` or an `End`.
-        list_edits: Returns the edits that install the hooks, given the path of the script that each hook must run.
         find_problem: Returns what keeps installed hooks from running, with the remedy, or None.
         find_history: Returns the file or folder in which it records its conversations.
-        open_transcript: Returns a reader for a file, given its first line; None if the file is not this agent's.
+        open_transcript: Returns a reader for a file, given its first line; None unless that line identifies the agent.
         databases: For an agent that has a database instead: the function that reads it, by the name of its file. The
             function raises WrongShape.
     """
 
     name: str
     title: str
-    tools: Mapping[str, Tool]
-    parse_event: Callable[[str, dict[str, Any], str | None], Event]
-    build_answer: Callable[[Event, CallAnswer | ResultAnswer | None], dict[str, Any]]
-    list_edits: Callable[[Path], Sequence[FileEdit]]
     find_problem: Callable[[], str | None]
     find_history: Callable[[], Path]
     open_transcript: Callable[[Path, dict[str, Any]], Transcript | None] = lambda _file, _first: None
     databases: Mapping[str, Callable[[Path], Iterable[RecordedRun]]] | None = None
+
+    @abstractmethod
+    def list_files(self) -> list[Path]:
+        """Return the user's files that `install` changes. Raises BadInput if it could not change one of them."""
+
+    @abstractmethod
+    def read_connection(self) -> Connection | None:
+        """Return how the installed hooks reach their gate; None if there are no hooks."""
+
+    @abstractmethod
+    def is_complete(self) -> bool:
+        """Return whether the agent's settings still have all the hooks."""
+
+    @abstractmethod
+    def install(self, url: str, token: str) -> None:
+        """Install or repair the hooks. They keep the options that the user has given them."""
+
+    @abstractmethod
+    def remove(self) -> list[Path]:
+        """Remove the hooks, restore the user's files, and return the files that had hooks."""

@@ -31,7 +31,6 @@ from sluicegate.api.problems import explain_error, to_invalid_request
 from sluicegate.api.status import MESSAGES, REDACTED, WITHHELD
 from sluicegate.coding_agents.common.agent import (
     CallAnswer,
-    CodingAgent,
     End,
     Event,
     Prompt,
@@ -39,10 +38,11 @@ from sluicegate.coding_agents.common.agent import (
     ToolCall,
     ToolResult,
 )
+from sluicegate.coding_agents.common.command_hooks import CommandHookAgent
 from sluicegate.coding_agents.common.hook_models import AgentAnswer, AgentEvent, CommonOptions, EventOptions
 from sluicegate.coding_agents.common.hook_script import PATH, UNREVIEWED
 from sluicegate.coding_agents.common.tools import asks_to_leave_sandbox, to_own_arguments, to_shared_call
-from sluicegate.coding_agents.registry import load_agents
+from sluicegate.coding_agents.registry import COMMAND_HOOK_AGENTS
 from sluicegate.files.names import tool_topic
 from sluicegate.policies.calls.coding_tools import MCP, SERVER, derive_topic
 from sluicegate.policies.output.loggable import LoggableValue
@@ -282,15 +282,15 @@ async def add_to_request(ctx: RequestContext, conversation_id: str, text: str) -
 # --- the agents that have command hooks
 
 
-def _name_conversation(agent: CodingAgent, session_id: str) -> str:
+def _name_conversation(agent: CommandHookAgent, session_id: str) -> str:
     return f"{agent.name}-{session_id if _ID.fullmatch(session_id) and '/' not in session_id else digest(session_id)}"
 
 
-def _build_prefix(agent: CodingAgent, session_id: str) -> str:
+def _build_prefix(agent: CommandHookAgent, session_id: str) -> str:
     return f"hook-{digest(agent.name, session_id)}-"
 
 
-def _to_hook_call(agent: CodingAgent, call: ToolCall) -> HookCall:
+def _to_hook_call(agent: CommandHookAgent, call: ToolCall) -> HookCall:
     tool, arguments = to_shared_call(agent.name, agent.tools, call.tool, call.arguments)
     return HookCall(
         program=agent.title,
@@ -327,7 +327,7 @@ def _prepare_for_review(ctx: RequestContext, event: ToolCall, call: HookCall, an
     return answer._replace(arguments={**event.arguments, **event.for_review})
 
 
-async def _answer_call(ctx: RequestContext, agent: CodingAgent, event: ToolCall) -> CallAnswer:
+async def _answer_call(ctx: RequestContext, agent: CommandHookAgent, event: ToolCall) -> CallAnswer:
     call = _to_hook_call(agent, event)
     if await _find_outer_job(ctx, event, call) is not None:
         return CallAnswer()
@@ -382,7 +382,7 @@ def _build_report(event: ToolResult, wait_sec: float) -> Report:
     return Report(output={"error": error}, succeeded=False, interrupted=is_unknown, wait_sec=wait_sec)
 
 
-async def _answer_result(ctx: RequestContext, agent: CodingAgent, event: ToolResult) -> ResultAnswer:
+async def _answer_result(ctx: RequestContext, agent: CommandHookAgent, event: ToolResult) -> ResultAnswer:
     call, wait_sec = _to_hook_call(agent, event.call), parse_options(ctx, CommonOptions).wait_sec
     outcome = _build_report(event, wait_sec)
     try:
@@ -405,7 +405,7 @@ async def _answer_result(ctx: RequestContext, agent: CodingAgent, event: ToolRes
     return ResultAnswer(True, WITHHELD)
 
 
-async def _answer(ctx: RequestContext, agent: CodingAgent, event: Event) -> CallAnswer | ResultAnswer | None:
+async def _answer(ctx: RequestContext, agent: CommandHookAgent, event: Event) -> CallAnswer | ResultAnswer | None:
     match event:
         case ToolCall():
             return await _answer_call(ctx, agent, event)
@@ -429,7 +429,7 @@ async def answer_event(ctx: RequestContext, body: AgentEvent) -> AgentAnswer:
     Headers: `Sluicegate-Agent` is the name that `hooks install` takes, and `Sluicegate-Event` is the coding agent's own
     name for the event. `Sluicegate-Wait-Sec`, `Sluicegate-Enforces` and `Sluicegate-Workspace` are as for Claude Code.
     """
-    options, agents = parse_options(ctx, EventOptions), load_agents()
+    options, agents = parse_options(ctx, EventOptions), COMMAND_HOOK_AGENTS
     if (agent := agents.get(options.agent)) is None:
         raise Declined("invalid_request", f"`Sluicegate-Agent` must be one of: {', '.join(agents)}")
     try:

@@ -1,28 +1,22 @@
 """Put the hooks of a coding agent into the user's own settings, and take them out again.
 
-For the agent `codex`, the folder `~/.config/sluicegate/hooks` has these files:
-
-    codex.sh         the script that each hook runs
-    codex.headers    the token and the options
-    codex.heard      written whenever the script has got an answer
-    codex.json       each changed file as it was before and after the installation
-
-With the last one, a removal restores a file byte for byte, unless the user has changed that file in the meantime.
+The hooks of every agent run a script, such as `codex.sh`. Beside that script, `codex.json` records each changed file as
+it was before the installation. With that record, a removal restores a file byte for byte, unless the user has changed
+the file in the meantime.
 """
 
 from __future__ import annotations
 
 import json
 import os
-import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from sluicegate.coding_agents.common import own_gate
-from sluicegate.coding_agents.common.agent import CodingAgent
-from sluicegate.coding_agents.common.hook_script import Connection, parse_connection, render_headers, render_script
+from sluicegate.coding_agents.common.agent import FileEdit
 from sluicegate.files.atomic import write_atomically
 from sluicegate.schemas.errors import BadInput
 
@@ -44,103 +38,91 @@ def write_file(file: Path, content: bytes) -> None:
     write_atomically(file, content, mode=file.stat().st_mode & 0o777 if file.exists() else 0o600)
 
 
-def _read_text(file: Path) -> str | None:
+def read_text(file: Path) -> str | None:
+    """Return a file's text with its own line endings; None if there is no such file."""
     return os.fsdecode(file.read_bytes()) if file.exists() else None
 
 
-def _apply(agent: CodingAgent, file: Path, change: Callable[[str], str], text: str | None) -> str:
-    try:
-        return change(text or "")
-    except ValueError as error:
-        raise BadInput(f"`{file}` is not a valid settings file of {agent.title} ({error}); correct it first") from None
-
-
-def _read_record(agent: CodingAgent) -> dict[str, Any]:
-    """Return the record of the changed files. Without it, a removal still works, but may reformat a file."""
-    with suppress(ValueError, TypeError):
-        return dict(json.loads(_read_text(get_own_file(agent.name, ".json")) or "{}"))
-    return {}
-
-
-def list_changed_files(agent: CodingAgent) -> list[Path]:
-    """Return the user's files that `install_hooks` would change. Raises BadInput if it could not, or OSError."""
-    edits = agent.list_edits(get_own_file(agent.name, ".sh"))
-    for edit in edits:
-        _apply(agent, edit.path, edit.add, _read_text(edit.path))
-    return [edit.path for edit in edits]
-
-
-def read_connection(agent: CodingAgent) -> Connection | None:
-    """Return how an agent's hooks reach their gate; None if their script is missing or damaged. Raises OSError."""
-    script, headers = (_read_text(get_own_file(agent.name, suffix)) or "" for suffix in (".sh", ".headers"))
-    with suppress(KeyError, ValueError):
-        return parse_connection(script, headers)
-    return None
-
-
-def install_hooks(agent: CodingAgent, connection: Connection) -> list[Path]:
-    """Install or update an agent's hooks, and return the user's files that have them.
-
-    Raises BadInput, before anything is written, if a settings file cannot be parsed. Raises OSError.
-    """
-    if shutil.which("curl") is None:
-        raise BadInput("the hooks need `curl`; install it")
-    if not "".join(map(str, connection)).isprintable():
-        raise BadInput("the URL, the token or an option has a line break or another control character; remove it")
-    script, record = get_own_file(agent.name, ".sh"), _read_record(agent)
-    edits = agent.list_edits(script)
-    for edit in edits:
-        text, earlier = _read_text(edit.path), record.get(str(edit.path), {})
-        after = _apply(agent, edit.path, edit.add, text)
-        if text is not None and earlier.get("after") == text:
-            before = earlier["before"]
-        elif after == text or earlier:  # the text may have our hooks already
-            before = _apply(agent, edit.path, edit.remove, text) or None
-        else:
-            before = text
-        new_folders = [str(folder) for folder in edit.path.parents if not folder.exists()]
-        record[str(edit.path)] = {"before": before, "after": after, "folders": earlier.get("folders") or new_folders}
-    # The settings must never name a script that does not exist, because that blocks every call.
-    write_file(get_own_file(agent.name, ".headers"), render_headers(connection).encode())
-    write_file(script, os.fsencode(render_script(agent.name, agent.title, connection)))
-    write_file(get_own_file(agent.name, ".json"), json.dumps(record).encode())
-    for edit in edits:
-        write_file(edit.path, os.fsencode(record[str(edit.path)]["after"]))
-    return [edit.path for edit in edits]
-
-
-def remove_hooks(agent: CodingAgent) -> list[Path]:
-    """Remove an agent's hooks and its stored token, and return the user's files that had hooks.
-
-    Raises BadInput if a settings file cannot be parsed, or OSError.
-    """
-    script, record, changed = get_own_file(agent.name, ".sh"), _read_record(agent), []
-    folders = [script.parent, script.parent.parent]
-    for edit in agent.list_edits(script):
-        text, earlier = _read_text(edit.path), record.get(str(edit.path), {})
-        folders += map(Path, earlier.get("folders", ()))
-        if text is None:
-            continue
-        is_untouched = earlier.get("after") == text
-        restored = earlier["before"] if is_untouched else _apply(agent, edit.path, edit.remove, text) or None
-        if restored == text or (restored is None and not text):
-            continue
-        changed.append(edit.path)
-        if restored is None:
-            edit.path.resolve().unlink()
-        else:
-            write_file(edit.path, os.fsencode(restored))
-    for suffix in (".sh", ".headers", ".json", ".heard"):
-        get_own_file(agent.name, suffix).unlink(missing_ok=True)
+def remove_empty_folders(folders: Sequence[Path]) -> None:
+    """Remove those of these folders that have no other content, the deepest ones first."""
     for folder in sorted(folders, reverse=True):
-        with suppress(OSError):  # a folder stays if it has other files
+        with suppress(OSError):
             folder.rmdir()
-    return changed
 
 
-def are_hooks_installed(agent: CodingAgent) -> bool:
-    """Return whether all of an agent's hooks are in its settings. Raises BadInput, OSError."""
-    script = get_own_file(agent.name, ".sh")
-    texts = ((edit, _read_text(edit.path)) for edit in agent.list_edits(script))
-    has_files = script.exists() and get_own_file(agent.name, ".headers").exists()
-    return has_files and all(_apply(agent, edit.path, edit.add, text) == text for edit, text in texts)
+@dataclass(frozen=True)
+class Installer:
+    """Changes the settings of one agent. The methods raise OSError, or BadInput if a file cannot be parsed.
+
+    Attributes:
+        title: The agent's name in error messages.
+        script: The script that the hooks run.
+        edits: How the hooks get into each of the user's files.
+    """
+
+    title: str
+    script: Path
+    edits: Sequence[FileEdit]
+
+    @property
+    def record_file(self) -> Path:
+        """The record of the user's files as they were, and of the folders that the installation has created."""
+        return self.script.with_suffix(".json")
+
+    def prepare(self) -> dict[Path, str]:
+        """Return the text that `install` would write to each of the user's files."""
+        return {edit.path: self._apply(edit.path, edit.add) for edit in self.edits}
+
+    def install(self, own_files: Mapping[Path, bytes]) -> None:
+        """Write Sluicegate's own files, including the script, and add the hooks. On BadInput nothing is written."""
+        texts, record = self.prepare(), self._read_record()
+        new_folders = {str(folder) for file in (*own_files, *texts) for folder in file.parents if not folder.exists()}
+        for edit in self.edits:
+            before = read_text(edit.path)
+            if before and (before == texts[edit.path] or self.script.name in before):  # it has hooks already
+                before = self._apply(edit.path, edit.remove) or None
+            record.setdefault(str(edit.path), {"before": before, "folders": sorted(new_folders)})
+        for file, content in own_files.items():
+            write_file(file, content)
+        write_file(self.record_file, json.dumps(record).encode())
+        # The settings come last. If they named a script that does not exist, every call would be blocked.
+        for file, text in texts.items():
+            write_file(file, os.fsencode(text))
+
+    def remove(self, *own_files: Path) -> list[Path]:
+        """Remove the hooks, their script and these further files, and return the user's files that had hooks."""
+        record, changed = self._read_record(), []
+        for edit in self.edits:
+            without_hooks = self._apply(edit.path, edit.remove)
+            if without_hooks == (read_text(edit.path) or ""):
+                continue
+            changed.append(edit.path)
+            restored = _choose_restored_text(edit, without_hooks, record.get(str(edit.path), {}).get("before"))
+            if restored is None:
+                edit.path.resolve().unlink()
+            else:
+                write_file(edit.path, os.fsencode(restored))
+        for file in (self.script, self.record_file, *own_files):
+            file.unlink(missing_ok=True)
+        remove_empty_folders([Path(folder) for entry in record.values() for folder in entry["folders"]])
+        return changed
+
+    def _apply(self, file: Path, change: Callable[[str], str]) -> str:
+        try:
+            return change(read_text(file) or "")
+        except ValueError as error:
+            problem = f"`{file}` is not a valid settings file of {self.title} ({error})"
+            raise BadInput(f"{problem}; correct it first") from None
+
+    def _read_record(self) -> dict[str, Any]:
+        """Return the record. Without it, a removal still works, but may reformat a file."""
+        with suppress(ValueError, TypeError):
+            return dict(json.loads(read_text(self.record_file) or "{}"))
+        return {}
+
+
+def _choose_restored_text(edit: FileEdit, without_hooks: str, before: str | None) -> str | None:
+    """Return the text from before the installation if it lacks none of the user's changes. None stands for no file."""
+    if without_hooks == edit.remove(edit.add(before or "")):
+        return before
+    return without_hooks or None

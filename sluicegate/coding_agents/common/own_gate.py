@@ -1,6 +1,6 @@
 """The user's *own gate*, which `sluicegate setup` creates, and the script with which the hooks start it after a reboot.
 
-The folder `~/.config/sluicegate` has these files, besides those that `install` describes:
+The folder `~/.config/sluicegate` has these files, besides those that `command_hooks` describes:
 
     sluicegate.yaml      the gate's settings
     policies/, run/      its policy folder and its run folder

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from sluicegate.coding_agents.common.agent import CodingAgent
+from sluicegate.coding_agents.common.command_hooks import CommandHookAgent
 from sluicegate.coding_agents.copilot import events, install, tools, transcripts
 
-AGENT: Final = CodingAgent(
+AGENT: Final = CommandHookAgent(
     name=tools.NAME,
     title="Copilot CLI",
     tools=tools.TOOLS,

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from sluicegate.coding_agents.common.agent import CodingAgent
+from sluicegate.coding_agents.common.command_hooks import CommandHookAgent
 from sluicegate.coding_agents.gemini.events import build_answer, parse_event
 from sluicegate.coding_agents.gemini.install import find_problem, list_edits
 from sluicegate.coding_agents.gemini.tools import NAME, TOOLS
 from sluicegate.coding_agents.gemini.transcripts import find_history, open_transcript
 
-AGENT: Final = CodingAgent(
+AGENT: Final = CommandHookAgent(
     name=NAME,
     title="Gemini CLI",
     tools=TOOLS,

@@ -1,6 +1,6 @@
 """Run a real coding agent against a scripted model on loopback, with a home of its own.
 
-Each agent of `sluicegate.coding_agents.registry` has a driver, `coding_NAME.py`, which defines `DRIVER`.
+Each agent in `registry.COMMAND_HOOK_AGENTS` has a driver, `coding_NAME.py`, which defines `DRIVER`.
 """
 
 from __future__ import annotations
