@@ -236,7 +236,29 @@ def test_the_hooks_are_added_once_and_removed_without_a_trace(edit: FileEdit, te
     assert tomllib.loads(added)["features"]["unified_exec_tty"] is ("tty = true" in text)
 
 
-@pytest.mark.parametrize("text", ["a = ", "hooks = 1", "[hooks]\nPreToolUse = []", "features = { plugins = false }"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "[hooks]\nPreToolUse = []",
+        "features = { plugins = false }\n\n[analytics]\nenabled = false\n",
+        'hooks = { PreToolUse = [{ hooks = [{ command = "mine" }] }], SessionEnd = [] }\n',
+        'hooks.PreToolUse = [{ hooks = [{ command = "mine" }] }]\n',
+        '[hooks]\nstate = { other = { trusted_hash = "mine" } }\n',
+    ],
+)
+def test_inline_settings_are_kept_and_restored(edit: FileEdit, text: str) -> None:
+    """They must become tables while the hooks are installed."""
+    edit.path.write_text(f"# A comment\n{text}")
+    for _ in range(2):
+        AGENT.install("http://127.0.0.1:1", "token")
+    assert (AGENT.is_complete(), AGENT.find_problem()) == (True, None)
+    for setting in ("# A comment", '"mine"', "plugins = false"):
+        assert edit.path.read_text().count(setting) == f"# A comment\n{text}".count(setting)
+    AGENT.remove()
+    assert edit.path.read_text() == f"# A comment\n{text}"
+
+
+@pytest.mark.parametrize("text", ["a = ", "hooks = 1", "[hooks]\nPreToolUse = 1", "[a]\nb = 1\nb = 2"])
 def test_settings_that_cannot_be_edited_are_refused(edit: FileEdit, text: str) -> None:
     """The installer then writes nothing."""
     with pytest.raises(ValueError, match=r"."):

@@ -8,8 +8,10 @@ Codex silently skips a hook unless the table `hooks.state` has the hook's hash, 
     [hooks.state."/home/ann/.codex/config.toml:pre_tool_use:0:0"]  # added by Sluicegate
     trusted_hash = "sha256:..."
 
-The standard library cannot write TOML, so this module edits the text one table at a time, and parses the result to
-check it. It recognises its tables by their content, because Codex and the user may add other tables between them.
+This module edits the text one table at a time, and parses the result to check it. It recognises its tables by their
+content, because Codex and the user may add other tables between them. tomlkit would reorder such a file, and would
+delete the user's comments after one of our tables. It therefore only rewrites inline values, to which no table can be
+added.
 """
 
 from __future__ import annotations
@@ -237,7 +239,7 @@ def _append_hooks(file: Path, script: Path, text: str) -> str:
     return text
 
 
-def _add(file: Path, script: Path, text: str) -> str:
+def _add_tables(file: Path, script: Path, text: str) -> str:
     settings = tomllib.loads(text)
     is_current = _has_current_hooks(settings, file, script)
     if is_current and "unified_exec_tty" in _get_table(settings, "features"):
@@ -246,6 +248,37 @@ def _add(file: Path, script: Path, text: str) -> str:
     if is_current:
         return _turn_off_terminals(text)
     return _append_hooks(file, script, _turn_off_terminals(_remove(file, script, text)))
+
+
+def _expand_inline_value(text: str, keys: tuple[str, ...]) -> str:
+    """Rewrite a setting such as `features = { plugins = false }` as tables at the end of the text."""
+    import tomlkit  # few files need it, and every process of the gate loads this module
+    from tomlkit.items import Array, InlineTable
+
+    document = tomlkit.parse(text)
+    parent = _get_table(document, *keys[:-1])
+    value = parent.get(keys[-1])
+    if not isinstance(value, Array | InlineTable):
+        return text
+    del parent[keys[-1]]
+    if not value:
+        return document.as_string()
+    tables: Any = value.unwrap()
+    for key in reversed(keys):
+        tables = {key: tables}
+    expanded = f"{document.as_string()}\n{tomlkit.dumps(tables)}"
+    if _parse_table(expanded) != tomllib.loads(text):
+        raise ValueError(f"Sluicegate can only edit `{'.'.join(keys)}` if it is written as a table")
+    return expanded
+
+
+def _add(file: Path, script: Path, text: str) -> str:
+    with suppress(ValueError):  # unless an inline value is the reason, the error is raised again below
+        return _add_tables(file, script, text)
+    tomllib.loads(text)  # tomlkit reports some invalid files with other errors than ValueError
+    for keys in (("features",), ("hooks",), *(("hooks", name) for name in (*_EVENTS, "state"))):
+        text = _expand_inline_value(text, keys)
+    return _add_tables(file, script, text)
 
 
 def _are_keys_readable() -> bool:
