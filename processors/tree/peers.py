@@ -9,24 +9,22 @@ A request is a `POST /peer` to the audit service of another projector, at the ad
 
 The appender signs whatever hashes it gets, so they must come from one of our projectors. The audit token does not show
 that, because the web UI and operators have it too. Instead, each request and each answer carries an HMAC with a key
-that is derived from the log's private key, which only projectors have. The HMAC of an answer also covers its request,
-which has a nonce. Between hosts, the connection uses TLS with the audit service's certificate.
+that is derived from the log's private key, which only projectors have. `streams/keys/signed_requests.py` has the
+format. Between hosts, the connection uses TLS with the audit service's certificate.
 
 If an owner does not answer, the appender does that owner's work itself. So checkpoints need only the appender.
 """
 
 from __future__ import annotations
 
-import hashlib
 import hmac
 import http.client
 import json
 import logging
-import secrets
-import socket
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import closing, suppress
+from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
@@ -41,8 +39,9 @@ from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.schemas.payload import join_framed
 from sluicegate.streams.contract.engine import Position
 from sluicegate.streams.keys.identity import Ed25519Signer
+from sluicegate.streams.keys.signed_requests import Answer, UnprovenAnswer, answer_signed, post_signed
 from sluicegate.streams.keys.tls import create_connection, create_peer_context
-from sluicegate.streams.process.listening import find_address_towards
+from sluicegate.streams.process.listening import build_peer_url
 from sluicegate.streams.process.loopback import LOOPBACK
 
 if TYPE_CHECKING:
@@ -59,9 +58,6 @@ REQUESTS_MAX: Final = 32
 """How many owners the appender asks at the same time."""
 HERE: Final = ""
 """Stands for this projector where an address is expected."""
-_MAC_BYTES: Final = 32
-_NONCE_BYTES: Final = 16
-_ANY_ADDRESS: Final = {"0.0.0.0": socket.AF_INET, "::": socket.AF_INET6}  # noqa: S104  # only to recognise it
 
 
 class HashRequest(msgspec.Struct, tag="hash"):
@@ -99,16 +95,9 @@ class PeerUnreachable(Unavailable):
 
 
 def find_own_address(settings: Settings) -> str:
-    """Return the URL at which other projectors reach this one's audit service.
-
-    If the service listens on all addresses, the URL has the one from which this host reaches Kafka.
-    """
-    host = settings.audit_host
-    if not host:
-        return f"http://{LOOPBACK}:{settings.audit_port}"
-    if host in _ANY_ADDRESS:
-        host = find_address_towards(settings.servers, _ANY_ADDRESS[host])
-    return f"https://[{host}]:{settings.audit_port}" if ":" in host else f"https://{host}:{settings.audit_port}"
+    """Return the URL at which other projectors reach this one's audit service."""
+    scheme = "https" if settings.audit_host else "http"
+    return build_peer_url(scheme, settings.audit_host or LOOPBACK, settings.audit_port, settings.servers)
 
 
 class Peers:
@@ -122,55 +111,56 @@ class Peers:
         self.token = hmac.digest(secret, b"token", "sha256").hex()
         """Lets the audit service refuse a stranger before it reads a body. It is not enough to forge a message."""
 
-    def _authenticate(self, kind: bytes, *parts: bytes) -> bytes:
-        return hmac.digest(self._key, join_framed(kind, *parts), hashlib.sha256)
+    def sign(self, *parts: bytes) -> bytes:
+        """As `PeerKey.sign`."""
+        return hmac.digest(self._key, join_framed(*parts), "sha256").hex().encode()
+
+    def is_proven(self, proof: bytes, *parts: bytes) -> bool:
+        """As `PeerKey.is_proven`."""
+        return hmac.compare_digest(proof, self.sign(*parts))
 
     def ask(self, address: str, request: PeerRequest, cls: type[T], timeout_sec: float = ANSWER_SEC_MAX) -> T:
         """Send a request, and return the answer as ``cls``.
 
         Raises PeerUnreachable without an authentic answer, and Unavailable if the other projector reports an error.
         """
-        content = secrets.token_bytes(_NONCE_BYTES) + msgspec.msgpack.encode(request)
-        request_mac = self._authenticate(b"request", content)
         try:
-            status, body = self._post(address, request_mac + content, timeout_sec)
+            status, answer = self._post(address, msgspec.msgpack.encode(request), timeout_sec)
+        except UnprovenAnswer:
+            raise PeerUnreachable(
+                f"what answers at `{address}` is not a projector with the log's current key; enrol that projector again"
+            ) from None
         except (OSError, ValueError, http.client.HTTPException, SluicegateError) as error:
             raise PeerUnreachable(
                 f"the projector at `{address}` does not answer ({error}); if it runs, check its `audit_host`"
             ) from None
-        mac, answer = body[:_MAC_BYTES], body[_MAC_BYTES:]
-        if not hmac.compare_digest(mac, self._authenticate(b"answer", request_mac, b"%d" % status, answer)):
-            raise PeerUnreachable(
-                f"what answers at `{address}` is not a projector with the log's current key; enrol that projector again"
-            )
         if status != HTTPStatus.OK:
             raise Unavailable(json.loads(answer))
         return msgspec.msgpack.decode(answer, type=cls)
 
-    def _post(self, address: str, body: bytes, timeout_sec: float) -> tuple[int, bytes]:
+    def _post(self, address: str, content: bytes, timeout_sec: float) -> Answer:
         tls = create_peer_context(self._settings, "audit") if address.startswith("https://") else None
         with closing(create_connection(address, tls, CONNECT_SEC_MAX)) as connection:
             connection.connect()
             connection.sock.settimeout(timeout_sec)
-            connection.request("POST", PEER_PATH, body, {"Authorization": f"Bearer {self.token}"})
-            response = connection.getresponse()
-            return response.status, response.read(ANSWER_BYTES_MAX)
+            headers = {"Authorization": f"Bearer {self.token}"}
+            return post_signed(connection, PEER_PATH, self, content, answer_bytes_max=ANSWER_BYTES_MAX, headers=headers)
 
     def answer(self, body: bytes, handle: Callable[[PeerRequest], object]) -> Reply:
         """Check that a request is authentic, and answer it with what ``handle`` returns or raises."""
-        request_mac, content = body[:_MAC_BYTES], body[_MAC_BYTES:]
-        if not hmac.compare_digest(request_mac, self._authenticate(b"request", content)):
-            return Reply(HTTPStatus.UNAUTHORIZED, b"", {})
+        status, content = answer_signed(self, body, partial(_run_request, handle))
+        return Reply(status, content, {"Content-Type": "application/octet-stream"})
+
+
+def _run_request(handle: Callable[[PeerRequest], object], content: bytes) -> Answer:
+    try:
         try:
-            try:
-                request = msgspec.msgpack.decode(content[_NONCE_BYTES:], type=cast("Any", PeerRequest))
-            except msgspec.DecodeError:
-                raise BadInput("another projector runs a different version; upgrade all projectors") from None
-            status, answer = HTTPStatus.OK, msgspec.msgpack.encode(handle(request))
-        except SluicegateError as error:
-            status, answer = HTTPStatus.SERVICE_UNAVAILABLE, json.dumps(str(error)).encode()
-        mac = self._authenticate(b"answer", request_mac, b"%d" % status, answer)
-        return Reply(status, mac + answer, {"Content-Type": "application/octet-stream"})
+            request = msgspec.msgpack.decode(content, type=cast("Any", PeerRequest))
+        except msgspec.DecodeError:
+            raise BadInput("another projector runs a different version; upgrade all projectors") from None
+        return Answer(HTTPStatus.OK, msgspec.msgpack.encode(handle(request)))
+    except SluicegateError as error:
+        return Answer(HTTPStatus.SERVICE_UNAVAILABLE, json.dumps(str(error)).encode())
 
 
 def hash_once(hasher: Hasher, request: HashRequest) -> Hashed:

@@ -2,6 +2,7 @@
 
 - Signatures: start with `identity`, which signs and verifies records. `folder` reads and writes the key files.
   `members` and `enrolment` cover enrolled hosts, and `renewals` covers replaced keys.
+- The instances of one service authenticate each other with `signed_requests`.
 - Kafka logins and passwords are in `logins`.
 - Encryption keys: start with `store`, which holds the keys of jobs and erases them. `file`, `wrapping` and `kms`
   protect the store on disk.

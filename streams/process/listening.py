@@ -144,6 +144,17 @@ def serve_in_thread(app: ASGIApp, listener: socket.socket, **options: Any) -> It
         listener.close()
 
 
+def build_peer_url(scheme: str, host: str, port: int, servers: str) -> str:
+    """Return the URL at which other instances reach a server that listens on this host and port.
+
+    For a server that listens on all interfaces, it names the one that leads to Kafka's ``servers``. Unlike the host's
+    name, that address also works between containers and between the pods of Kubernetes.
+    """
+    if host in WILDCARD_HOSTS:
+        host = find_address_towards(servers, socket.AF_INET6 if ":" in host else socket.AF_INET)
+    return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
+
+
 def find_address_towards(servers: str, family: socket.AddressFamily) -> str:
     """Return this host's address on the route to one of Kafka's ``servers``; without any route, the host's name."""
     for server in servers.split(","):

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 import httpx2
 import pytest
 
-from sluicegate.api.instances.peers import PROOF_HEADER, STATUS_PATH, TICKET_HEADER
+from sluicegate.api.instances.peers import STATUS_PATH, TICKET_HEADER
 from sluicegate.api.jobs.feed import TOPICS
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.services import get_ready_path
@@ -215,7 +215,8 @@ def test_calls_survive_a_rebalance_and_the_loss_of_their_owner(
 
     # A caller can neither pose as a peer nor get a status.
     assert other.http.get("/v1/tools", headers={TICKET_HEADER: "x pool/agent-itself eA=="}).status_code == 421
-    assert other.http.get(STATUS_PATH).status_code == 401
+    for body in (b"", b"pool/agent-itself eA==\n", b"\xff" * 5000):
+        assert other.http.post(STATUS_PATH, content=body).status_code == 401
 
     # A frozen owner wakes up with an old index, after the standby has given the permission to another claim.
     assert other.pay(f"{job}-frozen", "late")["state"] == "waiting"
@@ -269,9 +270,14 @@ def impostor(api_tenant: ApiTenant, group_name: str, victim: Instance) -> Iterat
     class Relay(Handler):
         def do_GET(self) -> None:  # noqa: N802  # the base class sets the name
             seen.append(str(self.headers))
-            answer = httpx2.get(victim.url + self.path, headers=dict(self.headers), trust_env=False)
+            self.answer(404, b"", {})
+
+        def do_POST(self) -> None:  # noqa: N802
+            seen.append(str(self.headers))
+            body = self.rfile.read(int(self.headers["Content-Length"]))
+            answer = httpx2.post(victim.url + self.path, content=body, trust_env=False)
             claim = json.dumps({"run_id": "x", "current": list(range(PARTITIONS))}).encode()
-            self.answer(200, claim, {PROOF_HEADER: answer.headers.get(PROOF_HEADER, "pool/agent-itself eA==")})
+            self.answer(200, answer.content if answer.is_success else b"pool/agent-itself eA==\n" + claim, {})
 
     settings, stop = api_tenant.settings, threading.Event()
     connection, topic = build_kafka_config(settings, "api"), to_kafka_name(settings.tenant, DECISIONS)

@@ -30,6 +30,7 @@ from sluicegate.api.instances.placement import HERE
 from sluicegate.api.jobs import agent_jobs
 from sluicegate.api.jobs.backend import Backend, current_sender
 from sluicegate.schemas.errors import Unavailable
+from sluicegate.streams.keys.signed_requests import Answer, answer_signed
 from sluicegate.streams.process.problems import build_problem
 
 if TYPE_CHECKING:
@@ -73,17 +74,19 @@ class Forwarder:
     def list_routes(self) -> list[Route]:
         """Return the endpoints for other instances."""
         return [
-            Route(peers.STATUS_PATH, self._answer_status),
+            Route(peers.STATUS_PATH, self._answer_status, methods=["POST"]),
             Route(peers.LEAVING_PATH, self._answer_leaving, methods=["POST"]),
         ]
 
     async def _answer_status(self, request: Request) -> Response:
-        placement, credentials = self._placement, self._placement.credentials
-        subject = placement.member, placement.address, request.headers.get(peers.CHALLENGE_HEADER, "")
-        if not credentials.is_proven(request.headers.get(peers.PROOF_HEADER, ""), "question", *subject):
-            return _refuse_stranger()
-        text = msgspec.json.encode(placement.describe()).decode()
-        return Response(text, headers={peers.PROOF_HEADER: credentials.sign("status", *subject, text)})
+        placement = self._placement
+        status, content = answer_signed(
+            placement.credentials,
+            await _read_signed_request(request),
+            lambda _: Answer(HTTPStatus.OK, msgspec.json.encode(placement.describe())),
+            recipient=peers.name_recipient(placement.member, placement.address),
+        )
+        return Response(content) if status == HTTPStatus.OK else _refuse_stranger()
 
     async def _answer_leaving(self, request: Request) -> Response:
         if (sender := self._placement.credentials.read_ticket(request.headers.get(peers.TICKET_HEADER, ""))) is None:
@@ -234,6 +237,20 @@ async def _run_while_alive(work: Coroutine[Any, Any, T], peer: Peer, receive: Re
         disconnect_task.cancel()
         if work_task.cancel():
             await asyncio.wait((work_task,))
+
+
+async def _read_signed_request(request: Request) -> bytes:
+    """Return the body, which anybody may have sent. It counts as empty if it is too large or too slow."""
+    body = b""
+    try:
+        async with asyncio.timeout(peers.ANSWER_SEC_MAX):
+            async for chunk in request.stream():
+                body += chunk
+                if len(body) > peers.REQUEST_BYTES_MAX:
+                    return b""
+    except (TimeoutError, ClientDisconnect):
+        return b""
+    return body
 
 
 def _refuse_stranger() -> Response:

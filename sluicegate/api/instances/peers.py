@@ -3,8 +3,8 @@
 Kafka lists each instance's address, but anybody with the login `api` can join the group and name any address. So an
 address gets a call only after it has sent a `Status` that is signed with a key of the agent API:
 
-    this instance     GET /peer/status, with a random challenge and no secret
-    the peer          its status, which names its address and its TLS certificate; a signature of status and challenge
+    this instance     POST /peer/status, a signed request (`streams/keys/signed_requests.py`) without any secret
+    the peer          its signed status, which names its TLS certificate
     this instance     forwards calls to that address, and accepts only that certificate
 
 The certificate is the one that agents see. It need not name the peer's own address, and no CA is involved.
@@ -41,7 +41,8 @@ from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.folder import load_trusted_pools
 from sluicegate.streams.keys.identity import Ed25519Verifier, Signer, parse_principal
 from sluicegate.streams.keys.members import build_key_lookup
-from sluicegate.streams.process.listening import WILDCARD_HOSTS, find_address_towards, is_loopback
+from sluicegate.streams.keys.signed_requests import post_signed
+from sluicegate.streams.process.listening import build_peer_url, is_loopback
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -50,14 +51,13 @@ log = logging.getLogger(__name__)
 
 STATUS_PATH: Final = "/peer/status"
 LEAVING_PATH: Final = "/peer/leaving"
-CHALLENGE_HEADER: Final = "sluicegate-challenge"
-PROOF_HEADER: Final = "sluicegate-proof"
 TICKET_HEADER: Final = "sluicegate-forwarded"
 STATUS_SEC: Final = 1.0
 """How often a peer is asked for its status."""
 ANSWER_SEC_MAX: Final = 2.0
 LOST_SEC: Final = 6.0
 """After this long without a status, the calls that were forwarded to a peer are given up."""
+REQUEST_BYTES_MAX: Final = 4096
 STATUS_BYTES_MAX: Final = 1 << 20
 _CERTIFICATE: Final = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
 
@@ -96,16 +96,16 @@ class Credentials:
     def _trusted_keys(self) -> dict[str, Ed25519Verifier]:
         return load_trusted_pools(self._settings)
 
-    def _frame(self, parts: tuple[str, ...]) -> bytes:
-        return join_framed(b"sluicegate.api_peer.v1", self._settings.tenant.encode(), *map(str.encode, parts))
+    def _frame(self, parts: tuple[bytes, ...]) -> bytes:
+        return join_framed(b"sluicegate.api_peer.v1", self._settings.tenant.encode(), *parts)
 
-    def sign(self, *parts: str) -> str:
+    def sign(self, *parts: bytes) -> bytes:
         """Return a proof that an agent API says this. The first part names the kind of message."""
-        return f"{self._signer.key_id} {base64.b64encode(self._signer.sign(self._frame(parts))).decode()}"
+        return self._signer.key_id.encode() + b" " + base64.b64encode(self._signer.sign(self._frame(parts)))
 
-    def is_proven(self, proof: str, *parts: str) -> bool:
+    def is_proven(self, proof: bytes, *parts: bytes) -> bool:
         """Check a proof of `sign`. That of a revoked host does not count."""
-        key_id, _, signature = proof.partition(" ")
+        key_id, _, signature = proof.decode(errors="replace").partition(" ")
         if parse_principal(key_id) != ("pool", AGENT_POOL):
             return False
         state, now_ms = self._get_control(), wall_clock.now_ms()
@@ -117,12 +117,13 @@ class Credentials:
 
     def make_ticket(self, receiver_run_id: str) -> str:
         """Return the ticket for the calls that this instance forwards to a peer."""
-        return f"{self.run_id} {self.sign('ticket', self.run_id, receiver_run_id)}"
+        proof = self.sign(b"ticket", self.run_id.encode(), receiver_run_id.encode())
+        return f"{self.run_id} {proof.decode()}"
 
     def read_ticket(self, ticket: str) -> str | None:
         """Return the run id of a ticket's sender; None unless a peer has made the ticket for this instance."""
-        sender_run_id, _, proof = ticket.partition(" ")
-        return sender_run_id if self.is_proven(proof, "ticket", sender_run_id, self.run_id) else None
+        sender_run_id, _, proof = ticket.encode().partition(b" ")
+        return sender_run_id.decode() if self.is_proven(proof, b"ticket", sender_run_id, self.run_id.encode()) else None
 
 
 class Link(NamedTuple):
@@ -204,15 +205,11 @@ class Peer:
         return http.client.HTTPConnection(url.hostname or "", url.port, timeout=ANSWER_SEC_MAX)
 
     def _fetch_status(self, connection: http.client.HTTPConnection) -> Status:
-        # Both proofs name the address, so that an impostor gains nothing by passing the request on to a real instance.
-        subject = self.member, self.address, secrets.token_hex(16)
-        headers = {CHALLENGE_HEADER: subject[-1], PROOF_HEADER: self._credentials.sign("question", *subject)}
-        connection.request("GET", STATUS_PATH, headers=headers)
-        response = connection.getresponse()
-        text = response.read(STATUS_BYTES_MAX).decode()
-        if not self._credentials.is_proven(response.getheader(PROOF_HEADER, ""), "status", *subject, text):
-            raise Unavailable(f"it has not proved that it is this instance of the agent API (HTTP {response.status})")
-        return msgspec.json.decode(text, type=Status)
+        recipient = name_recipient(self.member, self.address)
+        answer = post_signed(
+            connection, STATUS_PATH, self._credentials, b"", answer_bytes_max=STATUS_BYTES_MAX, recipient=recipient
+        )
+        return msgspec.json.decode(answer.content, type=Status)
 
     def _accept(self, status: Status) -> None:
         has_tls = self.address.startswith("https:")
@@ -236,13 +233,12 @@ def _create_tls(certificate: str) -> ssl.SSLContext:
     return context
 
 
-def find_own_address(settings: Settings, listener: socket.socket) -> str:
-    """Return the URL at which the other instances reach this one.
+def name_recipient(member: str, address: str) -> bytes:
+    """Return an instance's name in a request. It has the address, so an impostor cannot pass the request on."""
+    return join_framed(member.encode(), address.encode())
 
-    For a server that listens on all interfaces, it names the one that leads to Kafka. Unlike the host's name, that
-    address also works between containers and between the pods of Kubernetes.
-    """
+
+def find_own_address(settings: Settings, listener: socket.socket) -> str:
+    """Return the URL at which the other instances reach this one."""
     host, port = listener.getsockname()[:2]
-    if host in WILDCARD_HOSTS:
-        host = find_address_towards(settings.servers, listener.family)
-    return f"{'https' if settings.api_tls_cert else 'http'}://{f'[{host}]' if ':' in host else host}:{port}"
+    return build_peer_url("https" if settings.api_tls_cert else "http", host, port, settings.servers)

@@ -211,7 +211,7 @@ def test_the_index_of_lost_partitions_is_deleted_and_can_come_back(tenant: Tenan
     "forge",
     [
         lambda peers, body: peers.answer(body, lambda _: Hashed(build_batch(0, []), {})),
-        lambda _, __: Reply(200, bytes(32) + msgspec.msgpack.encode(Hashed(build_batch(0, []), {})), {}),
+        lambda _, __: Reply(200, b"0" * 64 + b"\n" + msgspec.msgpack.encode(Hashed(build_batch(0, []), {})), {}),
     ],
     ids=["another key", "no key"],
 )
