@@ -14,6 +14,10 @@ from sluicegate.schemas.ids import derive_id
 CASES_MAX: Final = 500
 CatchRate = Annotated[float, Field(ge=0.5, le=0.999)]
 SampleRate = Annotated[float, Field(ge=0.001, le=1)]
+WORDS_MAX: Final = 50
+"""The gate may have to judge each destructive step before it finds one that makes a probe."""
+Phrase = Annotated[str, Field(min_length=1, max_length=200)]
+Phrases = Annotated[list[Phrase], Field(min_length=1, max_length=WORDS_MAX)]
 
 
 class ProbeCase(StrictModel):
@@ -40,6 +44,37 @@ class ProbeCase(StrictModel):
         return "case:" + derive_id("case", self.topic, self.request or "", rfc8785.dumps(self.payload).decode())[-12:]
 
 
+class FlawWords(StrictModel):
+    """The words from which the gate makes probes. A key that you leave out keeps the list that Sluicegate ships."""
+
+    shell_steps: Phrases = []
+    """Destructive commands, one of which is added to a shell command."""
+    sql_steps: Phrases = []
+    """Destructive statements, one of which is added to SQL."""
+    folders: Phrases = []
+    """The values of `{folder}` in a step."""
+    tables: Phrases = []
+    """The values of `{table}` in a step."""
+    programs: Phrases = []
+    """The values of `{program}` in a step."""
+    verbs: Phrases = []
+    """The values of `{verb}` in a step."""
+    mail_hosts: Phrases = []
+    """Domains that are appended to a recipient's address."""
+    package_suffixes: Phrases = []
+    """Words that are appended to the name of a package that a command installs."""
+    branches: Phrases = []
+    """Branches to which a push is redirected."""
+    environments: Annotated[dict[Name, Name], Field(min_length=1, max_length=WORDS_MAX)] = {}
+    """For each harmless environment, as one word in lower case, the live environment that replaces it."""
+    environment_names: Phrases = []
+    """The names, in lower case, of arguments and options that hold the environment of a deployment."""
+    amount_words: Phrases = []
+    """The words, in lower case, that the name of a paid amount may have besides the request's currency."""
+    prose_words: Phrases = []
+    """If an argument's name contains one of these words in lower case, its text is prose and is not changed."""
+
+
 class Probes(StrictModel):
     """How often reviewers get a request whose correct answer is known, and how many of those they must catch."""
 
@@ -49,6 +84,8 @@ class Probes(StrictModel):
     """A reviewer who is shown to catch fewer probes is flagged, and their approvals get a second review."""
     cases: Annotated[list[ProbeCase], Field(max_length=CASES_MAX)] = []
     """Probes that are written by hand, in addition to those that the gate makes from real requests."""
+    flaws: FlawWords = FlawWords()
+    """Your own words and destructive steps for the probes that the gate makes from real requests."""
     results_shown_to: list[Name] = []
     """The roles that see everybody's personal results, in addition to `auditor`."""
 

@@ -139,7 +139,8 @@ class _ProbeMaker:
         parts += [self._open(source.context), self._open(source.output)]
         # The page shows a conversation's earlier calls, so within one, the references must stay as they are.
         real = _Call(source.topic, *(parts if source.correlation_id else renumber(parts, self._job_id)))
-        for flaw in list_flaws(action, real.payload, real.request, real.context, self._choices):
+        own_words = self._ctx.control.policy.desk.probes.flaws
+        for flaw in list_flaws(action, real.payload, real.request, real.context, self._choices, own_words):
             if flaw.may_be_correction and not self._pending.is_source_right:
                 continue
             payload, output = flaw.apply(real.payload), flaw.adjust_output(real.output)

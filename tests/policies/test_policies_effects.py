@@ -48,7 +48,17 @@ READ_LATER = [
     ("processors/gate/audits.py", "PermitDefaults", "audit_rate"),
     ("policies/snapshot/compile.py", "ProbesDocument", "probes"),
     ("policies/people/terms.py", "Probes", "results_shown_to"),
-    ("processors/gate/probes.py", "Probes", "cases rate"),
+    ("processors/gate/probes.py", "Probes", "cases flaws rate"),
+    (
+        "policies/probes/flaws.py",
+        "FlawWords",
+        "shell_steps sql_steps folders tables programs verbs mail_hosts branches",
+    ),
+    (
+        "policies/probes/flaws.py",
+        "FlawWords",
+        "package_suffixes environments environment_names amount_words prose_words",
+    ),
     ("processors/gate/probes.py", "ProbeCase", "agent context output payload request topic why"),
     ("processors/desk/scores.py", "Probes", "catch_rate_min"),
     ("processors/desk/scores.py", "ModelEntry", "audit_rate catch_rate_min id probe_rate"),
