@@ -63,6 +63,7 @@ from sluicegate.streams.keys.logins import (
     resolve_login,
     save_logins,
 )
+from sluicegate.streams.process.deadline import Deadline
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -446,9 +447,9 @@ def check_drift(settings: Settings, client: AdminClient | None = None) -> None:
 
 
 def _wait_until(condition: Any, subject: str, wait_sec: float = PROPAGATION_SEC_MAX) -> None:
-    deadline = time.monotonic() + wait_sec
+    deadline = Deadline(wait_sec)
     while not condition():
-        if time.monotonic() > deadline:
+        if deadline.has_passed:
             raise Unavailable(f"Kafka accepted the {subject}, but they have no effect after {wait_sec:g} s; try again")
         time.sleep(_POLL_SEC)
 

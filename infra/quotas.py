@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-import time
 from collections.abc import Awaitable, Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -20,6 +19,7 @@ from sluicegate.infra.batches import split_into_batches
 from sluicegate.infra.plan.desired import plan_quotas
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.keys.logins import ADMIN, build_kafka_config, resolve_login
+from sluicegate.streams.process.deadline import Deadline
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -98,9 +98,9 @@ async def _apply_quotas(client: Any, desired: dict[str, dict[str, int]]) -> None
         response = await client.send(client.get_random_node(), AlterClientQuotas(batch))
         for code, message, _ in response.entries:
             _check_response(code, message)
-    deadline = time.monotonic() + PROPAGATION_SEC_MAX
+    deadline = Deadline(PROPAGATION_SEC_MAX)
     while await _find_outdated(client, desired):
-        if time.monotonic() > deadline:
+        if deadline.has_passed:
             raise Unavailable(
                 f"Kafka accepted the quotas, but they have no effect after {PROPAGATION_SEC_MAX:g} s; try again"
             )

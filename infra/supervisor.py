@@ -27,6 +27,7 @@ import msgspec
 from sluicegate.infra.forks import ForkedProcess
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.services import SERVICES, get_ready_path
+from sluicegate.streams.process.deadline import Deadline
 from sluicegate.streams.process.disk import is_disk_full, is_out_of_space
 from sluicegate.streams.process.idle import IdleTimeout
 from sluicegate.streams.process.loopback import LOOPBACK, build_local_url
@@ -384,9 +385,9 @@ class Supervisor:
 def _stop_processes(processes: Sequence[ForkedProcess], timeout_sec: float) -> None:
     for process in processes:
         process.terminate()
-    deadline = time.monotonic() + timeout_sec
+    deadline = Deadline(timeout_sec)
     for process in processes:
-        if process.wait(max(0.0, deadline - time.monotonic())) is None:
+        if process.wait(deadline.remaining_sec) is None:
             process.kill()
             process.wait(STOP_SEC_MAX)
 

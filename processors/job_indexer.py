@@ -24,6 +24,7 @@ from sluicegate.streams.kafka.client import Publisher, Tail
 from sluicegate.streams.log import job_index
 from sluicegate.streams.log.job_index import INDEXED_TOPICS, build_block_key, encode_entries, hash_name, parse_block_key
 from sluicegate.streams.process.repeat import repeat
+from sluicegate.streams.process.threads import start_thread, stop_on_exit
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -136,10 +137,6 @@ def indexing_jobs(settings: Settings, is_owned: Callable[[int], bool] = lambda _
         stop.wait(BUSY_INTERVAL_SEC)  # the machine is busy while everything starts
         repeat(update_while_busy, QUIET_INTERVAL_SEC, stop, log, "the index of jobs is not updated")
 
-    thread = threading.Thread(target=keep_current, name="job index", daemon=True)
-    thread.start()
-    try:
+    thread = start_thread("job index", keep_current)
+    with stop_on_exit(thread, stop, STOP_SEC_MAX):
         yield
-    finally:
-        stop.set()
-        thread.join(STOP_SEC_MAX)

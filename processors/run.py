@@ -20,7 +20,6 @@ import os
 import queue
 import signal
 import threading
-import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
 from functools import partial
@@ -70,6 +69,7 @@ from sluicegate.streams.keys.folder import (
 from sluicegate.streams.keys.identity import Verifier
 from sluicegate.streams.keys.logins import build_kafka_config, read_password
 from sluicegate.streams.keys.seeds import STEP_TIMEOUT_SEC, SeedKeyring, make_seed_source
+from sluicegate.streams.process.deadline import Deadline
 from sluicegate.streams.process.derived_state import delete_old_copies
 from sluicegate.streams.process.ports import keep_port
 from sluicegate.streams.process.probe import Probe
@@ -277,9 +277,9 @@ def run_in_threads(services: Sequence[RunningService]) -> None:
             break
     for service in services:
         service.stop()
-    deadline = time.monotonic() + STOP_SEC_MAX
+    deadline = Deadline(STOP_SEC_MAX)
     for thread in threads:
-        thread.join(max(deadline - time.monotonic(), 0.0))
+        thread.join(deadline.remaining_sec)
     if error is not None:
         raise error
 

@@ -25,6 +25,7 @@ from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract.topics import GRANTS_PREFIX
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
 from sluicegate.streams.kafka.group import GROUP_REQUEST_TIMEOUT_SEC
+from sluicegate.streams.process.deadline import Deadline
 
 REQUEST_TIMEOUT_SEC: Final = 30.0
 _PROBE_SUFFIX: Final = "check+rights"
@@ -122,7 +123,7 @@ def _find_missing_non_topic_rights(
 
 
 def _fetch_group_operations(client: AdminClient, name: str) -> set[str]:
-    deadline = time.monotonic() + REQUEST_TIMEOUT_SEC
+    deadline = Deadline(REQUEST_TIMEOUT_SEC)
     while True:
         futures = client.describe_consumer_groups(
             [name], include_authorized_operations=True, request_timeout=GROUP_REQUEST_TIMEOUT_SEC
@@ -132,7 +133,7 @@ def _fetch_group_operations(client: AdminClient, name: str) -> set[str]:
         except KafkaException as error:
             if error.args[0].code() == KafkaError.GROUP_AUTHORIZATION_FAILED:
                 return set()
-            if error.args[0].code() not in _COORDINATOR_ERRORS or time.monotonic() > deadline:
+            if error.args[0].code() not in _COORDINATOR_ERRORS or deadline.has_passed:
                 raise
         time.sleep(_RETRY_SEC)
 

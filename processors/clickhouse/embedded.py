@@ -36,6 +36,7 @@ from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.process.disk import is_disk_full
 from sluicegate.streams.process.idle import IdleTimeout
 from sluicegate.streams.process.loopback import LOOPBACK
+from sluicegate.streams.process.threads import start_thread
 
 log = logging.getLogger(__name__)
 
@@ -142,7 +143,7 @@ def run_listener(folder: Path, sections: str, stuck: threading.Event | None = No
             )
         with own_end, process:
             try:
-                threading.Thread(target=_kill_when_stuck, args=(process, stuck), name="clickhouse", daemon=True).start()
+                start_thread("clickhouse", _kill_when_stuck, process, stuck)
                 yield _wait_for_port(process, log_path)
             finally:
                 stuck.set()

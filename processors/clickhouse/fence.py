@@ -24,6 +24,7 @@ from sluicegate.processors.clickhouse.store import REPLICA_SEC_MAX, AuditStore
 from sluicegate.processors.clickhouse.tables import LOG_WRITERS
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract import wall_clock
+from sluicegate.streams.process.deadline import Deadline
 
 CLOSE_SEC_MAX: Final = 2.0 * REPLICA_SEC_MAX
 """How long to wait for an insert of a former owner. ClickHouse gives up on a silent client or replica before that."""
@@ -40,10 +41,10 @@ def become_writer(store: AuditStore, numbers: Collection[int]) -> None:
     store.open_session(session)
     store.insert(LOG_WRITERS, _COLUMNS, [[session], [sorted(numbers)], [False], [wall_clock.now_ms()]])
     earlier = [other for other in store.list_sessions(numbers) if other != session]
-    deadline = time.monotonic() + CLOSE_SEC_MAX
+    deadline = Deadline(CLOSE_SEC_MAX)
     for other in earlier:
         while not store.close_session(other):
-            if time.monotonic() > deadline:
+            if deadline.has_passed:
                 raise Unavailable("an insert of another projector does not end; look at `system.processes`")
             time.sleep(_RETRY_SEC)
     if earlier:

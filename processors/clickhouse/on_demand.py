@@ -41,6 +41,7 @@ from sluicegate.processors.clickhouse.service import (
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.streams.keys.tls import create_connection
 from sluicegate.streams.process.logs import set_up_logs
+from sluicegate.streams.process.threads import start_thread
 from sluicegate.streams.process.watchdog import STOP_SEC_MAX, Watchdog
 from sluicegate.streams.settings import Settings, settings_to_env
 
@@ -199,7 +200,7 @@ def serve_on_demand(
         while not stop.wait(CHECK_SEC):
             if time.monotonic() >= copy_at:
                 copy_at = time.monotonic() + COPY_EVERY_SEC
-                threading.Thread(target=store.copy_log, name="copy", daemon=True).start()
+                start_thread("copy", store.copy_log)
             else:
                 store.stop_if_unused()
 
@@ -232,9 +233,9 @@ def main() -> None:
 
     def on_start(projector: Projector) -> None:
         signal.signal(signal.SIGTERM, lambda *_: stop.set())
-        threading.Thread(target=answer_when_current, args=(projector,), name="catch-up", daemon=True).start()
+        start_thread("catch-up", answer_when_current, projector)
 
-    threading.Thread(target=stop_with_parent, name="end-with-parent", daemon=True).start()
+    start_thread("end-with-parent", stop_with_parent)
     internal = settings.model_copy(update={"run_dir": settings.run_dir / _FOLDER, "audit_host": "", "audit_port": 0})
     try:
         serve(settings, stop, on_start, internal)

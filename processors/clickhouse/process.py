@@ -13,7 +13,6 @@ from __future__ import annotations
 import contextlib
 import logging
 import threading
-import time
 from collections.abc import Callable
 from functools import cache, partial
 from http import HTTPStatus
@@ -38,6 +37,7 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import DamagedState, Unavailable
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.keys.logins import build_kafka_config
+from sluicegate.streams.process.deadline import Deadline
 from sluicegate.streams.process.derived_state import set_aside
 
 if TYPE_CHECKING:
@@ -92,10 +92,10 @@ class _LastingService:
     def answer(self, request: QueryRequest) -> Reply:
         """Answer an authorised request. If it runs into damage, repeat it on the new store; requests only read."""
         request = msgspec.structs.replace(request, body=cache(request.body))  # the socket yields the body only once
-        deadline = time.monotonic() + REPLACE_SEC_MAX
+        deadline = Deadline(REPLACE_SEC_MAX)
         while True:
             with self._replaced:
-                can_answer = self._replaced.wait_for(self._can_answer, deadline - time.monotonic())
+                can_answer = self._replaced.wait_for(self._can_answer, deadline.remaining_sec)
                 if self._current is None:
                     starting = Unavailable("the projector is still connecting to ClickHouse; try again later")
                     return build_failure_reply(request, self._outage or starting)

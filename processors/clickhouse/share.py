@@ -24,7 +24,6 @@ from __future__ import annotations
 import logging
 import secrets
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from functools import cache, partial
@@ -37,8 +36,10 @@ from sluicegate.streams.contract.topics import DECISIONS, TREE, to_kafka_name
 from sluicegate.streams.kafka.group import Directory, Group
 from sluicegate.streams.keys.logins import build_kafka_config
 from sluicegate.streams.log.reading import list_log_topics
+from sluicegate.streams.process.deadline import Deadline
 from sluicegate.streams.process.metrics import get_metrics
 from sluicegate.streams.process.repeat import repeat
+from sluicegate.streams.process.threads import start_thread, stop_on_exit
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -185,8 +186,8 @@ class Share:
 
     def _stand_back(self, owners: Group, stop: threading.Event) -> None:
         """Give another projector the time to become the appender. Kafka's assignment is sticky, so it then stays."""
-        deadline = time.monotonic() + owners.session_timeout_sec
-        while not stop.is_set() and time.monotonic() < deadline:
+        deadline = Deadline(owners.session_timeout_sec)
+        while not stop.is_set() and not deadline.has_passed:
             self._update(owners.poll(POLL_SEC), is_appender=False)
 
     def _update(self, owned: frozenset[int], *, is_appender: bool) -> None:
@@ -200,14 +201,9 @@ class Share:
 def _staying(stay: Callable[[threading.Event], None], failure: str) -> Iterator[None]:
     """Run ``stay`` in a thread, and again after an error. It must return when its event is set, after the block."""
     stop = threading.Event()
-    arguments = (partial(stay, stop), RETRY_SEC, stop, log, failure)
-    thread = threading.Thread(target=repeat, args=arguments, name="share", daemon=True)
-    thread.start()
-    try:
+    thread = start_thread("share", repeat, partial(stay, stop), RETRY_SEC, stop, log, failure)
+    with stop_on_exit(thread, stop, LEAVE_SEC_MAX):
         yield
-    finally:
-        stop.set()
-        thread.join(LEAVE_SEC_MAX)
 
 
 class Meters(NamedTuple):

@@ -38,6 +38,7 @@ from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import DEAD_LETTERS, DECISIONS, RESULTS
 from sluicegate.streams.kafka.client import Offsets, Tail
 from sluicegate.streams.process.metrics import get_metrics
+from sluicegate.streams.process.threads import start_thread, stop_on_exit
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -229,15 +230,9 @@ def run_telemetry(settings: Settings, share: Share | None = None) -> Iterator[No
         reader = stack.enter_context(closing(_ShareReader(settings, share or Share(settings), trace)))
         reader.follow_share()
         resources = stack.pop_all()  # from here on, the thread closes them
-        thread = threading.Thread(
-            target=_read_until_stopped, args=(reader, stop, resources), name="telemetry", daemon=True
-        )
-    thread.start()
-    try:
+    thread = start_thread("telemetry", _read_until_stopped, reader, stop, resources)
+    with stop_on_exit(thread, stop, CLOSE_SEC_MAX):  # a collector that does not answer must not block shutdown
         yield
-    finally:
-        stop.set()
-        thread.join(CLOSE_SEC_MAX)  # a collector that does not answer must not block shutdown
 
 
 def _read_until_stopped(reader: _ShareReader, stop: threading.Event, resources: ExitStack) -> None:

@@ -50,8 +50,10 @@ from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.keys.folder import load_log_signer, load_new_pool_keys, load_public_keys
 from sluicegate.streams.log.notes import NoteKey
+from sluicegate.streams.process.deadline import Deadline
 from sluicegate.streams.process.metrics import get_metrics
 from sluicegate.streams.process.repeat import repeat
+from sluicegate.streams.process.threads import start_thread
 from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
@@ -251,7 +253,7 @@ class TreeService:
 
     def _forward(self, share: Share, target: str) -> Reply | None:
         """Return the appender's reply to a request; None if this projector is the appender. Raises Unavailable."""
-        deadline = time.monotonic() + FAILOVER_SEC_MAX
+        deadline = Deadline(FAILOVER_SEC_MAX)
         failure = Unavailable("no projector appends to the tree at the moment; try again, or see the projector's log")
         while not share.is_appender:
             try:
@@ -261,7 +263,7 @@ class TreeService:
                     return reply
             except PeerUnreachable as error:
                 failure = error
-            if time.monotonic() > deadline:
+            if deadline.has_passed:
                 raise failure
             time.sleep(RETRY_SEC)
         return None
@@ -350,13 +352,11 @@ def running_tree(settings: Settings, find_faults: FaultFinder, share: Share | No
             with suppress(SluicegateError):  # the next start signs the rest
                 service.update()
 
-        thread = threading.Thread(target=keep_current, name="tree", daemon=True)
-        thread.start()
+        thread = start_thread("tree", keep_current)
         if settings.witness_url:
             witness_delay.set_function(lambda: time.monotonic() - service.witnessed_at)
             send = _make_sender(settings.witness_url, service)
-            arguments = (send, UPDATE_EVERY_SEC, stop, log, "the checkpoint was not sent")
-            threading.Thread(target=repeat, args=arguments, name="witness", daemon=True).start()
+            start_thread("witness", repeat, send, UPDATE_EVERY_SEC, stop, log, "the checkpoint was not sent")
         try:
             yield service
         finally:

@@ -47,6 +47,7 @@ from sluicegate.streams.keys.logins import (
 from sluicegate.streams.keys.randomness import generate_key
 from sluicegate.streams.keys.renewals import build_former_id, count_listed_renewals, is_former_id
 from sluicegate.streams.keys.tls import AUDIT_TOKEN
+from sluicegate.streams.process.deadline import Deadline
 
 if TYPE_CHECKING:
     from sluicegate.streams.control.state import ControlState
@@ -189,14 +190,14 @@ def finish_renewal(settings: Settings, plan: RenewalPlan) -> None:
 
     if plan.logins:
         admin.ensure_users(settings, plan.logins)  # also those that the policy no longer names
-    deadline = time.monotonic() + LOGIN_SEC_MAX
+    deadline = Deadline(LOGIN_SEC_MAX)
     while True:
         try:
             if len(read_control_state(settings).renewals_ms) < plan.number:
                 _record(settings, plan)
             break
         except LoginRefused:
-            if time.monotonic() > deadline:
+            if deadline.has_passed:
                 raise
             time.sleep(RETRY_SEC)
     if len(read_control_state(settings).renewals_ms) < plan.number:

@@ -28,6 +28,7 @@ import typer
 
 from sluicegate.admin.reporter import LINES_MAX, Reporter
 from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError
+from sluicegate.streams.process.threads import start_thread
 from sluicegate.text.formatting import format_time
 from sluicegate.text.progress import Progress
 from sluicegate.text.safe_text import escape_line
@@ -171,8 +172,7 @@ class Output(Reporter):
                 self.note(_add_elapsed(describe(), started_at))
                 wait_sec = min(2 * wait_sec, PROGRESS_SEC_MAX)
 
-        thread = threading.Thread(target=report, name="progress", daemon=True)
-        thread.start()
+        thread = start_thread("progress", report)
         try:
             yield
         finally:

@@ -15,6 +15,7 @@ from urllib.parse import quote
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.keys.folder import has_secret, write_private
 from sluicegate.streams.keys.logins import ADMIN, load_logins, resolve_login
+from sluicegate.streams.process.deadline import Deadline
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -40,9 +41,9 @@ def ensure_agent_login(settings: Settings, agent_id: str, *, has_key: bool = Fal
     if login in logins or ADMIN not in logins or not (has_key or has_secret(settings, f"agent.{agent_id}.key")):
         return
     write_private(get_requests_folder(settings) / quote(agent_id, safe=""), b"", replace=False)
-    deadline = time.monotonic() + WAIT_SEC_MAX
+    deadline = Deadline(WAIT_SEC_MAX)
     while login not in load_logins(settings.logins_path):
-        if time.monotonic() > deadline:
+        if deadline.has_passed:
             raise BadInput(
                 f"agent `{agent_id}` has no Kafka login yet; check that `sluicegate up` is running, or run "
                 f"`sluicegate agents add {agent_id} --kafka`"

@@ -45,6 +45,7 @@ from sluicegate.streams.kafka.client import RecordMetadata, Tail
 from sluicegate.streams.keys.folder import load_operator_signer, load_person_signer
 from sluicegate.streams.keys.identity import strip_member
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN, OPERATOR
+from sluicegate.streams.process.deadline import Deadline
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -422,13 +423,13 @@ def _describe_group(settings: Settings, user: str, application: str) -> list[str
         KafkaError.COORDINATOR_NOT_AVAILABLE,
         KafkaError.NOT_COORDINATOR,
     }
-    deadline = time.monotonic() + MEMBERS_SEC_MAX
+    deadline = Deadline(MEMBERS_SEC_MAX)
     while True:
         try:
             members = describe_group(client, group, MEMBERS_SEC_MAX)
             break
         except KafkaException as error:
-            if error.args[0].code() not in retriable_codes or time.monotonic() > deadline:
+            if error.args[0].code() not in retriable_codes or deadline.has_passed:
                 raise translate_error(error.args[0], user, f"describe the group `{group}`") from None
         time.sleep(POLL_SEC)
     return [(member.group_instance_id or member.client_id).removeprefix(f"{group}.") for member in members]

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from collections.abc import Callable
 from typing import Final, Literal, Protocol, TypeVar
 
@@ -22,6 +21,7 @@ from sluicegate.schemas.events import Event
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.schemas.titles import KeyringTitleReader, Title
 from sluicegate.streams.kafka.client import RecordMetadata
+from sluicegate.streams.process.deadline import Deadline
 from sluicegate.streams.views.jobs import JobState
 
 WAIT_SEC: Final = 55.0
@@ -280,7 +280,7 @@ class Pending:
 
     def _wait(self, get_value: Callable[[], T | None], timeout_sec: float) -> T | Handle:
         """Wait until ``get_value`` returns a value other than None. On timeout, return the handle instead."""
-        deadline = time.monotonic() + timeout_sec
+        deadline = Deadline(timeout_sec)
         while True:
             if self._needs_earlier_events():
                 self._fetch_earlier_events()
@@ -289,7 +289,7 @@ class Pending:
                 if value is not None:
                     return value
                 self._raise_if_failed()
-                remaining_sec = deadline - time.monotonic()
+                remaining_sec = deadline.remaining_sec
                 if remaining_sec <= 0:
                     return self._handle
                 if not self._needs_earlier_events():

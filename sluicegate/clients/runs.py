@@ -49,6 +49,7 @@ from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.keys.keyrings import KEY_RETRY_SEC_MAX, create_keyring
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN, OPERATOR
 from sluicegate.streams.log.job_index import LogSearch
+from sluicegate.streams.process.deadline import Deadline
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -290,8 +291,8 @@ def send_run_command(
     tail = Tail(settings, reader, (RUNS,), start="end", key=run_id.encode())
     try:
         published = publisher.publish_signed(signer, codec, TRIGGERS, run_id.encode(), event, command_id)
-        deadline = time.monotonic() + COMMAND_TIMEOUT_SEC
-        while time.monotonic() <= deadline:
+        deadline = Deadline(COMMAND_TIMEOUT_SEC)
+        while not deadline.has_passed:
             for record in tail.poll(POLL_SEC):
                 answer = codec.decode_known_fields(record.value, record.headers)
                 if not isinstance(answer, (RunChanged, Refused)):

@@ -12,7 +12,6 @@ import base64
 import json
 import logging
 import math
-import threading
 from collections import Counter
 from collections.abc import Iterable
 from contextlib import closing
@@ -36,6 +35,7 @@ from sluicegate.streams.keys.client import create_key_client
 from sluicegate.streams.keys.folder import has_secret, load_model_signer
 from sluicegate.streams.keys.identity import MEMBER_SEPARATOR, Signer
 from sluicegate.streams.keys.keyrings import ServiceKeyring
+from sluicegate.streams.process.threads import start_thread
 from sluicegate.streams.views.follower import Follower
 from sluicegate.streams.views.request_sink import RequestsSink
 from sluicegate.streams.views.requests import RequestState, RequestsView
@@ -159,7 +159,7 @@ class ModelService:
                     model = self._models[request.model_id or ""]
                     self._asked.add(request.request_id)
                     self._running[model.judge.entry.id] += 1
-                    threading.Thread(target=self._review, args=(model, request), name="question", daemon=True).start()
+                    start_thread("question", self._review, model, request)
 
     def _follow_policy(self) -> None:
         policy = self._control.current().policy

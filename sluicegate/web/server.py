@@ -10,6 +10,7 @@ from pathlib import Path
 
 from sluicegate.streams.process.http_protocol import UVICORN_OPTIONS
 from sluicegate.streams.process.listening import serve_in_thread
+from sluicegate.streams.process.threads import start_thread
 from sluicegate.web.app import make_app
 from sluicegate.web.live import ChangeFeed
 from sluicegate.web.phone.push import Pusher
@@ -35,7 +36,7 @@ def serve(
         closing(changes),
     ):
         on_start()
-        threading.Thread(target=Pusher(app_state).run, args=(stop,), name="push", daemon=True).start()
+        start_thread("push", Pusher(app_state).run, stop)
         while not stop.wait(1.0):
             app_state.policy()  # raises if the control reader has failed; the web UI must then restart
             check_server()

@@ -15,7 +15,6 @@ from __future__ import annotations
 import builtins
 import logging
 import signal
-import threading
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
@@ -39,6 +38,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.traceparent import get_traceparent, log_fields
 from sluicegate.streams.contract.engine import Headers, OutputRecord
+from sluicegate.streams.process.threads import start_thread
 from sluicegate.worker.handler.frames import Raised, Returned
 from sluicegate.worker.handler.monitor_process import Ended as ProcessEnded
 from sluicegate.worker.handler.process import KILL_AFTER_SEC, PROCESSES_MAX, ExitInfo, HandlerProcess
@@ -142,7 +142,7 @@ class Attempt:
         if self._stop_reason is not None:
             process.request_stop(self._stop_reason)
         name = f"job {self.grant.job_id}"
-        threading.Thread(target=lambda: on_done(self._run(process, terms, store_parts)), name=name, daemon=True).start()
+        start_thread(name, lambda: on_done(self._run(process, terms, store_parts)))
 
     def _run(self, process: HandlerProcess | Turn, terms: EnforcedLimits, store_parts: StoreParts | None) -> Finished:
         _LOGGER.info("attempt %d starts", self.grant.attempt, extra=self.log_extra)

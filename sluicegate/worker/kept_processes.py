@@ -25,6 +25,7 @@ import msgspec
 from sluicegate.grants.decision import EnforcedLimits
 from sluicegate.grants.outcomes import Breach
 from sluicegate.schemas.errors import InvariantBroken
+from sluicegate.streams.process.threads import start_thread
 from sluicegate.worker.handler.call import CallMessage
 from sluicegate.worker.handler.process import ExitInfo, HandlerProcess
 
@@ -51,7 +52,7 @@ class _IdleProcess(NamedTuple):
 
 
 def _end_in_background(process: HandlerProcess) -> None:
-    threading.Thread(target=process.end, name="end of a conversation", daemon=True).start()
+    start_thread("end of a conversation", process.end)
 
 
 class KeptProcesses:

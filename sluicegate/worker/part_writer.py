@@ -21,6 +21,7 @@ from sluicegate.streams.contract.topics import PARTS
 from sluicegate.streams.control.checkpoint import CheckpointedFold
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.client import Publisher
+from sluicegate.streams.process.deadline import Deadline
 
 if TYPE_CHECKING:
     from sluicegate.grants.decision import WorkerControl
@@ -37,12 +38,12 @@ T = TypeVar("T")
 
 def _retry(work: Callable[[], T]) -> T:
     """Repeat ``work`` while it raises Unavailable, for at most `RETRY_SEC_MAX`."""
-    deadline = time.monotonic() + RETRY_SEC_MAX
+    deadline = Deadline(RETRY_SEC_MAX)
     while True:
         try:
             return work()
         except Unavailable:
-            if time.monotonic() > deadline:
+            if deadline.has_passed:
                 raise
         time.sleep(RETRY_DELAY_SEC)
 

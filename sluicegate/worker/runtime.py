@@ -54,6 +54,7 @@ from sluicegate.streams.keys.folder import load_pool_signer
 from sluicegate.streams.keys.identity import Verifier
 from sluicegate.streams.keys.keyrings import WORKER_KEY_TIMEOUT_SEC, create_keyring, prefetch_keys
 from sluicegate.streams.keys.logins import build_kafka_config
+from sluicegate.streams.process.deadline import Deadline
 from sluicegate.worker.attempts import Attempt, build_heartbeats
 from sluicegate.worker.consumer import GrantConsumer
 from sluicegate.worker.handler.call import CallMessage, Handler
@@ -333,11 +334,11 @@ class Worker:
         self.failure = None
         self._thread = threading.Thread(target=self._run_in_thread, name=f"worker {self.worker_id}", daemon=True)
         self._thread.start()
-        deadline = time.monotonic() + timeout_sec
+        deadline = Deadline(timeout_sec)
         while not self._ready.wait(POLL_SEC):
             if self.failure is not None:
                 raise self.failure
-            if time.monotonic() > deadline:
+            if deadline.has_passed:
                 message = f"worker `{self.worker_id}` was not ready within {timeout_sec:g} s"
                 raise Unavailable(f"{message}; check that no other worker of the pool has the same `instance`")
 
@@ -571,7 +572,7 @@ class Worker:
 
     def _drain(self, transactor: Transactor, source: ControlSource[WorkerControl]) -> None:
         """Wait up to `STOP_SEC_MAX` for the running jobs and write their results, without taking new grants."""
-        deadline = time.monotonic() + STOP_SEC_MAX
+        deadline = Deadline(STOP_SEC_MAX)
         while self._running or self._outbox:
             with suppress(SluicegateError):  # if the control reader has failed, still report the results
                 self._ask_to_stop(get_latest_control(source))
@@ -580,7 +581,7 @@ class Worker:
                 self._write_reports(transactor)
             except NothingWritten as error:
                 _LOGGER.info("worker %s: %s", self.worker_id, error)
-            if time.monotonic() > deadline:
+            if deadline.has_passed:
                 _LOGGER.warning(
                     "worker %s stops; %d jobs still run and count as lost", self.worker_id, len(self._running)
                 )

@@ -18,6 +18,7 @@ from confluent_kafka.admin import AdminClient
 
 from sluicegate.schemas.errors import LoginRefused, Unavailable
 from sluicegate.streams.contract.engine import CLUSTER_SESSION_TIMEOUT_MS, SESSION_TIMEOUT_MS
+from sluicegate.streams.process.deadline import Deadline
 
 LOGGER: Final = logging.getLogger("sluicegate.kafka")
 LOGGER.addHandler(logging.NullHandler())  # log lines of librdkafka, shown only if this logger is enabled
@@ -56,7 +57,7 @@ def await_broker(connection: Mapping[str, str], wait_sec: float = BROKER_WAIT_SE
         return
     errors: list[KafkaError] = []
     client = AdminClient({**connection, "error_cb": errors.append}, logger=LOGGER)
-    deadline = time.monotonic() + wait_sec
+    deadline = Deadline(wait_sec)
     while True:
         try:
             if len(client.list_topics(timeout=_ATTEMPT_SEC).brokers) > 1:
@@ -69,7 +70,7 @@ def await_broker(connection: Mapping[str, str], wait_sec: float = BROKER_WAIT_SE
         for error in errors:
             if is_login_refused(error):
                 raise LoginRefused(describe_refused_login(connection))
-        if time.monotonic() > deadline:
+        if deadline.has_passed:
             raise Unavailable(
                 f"Kafka does not answer at `{connection.get('bootstrap.servers')}` ({last_error}); is it running?"
             )

@@ -18,7 +18,6 @@ An instance that was frozen, or is cut off from Kafka, may have lost its partiti
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -30,6 +29,7 @@ from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.contract.engine import SESSION_TIMEOUT_MS
 from sluicegate.streams.kafka.client import POLL_SEC, BrokerErrors, translate_error
 from sluicegate.streams.kafka.connection import LOGGER, choose_session_timeout_ms
+from sluicegate.streams.process.deadline import Deadline
 
 log = logging.getLogger(__name__)
 
@@ -139,8 +139,8 @@ class Group:
     def _leave(self) -> None:
         """Unsubscribe. A member with a fixed name that only closes its consumer stays in the group."""
         self._consumer.unsubscribe()
-        deadline = time.monotonic() + LEAVE_SEC_MAX
-        while self._consumer.memberid() and time.monotonic() < deadline:
+        deadline = Deadline(LEAVE_SEC_MAX)
+        while self._consumer.memberid() and not deadline.has_passed:
             self._consumer.poll(POLL_SEC / 10)
         self._is_assigned = False
 

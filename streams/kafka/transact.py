@@ -19,7 +19,6 @@ transactions carries no such request, and is harmless.
 from __future__ import annotations
 
 import logging
-import threading
 import time
 import weakref
 from collections.abc import Callable, Mapping, Sequence
@@ -40,6 +39,7 @@ from sluicegate.streams.kafka.connection import (
     describe_refused_login,
     is_login_refused,
 )
+from sluicegate.streams.process.threads import start_thread
 
 log = logging.getLogger(__name__)
 
@@ -260,7 +260,7 @@ class Transactor:
             except Exception as error:  # noqa: BLE001  # raised in the caller's thread
                 sent.set_exception(error)
 
-        threading.Thread(target=send, name="offsets", daemon=True).start()
+        start_thread("offsets", send)
         try:
             sent.result(wait_sec)
         except TimeoutError:

@@ -24,6 +24,7 @@ from sluicegate.schemas.errors import SluicegateError
 from sluicegate.streams.log.archiving import archive_log
 from sluicegate.streams.log.segments import ArchiveInUse, SegmentArchive
 from sluicegate.streams.process.metrics import get_metrics
+from sluicegate.streams.process.threads import start_thread, stop_on_exit
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -115,13 +116,9 @@ def archiving_on_schedule(settings: Settings, user: str, share: OwnedPartitions 
             schedule.run_if_due()
             stop.wait(RETRY_SEC if schedule.is_due() else CHECK_EVERY_SEC)
 
-    thread = threading.Thread(target=keep_schedule, name="archive", daemon=True)
-    thread.start()
-    try:
+    thread = start_thread("archive", keep_schedule)
+    with stop_on_exit(thread, stop, STOP_SEC_MAX):
         yield
-    finally:
-        stop.set()
-        thread.join(STOP_SEC_MAX)
 
 
 @cache

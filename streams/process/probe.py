@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 from sluicegate.schemas.errors import SluicegateError
+from sluicegate.streams.process.threads import start_thread
 
 log = logging.getLogger(__name__)
 
@@ -22,7 +23,7 @@ class Probe:
         """``check`` is None for a process without a dependency."""
         self.is_healthy, self._stop = check is None, threading.Event()
         if check is not None:
-            threading.Thread(target=self._run, args=(check,), name="probe", daemon=True).start()
+            start_thread("probe", self._run, check)
 
     def _run(self, check: Callable[[], object]) -> None:
         last_error = ""

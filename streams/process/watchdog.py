@@ -27,6 +27,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from sluicegate.streams.process.threads import start_thread
+
 log = logging.getLogger(__name__)
 
 ITERATION_SEC_MAX: Final = 30.0
@@ -57,7 +59,7 @@ class Watchdog:
         if threading.current_thread() is threading.main_thread():
             signal.signal(WAKE_SIGNAL, lambda *_: None)
             signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)  # threads that start later inherit this
-            threading.Thread(target=self._receive_signals, name="signals", daemon=True).start()
+            start_thread("signals", self._receive_signals)
             self._thread.start()
 
     def watch(self, iteration_sec: Callable[[], float]) -> None:

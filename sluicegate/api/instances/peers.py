@@ -43,6 +43,7 @@ from sluicegate.streams.keys.identity import Ed25519Verifier, Signer, parse_prin
 from sluicegate.streams.keys.members import build_key_lookup
 from sluicegate.streams.keys.signed_requests import post_signed
 from sluicegate.streams.process.listening import build_peer_url, is_loopback
+from sluicegate.streams.process.threads import start_thread
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -146,7 +147,7 @@ class Peer:
         self.link: Link | None = None
         """Set before the first `status`."""
         self._status: Status | None = None
-        threading.Thread(target=self._run, name="peer", daemon=True).start()
+        start_thread("peer", self._run)
 
     @property
     def status(self) -> Status | None:

@@ -35,6 +35,7 @@ from sluicegate.streams.contract.engine import CLUSTER_SESSION_TIMEOUT_MS
 from sluicegate.streams.contract.topics import DECISIONS, to_kafka_name
 from sluicegate.streams.kafka.group import HEARTBEAT_MS, Directory, Group
 from sluicegate.streams.keys.logins import API_LOGIN, build_kafka_config
+from sluicegate.streams.process.threads import start_thread
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -144,7 +145,7 @@ class Placement:
     def release_forwarded_calls(self) -> None:
         """Ask the peers to answer the calls that this instance has forwarded, without waiting any longer."""
         for peer in self._peers.values():
-            threading.Thread(target=peer.say_leaving, name="leaving", daemon=True).start()
+            start_thread("leaving", peer.say_leaving)
 
     def close(self) -> None:
         """Leave the group."""

@@ -87,6 +87,7 @@ from sluicegate.streams.kafka.client import build_signed_headers, fetch_records
 from sluicegate.streams.keys.folder import load_agent_signer
 from sluicegate.streams.keys.keyrings import WORKER_KEY_TIMEOUT_SEC, create_keyring
 from sluicegate.streams.keys.logins import API_LOGIN
+from sluicegate.streams.process.deadline import Deadline
 from sluicegate.streams.process.listening import resolve_web_url
 from sluicegate.text.safe_text import escape_line
 
@@ -266,10 +267,10 @@ class AgentJobs:
 
     async def wait_for_index(self) -> None:
         """Wait until the agent's index is current again, if it has fallen behind or was found damaged."""
-        deadline = time.monotonic() + STEP_SEC_MAX
+        deadline = Deadline(STEP_SEC_MAX)
         while not self._backend.copies.is_current(self.partition):
             with self.recording_faults():
-                if time.monotonic() >= deadline or self._backend.stopping:
+                if deadline.has_passed or self._backend.stopping:
                     raise Unavailable(f"the agent API's index has not read the log within {STEP_SEC_MAX:g} s")
                 await asyncio.sleep(INDEX_POLL_SEC)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections import Counter
 from contextlib import suppress
 from fractions import Fraction
@@ -18,6 +17,7 @@ from sluicegate.cli.options import AsPerson, JsonOption
 from sluicegate.cli.output import Columns, Output, format_time_left
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.streams.contract import wall_clock
+from sluicegate.streams.process.threads import start_thread
 from sluicegate.text.safe_text import escape_line
 from sluicegate.web.login_link import create_login_link
 
@@ -222,7 +222,6 @@ def _try_load_desk_terms() -> DeskTerms | None:
         with suppress(SluicegateError, OSError):
             loaded.append(load_desk_terms())
 
-    reader = threading.Thread(target=load, name="read-policy", daemon=True)
-    reader.start()
+    reader = start_thread("read-policy", load)
     reader.join(POLICY_WAIT_SEC)
     return loaded[0] if loaded else None

@@ -10,7 +10,6 @@ The option `audit job --proof` is implemented in `proof.py`.
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -25,6 +24,7 @@ from sluicegate.cli.log.tail import EventFilter
 from sluicegate.cli.options import JsonOption, LogOption, WaitOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.process.deadline import Deadline
 from sluicegate.text.formatting import format_count
 from sluicegate.text.safe_text import escape_line
 
@@ -171,11 +171,11 @@ def wait_for_clickhouse(out: Output, auditor: Auditor, wait_sec: float) -> None:
     """Wait up to ``wait_sec`` (0: not at all) for ClickHouse to catch up with the log. Raises Unavailable."""
     if not wait_sec:
         return
-    deadline = time.monotonic() + wait_sec
+    deadline = Deadline(wait_sec)
     with out.track("waiting for ClickHouse") as progress:
         while True:
             try:
-                auditor.coverage(min(wait_sec, CATCH_UP_STEP_SEC, max(deadline - time.monotonic(), 0.1)))
+                auditor.coverage(min(wait_sec, CATCH_UP_STEP_SEC, max(deadline.remaining_sec, 0.1)))
             except Unavailable:
                 if wait_sec <= CATCH_UP_STEP_SEC:
                     raise
@@ -183,7 +183,7 @@ def wait_for_clickhouse(out: Output, auditor: Auditor, wait_sec: float) -> None:
                 return
             behind = sum(int(row["behind"]) for row in auditor.coverage().dicts())  # raises if the service is down
             lag = f"{format_count(behind, 'offset')} behind Kafka"
-            if time.monotonic() >= deadline:
+            if deadline.has_passed:
                 raise Unavailable(f"after {wait_sec:g} s ClickHouse is still {lag}; try again, or wait longer")
             progress.begin(f"waiting for ClickHouse, which is {lag}")
 

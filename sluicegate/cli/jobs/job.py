@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import json
 import sys
-import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, NoReturn
 
@@ -24,6 +23,7 @@ from sluicegate.cli.jobs.runs import RUN_PREFIX, control_run, parse_run_id, read
 from sluicegate.cli.options import AsAgent, JsonOption, ReasonOption, WaitOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput
+from sluicegate.streams.process.deadline import Deadline
 from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
@@ -110,13 +110,13 @@ def _parse_json(text: str, option: str) -> Any:
 
 def _follow(out: Output, pending: Pending, wait_sec: float) -> None:
     """Wait at most ``wait_sec`` for the decision and the end together, and print each as it arrives."""
-    deadline = time.monotonic() + wait_sec
+    deadline = Deadline(wait_sec)
     with out.show_status("waiting for the gate"):
         decision = pending.decision(wait_sec)
     if decision.done:
         _print_decision(out, decision)
         with out.show_status("waiting for the result"):
-            pending.result(max(0.0, deadline - time.monotonic()))
+            pending.result(deadline.remaining_sec)
 
 
 def _print_decision(out: Output, decision: Judged) -> None:

@@ -34,6 +34,7 @@ from sluicegate.coding_agents.common import own_gate
 from sluicegate.files.atomic import write_atomically
 from sluicegate.files.locks import try_lock
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.process.deadline import Deadline
 from sluicegate.streams.process.disk import describe_full_disk, is_disk_full
 from sluicegate.text.safe_text import escape_line
 
@@ -140,9 +141,9 @@ def start_detached(out: Output, run_dir: Path, options: Sequence[str]) -> None:
 
 def _start_or_find(out: Output, run_dir: Path, options: Sequence[str]) -> None:
     if not options and (pid := find_running_pid(run_dir)) is not None:
-        deadline = time.monotonic() + START_SEC_MAX
+        deadline = Deadline(START_SEC_MAX)
         while (document := read_ready_document(run_dir, pid)) is None:
-            if find_running_pid(run_dir) != pid or time.monotonic() > deadline:
+            if find_running_pid(run_dir) != pid or deadline.has_passed:
                 raise Unavailable(
                     f"another `sluicegate up` in `{run_dir}` did not become ready; run this command again"
                 )
@@ -169,10 +170,10 @@ def _start_or_find(out: Output, run_dir: Path, options: Sequence[str]) -> None:
 
 def _relay_until_ready(process: subprocess.Popen[bytes], run_dir: Path, start_offset: int) -> dict[str, Any]:
     """Copy the log of the starting `up` to stderr until it is ready, and return the content of `run/up.json`."""
-    deadline = time.monotonic() + START_SEC_MAX
+    deadline = Deadline(START_SEC_MAX)
     with (run_dir / LOG_FILE).open(encoding="utf-8", errors="replace") as log:
         log.seek(start_offset)
-        while time.monotonic() < deadline:
+        while not deadline.has_passed:
             exit_code, document = process.poll(), read_ready_document(run_dir, process.pid)
             typer.echo(log.read(), nl=False, err=True)
             if exit_code is not None and 0 < exit_code < INTERRUPTED:
@@ -216,9 +217,9 @@ def stop_running(run_dir: Path) -> bool:
             is_holder, processes = False, []
         if not is_holder and find_running_pid(run_dir) == pid:
             raise Unavailable(f"`up` runs in `{run_dir}` as another user, or in a container; stop it there")
-        deadline = time.monotonic() + STOP_SEC_MAX
+        deadline = Deadline(STOP_SEC_MAX)
         while find_running_pid(run_dir) == pid:
-            if time.monotonic() > deadline:
+            if deadline.has_passed:
                 raise Unavailable(
                     f"process {pid} still runs after {STOP_SEC_MAX:g} s; stop it with `kill -9 {pid}`, which loses no "
                     "data"

@@ -7,7 +7,6 @@ confirmed form sends the command. The JSON API sends it at once.
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final
@@ -19,6 +18,7 @@ from sluicegate.clients.auditor import Auditor
 from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.streams.process.threads import start_thread
 from sluicegate.web.site import ui_text
 from sluicegate.web.site.app_state import ControlAction
 from sluicegate.web.site.language import N_, _
@@ -120,7 +120,7 @@ def show_control(ctx: RequestContext, **context: Any) -> Response:
     """Show what is paused, and the command form."""
     # The preview needs ClickHouse, which may have to start first. Start it now, while the operator fills in the form,
     # to save time in an emergency.
-    threading.Thread(target=_wake_clickhouse, args=(ctx.app_state.auditor,), name="wake", daemon=True).start()
+    start_thread("wake", _wake_clickhouse, ctx.app_state.auditor)
     form_values = {name: ctx.form_field(name) or ctx.query_param(name) for name in ("word", "scope", "reason")}
     return ctx.render(
         "control.html",

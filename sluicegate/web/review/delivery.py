@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import secrets
 import threading
-import time
 from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Any, Final
@@ -27,6 +26,7 @@ from starlette.responses import Response
 
 from sluicegate.clients.desk.request import Request, VerdictAnswer
 from sluicegate.schemas.errors import BadInput, SluicegateError
+from sluicegate.streams.process.deadline import Deadline
 from sluicegate.web.review.actions import DESK_TIMEOUT_SEC
 from sluicegate.web.site import ui_text
 from sluicegate.web.site.app_state import AppState
@@ -91,10 +91,10 @@ def _claim_all(app_state: AppState, person: str, requests: Sequence[Request]) ->
     """
     if len(requests) > CLAIMS_MAX:
         return False
-    deadline = time.monotonic() + CLAIM_SEC_MAX
+    deadline = Deadline(CLAIM_SEC_MAX)
     try:
         for request in requests:
-            answer = app_state.reviewer_for(person).claim(request.request_id, max(0.0, deadline - time.monotonic()))
+            answer = app_state.reviewer_for(person).claim(request.request_id, deadline.remaining_sec)
             if answer.status == "refused":
                 return False
     except SluicegateError as error:  # the denial could not be sent now either
@@ -199,9 +199,9 @@ class OutboxSender:
         for entry in self._app_state.outbox.list_entries():
             if entry.state == "waiting":
                 self._start_delivery(entry)
-        deadline = time.monotonic() + CLOSE_SEC_MAX
+        deadline = Deadline(CLOSE_SEC_MAX)
         for thread in self._delivery_threads:
-            thread.join(max(0.0, deadline - time.monotonic()))
+            thread.join(deadline.remaining_sec)
 
 
 def show_outbox(ctx: RequestContext) -> Response:

@@ -12,7 +12,6 @@ Two rules apply to every response that shows a request, so other modules use the
 from __future__ import annotations
 
 import re
-import threading
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from http import HTTPStatus
@@ -23,6 +22,7 @@ from starlette.responses import Response
 
 from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
+from sluicegate.streams.process.threads import start_thread
 from sluicegate.web.review.limits import build_limit_fields
 from sluicegate.web.review.payloads import split_into_fields
 from sluicegate.web.review.queue_page import build_filter_query, build_queue_view
@@ -163,7 +163,7 @@ def record_view_time(ctx: RequestContext, request_ids: Sequence[str], shown_ms: 
         except SluicegateError as error:
             log.warning("could not record that `%s` was viewed: %s", ", ".join(request_ids), error)
 
-    threading.Thread(target=record, name="look", daemon=True).start()
+    start_thread("look", record)
 
 
 def can_approve_together(first: Request, second: Request) -> bool:

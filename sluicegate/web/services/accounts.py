@@ -28,6 +28,7 @@ from sluicegate.streams.keys.folder import (
     read_secret,
 )
 from sluicegate.streams.keys.logins import WEB
+from sluicegate.streams.process.deadline import Deadline
 from sluicegate.web.access.accounts import OidcSessions
 from sluicegate.web.access.provider import OidcClient
 from sluicegate.web.login import OIDC_CALLBACK_PATH
@@ -49,9 +50,9 @@ def open_oidc_sessions(
 
     def write(event: LoginChecked) -> None:
         publisher.publish_signed(signer, codec, VERDICTS, DEFAULT_DESK.encode(), event, event.login_id)
-        deadline = time.monotonic() + ANSWER_SEC_MAX
+        deadline = Deadline(ANSWER_SEC_MAX)
         while not _is_accepted(event, control.refresh()):
-            if time.monotonic() > deadline:
+            if deadline.has_passed:
                 raise Unavailable("the desk has not accepted this login; try again, or see why in `sluicegate tail`")
             time.sleep(POLL_SEC)
 

@@ -17,6 +17,7 @@ from sluicegate.streams.contract.topics import DAY_MS
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.kafka.client import Offsets
 from sluicegate.streams.keys.logins import WEB
+from sluicegate.streams.process.threads import start_thread
 from sluicegate.streams.views.follower import Follower, Source
 from sluicegate.web.index.projections import PROJECTIONS, TOPICS, TOPICS_WITHOUT_JOBS
 from sluicegate.web.index.retention import delete_expired
@@ -46,7 +47,7 @@ def open_live_index(settings: Settings, reader: TitleReader) -> Iterator[LiveInd
     sink = IndexSink(index, settings.web_retention_days * DAY_MS)
     follower = Follower(settings, WEB, sink, batched=True).start(connect_first=False)
     titles = TitleIndex(index, reader, now_ms)
-    threading.Thread(target=_decrypt_titles, args=(titles, stop), name="index titles", daemon=True).start()
+    start_thread("index titles", _decrypt_titles, titles, stop)
     try:
         yield LiveIndex(index, titles)
     finally:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from sluicegate.clients.operator import list_group_members
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.streams.keys.logins import WEB
+from sluicegate.streams.process.threads import start_thread
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -43,7 +44,7 @@ class PresenceMonitor:
         """Return the services last known to be down, without blocking; empty if that is out of date."""
         age_sec = time.monotonic() - self._refreshed_at
         if age_sec >= REFRESH_SEC and self._refresh_lock.acquire(blocking=False):
-            threading.Thread(target=self._refresh, name="presence", daemon=True).start()
+            start_thread("presence", self._refresh)
         return self._missing if age_sec < CACHE_TTL_SEC else ()
 
     def _refresh(self) -> None:

@@ -24,6 +24,7 @@ from sluicegate.policies.rules.actions import put_in_cache
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.streams.contract.wall_clock import now_ms
+from sluicegate.streams.process.threads import start_thread
 from sluicegate.streams.settings import settings_to_env
 from sluicegate.web.site.language import N_
 from sluicegate.web.site.publishing import R, ReportStatus
@@ -60,7 +61,7 @@ class ReportRunner(Generic[R]):
             if any(status.state == "running" for status in self._statuses.values()):
                 return ReportStatus("waiting")
             started: ReportStatus[R] = ReportStatus("running", now_ms())
-            threading.Thread(target=self._run, args=(bundle, started.as_of_ms), name="impact", daemon=True).start()
+            start_thread("impact", self._run, bundle, started.as_of_ms)
             return put_in_cache(self._statuses, digest, started, REPORTS_MAX)
 
     def _run(self, bundle: Bundle, as_of_ms: int) -> None:
