@@ -35,7 +35,7 @@ from tests.support.project_sources import CORPUS, ROOT
 RELEASED_LOGS: Final = CORPUS / "released"
 DETECTOR_FILES: Final = (
     *("policies/calls/*.py", "policies/programs/*.yaml", "policies/output/*.py", "policies/detectors/*.yaml"),
-    *("processors/outputs/content_review.py", "policies/probes/flaws.py", "policies/probes/disguise.py"),
+    *("processors/outputs/content_review.py", "policies/probes/flaw*", "policies/probes/disguise.py"),
     *("policies/probes/plain_requests.py", "policies/probes/corrections.py"),
 )
 
