@@ -22,7 +22,12 @@ ENGINES: Final = frozenset({"quixstreams", "rocksdict", "faust", "mode", "aiokaf
 STORES: Final = frozenset({"clickhouse_connect", "chdb"})
 SERVICES: Final = frozenset({"confluent_kafka"}) | ENGINES | STORES
 
-LOADERS: Final = ("policies/snapshot/load.py", "policies/output/detectors.py", "policies/calls/knowledge.py")
+LOADERS: Final = (
+    "policies/snapshot/load.py",
+    "policies/output/detectors.py",
+    "policies/calls/knowledge.py",
+    "policies/probes/flaw_words.py",
+)
 """They read policy files, and the tables that we ship, before anything is judged."""
 IMPURE_CALLS: Final = frozenset(
     "open print input now utcnow today read_text read_bytes write_text write_bytes iterdir rglob is_file is_dir "
