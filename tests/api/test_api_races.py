@@ -23,6 +23,7 @@ from sluicegate.api.jobs.agent_jobs import AgentJobs, Declined
 from sluicegate.api.jobs.feed import TOPICS, IndexFeed
 from sluicegate.api.jobs.job import derive_runner_id
 from sluicegate.coding_agents.claude_code.hooks import SECRET_EDIT, UNCERTAIN_EDIT
+from sluicegate.coding_agents.endpoints import OPERATIONS
 from sluicegate.policies.output.review import Review
 from sluicegate.processors.base.context import REQUIRED_SIGNERS
 from sluicegate.schemas.errors import KeyErased, Unavailable
@@ -103,7 +104,7 @@ class ApiWorld(World):
 
     def call(self, path: str, **body: Any) -> Any:
         async def post() -> Any:
-            async with httpx2.AsyncClient(transport=httpx2.ASGITransport(app.make_app(self.api))) as http:
+            async with httpx2.AsyncClient(transport=httpx2.ASGITransport(app.make_app(self.api, OPERATIONS))) as http:
                 return (await http.post(f"http://api/v1/{path}", json=body, headers=TOKEN)).json()
 
         return asyncio.run(post())
@@ -118,7 +119,7 @@ class ApiWorld(World):
 
     def ask(self, method: str, path: str = "", **body: Any) -> Any:
         async def call() -> Any:
-            async with httpx2.AsyncClient(transport=httpx2.ASGITransport(app.make_app(self.api))) as http:
+            async with httpx2.AsyncClient(transport=httpx2.ASGITransport(app.make_app(self.api, OPERATIONS))) as http:
                 headers = {"Authorization": "Bearer token"}
                 return (await http.request(method, f"http://api/v1/jobs/j{path}", json=body, headers=headers)).json()
 
@@ -436,7 +437,7 @@ def test_a_workers_review_of_its_own_output_counts_for_nothing() -> None:
 
 def test_a_picture_does_not_use_up_the_rate_of_its_agent(api_world: ApiWorld) -> None:
     """It is not in the log. Else a series of screenshots would end in refusals."""
-    api, picture = app.make_app(api_world.api), base64.b64encode(make_png(1_400_000)).decode()
+    api, picture = app.make_app(api_world.api, OPERATIONS), base64.b64encode(make_png(1_400_000)).decode()
 
     async def report_often() -> set[int]:
         async with httpx2.AsyncClient(transport=httpx2.ASGITransport(api), base_url="http://api") as http:
@@ -469,7 +470,10 @@ def test_the_next_intent_records_that_the_api_failed_to_take_a_report(api_world:
         raise Unavailable("away")
 
     async def report_and_submit() -> None:
-        transport, headers = httpx2.ASGITransport(app.make_app(api_world.api)), {"Authorization": "Bearer token"}
+        transport, headers = (
+            httpx2.ASGITransport(app.make_app(api_world.api, OPERATIONS)),
+            {"Authorization": "Bearer token"},
+        )
         async with httpx2.AsyncClient(transport=transport, headers=headers, base_url="http://api/v1") as http:
             with pytest.MonkeyPatch.context() as patch:
                 patch.setattr(
