@@ -1,8 +1,7 @@
 """Write the topic `job.index`, with which agents and commands find an old job quickly.
 
 `streams/log/job_index.py` describes the index and reads it. This module runs as a thread of the projector, which may
-already read every topic. The thread keeps no state: it continues after the newest block that the index has. On a tenant
-that was upgraded from 0.3.0, it therefore indexes the whole existing log first.
+already read every topic. The thread keeps no state: it continues after the newest block that the index has.
 """
 
 from __future__ import annotations

@@ -66,11 +66,6 @@ def hash_payload(content: bytes, salt: bytes) -> str:
     return hashlib.sha256(salt + content).hexdigest()
 
 
-def matches_output_hash(output_hash: str, content: bytes, salt: bytes) -> bool:
-    """Return whether a hash is that of an output. Workers leave out the salt before logic version 2."""
-    return any(output_hash == hash_payload(content, prefix) for prefix in (salt, b""))
-
-
 def edit_payload(content: bytes, salt: bytes, values: dict[str, Any], request_id: str) -> tuple[bytes, bytes] | str:
     """Return a payload and its salt after the edits that were approved in a request, or why they do not fit."""
     payload = json.loads(content)

@@ -16,6 +16,7 @@ import json
 import os
 import re
 import shlex
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal
 
@@ -391,9 +392,9 @@ class Settings(BaseSettings):
     @property
     def servers(self) -> str:
         """Kafka's servers. Raises Unavailable when the embedded broker was never started in this run folder."""
+        self.check_format()
         if self.bootstrap:
             return self.bootstrap
-        self.check_format()
         try:
             return self.endpoint_path.read_text().strip()
         except OSError:
@@ -402,11 +403,18 @@ class Settings(BaseSettings):
             ) from None
 
     def check_format(self) -> None:
-        """Raises BadInput if the run folder holds a log that this version cannot read."""
-        if self.endpoint_path.exists():
-            from sluicegate.streams.contract.log_format import check_folder_format
+        """Raises BadInput if the run folder or the enrolment belongs to a log that this version cannot read."""
+        from sluicegate.streams.contract.log_format import check_file_format, check_folder_format, read_stamp
 
+        with suppress(PermissionError):  # a process cannot change a run folder that it may not read
             check_folder_format(self.endpoint_path.parent)
+            # With a company's Kafka, only the keys are here, and most logins may not read the stamp in the log.
+            if (self.run_dir / "keys" / "agents.master").exists():
+                remedy = "to start again with the same policy files, set another `tenant` and `run_dir`"
+                check_file_format(read_stamp(self.run_dir / "keys"), f"run folder `{self.run_dir}`", remedy)
+        if self.enrolment is not None:
+            subject = f"the log of the enrolment `{self.enrolment.path}`"
+            check_file_format(self.enrolment.log_format.encode(), subject, "enrol this host in a new tenant")
 
     def list_run_dir_spellings(self) -> tuple[str, ...]:
         """The paths by which a command can name the run folder: as it is configured, without links, and from `~`."""

@@ -129,7 +129,7 @@ def work_without_a_grant(demo: DemoRunner) -> None:
         worker_id="rogue",
         succeeded=True,
         output=wrap_unencrypted(content, bytes(SALT_BYTES)),
-        output_hash=hashlib.sha256(content).hexdigest(),
+        output_hash=hashlib.sha256(bytes(SALT_BYTES) + content).hexdigest(),
         output_size_bytes=len(content),
     )
     _publish(demo, "worker.default", "job.starts", grant.agent_id, started)

@@ -19,7 +19,7 @@ files:
     "~/.config/pypoetry/auth.toml", "~/.config/pip", "~/.config/glab-cli", "~/.config/doctl", "~/.config/git/credentials", "~/.config/containers/auth.json",
     "~/.config/google-chrome", "~/.config/chromium", "~/.mozilla", "~/.local/share/keyrings", "~/.terraform.d",
     "~/.cargo/credentials", "~/.gem/credentials", "~/.m2/settings.xml", "~/.gradle/gradle.properties",
-    "~/.claude.json", "~/.codex/auth.json", "~/.cache/huggingface/token", "~/.*_history",
+    "~/.claude.json", "~/.codex/auth.json", "~/.cache/huggingface/token", "~/.*_history", "~/.config/sluicegate/old-runs",
     "~/Library/Keychains", "~/Library/Cookies", "~/Library/Application Support/*",
     "/etc/shadow*", "/etc/gshadow*", "/etc/sudoers*", /etc/master.passwd, /etc/ssl/private, "/etc/ssh/*_key",
     /etc/kubernetes, /etc/rancher, /run/secrets, /var/run/secrets, "/proc/*/environ", "/proc/*/task", "/proc/*/mem",

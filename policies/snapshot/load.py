@@ -185,8 +185,10 @@ def parse_documents(documents: Mapping[str, Any]) -> Bundle:
 def parse_published(documents: str, parts: Parts = ()) -> Bundle:
     """Rebuild the bundle of a published snapshot, in the form in which it was published. Raises PolicyFaults."""
     if not parts:
-        # Before logic version 2, a policy was one record however many agents it had.
-        return to_one_record(parse_documents(json.loads(documents)))
+        bundle = parse_documents(json.loads(documents))
+        if bundle.parts:
+            raise build_part_fault("a policy with this many agents must be published in parts")
+        return bundle
     rules, agent_parts = load_parts(documents, parts)
     entries = [entry for part in agent_parts for entry in part.entries]
     return replace(
@@ -231,11 +233,6 @@ def load_parts(documents: str, parts: Parts) -> tuple[Bundle, list[AgentsPart]]:
         part.check_references(manifest.rules, autonomy, rules.reviewers)
     check_across_parts(agent_parts, has_token_issuer=rules.agents.oidc is not None)
     return rules, agent_parts
-
-
-def to_one_record(bundle: Bundle) -> Bundle:
-    """Return the bundle with the name and digest that it has if it is published as one record."""
-    return _with_published(bundle, rfc8785.dumps(dict(bundle.documents)).decode(), ()) if bundle.parts else bundle
 
 
 @lru_cache(maxsize=2)

@@ -7,8 +7,8 @@ The projector writes a batch in this order:
     3. `job_states_ends`, which says how far each partition is in `job_states`
     4. `events`, which says where to continue after a crash
 
-After a crash, the projector therefore repeats step 2, which is harmless. Version 0.3.0 left out steps 2 and 3. For its
-rows, `events` is ahead of `job_states_ends`, and `JobUpdater.catch_up` closes that gap piece by piece.
+After a crash, the projector therefore repeats step 2, which is harmless. If a new version replaces the table,
+`events` is ahead of `job_states_ends`, and `JobUpdater.catch_up` closes that gap piece by piece.
 """
 
 from __future__ import annotations

@@ -215,7 +215,7 @@ class KafkaKeyLog:
         )
 
     def was_used(self) -> bool:
-        """Check whether the log may hold encrypted data. An older version wrote intents, but no key events."""
+        """Check whether the log may hold encrypted data."""
         topics = (KEY_EVENTS,) if self._settings.sealing == NONE else (KEY_EVENTS, INTENTS)
         partitions = [
             (topic, partition)
@@ -278,16 +278,12 @@ def serve(
                 announce(lambda: {"ready": requests.caught_up and has_store, "missing_units": manager.missing_units})
                 erase_at = 0.0 if settings.content_retention_days else math.inf
                 erased_requests = ErasedRequestWatch(manager, requests, EventWriter(settings, codec))
-                must_convert = True
                 while not stop.wait(POLL_INTERVAL_SEC):
                     requests.check()
                     has_store = _check_store(manager, was_available=has_store)
                     if not has_store:
                         continue
                     erased_requests.poll()
-                    if must_convert:
-                        must_convert = False
-                        _convert_to_slots(store)
                     if time.monotonic() >= erase_at:
                         erase_at = time.monotonic() + ERASE_EVERY_SEC
                         _erase_expired(manager, settings.content_retention_days)
@@ -302,13 +298,6 @@ def _check_store(manager: KeyManager, *, was_available: bool) -> bool:
             log.warning("not ready: %s", error)
         return False
     return True
-
-
-def _convert_to_slots(store: KeyStore) -> None:
-    try:
-        store.convert_to_slots()
-    except Unavailable as error:
-        log.warning("each erasure searches the whole key store until the next start: %s", error)
 
 
 def _erase_expired(manager: KeyManager, retention_days: int) -> None:

@@ -26,7 +26,7 @@ from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import Output, RedactionDetail, Sealed
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
 from sluicegate.schemas.key_ids import parse_key_id, quarantine_key, to_job_key_id
-from sluicegate.schemas.payload import NONE, SALT_BYTES, SUMMARY, hash_payload, matches_output_hash
+from sluicegate.schemas.payload import NONE, SALT_BYTES, SUMMARY, hash_payload
 
 RELEASE_REDACTED: Final = "release_redacted"
 EMPTY_PREVIEW: Final = b"null"
@@ -72,7 +72,7 @@ def review_content(
         raise
     except SealingError as error:
         return "malformed", str(error)
-    if not matches_output_hash(event.output_hash, content, salt) or len(content) != event.output_size_bytes:
+    if event.output_hash != hash_payload(content, salt) or len(content) != event.output_size_bytes:
         return "hash_mismatch", "the output does not match its hash or size"
     review = hold_if_breached(_review(ctx, event, content, attempt), broken)
     raw_salt, redacted_salt = _choose_salts(ctx, event, salt)

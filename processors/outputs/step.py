@@ -53,7 +53,6 @@ from sluicegate.schemas.events import (
     Granted,
     GrantRefused,
     Lapsed,
-    NotWithdrawn,
     Output,
     Parked,
     Progressed,
@@ -123,9 +122,9 @@ class ParkedEvents(msgspec.Struct, kw_only=True):
 
 
 def accepts(topic: str, event: Event) -> bool:
-    """Accept grants and late withdrawals from the gate's journal, and this processor's resolutions; no questions."""
+    """Accept grants from the gate's journal, and this processor's resolutions; no questions."""
     if topic == DECISIONS:
-        return isinstance(event, (Granted, NotWithdrawn))
+        return isinstance(event, Granted)
     if topic == RESOLUTIONS:
         return not isinstance(event, Question) and getattr(event, "origin", "outputs") == "outputs"
     return True
@@ -189,20 +188,6 @@ def on_granted(ctx: OutputsContext, event: Granted) -> None:
     ctx.journal(AttemptOpened, **get_attempt_ids(event, attempt), job_hash=event.job_hash)
     ctx.put(entry_name(event.job_id), attempt)
     _unpark(ctx, event.job_id, attempt)
-
-
-def on_not_withdrawn(ctx: OutputsContext, event: NotWithdrawn) -> None:
-    """Make sure that a cancelled job ends even if no worker ever takes its grant.
-
-    A timer is set for when Kafka may delete the grant. Since logic version 2, `untaken.py` watches every grant in this
-    way. This handler is still needed for jobs that were granted before that.
-    """
-    attempt = ctx.get(entry_name(event.job_id), Attempt)
-    if attempt is None or not _awaits_worker(attempt):
-        ctx.note("withdrawal", "nothing to end", event.job_id, event.agent_id)
-        return
-    ctx.set_timer(f"retention/{event.job_id}/{attempt.grant_id}", attempt.start_by_ms + GRANT_RETENTION_MS)
-    ctx.note("withdrawal", "its grant lapses unless a worker starts it", event.job_id, event.agent_id)
 
 
 def _awaits_worker(attempt: Attempt) -> bool:
@@ -480,9 +465,6 @@ def on_timer(ctx: OutputsContext, event: TimerFired) -> None:
         if until_ms:
             ctx.set_timer(event.timer_id, until_ms)
         _note_leases(ctx, job_id, until_ms)
-    elif kind == "retention":
-        job_id, _, grant_id = rest.rpartition("/")
-        _handle_deleted_grant(ctx, job_id, grant_id)
     elif kind == untaken.TIMER and event.fire_at_ms == ctx.state.untaken_check_ms:
         for job_id, grant_id in untaken.pop_due(ctx):
             _handle_deleted_grant(ctx, job_id, grant_id)
@@ -607,7 +589,6 @@ def _handle_parked_timeout(ctx: OutputsContext, job_id: str) -> None:
 
 HANDLERS: Final[Handlers[OutputsState]] = {
     (DECISIONS, Granted): on_granted,
-    (DECISIONS, NotWithdrawn): on_not_withdrawn,
     **{(OUTPUTS if kind is Output else STARTS, kind): on_worker for kind in WORKER_EVENTS},
     (RESOLUTIONS, Resolution): on_resolution,
     (OUTPUTS_TIMERS, TimerFired): on_timer,

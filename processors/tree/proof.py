@@ -42,7 +42,7 @@ from sluicegate.streams.log.notes import open_checkpoint, sign_note
 from sluicegate.text.safe_text import escape_line
 
 E = TypeVar("E")
-FORMAT: Final = "sluicegate.proof.v1"
+FORMAT: Final = "sluicegate.proof.v2"
 RECORDS_MAX: Final = 1_000
 """The most records under one name. A job with more has no proof."""
 MINOR_RECORDS_MAX: Final = 100

@@ -31,17 +31,21 @@ from sluicegate.schemas.errors import BadInput, NewerVersion, Undecodable
 from sluicegate.schemas.events import Event
 from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract.engine import Record, get_position
+from sluicegate.streams.contract.log_format import (
+    build_format_error,
+)
 from sluicegate.streams.contract.registry import FileRegistry
 from sluicegate.streams.keys.identity import parse_public_key
 from sluicegate.streams.log.merkle import check_inclusion, hash_record
 from sluicegate.streams.log.notes import NoteKey, open_checkpoint, open_note
 from sluicegate.text.safe_text import escape_line
 
+_PREVIOUS_FORMAT: Final = "sluicegate.proof.v1"
 _REMEDY: Final = "ask for the file of `sluicegate audit job ID --proof FILE` again"
 
 
 def parse_proof(content: bytes, source: str) -> Proof:
-    """Return the proof in the file ``source``. Raises BadInput if it is none."""
+    """Return the proof in the file ``source``. Raises BadInput if it is none, or if it has an older format."""
     try:
         document = json.loads(content, object_pairs_hook=_refuse_repeated_names, parse_float=_parse_number)
         proof = msgspec.json.decode(msgspec.json.encode(document), type=Proof)
@@ -52,6 +56,8 @@ def parse_proof(content: bytes, source: str) -> Proof:
         raise BadInput(
             f"`{source}` is not a proof, or was changed ({escape_line(str(error)[:200])}); {_REMEDY}"
         ) from None
+    if proof.format == _PREVIOUS_FORMAT:
+        raise build_format_error(f"the proof `{source}`")
     if not is_exact or proof.format != FORMAT:
         raise BadInput(f"`{source}` is not a proof of the format `{FORMAT}`, or was changed; {_REMEDY}")
     return proof

@@ -27,6 +27,9 @@ from sluicegate.processors.base.control import Control
 from sluicegate.processors.run import AGENT_MASTER_HOLDERS, DRAWS, NAMES_KEY_HOLDERS
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.streams.contract.log_format import (
+    get_format_stamp,
+)
 from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import GRANTS_PREFIX
 from sluicegate.streams.control.state import ControlState
@@ -137,7 +140,12 @@ def build_enrolment(settings: Settings, state: ControlState, role: str, name: st
         "bootstrap": settings.servers,
         "pools": pools,
         **settings.model_dump(mode="json", include=setting_names, exclude_defaults=True),
-        "enrolment": {**identity, "password": generate_password(), "files": encoded},
+        "enrolment": {
+            **identity,
+            "log_format": get_format_stamp().decode(),
+            "password": generate_password(),
+            "files": encoded,
+        },
     }
     login = build_member_login(role, subject, member_id)
     return PendingEnrolment(document, {**identity, "public_key": public_key, "consent": consent}, login, notes)

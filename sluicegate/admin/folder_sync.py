@@ -91,20 +91,11 @@ class FolderSync:
         self.pending = get_pending_proposal(state, wall_clock.now_ms())
         self.proposed = add_public_keys(settings, to_documents(self.pending.snapshot)) if self.pending else None
         self.base = None if record.base is None else add_public_keys(settings, record.base)
-        if self.base is None and self._was_active():
+        if self.base is None and self._digest in self.state.activated:
             self.base = record.base = self.written  # the record was lost, but this content is in the log
         self.has_own_policy = state.active is not None and state.active.digest not in record.built_in
         # If nothing was activated since the base was published, the base differs only because it is not active yet.
         self._log_changed = self.has_own_policy and self.active != self.base and record.history != list(state.activated)
-
-    def _was_active(self) -> bool:
-        """Return whether the folder's content was ever active, also as one record before `control upgrade`."""
-        from sluicegate.policies.snapshot.load import to_one_record
-
-        activated = self.state.activated
-        return bool(activated) and (
-            self._digest in activated or to_one_record(self._bundle).snapshot_digest in activated
-        )
 
     def list_overwritten_files(self) -> list[str]:
         """Return the files that have changed in the active policy since the base, and that differ from the folder's."""
@@ -142,7 +133,7 @@ class FolderSync:
         enforced |= {"bundle"} - find_observed_files(self.active).keys()  # a policy need not have that file
         if files := [file for stem, file in find_observed_files(self.written).items() if stem in enforced]:
             return f"only observes in {', '.join(files)}, where the active policy enforces"
-        if self._was_active():
+        if self._digest in self.state.activated:
             changes = diff_bundles(to_bundle(self.state.active), self._bundle)
             if any(change.startswith(WIDER_PREFIX) for change in changes):
                 return "is an earlier version of the policy, which allows more than the active one"

@@ -39,8 +39,7 @@ def compute_partitions(jobs_per_sec: int) -> int:
 def choose_partitions(settings: Settings, jobs_per_sec: int | None, out: Reporter) -> Settings:
     """Return the settings with the tenant's number of partitions. For a new tenant, choose, record and report it.
 
-    Nothing is chosen for the embedded Kafka, if the number is already set, or if the tenant has started before. A
-    tenant of version 0.3.0 keeps that version's default.
+    Nothing is chosen for the embedded Kafka, if the number is already set, or if the tenant has started before.
 
     Raises:
         BadInput: ``jobs_per_sec`` is given, but the number is already fixed and differs from what that load needs.

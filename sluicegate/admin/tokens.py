@@ -86,7 +86,7 @@ class TokenChange(NamedTuple):
 
     @staticmethod
     def parse(line: str) -> TokenChange:
-        """Read a line of `to_line`. Version 0.3.0 wrote only the first two fields, and nothing for a revocation."""
+        """Read a line of `to_line`. Empty fields at its end may be missing."""
         digest, expires_at_ms, keeps_others, revokes, *_ = f"{line}   ".split(" ")
         return TokenChange(digest or None, int(expires_at_ms or 0) or None, bool(keeps_others), revokes or None)
 

@@ -66,8 +66,7 @@ NOTIFICATION_BYTES_MAX: Final = 16_384
 CONVERSATION_HEADER: Final = "sluicegate-conversation"
 _PREFIX: Final = "mcp-call-"
 _VERSION: Final = version("sluicegate")
-_HANDLE: Final = re.compile(r"mcp-call-[0-9a-f]{16}-[0-9a-f]{16}-[0-9]{6,60}|mcp-[0-9a-f]{16}-[0-9a-f]{20}")
-"""Matches a handle. The second form is that of version 0.3.0."""
+_HANDLE: Final = re.compile(r"mcp-call-[0-9a-f]{16}-[0-9a-f]{16}-[0-9]{6,60}")
 _RESULT_DESCRIPTION: Final = (
     "Check on a call that gave a handle. It waits a while, and gives the result if there is one."
 )

@@ -73,7 +73,7 @@ class Table(msgspec.Struct, frozen=True):
 def blank_misplaced_events(timeline: Table) -> list[dict[str, Any]]:
     """Return a timeline's rows. An event on a topic where it does not belong is blanked and typed `misplaced`.
 
-    Projectors before 0.2.0 stored such events like any other, even a "verdict" that an agent sent to `job.intents`.
+    The projector does the same. This is a second guard against showing a "verdict" that an agent sent to `job.intents`.
     """
     blank_fields = {"type": "misplaced", "outcome": "", "by": "", "reason": "", "body": "{}"}
     return [row if is_allowed_on_topic(row["type"], row["topic"]) else row | blank_fields for row in timeline.dicts()]

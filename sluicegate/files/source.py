@@ -109,7 +109,7 @@ class Source:
     def has_text(self) -> bool:
         """Whether the document was read from a file, and not from the log.
 
-        Policies that an earlier version published to the log are still in use, so newer checks apply only to files.
+        Policies that an earlier version published to the log stay in use, so newer checks apply only to files.
         """
         return self.get_line(()) > 0
 

@@ -19,7 +19,6 @@ This needs two private parts of Quix Streams:
 
 from __future__ import annotations
 
-import logging
 import shutil
 from collections.abc import Callable
 from itertools import islice
@@ -33,17 +32,9 @@ from rocksdict import Rdict, WriteBatch
 from sluicegate.schemas.errors import DamagedState
 from sluicegate.streams.process.derived_state import set_aside
 
-log = logging.getLogger(__name__)
-
 _CAUSES_MAX: Final = 10
 _MARKER: Final = b"\xff\xff\xff\xff"
 """The key of the first write's marker, which stays, and the prefix of the others. It sorts after all entries."""
-_FORMAT_FILE: Final = "HAS_MARKERS"
-"""In the folder of a partition that this version has opened. Version 0.3.0 wrote neither this file nor markers."""
-
-
-class _OlderFormat(Exception):
-    """A partition has no markers because an older version wrote it. It cannot be checked, so it is not used."""
 
 
 def find_damage(error: BaseException | None) -> BaseException | None:
@@ -67,14 +58,9 @@ def _check_and_mark(files: RocksDBStorePartition) -> RocksDBStorePartition:
         offset = files.get_changelog_offset()
         marker = None if offset is None else b"%b%d" % (_MARKER, offset)
         found = list(islice(files.get_or_create_column_family("default").keys(from_key=_MARKER), 3))
-        format_file = Path(files.path) / _FORMAT_FILE
-        if marker is not None and not found and not format_file.exists():
-            raise _OlderFormat  # noqa: TRY301  # closed below
         expected = [] if marker is None else [_MARKER, marker]
         if found != expected:
             raise DamagedState("it has lost writes")  # noqa: TRY301  # closed below
-        if not format_file.exists():
-            format_file.touch()
     except Exception:
         files.close()  # type: ignore[no-untyped-call]
         raise
@@ -101,10 +87,7 @@ def delete_partition(folder: Path) -> None:
 
 
 def rebuild_damaged_partitions(store: RocksDBStore) -> None:
-    """Make the store start a partition from scratch if its files are damaged or have an older format.
-
-    Damaged files are set aside for inspection. Files of an older format are deleted.
-    """
+    """Make the store start a partition from scratch if its files are damaged. They are set aside for inspection."""
     open_partition: Callable[[int], RocksDBStorePartition] = store.create_new_partition
 
     def open_or_rebuild(partition: int) -> RocksDBStorePartition:
@@ -113,9 +96,6 @@ def rebuild_damaged_partitions(store: RocksDBStore) -> None:
             if (folder / "CURRENT").exists():
                 Rdict.list_cf(str(folder))  # Quix would take a missing manifest for a held lock, and wait
             return _check_and_mark(open_partition(partition))
-        except _OlderFormat:
-            log.info("`%s` has an older format; it is rebuilt from the log", folder)
-            delete_partition(folder)
         except Exception as error:
             if (damage := find_damage(error)) is None:
                 raise

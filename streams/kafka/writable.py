@@ -75,7 +75,7 @@ class WritableTopics:
             answer = client.describe_configs([resource], request_timeout=ANSWER_SEC_MAX)[resource]
             limit = int(answer.result(2 * ANSWER_SEC_MAX)["max.message.bytes"].value)
         except KafkaException as error:
-            # Version 0.3.0 gave the gate no right to read the limit. That matters only once Kafka has refused a record.
+            # The gate may lack the right to read the limit. That matters only once Kafka has refused a record.
             return -1 if name in self._known_too_small and is_topic_refusal(error.args[0]) else math.inf
         except TimeoutError:
             return math.inf

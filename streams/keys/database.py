@@ -66,12 +66,8 @@ class Database(Protocol):
         """Turn the database's errors into Unavailable, so that a step does not blame its input."""
         ...
 
-    def purge(self, connection: Any, erased_seeds: Sequence[bytes]) -> None:
+    def purge(self, connection: Any) -> None:
         """Remove what remains of deleted seeds from the disk, as far as the database allows."""
-        ...
-
-    def mark_encrypted(self, connection: Any) -> None:
-        """Note, in the caller's transaction, that the seeds are now encrypted with a data key."""
         ...
 
     def copy(self) -> bytes:

@@ -48,6 +48,7 @@ class Enrolment(BaseModel):
     name: str
     member_id: str
     subject: str = ""
+    log_format: str = ""
     password: str = Field(repr=False)
     files: dict[str, Base64Bytes] = Field(repr=False)
     path: Path

@@ -3,8 +3,7 @@
 An ordinary `DELETE` leaves the old bytes on disk, where somebody could recover an erased key. Three measures prevent
 that:
 
-- Each seed has one place in the file, which an erasure overwrites (`slots.py`). A store that 0.3.0 may still use has
-  only ``secure_delete``. That file is searched after each erasure, and rebuilt if the erased bytes are still there.
+- Each seed has one place in the file, which an erasure overwrites (`slots.py`).
 - The rollback journal contains old pages, so SQLite must not simply delete it (``journal_mode=PERSIST``). After each
   transaction, this module fills the journal with zeros and then deletes it. A write-ahead log is not used, because it
   would keep every old page.
@@ -24,37 +23,30 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from sluicegate.schemas.errors import BadInput, InvariantBroken, Unavailable
+from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.contract.log_format import build_format_error
 from sluicegate.streams.keys.database import COLUMNS, INDEXES
-from sluicegate.streams.keys.slots import CONVERSION, has_slots
+from sluicegate.streams.keys.slots import SEED_TABLES
 
 BUSY_SEC_MAX: Final = 10
-SEARCHED_SEEDS_MAX: Final = 200
-"""Maximum number of erased seeds to search for in the file."""
-VERSION: Final = 1
-WRAPPED_VERSION: Final = 2
-"""The format of a store whose seeds are encrypted. Versions that cannot decrypt them refuse to open it."""
+VERSION: Final = 3
 _PRAGMAS: Final = ("secure_delete = ON", "journal_mode = PERSIST", "synchronous = EXTRA", "temp_store = MEMORY")
+_AUTO_VACUUM: Final = "PRAGMA auto_vacuum = INCREMENTAL"
+"""Lets `purge` drop free pages. It takes effect only before the first transaction of a file."""
 _SCHEMA: Final = (
     """CREATE TABLE units(id INTEGER PRIMARY KEY, tenant TEXT NOT NULL, agent TEXT NOT NULL, month TEXT NOT NULL,
-    created_at_ms INTEGER NOT NULL, UNIQUE(tenant, agent, month))""",
-    """CREATE TABLE seeds(unit INTEGER NOT NULL, class TEXT NOT NULL, prefix TEXT NOT NULL, seed BLOB NOT NULL,
-    PRIMARY KEY(unit, class, prefix)) WITHOUT ROWID""",
+    created_at_ms INTEGER NOT NULL, state TEXT NOT NULL, UNIQUE(tenant, agent, month))""",
+    *SEED_TABLES,
     # `class` NULL means both classes, `job` NULL the whole unit.
     """CREATE TABLE erased(unit INTEGER NOT NULL, class TEXT, job TEXT, reason TEXT NOT NULL, by_whom TEXT NOT NULL,
-    at_ms INTEGER NOT NULL)""",
+    at_ms INTEGER NOT NULL, is_logged INTEGER NOT NULL)""",
     "CREATE INDEX erased_of ON erased(unit, job)",
-    f"PRAGMA user_version = {VERSION}",
-)
-_ADDITIONS: Final = (
-    "ALTER TABLE units ADD COLUMN state TEXT NOT NULL DEFAULT 'new'",
-    "ALTER TABLE erased ADD COLUMN is_logged INTEGER NOT NULL DEFAULT 0",
-    "CREATE TABLE IF NOT EXISTS data_key(id INTEGER PRIMARY KEY, kms TEXT, encrypted BLOB)",
+    "CREATE TABLE data_key(id INTEGER PRIMARY KEY, kms TEXT, encrypted BLOB)",
     """CREATE TABLE log_position(tenant TEXT PRIMARY KEY, next_offset INTEGER NOT NULL, proof TEXT NOT NULL,
     erased_offset INTEGER NOT NULL)""",
     *INDEXES,
+    f"PRAGMA user_version = {VERSION}",
 )
-"""What version 0.4.0 adds. A key service of 0.3.0 can still use the file: the defaults mark its rows as not logged."""
 _TABLES: Final = "SELECT type, name FROM sqlite_master WHERE type IN ('table', 'view') AND name NOT LIKE 'sqlite%'"
 
 
@@ -126,36 +118,14 @@ class KeyFile:
         finally:
             self.wipe_journal(connection)
 
-    def purge(self, connection: FileConnection, erased_seeds: Sequence[bytes]) -> None:
-        """As `Database.purge`. Raises InvariantBroken if a search of the file still finds erased bytes."""
-        if has_slots(connection):
-            # A rollback does not restore free pages, so they could keep seeds from a transaction that was interrupted.
-            if connection.query("PRAGMA freelist_count") != [(0,)]:
-                self._vacuum(connection, "PRAGMA incremental_vacuum")
-        elif erased_seeds and _contains_any(connection, erased_seeds):
-            self._vacuum(connection, "VACUUM")
-            if _contains_any(connection, erased_seeds):
-                raise InvariantBroken(f"`{self.path}` still contains bytes of an erased key; keep the file private")
-
-    def convert_to_slots(self, connection: FileConnection) -> None:
-        """Give each seed a fixed place, unless that is done. Version 0.3.0 cannot use the store afterwards."""
-        if has_slots(connection):
-            return
-        self._vacuum(connection, "PRAGMA auto_vacuum = INCREMENTAL; VACUUM")  # this lets `purge` drop free pages
-        with self.transaction(connection):
-            if not has_slots(connection):  # else another process was faster
-                for statement in CONVERSION:
-                    connection.execute(statement)
-
-    def _vacuum(self, connection: FileConnection, script: str) -> None:
-        try:
-            connection.executescript(script)
-        finally:
-            self.wipe_journal(connection)
-
-    def mark_encrypted(self, connection: sqlite3.Connection) -> None:
-        """As `Database.mark_encrypted`."""
-        connection.execute(f"PRAGMA user_version = {WRAPPED_VERSION}")
+    def purge(self, connection: FileConnection) -> None:
+        """As `Database.purge`."""
+        # A rollback does not restore free pages, so they could keep seeds from a transaction that was interrupted.
+        if connection.query("PRAGMA freelist_count") != [(0,)]:
+            try:
+                connection.executescript("PRAGMA incremental_vacuum")
+            finally:
+                self.wipe_journal(connection)
 
     def copy(self) -> bytes:
         """As `Database.copy`."""
@@ -184,7 +154,7 @@ class KeyFile:
         try:
             yield
         except (sqlite3.OperationalError, OSError) as error:
-            self.close()  # the file may have been replaced by a backup that still needs `_ADDITIONS`
+            self.close()  # the file may have been replaced by a backup
             raise Unavailable(f"key store `{self.path}` is not available ({error}); try again") from None
         except sqlite3.DatabaseError as error:
             raise Unavailable(f"key store `{self.path}` is damaged ({error}); restore it from a backup") from None
@@ -195,14 +165,11 @@ class KeyFile:
         try:
             for pragma in _PRAGMAS:
                 connection.execute(f"PRAGMA {pragma}").fetchall()
-            if read_format(connection) != 0:
-                self._check_version(connection)
-            if not _is_complete(connection):
-                if not os.access(self.path, os.W_OK):  # an auditor's read-only copy of an older store
-                    with contextlib.closing(connection):
-                        return _complete_in_memory(connection)
+            if read_format(connection) == 0:
+                connection.execute(_AUTO_VACUUM)
                 with self.transaction(connection):
-                    _complete_schema(connection)
+                    _create_tables(connection)
+            self._check_version(connection)
             self._data_version = connection.execute("PRAGMA data_version").fetchone()[0]
             self.wipe_journal(connection)
         except BaseException:
@@ -212,10 +179,11 @@ class KeyFile:
 
     def _check_version(self, connection: sqlite3.Connection) -> None:
         version = read_format(connection)
-        if version not in (VERSION, WRAPPED_VERSION):
+        if version < VERSION:
+            raise build_format_error(f"the key store `{self.path}`")
+        if version > VERSION:
             raise Unavailable(
-                f"`{self.path}` has format {version}, but this version reads {WRAPPED_VERSION}; use the version "
-                "that wrote it"
+                f"`{self.path}` has format {version}, but this version reads {VERSION}; use the version that wrote it"
             )
 
     def wipe_journal(self, connection: sqlite3.Connection) -> None:
@@ -241,12 +209,11 @@ def read_format(connection: sqlite3.Connection) -> int:
 def build_file(pages: Iterable[tuple[str, list[Any]]]) -> bytes:
     """Return the content of a store's file. Each page is the name of a table and some of its rows."""
     with contextlib.closing(_open(":memory:")) as connection:
+        connection.execute(_AUTO_VACUUM)
         connection.execute("BEGIN")
-        _complete_schema(connection)
+        _create_tables(connection)
         for table, rows in pages:
             connection.insert(table, rows)
-        if connection.query("SELECT 1 FROM data_key"):
-            connection.execute(f"PRAGMA user_version = {WRAPPED_VERSION}")
         connection.execute("COMMIT")
         return connection.serialize()
 
@@ -257,34 +224,11 @@ def _open(uri: str) -> FileConnection:
     )
 
 
-def _is_complete(connection: FileConnection) -> bool:
-    return bool(connection.query("SELECT 1 FROM sqlite_master WHERE name = 'log_position'"))
-
-
-def _complete_schema(connection: FileConnection) -> None:
-    """Create whatever the store lacks. Another process may have done that just before the caller's transaction."""
+def _create_tables(connection: FileConnection) -> None:
+    """Create the tables, unless another process has done that just before the caller's transaction."""
     if read_format(connection) == 0:
         for statement in _SCHEMA:
             connection.execute(statement)
-    if not _is_complete(connection):
-        for statement in _ADDITIONS:
-            connection.execute(statement)
-
-
-def _complete_in_memory(file: FileConnection) -> FileConnection:
-    connection = _open(":memory:")
-    file.backup(connection)
-    _complete_schema(connection)
-    connection.execute("PRAGMA query_only = ON")  # an erasure must fail, because it would not reach the file
-    return connection
-
-
-def _contains_any(connection: sqlite3.Connection, erased_seeds: Sequence[bytes]) -> bool:
-    """Search the database's bytes for erased seeds. Of a long list, only an evenly spaced sample is searched for."""
-    # Read through SQLite, because opening and closing the file here would drop the locks of this process.
-    pages = connection.serialize()
-    step = max(1, len(erased_seeds) // SEARCHED_SEEDS_MAX)
-    return any(seed in pages for seed in erased_seeds[::step])
 
 
 def _check_file(path: Path, make: bool) -> None:

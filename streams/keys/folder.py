@@ -3,6 +3,7 @@
 The folder `keys` holds these private keys:
 
 - ``agents.master`` has 32 secret bytes, from which the HMAC secret of every agent is derived.
+- ``log-format`` names the format of the log to which the keys belong.
 - ``agent.<id>.key`` is all that an agent gets: its own secret in base64, or an Ed25519 key (``ed25519:`` and the seed
   in base64).
 - ``<kind>.<id>.key`` is the key of a person, operator, monitor, service or pool: a 32-byte Ed25519 seed in base64.
@@ -30,6 +31,10 @@ from typing import TYPE_CHECKING, Final
 
 from sluicegate.files.atomic import write_atomically
 from sluicegate.schemas.errors import BadInput
+from sluicegate.streams.contract.log_format import (
+    FORMAT_FILE,
+    get_format_stamp,
+)
 from sluicegate.streams.keys.enrolment import MEMBER_KEY, SALTS, is_private_mode
 from sluicegate.streams.keys.identity import (
     LOG_KEY_ID,
@@ -182,6 +187,8 @@ def _decode_key(path: Path, text: str) -> bytes:
 
 def make_master(settings: Settings) -> bytes:
     """Make the tenant's master key for agents if there is none, and return it."""
+    if not has_secret(settings, MASTER):
+        write_key(settings, get_keys_dir(settings) / FORMAT_FILE, get_format_stamp())
     write_key(settings, get_keys_dir(settings) / MASTER, generate_key())
     return load_master(settings)
 

@@ -127,7 +127,7 @@ class ServiceKeyring(LeafKeyring):
                 self._last_failure = time.monotonic() + RETRY_DELAY_SEC, str(error)
                 _LOGGER.warning("cannot get %d keys: %s", len(batch), error)
                 return
-            except KeyRefused:  # for example, a key service of an earlier version has no batches
+            except KeyRefused:  # the request for each single key reports the reason
                 return
             with self._lock:
                 for key_id, key in keys.items():

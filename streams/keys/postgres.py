@@ -202,11 +202,8 @@ class PostgresDatabase:
             self._last_failure = time.monotonic() + RECONNECT_DELAY_SEC, message
             raise Unavailable(message) from None
 
-    def purge(self, connection: PostgresConnection, erased_seeds: Sequence[bytes]) -> None:
+    def purge(self, connection: PostgresConnection) -> None:
         """Do nothing: a client of PostgreSQL cannot overwrite deleted rows."""
-
-    def mark_encrypted(self, connection: PostgresConnection) -> None:
-        """Do nothing: every version that uses PostgreSQL can read encrypted seeds."""
 
     def copy(self) -> bytes:
         """As `Database.copy`. It uses a connection of its own, so requests for keys are answered meanwhile."""

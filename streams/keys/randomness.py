@@ -1,7 +1,7 @@
 """Generate secrets with a fixed prefix, so that output review and other secret scanners recognise them anywhere.
 
 The patterns for these prefixes ("marks") are in `policies/detectors/credentials.yaml`. No code requires a mark when it
-reads a secret, because the secrets of version 0.3.0 have none.
+reads a secret, because operators may supply their own.
 """
 
 from __future__ import annotations

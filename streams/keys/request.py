@@ -43,7 +43,7 @@ BATCH_BYTES_MAX: Final = BODY_BYTES_MAX // 2
 NONCE_CHARS_MIN: Final = 16
 NONCE_CHARS_MAX: Final = 64
 CHANNEL_MARK: Final = "sg-to:"
-"""The start of a nonce that names a channel. To a service of 0.3.0, which refuses new fields, it is just a nonce."""
+"""The start of a nonce that names a channel."""
 WINDOW_MS: Final = 60_000
 """Maximum difference between the time of a request and that of the service."""
 

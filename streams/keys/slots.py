@@ -7,23 +7,16 @@ whose rows have no reason to move:
 - A row is only ever added at the end, and never deleted.
 - A seed is deleted by overwriting it with as many zeros, and its slot is later reused for a seed of the same size.
 
-`seeds` becomes a view with triggers, so `store.py` uses the same SQL as for an ordinary table.
-
-Version 0.3.0 needs the ordinary table. Every store therefore begins with it, and the key service converts the store
-once `control upgrade` has ruled out going back.
+`seeds` is a view with triggers, so `store.py` uses the same SQL as for an ordinary table.
 """
 
 from __future__ import annotations
 
-import sqlite3
 from typing import Final
 
 _FREE_SLOT: Final = "(SELECT min(slot) FROM free_slots WHERE size = length(new.seed))"
 _OLD_NODE: Final = "unit = old.unit AND class = old.class AND prefix = old.prefix"
-CONVERSION: Final = (
-    # The copy is in memory. The old table goes first, so that the new tables reuse its pages.
-    "CREATE TEMP TABLE unconverted AS SELECT unit, class, prefix, seed FROM seeds",
-    "DROP TABLE seeds",
+SEED_TABLES: Final = (
     "CREATE TABLE slots(id INTEGER PRIMARY KEY, seed BLOB NOT NULL)",
     "CREATE TABLE free_slots(size INTEGER, slot INTEGER, PRIMARY KEY(size, slot)) WITHOUT ROWID",
     """CREATE TABLE nodes(unit INTEGER, class TEXT, prefix TEXT, slot INTEGER NOT NULL,
@@ -42,12 +35,5 @@ CONVERSION: Final = (
     INSERT INTO free_slots SELECT length(old.seed), slot FROM nodes WHERE {_OLD_NODE};
     DELETE FROM nodes WHERE {_OLD_NODE};
     END""",  # noqa: S608  # constants
-    "INSERT INTO seeds SELECT * FROM unconverted",
-    "DROP TABLE unconverted",
 )
-"""The statements that convert a store, in one transaction."""
-
-
-def has_slots(connection: sqlite3.Connection) -> bool:
-    """Check whether a store is converted."""
-    return bool(connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'slots'").fetchall())
+"""The statements that create `seeds` and the tables behind it."""

@@ -167,12 +167,6 @@ class KeyStore:
         """The whole store as an SQLite file, as it is between two transactions."""
         return self._database.copy()
 
-    def convert_to_slots(self) -> None:
-        """As `KeyFile.convert_to_slots`. It does nothing if the store is not a file."""
-        if isinstance(self._database, KeyFile):
-            with self._open():
-                self._database.convert_to_slots(self._database.get_connection())
-
     # --- keys
 
     def leaf(self, key_id: str, create: bool = False) -> bytes:
@@ -215,7 +209,7 @@ class KeyStore:
     def make_units(self, tenant: str, units: Sequence[tuple[str, str]]) -> None:
         """Make the keys for each pair of an agent and a month, unless the store already knows that unit."""
         for start in range(0, len(units), ROWS_PER_PAGE):
-            with self._write() as (connection, _):
+            with self._write() as connection:
                 seeds: dict[SeedLocation, bytes] = {}
                 for agent_id, month in units[start : start + ROWS_PER_PAGE]:
                     if _find_unit(connection, tenant, agent_id, month) is None:  # else another process was faster
@@ -242,7 +236,7 @@ class KeyStore:
         # The data key is replaced too. Otherwise the new KMS key would still open the seeds in older backups.
         new_wrapping = SeedWrapper()
         new_key = new_wrapping.generate_data_key(kms)
-        with self._write(encrypts=True) as (connection, erased_seeds):
+        with self._write(encrypts=True) as connection:
             if _read_data_key(connection) != old_key:
                 raise Unavailable("another key service has just encrypted the key store; try again")
             for unit_ids in _page_unit_ids(connection):
@@ -256,10 +250,8 @@ class KeyStore:
                     stored = {(unit_id, key_class, prefix): seed for unit_id, key_class, prefix, seed in page}
                     seeds = {place: self._wrapping.unwrap(old_key, place, seed) for place, seed in stored.items()}
                     connection.insert("seeds", new_wrapping.build_rows(new_key, seeds))
-                    erased_seeds.extend(stored.values())
             connection.query("DELETE FROM data_key")
             connection.insert("data_key", [(1, *new_key)])
-            self._database.mark_encrypted(connection)
             self._wrapping = new_wrapping
 
     # --- erasing
@@ -287,20 +279,18 @@ class KeyStore:
         """
         check_erasure(reason, months)
         key_class = QUARANTINE if output_only else None
-        with self._write() as (connection, erased_seeds):
+        with self._write() as connection:
             units = _select_units(connection, tenant, agent_id, months)
-            return tuple(
-                [self._erase_job(connection, unit, key_class, job_id, reason, by, erased_seeds) for unit in units]
-            )
+            return tuple([self._erase_job(connection, unit, key_class, job_id, reason, by) for unit in units])
 
     def erase_job_in(
         self, tenant: str, units: Collection[tuple[str, str]], job_id: str, reason: str, by: str
     ) -> tuple[ErasedUnit, ...]:
         """As `erase_job`, for these pairs of an agent and a month. Those that never had keys are left out."""
         check_erasure(reason, [month for _, month in units])
-        with self._write() as (connection, erased_seeds):
+        with self._write() as connection:
             known = [unit for names in sorted(units) if (unit := _find_unit(connection, tenant, *names))]
-            return tuple([self._erase_job(connection, unit, None, job_id, reason, by, erased_seeds) for unit in known])
+            return tuple([self._erase_job(connection, unit, None, job_id, reason, by) for unit in known])
 
     def erase_agent(
         self, tenant: str, agent_id: str, reason: str, by: str, months: Collection[str] = ()
@@ -311,16 +301,16 @@ class KeyStore:
         Raises BadInput if the agent has no keys there.
         """
         check_erasure(reason, months)
-        with self._write() as (connection, erased_seeds):
+        with self._write() as connection:
             units = _select_units(connection, tenant, agent_id, months)
-            return tuple([self._erase_unit(connection, unit, reason, by, erased_seeds) for unit in units])
+            return tuple([self._erase_unit(connection, unit, reason, by) for unit in units])
 
     def erase_months_before(self, tenant: str, month: str, reason: str, by: str) -> bool:
         """Erase up to `ROWS_PER_PAGE` logged units of earlier months. Return whether any of them still had keys."""
         sql = f"{_UNITS} AND state = 'logged' AND month < ? LIMIT ?"
-        with self._write() as (connection, erased_seeds):
+        with self._write() as connection:
             units = [Unit(*row) for row in connection.query(sql, tenant, month, ROWS_PER_PAGE)]
-            erased_units = [self._erase_unit(connection, unit, reason, by, erased_seeds) for unit in units]
+            erased_units = [self._erase_unit(connection, unit, reason, by) for unit in units]
         return any(not unit.before for unit in erased_units)
 
     # --- agreement with the log
@@ -382,7 +372,7 @@ class KeyStore:
             Unavailable: The store is now behind ``known_offset``, so that events would be left out.
         """
         lacking = []
-        with self._write() as (connection, erased_seeds):
+        with self._write() as connection:
             rows = connection.query("SELECT next_offset, erased_offset FROM log_position WHERE tenant = ?", tenant)
             next_offset, erased_offset = rows[0] if rows else (0, 0)
             if next_offset < known_offset:
@@ -395,7 +385,7 @@ class KeyStore:
                 if isinstance(event, KeysMade):
                     is_lacking = unit is None or not _confirm_unit(connection, unit, event)
                 else:
-                    is_lacking = not self._confirm_erasure(connection, known_unit, event, erased_seeds)
+                    is_lacking = not self._confirm_erasure(connection, known_unit, event)
                     erased_offset = offset + 1
                 if is_lacking:
                     lacking.append(event)
@@ -406,7 +396,7 @@ class KeyStore:
 
     def forget_log(self, tenant: str, proof: str) -> None:
         """Count nothing as logged any more, because the log lacks the last applied event, which had this proof."""
-        with self._write() as (connection, _):
+        with self._write() as connection:
             if not connection.query("SELECT 1 FROM log_position WHERE tenant = ? AND proof = ?", tenant, proof):
                 return  # another process was faster
             connection.query("DELETE FROM log_position WHERE tenant = ?", tenant)
@@ -431,16 +421,12 @@ class KeyStore:
             self._lock.release()
 
     @contextlib.contextmanager
-    def _write(self, *, encrypts: bool = False) -> Iterator[tuple[Connection, list[bytes]]]:
-        """Open a transaction, and yield the connection and an empty list.
-
-        The caller adds the stored bytes of each seed that it deletes to the list. They are purged after the commit.
-        """
-        erased_seeds: list[bytes] = []
+    def _write(self, *, encrypts: bool = False) -> Iterator[Connection]:
+        """Open a transaction and yield the connection. Deleted seeds are purged after the commit."""
         with self._open() as connection:
             with self._database.transaction(connection, encrypts=encrypts):
-                yield connection, erased_seeds
-            self._database.purge(connection, erased_seeds)
+                yield connection
+            self._database.purge(connection)
 
     def _read_erased_seed(self, connection: Connection, unit_id: int, key_id: KeyId) -> Seed:
         rows = connection.query(_FIRST_ERASURE, unit_id, key_id.job, key_id.key_class)
@@ -452,9 +438,7 @@ class KeyStore:
         erased_at = datetime.datetime.fromtimestamp(at_ms / 1000, datetime.UTC).isoformat(timespec="seconds")
         return Seed(prefix=digits or ROOT, seed=None, erased=f"at {erased_at} by `{by}`: {reason}", erased_at_ms=at_ms)
 
-    def _puncture_job(
-        self, connection: Connection, unit: Unit, key_class: str | None, digits: str, erased_seeds: list[bytes]
-    ) -> bool:
+    def _puncture_job(self, connection: Connection, unit: Unit, key_class: str | None, digits: str) -> bool:
         """Erase one job in one key tree of a unit, or in both if ``key_class`` is None. Return whether it had a key."""
         existed, data_key = False, _read_data_key(connection)
         for tree in [(unit.id, each) for each in CLASSES if key_class in (None, each)]:
@@ -464,7 +448,6 @@ class KeyStore:
             if cut is None:
                 continue
             existed = True
-            erased_seeds += stored.values()
             connection.query("DELETE FROM seeds WHERE unit = ? AND class = ? AND prefix = ?", *tree, cut.deleted_prefix)
             added = {(*tree, prefix): seed for prefix, seed in cut.added_nodes.items()}
             connection.insert("seeds", self._wrapping.build_rows(data_key, added))
@@ -478,22 +461,19 @@ class KeyStore:
         job_id: str,
         reason: str,
         by: str,
-        erased_seeds: list[bytes],
     ) -> ErasedUnit:
         if unit.state == "missing":
             raise BadInput(f"nothing was erased: {describe_missing(unit.agent_id, unit.month)}")
         digits = job_digits(job_id)
-        existed = self._puncture_job(connection, unit, key_class, digits, erased_seeds)
+        existed = self._puncture_job(connection, unit, key_class, digits)
         if existed:
             _check_puncture_limit(connection, unit)
             self._record_erasure(connection, unit, key_class, digits, reason, by)
         return ErasedUnit(unit.agent_id, unit.month, before=not existed)
 
-    def _erase_unit(
-        self, connection: Connection, unit: Unit, reason: str, by: str, erased_seeds: list[bytes]
-    ) -> ErasedUnit:
+    def _erase_unit(self, connection: Connection, unit: Unit, reason: str, by: str) -> ErasedUnit:
         was_erased = bool(connection.query("SELECT 1 FROM erased WHERE unit = ? AND job IS NULL", unit.id))
-        _delete_seeds(connection, unit, erased_seeds)
+        _delete_seeds(connection, unit)
         if not was_erased:
             self._record_erasure(connection, unit, None, None, reason, by)
         return ErasedUnit(unit.agent_id, unit.month, before=was_erased)
@@ -503,9 +483,7 @@ class KeyStore:
     ) -> None:
         connection.insert("erased", [(unit.id, key_class, digits, reason, by, wall_clock.now_ms(), 0)])
 
-    def _confirm_erasure(
-        self, connection: Connection, unit: Unit, event: KeysErased, erased_seeds: list[bytes]
-    ) -> bool:
+    def _confirm_erasure(self, connection: Connection, unit: Unit, event: KeysErased) -> bool:
         """Note that an erasure is in the log, and repeat it if the store lacks it. Return whether the store had it."""
         if event.job_digits is None:
             connection.query("UPDATE units SET state = 'erased' WHERE id = ?", unit.id)
@@ -514,9 +492,9 @@ class KeyStore:
             connection.query(f"UPDATE erased SET is_logged = 1 WHERE {_SAME_ERASURE}", *identity)  # noqa: S608  # as above
             return True
         if event.job_digits is None:
-            _delete_seeds(connection, unit, erased_seeds)
+            _delete_seeds(connection, unit)
         else:
-            self._puncture_job(connection, unit, event.key_class, event.job_digits, erased_seeds)
+            self._puncture_job(connection, unit, event.key_class, event.job_digits)
         row = (unit.id, event.key_class, event.job_digits, event.reason, event.by, event.erased_at_ms, 1)
         connection.insert("erased", [row])
         return False
@@ -615,8 +593,7 @@ def _page_unit_ids(connection: Connection) -> Iterator[tuple[int, int]]:
         first_id = last_id + 1
 
 
-def _delete_seeds(connection: Connection, unit: Unit, erased_seeds: list[bytes]) -> None:
-    erased_seeds += [seed for (seed,) in connection.query("SELECT seed FROM seeds WHERE unit = ?", unit.id)]
+def _delete_seeds(connection: Connection, unit: Unit) -> None:
     connection.query("DELETE FROM seeds WHERE unit = ?", unit.id)
 
 

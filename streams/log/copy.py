@@ -2,7 +2,7 @@
 
 The first line describes the log, and each further line is one record:
 
-    {"tenant": "acme", "partitions": 3, "starts": {"job.intents/0": 0, ...}, "schema_ids": {}}
+    {"format": "0.5 0.5.0", "tenant": "acme", "partitions": 3, "starts": {"job.intents/0": 0, ...}, "schema_ids": {}}
     {"topic": "job.intents", "partition": 0, "offset": 0, "timestamp_ms": 1767225600000, "key": "aGVscGVy", ...}
 
 ``schema_ids`` maps the ids of a schema registry to the ids that `docs/reference/protocol.md` computes. ``topic`` is the
@@ -24,6 +24,10 @@ import msgspec
 from sluicegate.schemas.codec import Registry
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.log_format import (
+    check_file_format,
+    get_format_stamp,
+)
 from sluicegate.streams.contract.registry import FileRegistry, list_aliases
 from sluicegate.streams.contract.topics import get_topic_spec
 from sluicegate.streams.log.scratch import StoredRecords
@@ -49,7 +53,12 @@ def write_copy(
     count = 0
     with path.open("w", encoding="utf-8") as file:
         starts_by_name = {f"{topic}/{partition}": start for (topic, partition), start in start_offsets.items()}
-        head = {"tenant": tenant, "partitions": partitions, "starts": starts_by_name}
+        head = {
+            "format": get_format_stamp().decode(),
+            "tenant": tenant,
+            "partitions": partitions,
+            "starts": starts_by_name,
+        }
         file.write(json.dumps({**head, "schema_ids": {} if registry is None else list_aliases(registry)}) + "\n")
         for record in records:
             file.write(to_json_line(record))
@@ -103,14 +112,17 @@ class _Head(msgspec.Struct):
     partitions: Annotated[int, msgspec.Meta(ge=1)]
     starts: dict[Annotated[str, msgspec.Meta(pattern=r"^.+/[0-9]{1,9}$")], int]
     schema_ids: dict[int, int] = {}
+    format: str = ""
 
 
 def _read_head(path: Path) -> _Head:
     try:
         _, first_line = next(_read_json_lines(path), ("", None))
-        return msgspec.convert(first_line, _Head, str_keys=True)
+        head = msgspec.convert(first_line, _Head, str_keys=True)
     except msgspec.ValidationError:
         raise BadInput(f"`{path}` is not a copy of a log; make one with `sluicegate verify --copy FILE`") from None
+    check_file_format(head.format.encode(errors="replace"), f"the copy `{path}`")
+    return head
 
 
 def parse_partition_name(name: str) -> tuple[str, int]:

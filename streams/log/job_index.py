@@ -165,7 +165,7 @@ class LogSearch:
 
     def _read_index(self, partition: int) -> Generator[None]:
         """Read the index from its end. Yield after each window of its records."""
-        # A tenant of version 0.3.0 has no index, or no right to read it, until `init` has run again.
+        # Without the index, or the right to read it, a search is only slower.
         with suppress(SluicegateError), closing(self._open_tail()) as tail:
             for records in tail.read_backwards((JOB_INDEX, partition), window_max=INDEX_WINDOW_MAX):
                 for record in records:

@@ -31,7 +31,7 @@ V = TypeVar("V")
 _pack: Final = msgspec.msgpack.Encoder().encode
 _FOLDER_PREFIX: Final = "sluicegate-scratch-"
 _LOCKED_MARK: Final = ".locked"
-"""This file is created once its folder is locked. A folder without it is just being made, or is from 0.3.0."""
+"""This file is created once its folder is locked. A folder without it is just being made."""
 
 
 class ScratchFailed(Unavailable):

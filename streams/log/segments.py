@@ -6,6 +6,8 @@ Each partition has a folder with segments and a manifest:
     job.outputs/0/00000000000000000512.jsonl.gz    the records from offset 512
     job.outputs/0/manifest.jsonl                   one line per segment, with its offsets and its SHA-256
 
+The file `log-format` beside these folders has the stamp that `log_format.py` describes.
+
 Segments are only ever added. The manifest's hashes detect accidental damage. Deliberate changes are detected by the
 log's Merkle tree, which covers a record wherever it is kept.
 """
@@ -24,9 +26,16 @@ from typing import Final, Self
 
 import msgspec
 
+from sluicegate.files.atomic import write_atomically
 from sluicegate.files.locks import try_lock
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.engine import Record
+from sluicegate.streams.contract.log_format import (
+    FORMAT_FILE,
+    check_file_format,
+    get_format_stamp,
+    read_stamp,
+)
 from sluicegate.streams.log.copy import parse_record, to_json_line
 
 MANIFEST: Final = "manifest.jsonl"
@@ -54,7 +63,7 @@ class SegmentArchive:
     """The archive of one tenant in one folder. Use `open_for_append` to add to it."""
 
     def __init__(self, folder: Path) -> None:
-        """Read the manifests. Raises BadInput if one is damaged."""
+        """Read the manifests. Raises BadInput if one is damaged, or if the archive has another format."""
         self._folder = folder
         self._segments: dict[PartitionId, list[Segment]] = {}
         self._sizes: dict[PartitionId, int] = {}
@@ -64,13 +73,15 @@ class SegmentArchive:
             segments, size = _read_manifest(path)
             if segments:  # none where the process stopped while it wrote the first line
                 self._segments[tp], self._sizes[tp] = segments, size
+        if self._segments:
+            check_file_format(read_stamp(folder), f"the archive `{folder}`", "archive this log in another folder")
 
     @classmethod
     @contextmanager
     def open_for_append(cls, folder: Path) -> Iterator[Self]:
         """Open the archive to add to it. Raises Unavailable while another process does."""
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with (folder / LOCK).open("wb") as lock:
+        with (folder / LOCK).open("ab") as lock:
             if not try_lock(lock):
                 raise ArchiveInUse(f"another process is archiving to `{folder}`; wait for it")
             yield cls(folder)
@@ -93,6 +104,8 @@ class SegmentArchive:
         """Add the committed records of a partition from ``start`` to before ``end``; on disk when this returns."""
         folder = self._folder / tp[0] / str(tp[1])
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if not self._segments:
+            write_atomically(self._folder / FORMAT_FILE, get_format_stamp())
         content = gzip.compress("".join(map(to_json_line, records)).encode(), mtime=0)
         name = f"{start:020}.jsonl.gz"
         _write_at(folder / name, content, 0)

@@ -100,7 +100,7 @@ def test_the_default_number_of_partitions_is_generous(cli: Cli) -> None:
 
 
 def test_an_existing_tenant_keeps_its_partitions(cli: Cli) -> None:
-    """Version 0.3.0 recorded no number, and its default was 3."""
+    """A tenant that has started without a recorded number has the default of 3."""
     make_master(Settings())
     assert choose_partitions(Settings(), None, LOG_REPORTER).partitions == Settings().partitions == 3
 

@@ -42,11 +42,11 @@ def test_a_process_id_that_a_crash_left_behind_is_not_signalled(tmp_path: Path) 
     assert json.loads(run(tmp_path, "down", "--json").stdout) == {"stopped": False}
 
 
-@pytest.mark.parametrize(("version", "told"), [(None, "0.3.0 or older"), ("9.1", "9.1"), (get_installed_version(), "")])
-def test_up_says_when_another_version_is_running(tmp_path: Path, version: str | None, told: str) -> None:
-    """0.3.0 has the same lock and ready document, but does not record its version."""
+@pytest.mark.parametrize(("version", "told"), [("9.1", "9.1"), (get_installed_version(), "")])
+def test_up_says_when_another_version_is_running(tmp_path: Path, version: str, told: str) -> None:
+    """Otherwise the user would believe that the upgrade has taken effect."""
     with lock_run_folder(tmp_path / ".sluicegate"):
-        write_ready_document(tmp_path / ".sluicegate", {"pid": os.getpid()} | ({"version": version} if version else {}))
+        write_ready_document(tmp_path / ".sluicegate", {"pid": os.getpid(), "version": version})
         for args, exit_code in ((["--detach"], 0), ([], 2)):
             done = run(tmp_path, "up", *args)
             assert (done.returncode, f"{told} is still running" in done.stderr) == (exit_code, bool(told)), done.stderr

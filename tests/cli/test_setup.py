@@ -33,7 +33,7 @@ from sluicegate.coding_agents.common.install import get_own_file, write_file
 from sluicegate.coding_agents.common.own_gate import get_path
 from sluicegate.coding_agents.registry import AGENTS
 from sluicegate.infra.jars import CACHE_VARIABLE, get_cache_folder
-from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.errors import BadInput, Unavailable
 from tests.support.adapters.claude_code import NODE_MODULES, claude
 from tests.support.adapters.claude_code_project import MANAGED
 from tests.support.adapters.coding_agents import load_driver, make_home, run_agent
@@ -42,6 +42,7 @@ from tests.support.fixtures.api import REDACTED, ApiTenant
 
 CLAUDE_SETTINGS = '{"model":   "mine"}'
 NOWHERE = "http://127.0.0.1:9"
+KEPT_RUN_FILES = {"notify.yaml": b"# mine", "api-0-endpoint": NOWHERE.encode()}
 
 
 @pytest.fixture
@@ -117,6 +118,61 @@ def test_damaged_settings_stop_setup_before_it_changes_anything(home: Path, cli:
     assert (result.code, file in result.err, read_tree(home)) == (2, True, before)
 
 
+def make_old_gate() -> dict[Path, bytes | None]:
+    """Write the files of a gate of version 0.4.0, with an edit by its user. Return the policy in today's form."""
+    setup._write_gate_files("observe")
+    setup._write_start_script(NOWHERE)
+    policies = get_path(own_gate.POLICIES)
+    mine = "rules: [{ id: mine, match: { topics: ['*.coding.bash'] }, decision: deny }]  # see *.claude.ai, claude/x\n"
+    write_file(policies / "mine.yaml", mine.encode())
+    write_file(policies / "cases/a.yaml", b"cases: [{ intent: { topic: job.coding.ls }, rules: [coding/ls] }]\n")
+    current = read_tree(policies)
+    for file in list(policies.rglob("*.yaml")):
+        file.write_text(re.sub(r"\bcoding(?=[.`/]|-targets)", "claude", file.read_text()))
+        file.rename(file.with_name(file.name.replace("coding", "claude")))
+    for name, content in {"kafka/endpoint": b"", "kafka/log-format": b"0.3 0.4.0", **KEPT_RUN_FILES}.items():
+        write_file(get_path(own_gate.RUN_DIR) / name, content)
+    return current
+
+
+def test_setup_sets_an_older_run_folder_aside_and_keeps_the_policy(
+    home: Path, cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It asks first. Only the names of the topics change, and a run after an interruption changes nothing more."""
+
+    def interrupt(*_: object) -> None:
+        raise Unavailable("interrupted before the start")
+
+    policy = make_old_gate()
+    before, offer = read_tree(home), cli("setup")
+    assert (offer.code, "e615a5c1" in offer.out, "job.coding.*" in offer.out) == (2, True, True)
+    assert "an older version has set up the gate" in cli("status").out
+    assert read_tree(home) == before
+    monkeypatch.setattr(background, "start_detached", interrupt)
+    for _ in range(2):
+        assert "interrupted before the start" in cli("setup", "--yes").err
+        assert read_tree(get_path(own_gate.POLICIES)) == policy
+        assert [file.read_text() for file in get_path().rglob("log-format")] == ["0.3 0.4.0"]
+        assert {file.name: file.read_bytes() for file in get_path(own_gate.RUN_DIR).iterdir()} == KEPT_RUN_FILES
+
+
+@pytest.mark.parametrize(("file", "text"), [("coding.yaml", "lists: { a: [] }"), ("mine.yaml", "rules: 7")])
+def test_an_older_gate_stays_if_its_policy_cannot_be_rewritten(home: Path, cli: Cli, file: str, text: str) -> None:
+    """No file of the user is overwritten, and a working gate is not stopped for one that cannot start."""
+    make_old_gate()
+    (get_path(own_gate.POLICIES) / file).write_text(text)
+    before, result = read_tree(home), cli("setup", "--yes")
+    assert (result.code, file in result.err, read_tree(home)) == (2, True, before)
+
+
+@pytest.mark.usefixtures("home")
+def test_the_removal_never_deletes_an_older_log(cli: Cli) -> None:
+    """It says where the log is instead."""
+    make_old_gate()
+    assert "old-runs" in cli("setup", "--remove", "--delete-data", "--yes").err
+    assert get_path("old-runs/1/kafka/log-format").exists()
+
+
 def test_hooks_for_another_gate_are_left_alone(home: Path, cli: Cli) -> None:
     """Neither `setup` nor its removal takes an agent away from a company's gate."""
     for name in ("claude", "codex"):
@@ -150,6 +206,7 @@ def test_the_policy_protects_the_gates_folder(home: Path, cli: Cli) -> None:
     commands = [
         "cat ~/.config/sluicegate/hooks/setup.token",
         "cat ~/.config/sluicegate/run/logins.json",
+        "cat ~/.config/sluicegate/old-runs/1/logins.json",
         "echo >> ~/.config/sluicegate/hooks/start.sh",
         "touch ~/.config/sluicegate/run/run/stopped",
         "sed -i s/enforce/observe/ ~/.config/sluicegate/policies/coding.yaml",

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.slow
 IMPORT_ALL = """
 import importlib, os, time
 assert not hasattr(os, "memfd_create") and not hasattr(time, "CLOCK_BOOTTIME") and not os.path.exists("/proc/self")
-for name in ("cli.operate.preloaded", "clients.worker", "clients.reviewer", "testing", "adapters.mcp.command",
+for name in ("cli.operate.preloaded", "worker.runtime", "clients.reviewer", "testing", "adapters.mcp.command",
              "infra.embedded", "infra.guard", "infra.supervisor", "processors.verify.parallel"):
     importlib.import_module(f"sluicegate.{name}")
 """

@@ -7,7 +7,6 @@ import json
 import random
 import re
 import secrets
-import sqlite3
 import subprocess
 import zipfile
 from contextlib import closing
@@ -20,7 +19,6 @@ import yaml
 from sluicegate.admin.tokens import TOKEN_PREFIX
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys import randomness
-from sluicegate.streams.keys.file import _SCHEMA
 from sluicegate.streams.keys.logins import SERVICES, generate_password, save_logins
 from sluicegate.streams.keys.store import KeyStore
 from sluicegate.streams.keys.tls import make_service_secrets
@@ -95,8 +93,8 @@ def test_no_secret_is_left_when_a_file_is_printed(run_dir: Path) -> None:
 @pytest.mark.slow
 def test_no_secret_is_left_when_a_file_is_encoded(run_dir: Path) -> None:
     """The key store and a backup count as a whole."""
-    with closing(sqlite3.connect(run_dir / "keystore.db")) as store:
-        store.executescript(";".join(_SCHEMA))
+    with closing(KeyStore(run_dir / "keystore.db", make=True)) as store:
+        store.check()
     with zipfile.ZipFile(run_dir / "backup.zip", "w") as backup:
         for name in ("logins.json", "keys/keys.tls", *BINARY_FILES):
             backup.write(run_dir / name, name)
@@ -106,13 +104,6 @@ def test_no_secret_is_left_when_a_file_is_encoded(run_dir: Path) -> None:
         dumps |= {"xxd": dump_like_xxd(content), "xxd -p": content.hex("\n", -30) + "\n"}
         for encoder, dump in dumps.items():
             assert re.fullmatch(r"(\[REDACTED\][\s*]*([0-9a-f]{6,7}\n)?){2}", release(dump)), (encoder, name)
-
-
-def test_a_converted_key_store_is_found(tmp_path: Path) -> None:
-    """Its seeds are behind a view, so the file has another schema than that of 0.3.0."""
-    with closing(KeyStore(tmp_path / "keystore.db", make=True)) as store:
-        store.convert_to_slots()
-    assert re.fullmatch(r"(\[REDACTED\]\s*){2}", release(run_shell("base64 keystore.db", tmp_path)))
 
 
 def test_keys_that_cat_joins_are_found(run_dir: Path) -> None:

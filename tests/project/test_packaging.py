@@ -10,7 +10,6 @@ import sys
 import tarfile
 import zipfile
 from collections.abc import Iterable
-from importlib import import_module
 from importlib.metadata import distribution, packages_distributions
 from itertools import chain
 from pathlib import Path
@@ -248,17 +247,3 @@ def test_the_editable_install_is_a_path_that_editors_can_follow() -> None:
     """An editor runs no import hook, so it finds `sluicegate` only if the environment names the checkout as a path."""
     (path_file,) = (file for file in distribution(NAMESPACE).files or () if file.suffix == ".pth")
     assert path_file.read_text().split() == [str(ROOT)]
-
-
-def test_the_import_paths_of_the_reference_of_0_3_0_still_work() -> None:
-    """The worker has moved since, and each old path gives the same class as the new one."""
-    names_by_module = {
-        "worker": ["Worker"],
-        "handler.call": ["Budget", "BudgetExceeded", "Call"],
-        "handler.sandbox": ["Isolation"],
-        "handler.stopping": ["Stopped", "Stopping"],
-    }
-    for module, names in names_by_module.items():
-        old = import_module(f"sluicegate.clients.{module}")
-        new = import_module(f"sluicegate.worker.{'runtime' if module == 'worker' else module}")
-        assert [getattr(old, name) for name in names] == [getattr(new, name) for name in names]

@@ -206,27 +206,17 @@ def test_a_state_store_never_claims_an_offset_whose_writes_it_has_lost(tmp_path:
 
 
 @pytest.mark.parametrize("entries", [[], [b"job"]])
-def test_a_state_store_of_an_older_version_is_rebuilt_but_not_called_damaged(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture, entries: list[bytes]
-) -> None:
-    """Version 0.3.0 wrote no markers. A store of this version that has lost all of them is still damaged."""
-    caplog.set_level("INFO", "sluicegate")
-
-    def write_without_marker_and_reopen() -> None:
-        with closing(RocksDBStore("s", None, str(tmp_path), Mock()).create_new_partition(0)) as files:
-            batch = WriteBatch(raw_mode=True)
-            for key in entries:
-                batch.put(key, b"\xfe")
-            files.write(PartitionTransactionCache(), 7, batch)
-        store = RocksDBStore("s", None, str(tmp_path), Mock())
-        rebuild_damaged_partitions(store)
-        with closing(store.create_new_partition(0)) as files:
-            assert (files.get_changelog_offset(), files.exists(b"job")) == (None, False)
-
-    write_without_marker_and_reopen()
-    assert ("older format" in caplog.text, "is damaged" in caplog.text) == (True, False)
-    assert not list(tmp_path.rglob("*.damaged"))
-    write_without_marker_and_reopen()
+def test_a_state_store_without_any_marker_is_rebuilt(tmp_path: Path, entries: list[bytes]) -> None:
+    """A store that has an offset but has lost all its markers is damaged."""
+    with closing(RocksDBStore("s", None, str(tmp_path), Mock()).create_new_partition(0)) as files:
+        batch = WriteBatch(raw_mode=True)
+        for key in entries:
+            batch.put(key, b"\xfe")
+        files.write(PartitionTransactionCache(), 7, batch)
+    store = RocksDBStore("s", None, str(tmp_path), Mock())
+    rebuild_damaged_partitions(store)
+    with closing(store.create_new_partition(0)) as files:
+        assert (files.get_changelog_offset(), files.exists(b"job")) == (None, False)
     assert list(tmp_path.rglob("*.damaged"))
 
 

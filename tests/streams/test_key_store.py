@@ -42,14 +42,8 @@ def path(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def store(path: Path, request: pytest.FixtureRequest) -> KeyStore:
-    store = KeyStore(path, make=True)
-    if getattr(request, "param", "") == "slots":
-        store.convert_to_slots()
-    return store
-
-
-in_both_layouts = pytest.mark.parametrize("store", ["table", "slots"], indirect=True)
+def store(path: Path) -> KeyStore:
+    return KeyStore(path, make=True)
 
 
 def key_of(job_id: str, agent: str = "support", at_ms: int = NOVEMBER_MS) -> str:
@@ -126,7 +120,6 @@ def test_every_name_has_a_key_of_its_own(store: KeyStore) -> None:
     assert len({store.leaf(name, create=True) for name in names}) == len(names)
 
 
-@in_both_layouts
 @pytest.mark.parametrize("seed", range(4))
 def test_an_erased_job_is_gone_and_every_other_key_is_unchanged(store: KeyStore, seed: int) -> None:
     """In any order, an erasure removes the job's key and its quarantine key, and no others."""
@@ -234,7 +227,6 @@ def test_what_cannot_be_erased_is_named(store: KeyStore, monkeypatch: pytest.Mon
     store.erase_agent("t", "support", *WHY)
 
 
-@in_both_layouts
 @pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.campaign) for seed in (1, 2)]])
 def test_erased_bytes_are_not_on_the_disk(store: KeyStore, path: Path, seed: int) -> None:
     """No file of the folder holds a seed that is in no table any more, whatever was made and erased before."""
@@ -253,8 +245,8 @@ def test_erased_bytes_are_not_on_the_disk(store: KeyStore, path: Path, seed: int
     assert all(seed in disk for seed in seeds_in(path))
 
 
-def test_bytes_that_sqlite_leaves_behind_are_found_and_overwritten(store: KeyStore, path: Path) -> None:
-    """The file is searched after each erasure and rebuilt if needed, so erasure does not rely on `secure_delete`."""
+def test_an_erased_seed_is_overwritten(store: KeyStore, path: Path) -> None:
+    """Erasure does not rely on `secure_delete`."""
     store.leaf(key_of("j"), create=True)
     before = seeds_in(path)
     store._database.get_connection().execute("PRAGMA secure_delete = OFF")
@@ -268,7 +260,6 @@ def test_a_seed_in_a_slot_is_never_copied(store: KeyStore, path: Path) -> None:
     agents = [f"agent-{number}" for number in range(10)]
     kept = [store.leaf(key_of("kept", agent), create=True) for agent in agents]
     store.erase_job("t", None, "before", *WHY)
-    store.convert_to_slots()
     connection = store._database.get_connection()
     connection.execute("PRAGMA secure_delete = OFF")
     ever, slot_counts = seeds_in(path), []
@@ -285,7 +276,6 @@ def test_a_seed_in_a_slot_is_never_copied(store: KeyStore, path: Path) -> None:
     assert connection.query("PRAGMA freelist_count") == [(0,)], "a free page can keep what a rollback has undone"
 
 
-@in_both_layouts
 def test_a_killed_process_leaves_nothing_of_an_erased_key(store: KeyStore, path: Path) -> None:
     """Killed after its commit and before the journal was wiped: the next to open the file wipes it."""
     store.leaf(key_of("j"), create=True)
@@ -321,7 +311,6 @@ def path_seeds(root: bytes, digits: str) -> set[bytes]:
 
 
 @pytest.mark.slow
-@in_both_layouts
 @pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.campaign) for seed in range(1, 150)]])
 def test_a_kill_at_any_moment_loses_no_key_and_undoes_no_erasure(store: KeyStore, path: Path, seed: int) -> None:
     """Erased keys stay erased and are not on the disk. Other keys are unchanged, and the file is intact."""

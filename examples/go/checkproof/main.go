@@ -57,7 +57,7 @@ func checkRecords(key note.Verifier, content string) {
 	signed := canonical(fields)
 	digest := sha256.Sum256(signed)
 	statement := must(note.Open([]byte(signature), note.VerifierList(key)))
-	if statement.Text != "sluicegate.proof.v1\n"+base64.StdEncoding.EncodeToString(digest[:])+"\n" ||
+	if statement.Text != "sluicegate.proof.v2\n"+base64.StdEncoding.EncodeToString(digest[:])+"\n" ||
 		strings.Count(signature, "\n") != 4 {
 		must(0, errors.New("the file was changed after it was signed"))
 	}

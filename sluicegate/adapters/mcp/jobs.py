@@ -177,7 +177,7 @@ class ToolJobs:
 
     def _build_session(self) -> dict[str, Any]:
         session: dict[str, Any] = {"workspace": self.folders[0] if self.folders else None}
-        if len(self.folders) > 1:  # an agent API of an earlier version refuses this field
+        if len(self.folders) > 1:
             session["more_folders"] = list(self.folders[1:])
         return session
 

@@ -76,7 +76,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import AGENT_POOL, AGENT_WITHDREW, derive_id
 from sluicegate.schemas.key_ids import job_key
-from sluicegate.schemas.payload import SALT_BYTES, matches_output_hash
+from sluicegate.schemas.payload import SALT_BYTES, hash_payload
 from sluicegate.schemas.session import Session
 from sluicegate.schemas.titles import KeyringTitleReader
 from sluicegate.streams.contract import wall_clock
@@ -526,9 +526,9 @@ class AgentJobs:
     def is_reviewed_report(self, job: TrackedJob, content: bytes) -> bool:
         """Return whether the job has a result, and this content is the report that it was made from."""
         result = job.result
-        return result is not None and matches_output_hash(
-            result.output_hash, content, self._derive_output_salt(result.grant_id)
-        )
+        if result is None:
+            return False
+        return result.output_hash == hash_payload(content, self._derive_output_salt(result.grant_id))
 
     def _derive_output_salt(self, grant_id: str) -> bytes:
         """Derive the same salt in every API instance, so that each instance recognises a repeated report."""

@@ -94,7 +94,7 @@ def get_installed_version() -> str:
 
 def _describe_other_version(document: dict[str, Any]) -> str:
     """Return a warning if the running `up` has another version than the installed one, or else an empty text."""
-    running, installed = str(document.get("version", "0.3.0 or older")), get_installed_version()  # 0.3.0 wrote none
+    running, installed = str(document.get("version")), get_installed_version()
     if running == installed:
         return ""
     return (

@@ -26,6 +26,10 @@ from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import AsOperator, JsonOption, ReasonOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.schemas.errors import BadInput
+from sluicegate.streams.contract.log_format import (
+    FORMAT_FILE,
+    check_file_format,
+)
 from sluicegate.streams.keys.folder import (
     get_keys_dir,
     load_operator_signer,
@@ -124,8 +128,9 @@ def restore(
             raise BadInput(
                 f"nothing was restored: `{conflicts[0]}` already exists; stop all processes, and move it elsewhere"
             )
-        for path, content in contents.items():
-            write_key(settings, path, content)
+        # The stamp comes first, because the keys of an interrupted restore would otherwise look like older ones.
+        for path in sorted(contents, key=lambda path: path.name != FORMAT_FILE):
+            write_key(settings, path, contents[path])
     except OSError as error:
         raise BadInput(f"cannot restore into `{settings.run_dir}` ({error.strerror}); fix that and try again") from None
     out.print_json({"files": sorted(map(str, contents))})
@@ -153,6 +158,7 @@ def _read_backup(file: Path) -> dict[str, bytes]:
     other_names = {name for name in files if not _KEY_FILE.fullmatch(name)}
     if other_names - {LOGINS_FILE, NOTIFY_FILE} != {TENANT_FILE, STORE_FILE}:
         raise BadInput(f"`{file}` was not made by `sluicegate backup`; give another file")
+    check_file_format(files.get(f"keys/{FORMAT_FILE}"), f"the backup `{file}`")
     return files
 
 

@@ -22,7 +22,7 @@ import typer
 from typer import Option
 
 from sluicegate.cli.configuration import load_settings, select_own_gate
-from sluicegate.cli.operate import background, setup_sandbox
+from sluicegate.cli.operate import background, setup_older, setup_sandbox
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.coding_agents.common import own_gate
@@ -105,23 +105,28 @@ def _install(out: Output, mode: str | None, *, yes: bool, confines: bool) -> dic
     files = [file for agent in agents for file in agent.list_files()]
     out.say(f"found {', '.join(agent.title for agent in agents)}")
     is_new = not get_path(own_gate.POLICIES).exists()
-    if is_new or not any(agent.read_connection() for agent in agents):
+    renamed = {} if is_new else setup_older.plan_policy()
+    if not renamed and (is_new or not any(agent.read_connection() for agent in agents)):
         _preview(out)
     out.say("\nsetup will start a gate in the background, and create or change:")
     out.say("\n".join(f"  {escape_line(str(file), 500)}" for file in (get_path(), *files)))
+    setup_older.announce(out, renames_topics=bool(renamed))
     has_claude = any(agent.name == "claude" for agent in agents)
     if confines and not has_claude:
         raise BadInput("--confine needs Claude Code behind this gate; leave it out")
     offered = setup_sandbox.offer(out, find_own_url(), is_chosen=confines) if has_claude else []
     if not yes:
-        default = mode or ("enforce" if is_new else _read_mode())
+        default = mode or ("enforce" if is_new else _read_mode(renamed))
         mode = _ask_for_mode(out, default, _MODES | (_CONFINE if offered and not confines else {}))
         if mode in _CONFINE:
             mode, confines = "enforce", True
+    setup_older.write_policy(renamed)
     _write_gate_files(mode or "enforce")
     with select_own_gate():
-        settings = load_settings()
+        settings = load_settings(offline=setup_older.has_old_run_folder())
+        # The script comes first. Otherwise a hook could start the old version again, in the new run folder.
         _write_start_script(find_own_url() or resolve_api_url(settings))
+        setup_older.set_run_folder_aside(out)
         with chdir(get_path()):  # the gate must not keep a project's folder in use
             background.start_detached(out, settings.run_dir, [])
         url = resolve_api_url(settings)  # it differs from the hooks' URL if the user has changed `api_port`
@@ -232,8 +237,9 @@ def _ask_for_mode(out: Output, default: str, choices: dict[str, str]) -> str:
     return answer
 
 
-def _read_mode() -> str:
-    found = _MODE_LINE.search((get_path(own_gate.POLICIES) / RULES_FILE).read_text(encoding="utf-8"))
+def _read_mode(renamed: dict[str, str]) -> str:
+    text = renamed.get(RULES_FILE) or (get_path(own_gate.POLICIES) / RULES_FILE).read_text(encoding="utf-8")
+    found = _MODE_LINE.search(text)
     return found[1] if found else "enforce"
 
 
@@ -374,6 +380,8 @@ def _remove(out: Output, *, yes: bool, deletes_data: bool) -> dict[str, Any]:
         _revoke_token(out, token)
     for name in (own_gate.START_SCRIPT, own_gate.TOKEN_FILE, *([own_gate.SETTINGS_FILE] if deletes_data else [])):
         get_path(name).unlink(missing_ok=True)
+    if deletes_data:
+        setup_older.set_run_folder_aside(out)  # this version never deletes a log that it cannot read
     for folder in (run_dir, get_path(own_gate.POLICIES)) if deletes_data else ():
         with suppress(FileNotFoundError):
             shutil.rmtree(folder)
@@ -383,6 +391,8 @@ def _remove(out: Output, *, yes: bool, deletes_data: bool) -> dict[str, Any]:
     out.say(f"removed the hooks of {titles}, and stopped the gate; restart the sessions that are open")
     if deletes_data:
         out.say("deleted the policy and the audit log")
+        if (old_runs := get_path(own_gate.OLD_RUNS)).exists():
+            out.note(f"the logs and keys of older versions stay in {old_runs}; delete that folder yourself")
     else:
         out.say(f"the policy and the audit log stay in {get_path()}; add --delete-data to delete them")
     return {"removed": [agent.name for agent in agents], "kept": None if deletes_data else str(get_path())}

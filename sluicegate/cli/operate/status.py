@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 
 import typer
 
-from sluicegate.cli.operate import background
+from sluicegate.cli.operate import background, setup_older
 from sluicegate.cli.operate.setup import find_own_url
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import NEGATIVE, Output
@@ -100,6 +100,9 @@ def _check_own_gate() -> tuple[dict[str, Any], str | None]:
         return gate, None
     run_dir = own_gate.get_path(own_gate.RUN_DIR)
     pid = background.find_running_pid(run_dir)
+    if setup_older.has_old_run_folder():
+        advice = f"{_RUN_SETUP}, which sets its log aside and keeps your policy"
+        return gate | {"state": "outdated", "pid": pid}, f"an older version has set up the gate; {advice}"
     if pid is not None and (document := background.read_ready_document(run_dir, pid)) is not None:
         return {"state": "running", "pid": pid, "page": document["page"]}, _check_services(run_dir, document)
     if pid is not None:

@@ -4,6 +4,7 @@ The folder `~/.config/sluicegate` has these files, besides those that `command_h
 
     sluicegate.yaml      the gate's settings
     policies/, run/      its policy folder and its run folder
+    old-runs/            run folders of an older format, which `setup` has set aside
     hooks/start.sh       starts the gate; it exists from `setup` until `setup --remove`
     hooks/setup.token    two lines: the gate's URL, and the token of the hooks
 
@@ -23,6 +24,8 @@ FOLDER: Final = ".config/sluicegate"
 SETTINGS_FILE: Final = "sluicegate.yaml"
 POLICIES: Final = "policies"
 RUN_DIR: Final = "run"
+OLD_RUNS: Final = "old-runs"
+"""These folders still hold keys, so `policies/programs/core.yaml` lists this path as a secret."""
 START_SCRIPT: Final = "hooks/start.sh"
 TOKEN_FILE: Final = "hooks/setup.token"
 START_LOG: Final = f"{RUN_DIR}/logs/start.log"

@@ -82,7 +82,10 @@ class Simulation:
         ids: dict[str, Any] = {name: getattr(grant, name) for name in ("grant_id", "job_id", "agent_id", "attempt")}
         ids["worker_id"], content = f"agent/{decision.agent_id}", b"{}"
         started = Started(**ids, pool=grant.pool, job_hash=grant.job_hash, granted_seq=grant.granted_seq)
-        digest, sealed = hashlib.sha256(content).hexdigest(), wrap_unencrypted(content, bytes(SALT_BYTES))
+        digest, sealed = (
+            hashlib.sha256(bytes(SALT_BYTES) + content).hexdigest(),
+            wrap_unencrypted(content, bytes(SALT_BYTES)),
+        )
         output = Output(**ids, succeeded=True, output=sealed, output_hash=digest, output_size_bytes=len(content))
         for topic, event in (("job.starts", started), ("job.outputs", output)):
             self._tenant.write_unsigned(topic, grant.agent_id, event)

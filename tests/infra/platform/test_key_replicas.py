@@ -225,7 +225,6 @@ def test_a_file_moves_into_the_database_and_back_through_a_backup(replicas: Repl
     """Keys and erasures are kept. The file is deleted, and a service that still has it open issues nothing more."""
     file = tmp_path / "keystore.db"
     store = KeyStore(file, make=True)
-    store.convert_to_slots()
     on_file = make_key_manager(store, replicas.events)
     kept = key(on_file, "k")
     erase(on_file)

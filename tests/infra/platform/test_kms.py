@@ -7,7 +7,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -85,13 +85,11 @@ def restored(folder: Path, copy: bytes) -> KeyStore:
     return KeyStore(folder / "copy" / "keystore.db")
 
 
-@pytest.mark.parametrize(("kind", "has_slots"), [("aws", False), ("vault", True)])
+@pytest.mark.parametrize("kind", ["aws", "vault"])
 def test_a_store_under_a_kms_is_useless_without_it(
-    names: dict[str, str], kind: str, has_slots: bool, store: KeyStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    names: dict[str, str], kind: str, store: KeyStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An existing store keeps its keys and still erases. No seed is on the disk, and only a start needs the KMS."""
-    if has_slots:
-        store.convert_to_slots()
     key, seeds = store.leaf(OTHER.text), [store.seed(JOB).seed or b""]
     assert seeds[0] in store.copy()
     store.wrap(names[kind])
@@ -158,7 +156,7 @@ def test_a_replica_issues_keys_while_another_encrypts_the_store(
         running.make_units("default", [("unlogged", JOB.month)])
         erasure = Erasure("support", "k", [], "asked to")
 
-        def use_replica_before_the_commit(_: object) -> None:
+        def use_replica_before_the_commit() -> None:
             connection = databases[0].get_connection()
             with pytest.raises(NoSuchKey):
                 replica.get_seed(newcomer)
@@ -169,7 +167,15 @@ def test_a_replica_issues_keys_while_another_encrypts_the_store(
             assert replica.sync_if_changed().has_unlogged
             assert databases[0].get_connection() is connection
 
-        monkeypatch.setattr(databases[1], "mark_encrypted", use_replica_before_the_commit)
+        transaction = databases[1].transaction
+
+        @contextmanager
+        def pause_before_the_commit(connection: Any, *, encrypts: bool = False) -> Iterator[None]:
+            with transaction(connection, encrypts=encrypts):
+                yield
+                use_replica_before_the_commit()
+
+        monkeypatch.setattr(databases[1], "transaction", pause_before_the_commit)
         started.wrap(names["vault"])
         assert (replica.get_seed(JOB), replica.sync_if_changed().has_unlogged) == (seed, False)
         assert replica.get_seed(newcomer, create=True).seed

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import json
 import shutil
-import sqlite3
 import urllib.request
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -27,7 +26,6 @@ from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.folder import load_pool_signer
 from sluicegate.streams.keys.keyrings import create_keyring
-from sluicegate.streams.keys.slots import has_slots
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings
 from sluicegate.worker.runtime import Worker
@@ -148,8 +146,6 @@ def test_jobs_continue_after_all_hosts_were_lost(
         with running(settings, "keys") as keys:
             keys.wait_ready()
             assert run(["keys", "check"]) == 0
-            with closing(sqlite3.connect(store)) as file:
-                until(lambda: has_slots(file))
             assert_runs(settings, LATE, "after")
             until(lambda: {event.job_id for event in events(settings, Result)} >= set(HELD))
             assert [(event.job_id, event.code) for event in events(settings, Refused)] == [

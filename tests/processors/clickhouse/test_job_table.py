@@ -137,7 +137,7 @@ def crash_after(patch: pytest.MonkeyPatch, statements: int) -> None:
     patch.setattr(JobUpdater, "_run", run_or_crash)
 
 
-def test_the_database_of_0_3_0_is_filled_in_pieces_while_its_old_view_answers(
+def test_a_new_table_of_jobs_is_filled_in_pieces_while_its_old_view_answers(
     clickhouse_dsn: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An interrupted start continues where it stopped. Rows that the old version writes later are added as well."""

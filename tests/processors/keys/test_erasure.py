@@ -70,7 +70,7 @@ def test_the_output_of_an_erased_job_closes_it_and_is_not_delivered(world: Erasu
         worker_id="w1",
         succeeded=True,
         output=world.keys.seal(content, bytes(16), grant.payload.key_id, grant.grant_id),
-        output_hash=hashlib.sha256(content).hexdigest(),
+        output_hash=hashlib.sha256(bytes(16) + content).hexdigest(),
         output_size_bytes=len(content),
     )
     world.write_unsigned("job.outputs", "deployer", output)

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import sqlite3
 import zipfile
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -19,9 +17,10 @@ from sluicegate.schemas.errors import BadInput, KeyErased, KeysUnavailable, NoSu
 from sluicegate.schemas.events import KeysErased, KeysMade, Refused
 from sluicegate.schemas.key_ids import KeyId, job_key, quarantine_key, to_month
 from sluicegate.schemas.sealing import AES_256_GCM, seal_with
+from sluicegate.streams.contract.log_format import FORMAT_FILE, get_format_stamp
 from sluicegate.streams.contract.topics import DAY_MS
 from sluicegate.streams.contract.wall_clock import now_ms
-from sluicegate.streams.keys.file import _SCHEMA, FileConnection
+from sluicegate.streams.keys.file import FileConnection
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.request import Erasure, Seed, derive_key
 from sluicegate.streams.keys.seeds import SeedKeyring
@@ -159,7 +158,6 @@ def test_a_backup_has_the_keys_of_the_next_month(service: Service) -> None:
 def count_work(folder: Path, agents: int) -> tuple[int, int]:
     """Return SQLite's steps and the log's records for a start, a new month, an erasure and a probe, after a year."""
     store, events = KeyStore(folder / "keystore.db", make=True), list[KeyEvent]()
-    store.convert_to_slots()
     months = [to_month(NOW_MS - days * DAY_MS) for days in range(31, 365, 31)]
     store.make_units("default", [(f"agent-{number}", month) for number in range(agents) for month in months])
     for number in range(0, agents, 10):
@@ -197,27 +195,6 @@ def test_a_log_that_was_restored_to_an_earlier_time_gets_the_lost_events_again(s
         (KeysMade, "deployer"),
         (KeysErased, "deployer"),
     }
-
-
-def test_a_file_of_version_0_3_0_is_used_in_place(service: Service) -> None:
-    """What an old key service adds to the shared file is logged, too. An auditor's read-only copy stays unchanged."""
-    add_unit = "INSERT INTO units(tenant, agent, month, created_at_ms) VALUES('default', ?, ?, 5)"
-    with closing(sqlite3.connect(service.path, isolation_level=None)) as old_service:
-        old_service.executescript(";".join(_SCHEMA))
-        old_service.execute(add_unit, ("deployer", MONTH))
-        old_service.execute("INSERT INTO seeds VALUES(1, 'job', '', ?)", (bytes(32),))
-        expected, before = (
-            Seed("", bytes(32)).derive_leaf(job_key("default", "deployer", NOW_MS, "j")),
-            service.path.read_bytes(),
-        )
-        with pytest.MonkeyPatch.context() as patched:
-            patched.setattr("os.access", lambda *_: False)  # root may write to any file
-            assert KeyStore(service.path).leaf(job_key("default", "deployer", NOW_MS, "j").text) == expected
-        assert service.path.read_bytes() == before
-        assert service.key() == expected
-        old_service.execute(add_unit, ("ops", MONTH))
-    service.ledger.sync_if_changed()
-    assert [event.agent_id for event in service.events] == ["deployer", "ops"]
 
 
 def submitted(service: Service) -> tuple[World, SeedKeyring]:
@@ -297,6 +274,7 @@ def test_restore_harms_nothing(
     monkeypatch.setenv("SLUICEGATE_RUN_DIR", str(tmp_path / "run"))
     write_private(tmp_path / "run" / "keystore.db", b"newer")
     with zipfile.ZipFile(tmp_path / "b.zip", "w") as archive:
+        archive.writestr(f"keys/{FORMAT_FILE}", get_format_stamp())
         for name, content in {"keys/a": "", "tenant": "default", "keystore.db": "older", **files}.items():
             archive.writestr(name, content)
     (tmp_path / "b.zip").chmod(0o600)

@@ -239,7 +239,7 @@ def _by_hand(world: IdentityWorld) -> tuple[Started, Output]:
         **ids,
         succeeded=True,
         output=wrap_unencrypted(content, bytes(SALT_BYTES)),
-        output_hash=hashlib.sha256(content).hexdigest(),
+        output_hash=hashlib.sha256(bytes(SALT_BYTES) + content).hexdigest(),
         output_size_bytes=len(content),
     )
     return Started(**ids, pool="deploy", job_hash=grant.job_hash, granted_seq=grant.granted_seq), output

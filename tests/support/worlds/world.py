@@ -192,7 +192,7 @@ class World(Tenant):
             worker_id=worker,
             succeeded=True,
             output=self.keys.seal(content, bytes(16), key_id, to_output_event_id(grant.grant_id)),
-            output_hash=hashlib.sha256(content).hexdigest(),
+            output_hash=hashlib.sha256(bytes(16) + content).hexdigest(),
             output_size_bytes=len(content),
         )
         output = msgspec.structs.replace(output, **changes)
