@@ -53,7 +53,7 @@ def check_tenant_format(tenant: str, first_snapshot: Record) -> None:
 
 
 def check_file_format(stamp: bytes | None, subject: str, remedy: str = "") -> None:
-    """Raises BadInput if something that belongs to a log, such as an archive, has no stamp or that of another format."""
+    """Raises BadInput if a file or folder that belongs to a log has no stamp, or that of another format."""
     if not stamp:
         raise build_format_error(subject, remedy)
     _check_stamp(stamp, subject, remedy)
