@@ -258,7 +258,7 @@ def test_one_verify_covers_the_log_of_this_version_and_the_next(folder: Path) ->
     codec, records = Codec(get_registry("")), list(read_records(folder / "log.jsonl"))
     events = [(record, codec.decode_or_none(record.value)) for record in records]
     upgrades = [record.offset for record, one in events if isinstance(one, Command) and one.kind == "upgrade"]
-    upgraded_at = upgrades[-1]  # a new tenant begins with an upgrade to the logic of this version
+    upgraded_at = upgrades[-1]
     intents = {one.job_id: record.timestamp_ms for record, one in events if isinstance(one, Intent)}
     later = {
         (grant.control_offset >= upgraded_at, (grant.start_by_ms - intents[grant.job_id]) % 1000)

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import ast
+import os
 import re
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 from typing import Final
@@ -50,6 +52,9 @@ def build_next_version(folder: Path) -> Checkout:
     """Make the next release in an empty folder. It uses the libraries of this installation."""
     package = folder / "source" / NAMESPACE
     shutil.copytree(ROOT / NAMESPACE, package, ignore=shutil.ignore_patterns("node_modules", "__pycache__"))
+    # This version must be released first, or the next one would not know its schemas.
+    release = [sys.executable, "-m", "sluicegate.schemas.export", "--release"]
+    subprocess.run(release, env=os.environ | {"PYTHONPATH": str(package.parent)}, cwd=folder, check=True, timeout=120)
     for name, old, new in CHANGES:
         text = (package / name).read_text()
         assert text.count(old) == 1, f"{name} has changed; adapt this change of it"
