@@ -404,14 +404,12 @@ class Settings(BaseSettings):
 
     def check_format(self) -> None:
         """Raises BadInput if the run folder or the enrolment belongs to a log that this version cannot read."""
-        from sluicegate.streams.contract.log_format import check_file_format, check_folder_format, read_stamp
+        from sluicegate.streams.contract.log_format import check_file_format, check_folder_format, check_keys_format
 
         with suppress(PermissionError):  # a process cannot change a run folder that it may not read
             check_folder_format(self.endpoint_path.parent)
             # With a company's Kafka, only the keys are here, and most logins may not read the stamp in the log.
-            if (self.run_dir / "keys" / "agents.master").exists():
-                remedy = "to start again with the same policy files, set another `tenant` and `run_dir`"
-                check_file_format(read_stamp(self.run_dir / "keys"), f"run folder `{self.run_dir}`", remedy)
+            check_keys_format(self.run_dir)
         if self.enrolment is not None:
             subject = f"the log of the enrolment `{self.enrolment.path}`"
             check_file_format(self.enrolment.log_format.encode(), subject, "enrol this host in a new tenant")

@@ -24,6 +24,7 @@ FORMAT_FILE: Final = "log-format"
 PREVIOUS_READER: Final = "Sluicegate 0.4.0 (commit e615a5c1)"
 """The last version that reads what 0.3.0 and 0.4.0 wrote."""
 _PREVIOUS_FORMAT: Final = b"0.3"
+_MASTER_KEY: Final = "keys/agents.master"
 _START_AGAIN: Final = "to start again with the same policy files"
 _STAMP: Final = re.compile(rb"([\w.]{1,40}) ([\w.+]{1,40})\s*")
 
@@ -41,9 +42,18 @@ def check_folder_format(kafka_folder: Path) -> None:
         _check_stamp(read_stamp(kafka_folder), f"run folder `{kafka_folder.parent}`", f"{_START_AGAIN}, {remedy}")
 
 
+def check_keys_format(run_dir: Path) -> None:
+    """Raises BadInput if the keys in a run folder belong to a log of another format."""
+    if (run_dir / _MASTER_KEY).exists():
+        remedy = f"{_START_AGAIN}, set another `tenant` and `run_dir`"
+        check_file_format(read_stamp(run_dir / "keys"), f"run folder `{run_dir}`", remedy)
+
+
 def has_previous_format(run_dir: Path) -> bool:
-    """Return whether the embedded Kafka of a run folder holds a log of version 0.3.0 or 0.4.0. Raises OSError."""
-    return (read_stamp(run_dir / "kafka") or b"").partition(b" ")[0] == _PREVIOUS_FORMAT
+    """Return whether version 0.3.0 or 0.4.0 has created a run folder. Raises OSError."""
+    if (stamp := read_stamp(run_dir / "kafka")) is not None:
+        return stamp.partition(b" ")[0] == _PREVIOUS_FORMAT
+    return (run_dir / _MASTER_KEY).exists() and read_stamp(run_dir / "keys") is None
 
 
 def check_tenant_format(tenant: str, first_snapshot: Record) -> None:

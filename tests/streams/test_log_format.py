@@ -13,7 +13,7 @@ import pytest
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import SnapshotPublished
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.log_format import FORMAT_HEADER, get_format_stamp
+from sluicegate.streams.contract.log_format import FORMAT_HEADER, get_format_stamp, has_previous_format
 from sluicegate.streams.contract.topics import SNAPSHOTS
 from sluicegate.streams.control.fold import ControlFold
 from sluicegate.streams.control.state import ControlState
@@ -104,11 +104,13 @@ def test_older_keys_and_enrolments_never_reach_a_company_kafka(tmp_path: Path) -
     settings = Settings(run_dir=tmp_path, bootstrap="127.0.0.1:1")
     make_master(settings)
     assert settings.servers
+    assert not has_previous_format(tmp_path)
     enrolment = Enrolment(role="web", name="a", member_id="a-1", password="", files={}, path=Path("a.yaml"))
     with pytest.raises(BadInput, match=r"a\.yaml.*e615a5c1"):
         _ = settings.model_copy(update={"enrolment": enrolment}).servers
     (tmp_path / "keys" / "log-format").unlink()
     make_master(settings)
+    assert has_previous_format(tmp_path)
     with pytest.raises(BadInput, match=r"run folder.*e615a5c1"):
         _ = settings.servers
 
