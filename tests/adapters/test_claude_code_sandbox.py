@@ -44,7 +44,8 @@ def settings(project: Project, monkeypatch: pytest.MonkeyPatch) -> Path:
     assert main(["remove"]) == 0
     subprocess.run(["git", "init", "-q"], check=True)
     (project.folder / "place.sh").write_text(SHOW_PLACE)
-    return project.folder / "home/.claude/settings.json"
+    write_file(file := project.folder / "home/.claude/settings.json", b"{}")  # the removal has left no file
+    return file
 
 
 def leave(command: str) -> Use:
