@@ -14,7 +14,7 @@ unexport PYTHONDONTWRITEBYTECODE
 SHA256SUM = $(if $(shell sha256sum --version 2>/dev/null | grep GNU),sha256sum,shasum -a 256)
 
 .DEFAULT_GOAL := help
-.PHONY: docs help install install-dev demo play browser node test test-core test-slow test-system test-adapters coverage test-page test-platform tools check bench campaign lock
+.PHONY: docs help install install-dev demo play browser node test test-smoke test-all test-core test-slow test-system test-adapters coverage test-page test-platform tools check bench campaign lock
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -83,6 +83,12 @@ test: $(DEV_STAMP) ## the quick tests; they need only Python (TEST_FLAGS="-k wor
 
 test-core: $(DEV_STAMP) ## those of them that need no Kafka
 	$(TESTS) tests $(OWN_TARGETS) -m 'not system and not slow and not kafka' $(TEST_FLAGS)
+
+test-smoke: $(DEV_STAMP) browser node ## each promise once on real components, and the long test files that have changed
+	$(TESTS) tests --smoke $(TEST_FLAGS)
+
+test-all: ## every test that is not in the campaign; CI runs this for a commit with the trailer `Tests: all`
+	$(MAKE) --jobs=1 --keep-going test test-slow test-system test-adapters test-page test-platform
 
 test-slow: $(DEV_STAMP) ## single parts against a real Kafka, ClickHouse or sandbox, and the exhaustive checks
 	$(TESTS) tests $(OWN_TARGETS) -m 'slow and not system' $(TEST_FLAGS)

@@ -37,6 +37,8 @@ __all__ = [
     "unsandboxed",
 ]
 
+pytest_plugins = ["tests.support.short_run"]
+
 CAMPAIGN_TEST_SEC_MAX = 4 * 3_600
 SLOW_FIXTURES = frozenset({"broker", "clickhouse_dsn", "any_isolation", "sandboxed", "unsandboxed"})
 """The fixtures that start Kafka, ClickHouse or a handler's sandbox."""
@@ -83,6 +85,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         )
         if starts_server and not item.get_closest_marker("quick"):
             item.add_marker(pytest.mark.slow)
+        if item.nodeid.startswith("tests/adapters/") and not item.get_closest_marker("slow"):
+            item.add_marker(pytest.mark.smoke)  # it is quick, but `make test` does not install the npm packages
     if config.getoption("--clickhouse"):
         items[:] = [item for item in items if "clickhouse_dsn" in getattr(item, "fixturenames", ())]
     if config.getoption("--campaign"):

@@ -1,4 +1,5 @@
-# Calls the same make targets as `.ci/run`.
+# The two levels of `.ci/run`. For a commit with the trailer `Tests: all`, the suites of `make test-all` run side by
+# side, and on each supported Python.
 name: CI
 
 on:
@@ -10,11 +11,48 @@ permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  # On main, the short run of a later commit must not cancel a full run.
+  group: ${{ github.workflow }}-${{ github.event.pull_request.number || github.sha }}
   cancel-in-progress: true
 
 jobs:
+  level:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      tests: ${{ steps.read.outputs.tests }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+          # The merge commit that GitHub makes for a pull request has no trailer.
+          ref: ${{ github.event.pull_request.head.sha }}
+      - id: read
+        run: echo "tests=$(.ci/level)" >> "$GITHUB_OUTPUT"
+
+  short:
+    needs: level
+    if: needs.level.outputs.tests == 'short'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: python:3.11-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+          # The history says which test files have changed since the last full run.
+          fetch-depth: 0
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run
+
   linux:
+    needs: level
+    if: needs.level.outputs.tests == 'all'
     name: make ${{ matrix.targets }} (Python ${{ matrix.python }})
     runs-on: ubuntu-24.04
     timeout-minutes: 90
@@ -39,6 +77,8 @@ jobs:
 
   # These targets take Chromium and Prometheus from Debian, and make network namespaces as root.
   debian:
+    needs: level
+    if: needs.level.outputs.tests == 'all'
     name: make ${{ matrix.targets }}
     runs-on: ubuntu-24.04
     timeout-minutes: 90
@@ -72,6 +112,8 @@ jobs:
 
   # Many tests are about Linux's namespaces, so these are chosen.
   macos:
+    needs: level
+    if: needs.level.outputs.tests == 'all'
     runs-on: macos-15
     timeout-minutes: 60
     steps:

@@ -36,6 +36,7 @@ each_framework = pytest.mark.parametrize("kind", KINDS[1:])
 
 
 @each_adapter
+@pytest.mark.smoke
 def test_allowed_calls_run_and_the_model_reads_the_reviewed_output(shop: Shop, kind: str) -> None:
     """A second equal call is another job."""
     read = shop.run(kind, "job.refund.read", lambda: f"card {REDACTED}", turns=2).go()
@@ -43,6 +44,7 @@ def test_allowed_calls_run_and_the_model_reads_the_reviewed_output(shop: Shop, k
 
 
 @each_adapter
+@pytest.mark.smoke
 def test_a_parked_call_runs_once_as_the_person_edited_it(api_tenant: ApiTenant, shop: Shop, kind: str) -> None:
     """Resuming does not approve the call. Resuming the same state twice gives the same result."""
     run = shop.run(kind)

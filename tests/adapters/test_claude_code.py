@@ -68,6 +68,7 @@ def test_grep_skips_a_run_folder_in_the_workspace(project: Project) -> None:
     assert ("found.json" in found, "logins.json" in found) == (True, False)
 
 
+@pytest.mark.smoke
 def test_a_held_call_runs_on_its_retry_as_the_person_edited_it(project: Project) -> None:
     """An approval is used once, and the end of the session withdraws what still waits."""
     write = project.write
@@ -121,6 +122,7 @@ def test_failed_and_interrupted_calls_are_reported(project: Project) -> None:
 
 
 @pytest.mark.parametrize(("name", "secret"), [("card", REDACTED), ("key", HELD)], ids=["redacted", "held"])
+@pytest.mark.smoke
 def test_the_model_reads_only_what_review_lets_out(project: Project, name: str, secret: str) -> None:
     """Claude Code accepts the replacement for each tool; otherwise it would keep the raw output."""
     path, server = str(project.folder / name), {"command": f"{NODE_MODULES}/.bin/mcp-server-filesystem", "args": ["."]}

@@ -49,6 +49,7 @@ def open_silent_port(*, accepts: bool) -> Iterator[str]:
         yield f"http://127.0.0.1:{server.getsockname()[1]}"
 
 
+@pytest.mark.smoke
 def test_calls_are_judged_and_outputs_are_reviewed(machine: Machine) -> None:
     """The project lies in a temporary folder, whose deletion would be routine if it were not the workspace."""
     driver, project = machine.driver, machine.project
@@ -71,6 +72,7 @@ def test_calls_are_judged_and_outputs_are_reviewed(machine: Machine) -> None:
     assert (run.calls[2].arguments["command"], run.calls[2].cwd) == ("rm -r src", str(project))
 
 
+@pytest.mark.smoke
 def test_a_held_call_runs_once_after_its_approval(machine: Machine) -> None:
     """The message links to the request. An identical call afterwards is a new job, and its denial reaches the model."""
     file = machine.project / machine.mark

@@ -32,7 +32,7 @@ from tests.support.waiting import until
 
 __all__ = ["shop"]
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.smoke]
 
 WORKER_TOPIC = "job.worker.list"
 FOLDER_TOPIC = "job.folder.pay"

@@ -57,6 +57,7 @@ def test_equal_allowed_calls_all_run(wire: ProxyProcess, mark: str) -> None:
     assert len(wire.got(mark)) == 3
 
 
+@pytest.mark.smoke
 def test_a_held_call_outlives_the_proxy_and_runs_once_as_edited(api_tenant: ApiTenant, start: Start, mark: str) -> None:
     """An equal call is the same request, before and after the restart; after its result it is a new one."""
     first = start()
@@ -108,6 +109,7 @@ def test_nothing_gets_a_denied_call_to_the_server(wire: ProxyProcess, mark: str)
 
 
 @pytest.mark.parametrize("how", ["chatter", "fail"])
+@pytest.mark.smoke
 def test_only_reviewed_output_reaches_the_client(wire: ProxyProcess, how: str) -> None:
     """Not through logs, progress, sampling, a second response or a failure; harmless notifications pass."""
     wire.seen.clear()

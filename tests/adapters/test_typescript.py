@@ -83,6 +83,7 @@ def test_equal_calls_run_each_and_a_repeated_run_runs_nothing(chat: Chat) -> Non
     assert chat.run(call, call) == chat.run(call, call) == chat.ran == [{"n": 1}] * 2
 
 
+@pytest.mark.smoke
 def test_a_call_is_resumed_by_its_handle_in_another_process(chat: Chat) -> None:
     """Once, and only by its own conversation."""
     job_id = chat.run(chat.pay, waitSec=0)[0].split()[-1]
@@ -139,6 +140,7 @@ def test_what_is_denied_does_not_run(chat: Chat) -> None:
     assert ("not today" in by_person, by_rule, chat.ran) == (True, MESSAGES["denied"], [])
 
 
+@pytest.mark.smoke
 def test_the_model_reads_only_what_review_lets_out(chat: Chat) -> None:
     """Of an output, an exception, a stream, and a getter."""
     calls = [("read", {"effect": effect, "text": REDACTED}) for effect in ("echo", "fail", "stream", "hidden")]

@@ -25,7 +25,7 @@ from tests.support.fixtures.api import HELD, POLICIES, REDACTED, ApiTenant
 from tests.support.waiting import until
 from tests.support.worlds.world import CODEC
 
-pytestmark = [pytest.mark.kafka, pytest.mark.system]
+pytestmark = [pytest.mark.kafka, pytest.mark.system, pytest.mark.smoke]
 
 
 @pytest.fixture

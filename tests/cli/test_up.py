@@ -415,6 +415,7 @@ def test_a_dead_letter_is_listed_shown_and_replayed(cli: Cli, up: Tenant) -> Non
     assert cli("dead-letters", "0/4711").code == 2
 
 
+@pytest.mark.smoke
 def test_audit_commands_query_clickhouse(cli: Cli) -> None:
     """A job's timeline begins with its intent; a query that writes is unusable input."""
     job, _ = cli.submit_held_job()
@@ -467,6 +468,7 @@ def test_publishing_creates_the_topic_of_a_new_pool(cli: Cli, up: Tenant, tmp_pa
     assert cli("policy", "publish", str(up.policies)).code == 0
 
 
+@pytest.mark.smoke
 def test_an_auditor_verifies_archives_and_exports_a_proof(
     cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -32,7 +32,7 @@ from sluicegate.streams.settings import Settings
 from tests.support.fixtures.kafka import TenantFactory, extra_login
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.smoke]
 
 AGENTS: Final = ("deployer", "cleaner")
 POOLS: Final = ("deploy", "default")

@@ -161,6 +161,7 @@ def assert_all_cases_occurred(figures: dict[str, Any]) -> None:
     assert events["drawn across epochs"] > 0, "no job was in flight while an epoch began"
 
 
+@pytest.mark.smoke
 def test_a_crash_loses_and_duplicates_nothing(tenants: Tenants) -> None:
     """The short form: gate, outputs and a worker are killed. Each job has one decision, one grant and one result."""
     kills = {"gate": 1, "outputs": 1, "worker": 1}

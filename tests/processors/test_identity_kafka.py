@@ -41,7 +41,7 @@ from tests.support.identity.identity_world import VERIFY, WAIT_SEC, Attack, Iden
 from tests.support.waiting import until
 from tests.support.worlds.clients_world import RecordingHandler
 
-pytestmark = [pytest.mark.kafka, pytest.mark.system]
+pytestmark = [pytest.mark.kafka, pytest.mark.system, pytest.mark.smoke]
 
 TENANT: Final = "identity"
 AGENTS: Final = ("deployer", "researcher", "cleaner")

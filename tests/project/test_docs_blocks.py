@@ -57,6 +57,7 @@ def start(up: Tenant, code: str) -> subprocess.Popen[str]:
     )
 
 
+@pytest.mark.smoke
 def test_agent_worker_and_reviewer_of_the_readme_work_together(up: Tenant) -> None:
     """The examples as printed: the deploy is held, approved with a tighter limit, run, and found by the auditor."""
     worker, agent = start(up, program("Worker(")), start(up, program("Agent("))

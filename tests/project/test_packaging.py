@@ -169,6 +169,7 @@ def test_a_kafka_client_without_extras_names_its_extra(site: Path) -> None:
     assert "pip install '.[kafka]'" in run_without_extras(site, "-c", "from sluicegate import Agent")[1]
 
 
+@pytest.mark.smoke
 def test_the_installed_wheel_works_outside_the_checkout(site: Path, tmp_path: Path) -> None:
     """Modules and data files come from the installed wheel."""
     program = "import pathlib, sluicegate.schemas.export as e; e.export(pathlib.Path('avro')); print(e.__file__)\n"

@@ -87,6 +87,7 @@ def test_outputs_go_to_their_own_topics_keys_and_headers(world: EngineWorld) -> 
     assert event.value == resolution.value
 
 
+@pytest.mark.smoke
 def test_a_failing_step_leaves_nothing_behind(world: EngineWorld) -> None:
     """What the step raises ends the engine; the outputs, state and offsets of its transaction never appear."""
     for number in range(20):

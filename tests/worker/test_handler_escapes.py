@@ -19,6 +19,8 @@ from sluicegate.grants.decision import EnforcedLimits
 from sluicegate.worker.handler.sandbox import record_hidden_path
 from tests.support.handlers.handler_world import HandlerWorld
 
+pytestmark = pytest.mark.smoke
+
 CLOSED = EnforcedLimits(network=())
 ECHO = """
 import socket, sys

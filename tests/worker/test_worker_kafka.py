@@ -185,6 +185,7 @@ def test_altered_grant_is_refused_by_the_worker(
     assert (refused.code, refused.worker_id, calls.jobs) == ("grant_altered", "default.1", [])
 
 
+@pytest.mark.smoke
 def test_grant_written_twice_starts_once(worker: Worker, gate: RawClient, outputs: RawClient) -> None:
     """The same grant in the log twice gives one start and one refusal."""
     gate.grant("g1")
@@ -289,6 +290,7 @@ def test_worker_that_trusts_no_gate_does_not_start(tmp_path: Path, calls: Record
         Worker(Settings(run_dir=tmp_path / "run", sealing="none"), "default", {"job.*": calls}).run()
 
 
+@pytest.mark.smoke
 def test_a_grant_without_the_gates_signature_runs_nothing(
     settings: Settings, gate: RawClient, outputs: RawClient, calls: RecordingHandler
 ) -> None:
@@ -311,6 +313,7 @@ def command(settings: Settings, kind: Any, scope: str) -> None:
     Publisher(settings, "operator").publish("control.commands", key, value, headers)
 
 
+@pytest.mark.smoke
 def test_worker_obeys_the_operators_pause(
     settings: Settings, gate: RawClient, outputs: RawClient, calls: RecordingHandler
 ) -> None:
@@ -373,6 +376,7 @@ KILLED = textwrap.dedent(
 )
 
 
+@pytest.mark.smoke
 def test_killed_worker_never_starts_a_job_twice(
     settings: Settings, gate: RawClient, outputs: RawClient, tmp_path: Path
 ) -> None:

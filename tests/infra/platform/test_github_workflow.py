@@ -29,11 +29,12 @@ def test_actionlint_accepts_the_workflow(tmp_path: Path) -> None:
 
 
 def test_the_workflow_runs_what_ci_runs_on_each_python_that_we_name() -> None:
-    """A target that is added to `.ci/run`, or a version that is added to the classifiers, is added here too."""
+    """A target that is added to `make test-all`, or a version that is added to the classifiers, is added here too."""
     jobs = yaml.safe_load(WORKFLOW.read_text())["jobs"]
     linux, debian = (jobs[name]["strategy"]["matrix"] for name in ("linux", "debian"))
     targets = " ".join([*linux["targets"], *(row["targets"] for row in linux["include"]), *debian["targets"]])
-    in_script = " ".join(re.findall(r"^make ([a-z -]+)", (ROOT / ".ci/run").read_text(), re.MULTILINE))
-    assert set(targets.split()) == set(in_script.split()) - {"install-dev", "browser", "tools"}
+    (recipe,) = re.findall(r"^test-all:.*\n(.*)", (ROOT / "Makefile").read_text(), re.MULTILINE)
+    assert set(targets.split()) == {"check", "docs", *re.findall(r"test[a-z-]*", recipe)}
+    assert jobs["short"]["steps"][-1] == {"run": ".ci/run"}
     assert linux["python"] == re.findall(r":: (3\.\d+)", " ".join(pyproject()["project"]["classifiers"]))
     assert jobs["macos"]["runs-on"].startswith("macos")

@@ -40,6 +40,7 @@ def test_a_second_crash_in_the_same_place_is_no_different(audit_store: AuditStor
     assert counts(audit_store) == [len(LOG), 8, 3, 2]
 
 
+@pytest.mark.smoke
 def test_a_crash_in_a_later_batch_spares_the_earlier(audit_store: AuditStore) -> None:
     """Typed rows ahead of `events` are recognised by their offset. Earlier rows are not checked again."""
     half = [record for record in LOG if record.offset < 2]

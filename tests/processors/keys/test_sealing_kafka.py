@@ -35,12 +35,13 @@ from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
 from sluicegate.streams.settings import Settings
 from sluicegate.worker.handler.call import Call
 from sluicegate.worker.runtime import Worker
+from tests.support.cli_runner import CliResult
 from tests.support.fixtures.kafka import RunningBroker
 from tests.support.fixtures.up import Tenant, running_up
 from tests.support.waiting import until
 from tests.support.worlds.clients_world import now_ms
 
-pytestmark = [pytest.mark.kafka, pytest.mark.system]
+pytestmark = [pytest.mark.kafka, pytest.mark.system, pytest.mark.smoke]
 
 TENANT: Final = "sealed"
 SSN: Final = "536-90-4399"
@@ -216,19 +217,21 @@ class Scenario:
             rows = auditor.query(f"SELECT * FROM {name} LIMIT 10000").rows  # a table's own name
             self.places.search("clickhouse", f"table {name}", json.dumps(rows).encode())
         for words in VERBS:
-            self.read[words] = run_cli(*words.split())
-            self.places.search("verbs", words, self.read[words].encode())
+            result = run_cli(*words.split())
+            self.read[words] = result.out
+            self.places.search("verbs", words, (result.out + result.err).encode())
         for letter in json.loads(self.read["dead-letters --json"]):
             shown = run_cli("dead-letters", letter["letter"], "--json")
-            self.places.search("verbs", "dead-letters show", bytes.fromhex(json.loads(shown)["hex"]) + shown.encode())
-        self.read["status"] = json.loads(run_cli("job", "status", SEEN, "--as", "researcher", "--json"))
+            printed = (shown.out + shown.err).encode()
+            self.places.search("verbs", "dead-letters show", bytes.fromhex(shown.json()["hex"]) + printed)
+        self.read["status"] = run_cli("job", "status", SEEN, "--as", "researcher", "--json").json()
 
 
-def run_cli(*args: str) -> str:
-    """Run a CLI command and return its stdout and stderr."""
-    with contextlib.redirect_stdout(io.StringIO()) as out, contextlib.redirect_stderr(out):
-        run(args)
-    return out.getvalue()
+def run_cli(*args: str) -> CliResult:
+    """Run a CLI command. Keep stderr apart, because a slow command prints its progress there."""
+    with contextlib.redirect_stdout(io.StringIO()) as out, contextlib.redirect_stderr(io.StringIO()) as err:
+        code = run(args)
+    return CliResult(code, out.getvalue(), err.getvalue())
 
 
 def search_topics(settings: Settings, places: Locations) -> set[str]:

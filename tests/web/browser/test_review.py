@@ -58,6 +58,7 @@ def a_request(page: Page) -> str:
     return page.locator(".line", has_text="deployer").locator(".name").first.get_attribute("href") or ""
 
 
+@pytest.mark.smoke
 def test_a_reviewer_clears_a_request_with_the_keyboard_and_the_worker_runs_it(deployer: Agent, log_in: LogIn) -> None:
     """Log in, go to it, take it, tighten its limit, approve: the worker gets the tighter limit."""
     request_id = ask(deployer, "by-keys", "job.deploy.by-keys")
