@@ -22,7 +22,7 @@ from sluicegate.schemas.records import (
     BatchId,
     Choice,
     Context,
-    ConversationOffer,
+    ConversationPermit,
     CorrelationId,
     DeskName,
     Edited,
@@ -39,12 +39,11 @@ from sluicegate.schemas.records import (
     JudgedTags,
     Level,
     ModelId,
+    OfferedScopes,
     OutputHash,
     Parents,
     Payload,
     Permit,
-    PermitScope,
-    PermitSubjects,
     PlanHash,
     PolicyDigest,
     PolicySnapshot,
@@ -149,10 +148,9 @@ class ApprovalRequest(Event, kw_only=True):
     thresholds: Annotated[list[Threshold], "how many people each rule asks for; a rule not listed asks for one"] = []
     extension_sec: Annotated[int, "by how much the deadline may be extended in total, in seconds"] = 0
     permit: Annotated[Permit | None, "the most that an approval may permit for later jobs; null: nothing"] = None
-    offered_scopes: Annotated[list[PermitScope], "what an approval may choose to be no longer asked about"] = []
-    offered_subjects: PermitSubjects | None = None
+    offered_scopes: OfferedScopes = []
+    conversation_permit: ConversationPermit | None = None
     identical_calls: Annotated[list[IdenticalCall], "earlier requests for the same call that wait or were denied"] = []
-    conversation_offer: ConversationOffer | None = None
     model_id: ModelId | None = None
     model_rules: Annotated[list[str], "the rules that the model must have earned to approve it, as layer/id@hash"] = []
     user_can_confirm: Annotated[bool, "whether the agent's user is asked if the model does not approve it"] = False

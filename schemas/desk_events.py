@@ -23,6 +23,7 @@ from sluicegate.schemas.records import (
     Probability,
     QuestionId,
     Queue,
+    ReadingEvent,
     Reason,
     RequestId,
     RiskTier,
@@ -241,12 +242,10 @@ class RequestTitled(Journal, kw_only=True):
     title: JobTitle
 
 
-class Compared(SubmissionEvent, kw_only=True):
+class Compared(ReadingEvent, kw_only=True):
     """The gate asks the desk about the jobs of other agents, because a rule needs that; the job waits."""
 
-    action: Action | None = None
     shares: Shares = []
-    title: JobTitle | None = None
 
 
 class Comparison(Event, kw_only=True):

@@ -9,9 +9,9 @@ from typing import Literal
 
 import msgspec
 
-from sluicegate.schemas.records import ScopeKind
-
-WideScopes = tuple[tuple[str, str], ...]
+ScopeKind = Literal["target", "program", "command", "folder", "path"]
+"""What a permit can name in an effect. A `program` has a subcommand and any arguments, a `command` exactly these."""
+ScopeNames = tuple[tuple[str, str], ...]
 """The kind and subject of each thing that a conversation's approvals must cover, such as `("host", "a.example")`."""
 FileUse = Literal["", "create", "edit", "move", "delete", "run", "program", "tag", "push", "publish"]
 
@@ -25,9 +25,9 @@ class Effect(msgspec.Struct, frozen=True, omit_defaults=True):
     subject's normal form and ``scope_kind`` is its type.
 
     The remaining fields are for the gate, and reviewers do not get them. A permit for one conversation covers the
-    effect if it names all ``wide_scopes``. ``file`` is the normal form of a path that the conversation's history is
-    about, and ``file_use`` says what the call does with it. For `program` and `tag`, it is only a name, and for `push`
-    the words of `git push`. ``language`` is that of a script.
+    effect if it names all ``conversation_scopes``. ``file`` is the normal form of a path that the conversation's
+    history is about, and ``file_use`` says what the call does with it. For `program` and `tag`, it is only a name, and
+    for `push` the words of `git push`. ``language`` is that of a script.
     """
 
     kind: str
@@ -37,7 +37,7 @@ class Effect(msgspec.Struct, frozen=True, omit_defaults=True):
     end: int = 0
     scope_kind: ScopeKind | None = None
     scope: str = ""
-    wide_scopes: WideScopes = ()
+    conversation_scopes: ScopeNames = ()
     file_use: FileUse = ""
     file: str = ""
     language: str = ""

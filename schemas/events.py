@@ -13,8 +13,8 @@ from sluicegate.schemas.tree_events import *
 from sluicegate.schemas.trust_events import *
 from sluicegate.schemas.workflow_events import *
 
-TITLED_EVENTS: Final = (Decision, Held, Compared)
-"""One of these is the first event of each job, and the first after an edit. Each carries the job's current title."""
+READING_EVENTS: Final = (Decision, Held, Compared)
+"""The subclasses of `ReadingEvent`."""
 EVENT_TYPES: Final[dict[str, type[Event]]] = {
     name: kind
     for name, kind in list(globals().items())

@@ -18,21 +18,20 @@ from sluicegate.schemas.records import (
     AgentVersion,
     ApiReview,
     Ask,
+    Asked,
     Attempt,
     AttemptOutcome,
-    CallScope,
     Choice,
     CommandId,
     ConfirmationAnswer,
     Context,
     ControlOffset,
-    ConversationOffer,
-    ConversationScope,
     CorrelationId,
     DecisionKind,
     EndKind,
     Event,
     Fact,
+    GrantBasis,
     GrantedSeq,
     GrantId,
     JobHash,
@@ -45,15 +44,18 @@ from sluicegate.schemas.records import (
     JudgedTags,
     Level,
     Observed,
+    OfferedScopes,
     OnBehalfOf,
     OutputHash,
     Parents,
     Payload,
+    Permit,
     PlanHash,
     PolicyDigest,
     PolicySnapshot,
     Pool,
     QuestionId,
+    ReadingEvent,
     Reason,
     RedactionDetail,
     RequestId,
@@ -179,7 +181,7 @@ class Reinstatement(Event, kw_only=True):
     agent_id: AgentId
 
 
-class Decision(SubmissionEvent, kw_only=True):
+class Decision(ReadingEvent, kw_only=True):
     """What policy says about one intent, with everything the decision used."""
 
     tenant: Tenant
@@ -188,6 +190,7 @@ class Decision(SubmissionEvent, kw_only=True):
     risk_tags: JudgedTags = []
     job_hash: JobHash
     decision: DecisionKind
+    asks: Asked = "nobody"
     rules: Annotated[list[RuleRef], "the rules that determined the decision"] = []
     facts: Annotated[list[Fact], "the facts that the decision used"] = []
     missing: Annotated[list[str], "names of facts that a rule needed and that were absent"] = []
@@ -213,22 +216,13 @@ class Decision(SubmissionEvent, kw_only=True):
     features: Annotated[list[int], "bins of the anomaly score's features; empty where no rule uses the score"] = []
     break_glass: Annotated[str | None, "id of the emergency access command that replaced the approval"] = None
     submitted_hash: SubmittedHash | None = None
-    scopes: Annotated[list[CallScope], "what permits must name for the job to run without a question"] = []
     permit_ids: Annotated[list[str], "the permits that replaced the approval"] = []
-    asks_user: Annotated[bool, "whether the job waits for its user's confirmation, and for no reviewer"] = False
-    is_confirmed: Annotated[bool, "whether an earlier confirmation of its user replaced the approval"] = False
-    effects: Annotated[Sealed | None, "if the user is asked: JSON list of what the gate has read, encrypted"] = None
     after_lost_attempt: Annotated[bool, "whether a worker was lost before; then `Closed` follows a denial"] = False
-    references: Annotated[list[str], "what the job is about, as `name:value`; never encrypted or erased"] = []
-    title: JobTitle | None = None
     edits: Annotated[
         list[Sealed], "what reviewers have changed, in order: JSON of values by path, encrypted; empty if too large"
     ] = []
-    conversation_scopes: Annotated[list[ConversationScope], "what permits for its conversation can name instead"] = []
-    conversation_offer: Annotated[ConversationOffer | None, "if the user is asked: what their yes also covers"] = None
-    file_marks: Annotated[
-        list[int], "keyed hashes by which later jobs of its conversation find the files it writes"
-    ] = []
+    offered_scopes: Annotated[OfferedScopes, "if the user is asked: what a permit can name afterwards"] = []
+    conversation_permit: Annotated[Permit | None, "if the user is asked: what their yes also covers"] = None
     model_until_ms: Annotated[
         int | None, "if the user may be asked after a model: when the model's time ends, ms since the epoch"
     ] = None
@@ -259,7 +253,7 @@ class Granted(SubmissionEvent, kw_only=True):
         str | None, "the intent's `runner_id`; the attempt starts with this event if it is appended in time"
     ] = None
     may_be_audited: Annotated[bool, "whether the job takes part in the draw for audits when it ends"] = False
-    model_id: Annotated[str | None, "the model that approved the job in place of a person"] = None
+    basis: GrantBasis = []
 
 
 class Repeated(SubmissionEvent, kw_only=True):
@@ -288,13 +282,12 @@ class Refused(Journal, kw_only=True):
     run_id: RunId | None = None
 
 
-class Held(SubmissionEvent, kw_only=True):
+class Held(ReadingEvent, kw_only=True):
     """A job waits because its scope is paused, or its agent has too many open requests."""
 
     scope: Annotated[str, "the paused scope"]
     job_hash: JobHash
     until_ms: Annotated[int, "the earliest time at which the gate decides again, ms since the epoch"]
-    title: JobTitle | None = None
     correlation_id: CorrelationId | None = None
 
 
@@ -422,7 +415,7 @@ class Grant(Event, kw_only=True):
     tool_hash: Annotated[str | None, "SHA-256 in hex of the MCP tool's definition, if the policy records one"] = None
     session: Annotated[Sealed | None, "the intent's session, encrypted; only if the agent runs the job itself"] = None
     earlier_grant_id: Annotated[str | None, "the last grant that ran on this MCP server in this conversation"] = None
-    model_id: Annotated[str | None, "the model that approved the job in place of a person"] = None
+    basis: GrantBasis = []
 
 
 class GrantWithdrawn(Event, kw_only=True):

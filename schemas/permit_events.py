@@ -10,7 +10,6 @@ from sluicegate.schemas.records import (
     AgentId,
     Cause,
     ControlOffset,
-    ConversationOffer,
     DeskName,
     Event,
     JobId,
@@ -20,10 +19,9 @@ from sluicegate.schemas.records import (
     Permit,
     PermitAction,
     PermitEnd,
-    PermitScope,
-    PermitSubjects,
     Queue,
     Reason,
+    Scope,
 )
 
 PermitId = Annotated[str, "id of the permit: that of the approval request, or of the offer"]
@@ -53,10 +51,19 @@ class PermitTerms(PermitEvent, kw_only=True):
     since_control_offset: Annotated[int, "control offset when the job arrived; a later revocation ends the permit"]
     conversation: Conversation | None = None
     permit: Annotated[Permit, "for an offer: the most that may be permitted; else what is permitted"]
-    offered_scopes: Annotated[list[PermitScope], "all that was offered; `permit.scopes` has the numbers that count"]
-    offered_subjects: PermitSubjects | None = None
+    offered_scopes: Annotated[list[Scope], "all that was offered; `permit.scopes` has the numbers that count"]
     constraints: Annotated[str, "constraints of every job under the permit, as canonical JSON"] = "{}"
     until_ms: Annotated[int, "when it ends, ms since the epoch"]
+
+    @property
+    def chosen_scopes(self) -> list[Scope]:
+        """The offered scopes that the permit names."""
+        return [scope for number, scope in enumerate(self.offered_scopes, 1) if number in self.permit.scopes]
+
+    @property
+    def covers_conversation(self) -> bool:
+        """Whether it names scopes that are so wide that they must never outlive their conversation."""
+        return any(scope.lasts == "conversation" for scope in self.chosen_scopes)
 
 
 class PermitOffered(PermitTerms, kw_only=True):
@@ -71,7 +78,6 @@ class PermitGiven(PermitTerms, kw_only=True):
 
     given_by: Annotated[list[str], "ids of these people"]
     listed_givers: Annotated[list[str], "those of them in `reviewers.yaml`; removing one ends the permit"] = []
-    conversation_offer: Annotated[ConversationOffer | None, "the further scopes, if the permit names those"] = None
     is_from_user: Annotated[bool, "whether the confirmation of the agent's user gave it, and no reviewer"] = False
 
 

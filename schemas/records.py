@@ -85,9 +85,16 @@ RunAction = Annotated[Literal["cancel", "pause", "resume", "retry"], "what is do
 SameActionState = Annotated[
     Literal["running", "done", "unknown"], "what is known of the job; unknown: its worker was lost"
 ]
-ScopeKind = Annotated[
-    Literal["target", "program", "command", "folder", "path", "same_call", "same_targets", "tool"],
-    "what a permit names; `program` is one with its subcommand and any arguments, `command` one with exactly these",
+ScopeDuration = Annotated[
+    Literal["time", "conversation"], "how long a permit for it may last: for a time, or only within one conversation"
+]
+Asked = Annotated[
+    Literal["nobody", "user", "model", "reviewers"],
+    "who is asked; `model` if a model is asked first, and people decide what it may not or does not approve",
+]
+BasisKind = Annotated[
+    Literal["policy", "observe", "permit", "user_permit", "user", "model", "timeout", "reviewers", "emergency"],
+    "what lets a job run; only `reviewers` means that people approved this very job",
 ]
 PermitAction = Annotated[Literal["give", "revoke"], "what a reviewer does with a permit"]
 PermitEnd = Annotated[
@@ -311,49 +318,71 @@ class Permit(msgspec.Struct, kw_only=True):
     conversation_only: Annotated[bool, "whether it ends with the conversation; in an offer: whether it can"] = False
 
 
-ReasonTag = Annotated[str, "the derived risk tag that makes the job wait; empty if a rule asks without one"]
+class Scope(msgspec.Struct, kw_only=True):
+    """One thing in a job that a permit can name, such as an address, a program or a folder."""
 
-
-class CallScope(msgspec.Struct, kw_only=True):
-    """One thing in a job that a permit would have to name."""
-
-    tag: ReasonTag
-    kind: ScopeKind
-    digests: Annotated[str, "keyed hashes of it and of each wider scope that covers it, with blanks between"]
-
-
-class PermitScope(msgspec.Struct, kw_only=True):
-    """One thing that people may choose to be no longer asked about."""
-
-    tag: ReasonTag
-    kind: ScopeKind
-    digest: Annotated[str, "its keyed hash"]
-    rules: Annotated[str, "the rules that it lifts, each as layer/id@hash, with blanks between"]
-
-
-PermitSubjects = Annotated[Sealed, "the target, program or folder of each offered scope, encrypted like a title"]
-
-
-class ConversationScope(msgspec.Struct, kw_only=True):
-    """One thing in a job that a permit for its conversation would have to name, such as a whole program or host."""
-
-    tag: ReasonTag
-    kind: Annotated[str, "what it names, such as `whole_program`, `code`, `host`, `folder` or `whole_tool`"]
-    digests: Annotated[str, "keyed hashes of it and of each other scope that covers it, with blanks between"]
-    rules: Annotated[str, "in an offer: the rules that it lifts, each as layer/id@hash, with blanks between"] = ""
+    tag: Annotated[str, "the derived risk tag that a permit for it lifts; empty for rules that ask without one"]
+    kind: Annotated[str, "what it names, such as `target`, `program`, `folder`, `host` or `same_call`"]
+    lasts: ScopeDuration = "time"
+    digests: Annotated[list[str], "its keyed hash; in a reading, also those of the wider scopes that cover it"]
+    subject: Annotated[Sealed | None, "the address, program or folder, encrypted like a title"] = None
+    rules: Annotated[list[str], "in an offer: the rules that it lifts, each as layer/id@hash"] = []
 
     @property
     def digest(self) -> str:
-        """Its own keyed hash."""
-        return self.digests.partition(" ")[0]
+        """Its own keyed hash, which a permit for it stores."""
+        return self.digests[0] if self.digests else ""
 
 
-class ConversationOffer(msgspec.Struct, kw_only=True):
-    """What an approval or a confirmation can also cover, for the rest of the job's conversation."""
+OfferedScopes = Annotated[list[Scope], "what a permit can name; a permit chooses by position, from 1"]
+ConversationPermit = Annotated[Permit, "what a yes can also cover for the rest of the conversation, only as a whole"]
 
-    permit: Annotated[Permit, "the permit; the numbers of its scopes follow those of the other offered scopes"]
-    scopes: Annotated[list[ConversationScope], "what it covers"]
-    subjects: PermitSubjects | None = None
+
+class Basis(msgspec.Struct, kw_only=True, frozen=True):
+    """One reason why a job may run."""
+
+    kind: BasisKind
+    id: Annotated[str, "id of the request, the permit or the emergency command, or the model's name; else empty"] = ""
+
+
+GrantBasis = Annotated[list[Basis], "why the job may run; the first entry decided, and the others also apply"]
+
+
+class EditedPayload(msgspec.Struct, kw_only=True):
+    """The payload that a reviewer's edits give."""
+
+    payload: Payload
+    job_hash: JobHash
+
+
+class Reading(msgspec.Struct, kw_only=True):
+    """All that the gate has learned from a job's content. The later stages see only this, and never the content."""
+
+    facts: Annotated[list[Fact], "the facts that the action declares, and the conditions on text"] = []
+    tags: Annotated[list[str], "risk tags that were derived from the content, sorted"] = []
+    schema_violation: Annotated[str | None, WORDING, "how the payload breaks the schema of its action"] = None
+    has_redaction_mark: Annotated[bool, "whether the payload repeats a mark that output review inserted"] = False
+    retry_key: Annotated[str | None, "keyed hash that the agent's retries share, if a rule counts them"] = None
+    action_hash: Annotated[str | None, "keyed hash of the action for all agents, if a rule uses `done_before`"] = None
+    shape_bin: Annotated[int | None, "for the anomaly score: the bin of the payload's keys and types"] = None
+    target_bin: Annotated[int | None, "for the anomaly score: the bin of the job's target"] = None
+    scopes: Annotated[list[Scope], "what permits can name in the job; empty if no rule can ask about it"] = []
+    file_marks: Annotated[list[int], "keyed hashes by which later jobs of its conversation find its files"] = []
+    references: Annotated[list[str], "what the job is about, as `name:value`; never encrypted or erased"] = []
+    title: JobTitle | None = None
+    effects: Annotated[Sealed | None, "JSON list of what the call would do, for people; encrypted"] = None
+    edited: Annotated[EditedPayload | None, "what was read, if a reviewer has just edited the job"] = None
+
+
+class ReadingEvent(SubmissionEvent, kw_only=True):
+    """An event that records what the gate has read. The first event of a job is one, as is the first after an edit."""
+
+    reading: Annotated[Reading | None, "what the gate has read; null if a job only stays on hold"] = None
+
+    @property
+    def title(self) -> Sealed | None:
+        """The encrypted title in the reading, if there is one."""
+        return None if self.reading is None else self.reading.title
 
 
 class VerdictRef(msgspec.Struct, kw_only=True):

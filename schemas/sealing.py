@@ -22,6 +22,7 @@ import hashlib
 import hmac
 from typing import Final, NoReturn, Protocol
 
+import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
@@ -100,6 +101,15 @@ class NoKeyring:
                 f"`sealing: {AES_256_GCM}`, as for the rest of the tenant"
             )
         return unwrap_unencrypted(sealed)
+
+
+def with_key_id(sealed: Sealed | None, key_id: str) -> Sealed | None:
+    """Return an envelope from the log with the key id and algorithm that it must have.
+
+    The ciphertext cannot be recomputed, but these two fields can. If the log has other values, `verify` notices.
+    """
+    algorithm = AES_256_GCM if key_id else NONE
+    return None if sealed is None else msgspec.structs.replace(sealed, key_id=key_id, algorithm=algorithm)
 
 
 def to_output_event_id(grant_id: str) -> str:

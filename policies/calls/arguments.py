@@ -160,7 +160,9 @@ def _read_value(entry: EffectEntry, text: str, knowledge: Knowledge, place: Plac
     # Without a workspace the tool runs on a server, whose own services are not the agent's to read.
     found = classify_url(text, sends=False, is_local=place.workspace is not None)
     scopes = {"unknown_target": find_fetch_scopes(text)}
-    return [Effect(kind, subject, "", 0, len(text), wide_scopes=scopes.get(kind, ())) for kind, subject in found]
+    return [
+        Effect(kind, subject, "", 0, len(text), conversation_scopes=scopes.get(kind, ())) for kind, subject in found
+    ]
 
 
 def _read_path(
@@ -183,8 +185,8 @@ def _read_path(
     effects = []
     for kind in knowledge.files.classify(access, path, place, search):
         scope = find_path_scope(kind, permitted_path, only_reads=entry.kind == "read_path")
-        wide_scopes = find_folder_scopes(kind, path, place, is_file=use == "create") if permitted_path else ()
-        effects.append(Effect(kind, path, "", 0, len(text), *scope, wide_scopes, use, path if use else ""))
+        conversation_scopes = find_folder_scopes(kind, path, place, is_file=use == "create") if permitted_path else ()
+        effects.append(Effect(kind, path, "", 0, len(text), *scope, conversation_scopes, use, path if use else ""))
     return effects
 
 

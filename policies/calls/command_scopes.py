@@ -25,7 +25,7 @@ from sluicegate.policies.calls.harmful_words import has_harmful_code, split_word
 from sluicegate.policies.calls.programs import Invocation
 from sluicegate.policies.calls.targets import find_links
 from sluicegate.policies.parsing.normal_forms import parse_url
-from sluicegate.schemas.effects import WideScopes
+from sluicegate.schemas.effects import ScopeNames
 
 SHELL: Final = "shell"
 LANGUAGES: Final = {
@@ -96,7 +96,7 @@ _DISCUSSION_ENDPOINT: Final = re.compile(
 )
 
 
-def list_code_scopes(language: str) -> WideScopes:
+def list_code_scopes(language: str) -> ScopeNames:
     """Return the scope of any code in a language."""
     return (("scripts", language),) if language == SHELL else (("code", language),)
 
@@ -144,7 +144,7 @@ def has_harmful_argument(arguments: Sequence[str], risky_words: Collection[str])
 
 def list_program_scopes(
     name: str, arguments: Sequence[str], risky_words: Collection[str], variables: Sequence[str] = ()
-) -> WideScopes:
+) -> ScopeNames:
     """Return the scopes of an unknown program, or none if its arguments suggest a dangerous use.
 
     ``variables`` are the assignments that the program gets, such as `DRY_RUN=1`.
@@ -197,7 +197,7 @@ def find_push_scope(arguments: Sequence[str]) -> tuple[str, str] | None:
     return "command", shlex.join(["git", "push", *arguments])
 
 
-def list_discussion_scopes(match: Invocation, arguments: Sequence[str]) -> WideScopes:
+def list_discussion_scopes(match: Invocation, arguments: Sequence[str]) -> ScopeNames:
     """Return the scopes of a command of `gh` that writes to an issue or a pull request, and none for other commands.
 
     ``arguments`` are all words after `gh`. Another repository and an unusual option each need an approval of their own.

@@ -110,8 +110,8 @@ def apply_marks(effects: Iterable[Effect], had_mark: HasMark) -> tuple[Effect, .
         if effect.file_use == "delete" and _is_own(effect.file, has_mark):
             result[-1] = replace(effect, kind="clean_up")
         elif _has_other_meaning(effect, has_mark):
-            result[-1] = replace(effect, scope_kind=None, scope="", wide_scopes=())
+            result[-1] = replace(effect, scope_kind=None, scope="", conversation_scopes=())
         elif effect.file_use == "run" and not _is_test(effect) and _is_written(effect, has_mark):
             where = effect.subject, effect.argument, effect.start, effect.end
-            result.append(Effect("own_script", *where, wide_scopes=list_code_scopes(effect.language)))
+            result.append(Effect("own_script", *where, conversation_scopes=list_code_scopes(effect.language)))
     return tuple(result)

@@ -52,7 +52,7 @@ from sluicegate.policies.calls.word_effects import (
     list_values,
 )
 from sluicegate.policies.parsing.normal_forms import parse_url
-from sluicegate.schemas.effects import Effect, WideScopes
+from sluicegate.schemas.effects import Effect, ScopeNames
 
 WRAPPERS_MAX: Final = 12
 """How deeply programs may start each other."""
@@ -124,7 +124,7 @@ class InvocationReader(WordReader):
         # `npx jest` runs the well-known tool, but `npx pytest` runs whatever package has that name on npm.
         is_from_registry = isinstance(match, Invocation) and match.entry.dev_tool == registry
         if registry is not None and not is_from_registry:
-            self.add("install", program, wide_scopes=(("package", f"{program.text} ({registry})"),))
+            self.add("install", program, conversation_scopes=(("package", f"{program.text} ({registry})"),))
         known_before, output = len(self.effects), None
         if isinstance(match, Mismatch):
             self._read_mismatch(match, words[0].text, [program, *arguments], context)
@@ -136,9 +136,11 @@ class InvocationReader(WordReader):
         is_installed = not folder or _SYSTEM_FOLDER.fullmatch(folder) or _TOOL_FOLDER.fullmatch(folder)
         if program.text in command_scopes.LANGUAGES and not is_installed:
             # A yes to Python code does not cover another file that is named `python`.
-            for effect in [effect for effect in islice(self.effects, known_before, None) if effect.wide_scopes]:
+            for effect in [effect for effect in islice(self.effects, known_before, None) if effect.conversation_scopes]:
                 del self.effects[effect]
-                self.effects[replace(effect, wide_scopes=(*effect.wide_scopes, ("path", words[0].text)))] = None
+                self.effects[
+                    replace(effect, conversation_scopes=(*effect.conversation_scopes, ("path", words[0].text)))
+                ] = None
         return output
 
     def _read_mismatch(self, match: Mismatch, written: str, words: Sequence[Value], context: Context) -> None:
@@ -158,10 +160,20 @@ class InvocationReader(WordReader):
                 if "://" in word.text:
                     self._read_download(word, context)
         narrow = kind, (kind and identity + scope.removeprefix(program)) or ""
-        wide_scopes = self._list_wide_scopes(match, identity, words, context)
-        self.add(match.kind, match.value, match.name, narrow, wide_scopes=wide_scopes, file_use="program", file=program)
+        conversation_scopes = self._list_conversation_scopes(match, identity, words, context)
+        self.add(
+            match.kind,
+            match.value,
+            match.name,
+            narrow,
+            conversation_scopes=conversation_scopes,
+            file_use="program",
+            file=program,
+        )
 
-    def _list_wide_scopes(self, match: Mismatch, identity: str, words: Sequence[Value], context: Context) -> WideScopes:
+    def _list_conversation_scopes(
+        self, match: Mismatch, identity: str, words: Sequence[Value], context: Context
+    ) -> ScopeNames:
         """Return what an approval can cover in its conversation, for a command that the table does not know."""
         program, *arguments = (word.text for word in words)
         risky_words = self._knowledge.risky_words
@@ -186,7 +198,7 @@ class InvocationReader(WordReader):
         surroundings = self._list_surrounding_scopes(name, context)
         return () if surroundings is None else (*scopes, *paths, *surroundings)
 
-    def _list_surrounding_scopes(self, name: str, context: Context) -> WideScopes | None:
+    def _list_surrounding_scopes(self, name: str, context: Context) -> ScopeNames | None:
         """Return the scopes for a command's input, variables and outside folder, or None if it must always ask."""
         if None in context.folders or command_scopes.has_harmful_argument([*self._exported], ()):
             return None
@@ -205,7 +217,7 @@ class InvocationReader(WordReader):
 
     def _list_argument_scopes(
         self, arguments: Sequence[Value], context: Context, *, may_wrap: bool
-    ) -> WideScopes | None:
+    ) -> ScopeNames | None:
         """Return the scopes of the outside paths among the arguments of an unknown program.
 
         Return None if an argument makes the command ask every time, such as a secret file or a dangerous command.
@@ -226,8 +238,8 @@ class InvocationReader(WordReader):
 
         scopes: list[tuple[str, str]] = []
         for effect in self._try(read_paths):
-            if effect.kind == "write_outside" and effect.wide_scopes:
-                scopes += [("paths", folder) for _, folder in effect.wide_scopes]
+            if effect.kind == "write_outside" and effect.conversation_scopes:
+                scopes += [("paths", folder) for _, folder in effect.conversation_scopes]
             elif effect.kind not in ("read", "write"):
                 return None
         return None if self._hides_harm(arguments, context, may_wrap=may_wrap) else tuple(dict.fromkeys(scopes))
@@ -357,13 +369,17 @@ class InvocationReader(WordReader):
             self._touch_cwd("run", whole, match.name, context.folders)
         elif match.effect != "none":
             scope = _find_command_scope(match, words) if self._is_described_by_words(context) else NO_SCOPE
-            wide_scopes = self._list_known_scopes(match, words, context)
+            conversation_scopes = self._list_known_scopes(match, words, context)
             file = {}
-            if any(kind == "branches" for kind, _ in wide_scopes):
+            if any(kind == "branches" for kind, _ in conversation_scopes):
                 file = {"file_use": "push", "file": " ".join(_list_push_arguments(words))}
-            elif wide_scopes and match.effect == "publish" and (paths := self._list_published_files(match, context)):
+            elif (
+                conversation_scopes
+                and match.effect == "publish"
+                and (paths := self._list_published_files(match, context))
+            ):
                 file = {"file_use": "publish", "file": paths[0]}
-            self.add(match.effect, whole, match.name, scope, wide_scopes=wide_scopes, **file)
+            self.add(match.effect, whole, match.name, scope, conversation_scopes=conversation_scopes, **file)
         if match.name == "git tag" and match.effect != "read":  # a later `git push` cannot tell it from a branch
             for word in words[2:]:
                 if command_scopes.BRANCH_NAME.fullmatch(word.text):
@@ -391,7 +407,7 @@ class InvocationReader(WordReader):
         workspace = self._place.workspace if is_at_top else None
         return output or predict_output(words, context.stdin, workspace)
 
-    def _list_known_scopes(self, match: Invocation, words: Sequence[Value], context: Context) -> WideScopes:
+    def _list_known_scopes(self, match: Invocation, words: Sequence[Value], context: Context) -> ScopeNames:
         """Return what an approval can cover in its conversation, for the own effect of a command in the table."""
         if match.effect not in ("unknown", "publish") or any(UNKNOWN in word.text for word in words):
             return ()
@@ -403,7 +419,7 @@ class InvocationReader(WordReader):
             return ()
         texts = [word.text for word in words[1:]]
         if match.name == "git push":
-            scopes: WideScopes = tuple(filter(None, [command_scopes.find_push_scope(_list_push_arguments(words))]))
+            scopes: ScopeNames = tuple(filter(None, [command_scopes.find_push_scope(_list_push_arguments(words))]))
         else:
             scopes = command_scopes.list_discussion_scopes(match, texts)
         # Another folder may be another repository, in which the same name means another remote.
@@ -473,8 +489,8 @@ class InvocationReader(WordReader):
                 # For routine work, a reviewer wants to see the program. Otherwise the folder is what matters.
                 subject = name if folder is None or kind in ("write", "run_code") else folder
                 scope: ScopeText = ("program", name) if kind == "run_code" else NO_SCOPE
-                wide_scopes = find_folder_scopes(kind, f"{folder}/", self._place)
-                self.add(kind, whole, subject, scope, wide_scopes=wide_scopes)
+                conversation_scopes = find_folder_scopes(kind, f"{folder}/", self._place)
+                self.add(kind, whole, subject, scope, conversation_scopes=conversation_scopes)
 
     def _read_stdin(self, match: Invocation, whole: Value, context: Context) -> None:
         """Read the input of a shell or a database client as code, as in `echo 'rm -r src' | bash`."""
@@ -562,20 +578,28 @@ class InvocationReader(WordReader):
             # A bare `python` runs its input. If the entry has `stdin`, `_read_stdin` reads that input instead.
             if match.entry.stdin is None:
                 self.add(
-                    "new_code", match.uses[-1].value, match.name, wide_scopes=self._list_input_scopes(match, context)
+                    "new_code",
+                    match.uses[-1].value,
+                    match.name,
+                    conversation_scopes=self._list_input_scopes(match, context),
                 )
             return
         script, *arguments = match.rest
         # `python -` runs its input too, and the `+x` in `bash +x` is an option that we do not follow.
         if script.text == "-" or script.text.startswith("+"):
-            self.add("new_code", match.uses[-1].value, match.name, wide_scopes=self._list_input_scopes(match, context))
+            self.add(
+                "new_code",
+                match.uses[-1].value,
+                match.name,
+                conversation_scopes=self._list_input_scopes(match, context),
+            )
             return
         self._read_project_program(match.rest, context, match.name.partition(" ")[0])
         name = script.text.rpartition("/")[2]
         if "." in name[1:] and name in self._knowledge.programs:  # the table describes a script of this name
             self.read([script._replace(text=name), *arguments], context)
 
-    def _list_input_scopes(self, match: Invocation, context: Context) -> WideScopes:
+    def _list_input_scopes(self, match: Invocation, context: Context) -> ScopeNames:
         """Return the scope of the code that an interpreter reads as its input. `curl URL | python` gets none."""
         is_visible = context.stdin is not None and UNKNOWN not in context.stdin.text
         return _list_inline_scopes(match.name) if is_visible else ()
@@ -632,7 +656,7 @@ def _fill_in(word: Value, path: Value) -> Value:
     return word._replace(text=word.text.replace("{}", path.text), is_pattern=True)
 
 
-def _list_inline_scopes(interpreter: str) -> WideScopes:
+def _list_inline_scopes(interpreter: str) -> ScopeNames:
     language = command_scopes.LANGUAGES.get(interpreter.removesuffix(" eval").removesuffix(" -e"))
     return () if language is None else command_scopes.list_code_scopes(language)
 

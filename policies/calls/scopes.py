@@ -11,8 +11,8 @@ whole home folder. Here, a write gets the scope of its folder, but a write direc
     >>> find_scope("/home/dev/today.md") is None
     True
 
-A permit for a single conversation can name *wide* scopes too, such as a whole program or host. A wide scope ends within
-hours, so it may cover more than a scope that lasts for weeks.
+A permit for a single conversation can also name *conversation scopes*, such as a whole program or host. Such a permit
+ends within hours, so it may cover more than one that lasts for weeks.
 """
 
 from __future__ import annotations
@@ -31,8 +31,7 @@ from sluicegate.policies.parsing.normal_forms import is_under, parse_addresses, 
 from sluicegate.policies.people.requests import AMOUNT
 from sluicegate.policies.rules.actions import Action, PathSteps
 from sluicegate.policies.rules.declared import UNREADABLE, iter_values
-from sluicegate.schemas.effects import Effect, WideScopes
-from sluicegate.schemas.records import ScopeKind
+from sluicegate.schemas.effects import Effect, ScopeKind, ScopeNames
 
 SUBJECT_CHARS_MAX: Final = 300
 """The longest subject of a scope. A reviewer would not read a longer one before approving it."""
@@ -56,7 +55,7 @@ _EFFECTS_ON_ONE_PATH: Final = (
 )
 _FOLDER_SCOPE_KINDS: Final = {"write_outside": "folder", "run_outside": "code_folder", "outside_argument": "paths"}
 _REPEATABLE_KINDS: Final = ("install", "run_code", "write")
-"""The effects without a wide scope for which the ordinary scope serves within a conversation."""
+"""The effects without a conversation scope for which the ordinary scope serves within a conversation."""
 _HOMES: Final = re.compile(r"/(?:home|users)(?:/[^/]+)?\Z", re.IGNORECASE)
 """Matches a path that ends in a home folder or in the parent of all home folders: `/home/ann`, `/Users`."""
 _SYSTEM_FOLDERS: Final = re.compile(
@@ -66,20 +65,12 @@ _SYSTEM_FOLDERS: Final = re.compile(
 """Matches paths whose files other programs run or trust: `/etc/hosts`, `/home/ann/.config/x`, `/srv/app/bin/x`."""
 
 
-class Scope(NamedTuple):
-    """One thing that a permit can name. ``subject`` is shown to people, and the agent wrote it.
+class FoundScope(NamedTuple):
+    """A `Scope` before the gate has hashed and encrypted it. ``subject`` is shown to people, and the agent wrote it.
 
     ``keys`` are hashes. A new permit for this scope stores the first key. The other keys stand for wider scopes, such
     as parent folders, so a permit with any of them covers this scope too.
     """
-
-    kind: ScopeKind
-    subject: str
-    keys: tuple[str, ...]
-
-
-class WideScope(NamedTuple):
-    """Like a `Scope`, but only a permit for one conversation can name it. It has further kinds, such as `host`."""
 
     kind: str
     subject: str
@@ -122,7 +113,7 @@ def _find_addresses_scope(text: str) -> ScopeText:
     return "target", ", ".join(sorted({*addresses}))
 
 
-def find_effect_scope(effect: Effect, topic: str) -> Scope | None:
+def find_effect_scope(effect: Effect, topic: str) -> FoundScope | None:
     """Return the scope of an effect of a call on a job topic, or None if no permit can name the effect.
 
     The scope of a target applies to one tool, because a permit to read a page must not allow posting to it. Other
@@ -136,9 +127,9 @@ def find_effect_scope(effect: Effect, topic: str) -> Scope | None:
         folders = _list_folders(text)
         if not folders:
             return None
-        return Scope(kind, folders[0], tuple(_to_key(server, effect.kind, kind, folder) for folder in folders))
+        return FoundScope(kind, folders[0], tuple(_to_key(server, effect.kind, kind, folder) for folder in folders))
     applies_to = topic if kind == "target" else server
-    return Scope(kind, text, (_to_key(applies_to, effect.kind, kind, text),))
+    return FoundScope(kind, text, (_to_key(applies_to, effect.kind, kind, text),))
 
 
 def is_system_path(path: str) -> bool:
@@ -146,8 +137,11 @@ def is_system_path(path: str) -> bool:
     return _SYSTEM_FOLDERS.match(path) is not None
 
 
-def find_host_scopes(text: str) -> WideScopes:
-    """Return the wide scope of fetching a URL. A URL with a query or a user name has none, because these carry data."""
+def find_host_scopes(text: str) -> ScopeNames:
+    """Return the conversation scope of fetching a URL.
+
+    A URL with a query or a user name has none, because these carry data.
+    """
     url = parse_url(text)
     if url is None or url.scheme not in ("http", "https") or len(text) > SUBJECT_CHARS_MAX:
         return ()
@@ -157,14 +151,14 @@ def find_host_scopes(text: str) -> WideScopes:
     return (("host", url._replace(path="", rest="").location),)
 
 
-def find_fetch_scopes(text: str) -> WideScopes:
+def find_fetch_scopes(text: str) -> ScopeNames:
     """Return the scope of a URL's host or, if the URL can carry data, that of fetching exactly this URL again."""
     kind, url = find_target_scope("url", text)
     return find_host_scopes(text) or ((("page", url),) if kind and not re.search(r"[{\[]", text) else ())
 
 
-def find_folder_scopes(effect_kind: str, path: str, place: Place, *, is_file: bool = False) -> WideScopes:
-    """Return the wide scope of an effect on a path outside the workspace, or none for other effects.
+def find_folder_scopes(effect_kind: str, path: str, place: Place, *, is_file: bool = False) -> ScopeNames:
+    """Return the conversation scope of an effect on a path outside the workspace, or none for other effects.
 
     A path beside the workspace gets the scope of the whole neighbouring project, and any other path that of its folder:
 
@@ -192,20 +186,24 @@ def find_folder_scopes(effect_kind: str, path: str, place: Place, *, is_file: bo
     return () if folder is None or is_under(place.workspace or "", folder) else ((kind, folder),)
 
 
-def list_wide_scopes(effect: Effect, topic: str, tag: str) -> list[WideScope]:
+def list_conversation_scopes(effect: Effect, topic: str, tag: str) -> list[FoundScope]:
     """Return the scopes that permits of one conversation must all name to cover an effect; empty if none can.
 
     A permit for the effect's ordinary scope covers each of them too.
     """
     narrow = find_effect_scope(effect, topic)
-    if not effect.wide_scopes:
+    if not effect.conversation_scopes:
         is_repeatable = narrow is not None and effect.kind in _REPEATABLE_KINDS
-        return [WideScope(*narrow)] if narrow is not None and is_repeatable else []
-    return build_wide_scopes(effect.wide_scopes, topic.rpartition(".")[0], tag, narrow.keys if narrow else ())
+        return [narrow] if narrow is not None and is_repeatable else []
+    return build_conversation_scopes(
+        effect.conversation_scopes, topic.rpartition(".")[0], tag, narrow.keys if narrow else ()
+    )
 
 
-def build_wide_scopes(scopes: WideScopes, applies_to: str, tag: str, more_keys: Iterable[str] = ()) -> list[WideScope]:
-    """Return wide scopes with their keys, or nothing if a person could not read one of them.
+def build_conversation_scopes(
+    scopes: ScopeNames, applies_to: str, tag: str, more_keys: Iterable[str] = ()
+) -> list[FoundScope]:
+    """Return conversation scopes with their keys, or nothing if a person could not read one of them.
 
     ``applies_to`` is a server or a job topic. ``more_keys`` are those of other scopes that cover each of these.
     """
@@ -215,7 +213,7 @@ def build_wide_scopes(scopes: WideScopes, applies_to: str, tag: str, more_keys: 
             return []
         covering = _list_folders(f"{subject}/_") if kind in _FOLDER_SCOPE_KINDS.values() else [subject]
         keys = [_to_key("conversation", applies_to, tag, kind, text) for text in covering or [subject]]
-        built.append(WideScope(kind, subject, (*keys, *more_keys)))
+        built.append(FoundScope(kind, subject, (*keys, *more_keys)))
     return built
 
 
@@ -235,14 +233,14 @@ def _list_folders(path: str, count_max: int | None = FOLDERS_MAX) -> list[str]:
     return folders[:count_max]
 
 
-def list_call_scopes(action: Action, topic: str, payload: Any, *, any_arguments: bool) -> list[Scope]:
+def list_call_scopes(action: Action, topic: str, payload: Any) -> list[FoundScope]:
     """Return the scopes of a whole call, from narrow to wide.
 
-    They are the same call, the same targets with other prose, and with ``any_arguments`` every call of the tool. The
-    amount may differ in all of them, because the permit's budget limits it.
+    They are the same call, the same targets with other prose, and every call of the tool. The amount may differ in
+    all of them, because the permit's budget limits it.
     """
     without_amount = _remove_amount(action, payload)
-    scopes = [Scope("same_call", "", (_to_key(topic, "same_call", without_amount),))]
+    scopes = [FoundScope("same_call", "", (_to_key(topic, "same_call", without_amount),))]
 
     target_paths = [steps for steps, entry in action.targets if not entry.is_searched]
     if action.target:
@@ -255,10 +253,9 @@ def list_call_scopes(action: Action, topic: str, payload: Any, *, any_arguments:
         fact_paths = [fact.steps for name, fact in action.facts.items() if name != AMOUNT]
         fact_paths += [fact.steps for fact in action.text_facts.values()]
         key = _to_key(topic, "same_targets", targets, _read_values(payload, fact_paths), _remove_prose(without_amount))
-        scopes.append(Scope("same_targets", subject, (key,)))
+        scopes.append(FoundScope("same_targets", subject, (key,)))
 
-    if any_arguments:
-        scopes.append(Scope("tool", "", (_to_key(topic, "tool"),)))
+    scopes.append(FoundScope("tool", "", (_to_key(topic, "tool"),)))
     return scopes
 
 

@@ -26,7 +26,7 @@ from sluicegate.policies.calls.scopes import find_host_scopes, is_system_path
 from sluicegate.policies.calls.targets import find_addresses, find_links
 from sluicegate.policies.parsing.normal_forms import normalize_path, normalize_text
 from sluicegate.policies.rules.actions import Action
-from sluicegate.schemas.effects import WideScopes
+from sluicegate.schemas.effects import ScopeNames
 
 VALUES_MAX: Final = 500
 """A call with more values is not examined, and so asks every time."""
@@ -61,7 +61,7 @@ _ORDINARY_KINDS: Final = frozenset({"write", "write_outside"})
 _ANY_PLACE: Final = make_place("/…")
 
 
-def list_tool_scopes(action: Action, topic: str, payload: Any, knowledge: Knowledge) -> WideScopes:
+def list_tool_scopes(action: Action, topic: str, payload: Any, knowledge: Knowledge) -> ScopeNames:
     """Return the scopes that must all be approved for a call to run, or none if the call asks every time."""
     tool = topic.rpartition(".")[2]
     # If the policy looks at arguments or parses code in them, the approval of one call says nothing about another.

@@ -249,15 +249,15 @@ class WordReader:
                 scope = find_path_scope(kind, path, only_reads=access in ("read", "glob"))
                 own_use = "delete" if kind == "delete_file" else file_use
                 file = {"file_use": own_use, "file": path, "language": language} if own_use else {}
-                wide_scopes = find_folder_scopes(kind, path, self._place, is_file=is_redirection)
-                self.add(kind, value, shown, scope, wide_scopes=wide_scopes, **file)
+                conversation_scopes = find_folder_scopes(kind, path, self._place, is_file=is_redirection)
+                self.add(kind, value, shown, scope, conversation_scopes=conversation_scopes, **file)
             # `sed -i d *.md` also edits `CLAUDE.md`.
             if access == "write" and value.is_pattern and may_be_instructions(path):
                 self.add("protected", value, shown)
             # `echo ... > x.sh; sh x.sh` runs code that is not the project's.
             if is_new_code:
                 language_of_file = language or command_scopes.guess_language("", path)
-                self.add("new_code", value, wide_scopes=command_scopes.list_code_scopes(language_of_file))
+                self.add("new_code", value, conversation_scopes=command_scopes.list_code_scopes(language_of_file))
             if file_use in ("create", "edit", "move") and access != "write_tree":
                 self._created.add(path)
 
@@ -415,7 +415,7 @@ class WordReader:
         # `mv *.md docs` changes the content of no file, so its wildcard does not count as editing `CLAUDE.md`.
         effects = self._collect(lambda: self.touch(access, source._replace(is_pattern=False), folders))
         # The source disappears, and a yes to writing in its folder does not cover that.
-        self.effects |= dict.fromkeys(replace(effect, wide_scopes=()) for effect in effects)
+        self.effects |= dict.fromkeys(replace(effect, conversation_scopes=()) for effect in effects)
         # After a parent of the run folder is moved, nobody would know where the run folder is.
         self._check_replaced_folder(source, folders)
 
@@ -498,7 +498,7 @@ class WordReader:
         is_plain &= match.name != "git clone"  # a yes to a host's pages is no yes to a stranger's project from there
         for kind, subject in classify_url(value.text, sends=False):
             is_covered = is_plain and kind == "unknown_target"
-            self.add(kind, value, subject, wide_scopes=find_fetch_scopes(subject) if is_covered else ())
+            self.add(kind, value, subject, conversation_scopes=find_fetch_scopes(subject) if is_covered else ())
 
     def _read_sent_url(self, value: Value, context: Context) -> None:
         for kind, subject in classify_url(value.text, sends=True):
@@ -621,7 +621,7 @@ class WordReader:
             kinds = self._knowledge.files.classify("write", path, self._place)
             if "write_outside" in kinds:
                 scopes = () if "protected" in kinds else find_folder_scopes("outside_argument", path, self._place)
-                self.add("outside_argument", value, wide_scopes=scopes)
+                self.add("outside_argument", value, conversation_scopes=scopes)
             for kind in sorted({"secrets", "gate_settings"}.intersection(kinds)):
                 self.add(kind, value)
             if not self._place.contains(path):

@@ -28,7 +28,7 @@ from sluicegate.policies.rules.evaluate import FactValue, find_missing_facts
 from sluicegate.policies.rules.facts import FactTest, compile_fact_tests
 from sluicegate.policies.rules.matching import StaticMatch
 from sluicegate.schemas.ids import derive_id
-from sluicegate.schemas.records import Ask, ConversationOffer, Permit, RiskTier, RuleRef, Threshold, TimeoutAction
+from sluicegate.schemas.records import Ask, Permit, RiskTier, RuleRef, Threshold, TimeoutAction
 
 if TYPE_CHECKING:
     from sluicegate.policies.documents.desk import ContractDocument
@@ -285,13 +285,13 @@ def merge_permits(permits: Iterable[Permit | None]) -> Permit | None:
     )
 
 
-def choose_maximum(chosen: Permit, maximum: Permit | None, offer: ConversationOffer | None) -> Permit | None:
-    """Return the limits that a chosen permit must keep: those of the conversation's offer, or else ``maximum``.
+def choose_maximum(chosen: Permit, maximum: Permit | None, for_conversation: Permit | None) -> Permit | None:
+    """Return the limits that a chosen permit must keep: those offered for the conversation, or else ``maximum``.
 
-    The scopes of that offer count only together, and only within the conversation.
+    The scopes that are offered for the conversation count only together, and only within that conversation.
     """
-    is_taken = offer is not None and chosen.conversation_only and chosen.scopes == offer.permit.scopes
-    return offer.permit if offer is not None and is_taken else maximum
+    is_taken = for_conversation is not None and chosen.conversation_only and chosen.scopes == for_conversation.scopes
+    return for_conversation if is_taken else maximum
 
 
 def check_permit(chosen: Permit, maximum: Permit) -> str | None:

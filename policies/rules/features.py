@@ -36,9 +36,9 @@ _HOUR_BINS: Final = 24
 _AMOUNT_BINS: Final = 52
 _USERS_BINS: Final = 42
 _SIZE_BINS: Final = 36
-_SHAPE_BINS: Final = 32
+SHAPE_BINS: Final = 32
 _TARGET_BINS: Final = 3
-BIN_COUNTS: Final = (_RATE_BINS, _HOUR_BINS, _AMOUNT_BINS, _USERS_BINS, _SIZE_BINS, _SHAPE_BINS, _TARGET_BINS)
+BIN_COUNTS: Final = (_RATE_BINS, _HOUR_BINS, _AMOUNT_BINS, _USERS_BINS, _SIZE_BINS, SHAPE_BINS, _TARGET_BINS)
 _SEEN: Final = 1
 _NEW: Final = 2
 
@@ -145,7 +145,7 @@ def assign_bins(has_seen_target: Callable[[int], bool], observation: Observation
         _to_log_bin(observation.amount_usd, _AMOUNT_LOW, _AMOUNT_BINS),
         _to_log_bin(observation.affected_users, _USERS_LOW, _USERS_BINS),
         _to_log_bin(observation.payload_bytes, _SIZE_LOW, _SIZE_BINS),
-        observation.shape % _SHAPE_BINS,
+        observation.shape % SHAPE_BINS,
         target_bin,
         target_hash,
     )

@@ -76,7 +76,7 @@ from sluicegate.policies.trust.sampling import AuditTerms
 from sluicegate.policies.workflows.library import Workflows
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.probe_events import Score
-from sluicegate.schemas.records import DecisionKind, RuleError, RuleRef
+from sluicegate.schemas.records import DecisionKind, Permit, RuleError, RuleRef
 from sluicegate.schemas.snapshot_parts import Parts, compute_digest
 
 __all__ = ["DEFAULT_POOL", "Action", "CompiledPolicy", "compile_bundle", "compile_published", "content_hash"]
@@ -253,6 +253,34 @@ class CompiledPolicy:
         layers = (layer for layer in self._iter_layers(subject.level) if layer.name == layer_name)
         tags = frozenset(subject.risk_tags)
         return [rule for layer in layers for rule in layer.iter_matching_rules(subject.topic, tags)]
+
+    def may_ask(self, topic: str, tags: tuple[str, ...]) -> bool:
+        """Return whether a rule can require approval for a job with these tags, at some level and for some facts."""
+        if (cached := self._may_ask_cache.get((topic, tags))) is not None:
+            return cached
+        by_level = [self._compute_residues(Subject(topic, tags, ""), level) for level in self._levels or (0,)]
+        residues = [residue for one in by_level for residue in (one.all_rules, one.enforced_rules) if residue]
+        return put_in_cache(self._may_ask_cache, (topic, tags), any(map(_may_ask, residues)), RULE_CACHE_SIZE)
+
+    @cached_property
+    def _may_ask_cache(self) -> dict[tuple[str, tuple[str, ...]], bool]:
+        return {}
+
+    def has_rule_with_permit(self, topic: str) -> bool:
+        """Return whether a rule for this job topic has a `permit` of its own."""
+        return any(match.matches_topic(topic) for match, _ in self._rule_permits)
+
+    @cached_property
+    def _rule_permits(self) -> list[tuple[StaticMatch, Permit]]:
+        rules = (rule for layer in (*self._layers, *(self._levels or {}).values()) for rule in layer.rules)
+        permits = ((rule.match, self.requests.get_rule_settings(rule.rule.ref).permit) for rule in rules)
+        return [(match, permit) for match, permit in permits if permit is not None]
+
+    @property
+    def permit_sec_max(self) -> float:
+        """The longest time that any permit can last, in seconds."""
+        of_rules = (permit.lasts_sec for _, permit in self._rule_permits)
+        return max(self.permits.lasts_sec, self.permits.conversation_sec, *of_rules)
 
     def may_decide_in_chat(self, kind: str, tier: str) -> bool:
         """Return whether a request may be shown and decided in a chat. Only requests about an intent qualify."""
@@ -532,6 +560,13 @@ class CompiledPolicy:
         ref = _make_built_in_rule(DEFAULT_LAYER, DEFAULT_LAYER, decision, "no rule matches")
         constraints = self._default_constraints if decision == "ALLOW_WITH_CONSTRAINTS" else {}
         return ResidualRule(ref, RANKS[decision], (), constraints)
+
+
+def _may_ask(residue: Residue) -> bool:
+    rules = [rule for layer in residue.layers for rule in layer]
+    if all(rule.tests for rule in rules):  # it is possible that no rule matches
+        rules.append(residue.default)
+    return any(rule.ref.decision == "REQUIRE_APPROVAL" for rule in rules)
 
 
 def _compile_conditions(bundle: Bundle) -> list[tuple[CompiledCondition, list[StaticMatch]]]:

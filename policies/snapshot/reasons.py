@@ -26,12 +26,11 @@ import msgspec
 
 from sluicegate.policies.calls.effects import KINDS, ROUTINE_TAGS, TAGS
 from sluicegate.policies.calls.scopes import (
-    Scope,
-    WideScope,
-    build_wide_scopes,
+    FoundScope,
+    build_conversation_scopes,
     find_effect_scope,
     list_call_scopes,
-    list_wide_scopes,
+    list_conversation_scopes,
 )
 from sluicegate.policies.calls.tool_scopes import list_tool_scopes
 from sluicegate.policies.people.requests import AMOUNT, RequestedAction, RuleSettings, compute_tier, merge_permits
@@ -39,10 +38,11 @@ from sluicegate.policies.rules.constraints import Constraints
 from sluicegate.policies.rules.evaluate import Judgement, Subject, find_missing_facts
 from sluicegate.policies.rules.facts import FactTest
 from sluicegate.policies.snapshot.compile import DEFAULT_LAYER, CompiledPolicy
-from sluicegate.policies.snapshot.subject import merge_tags
+from sluicegate.policies.snapshot.subject import Findings, merge_tags
 from sluicegate.schemas.constraints import CONFINED
+from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.ids import WORKFLOW
-from sluicegate.schemas.records import Permit, RuleRef
+from sluicegate.schemas.records import Permit, RuleRef, ScopeDuration
 
 BY_RULE: Final = ""
 """The value of `Reason.tag` for the rules that ask even without a derived tag."""
@@ -254,30 +254,6 @@ def find_conversation_limits(policy: CompiledPolicy, reasons: Reasons, reason: R
     return limits and msgspec.structs.replace(limits, budget_usd=None)
 
 
-def iter_wide_scopes(
-    policy: CompiledPolicy, subject: Subject, reasons: Iterable[Reason], payload: Any
-) -> Iterator[tuple[str, WideScope]]:
-    """Yield the scopes that the permits of a conversation must all name to lift these reasons, each with its tag.
-
-    Nothing is yielded for a reason that has a part which asks every time.
-    """
-    for reason in reasons:
-        if reason.tag == BY_RULE:
-            found = list_tool_scopes(policy.get_action(subject.topic), subject.topic, payload, policy.knowledge)
-            parts = [build_wide_scopes(found, subject.topic, BY_RULE)]
-        else:
-            effects = (effect for effect in subject.effects if KINDS[effect.kind].tag == reason.tag)
-            parts = [list_wide_scopes(effect, subject.topic, reason.tag) for effect in effects]
-        # Two effects can need the same scope, and differ in the ordinary permits that cover them.
-        scopes: dict[str, WideScope] = {}
-        for scope in (scope for part in parts for scope in part):
-            shared = scopes.get(scope.keys[0], scope).keys
-            scopes[scope.keys[0]] = scope._replace(keys=tuple(key for key in scope.keys if key in shared))
-        is_nameable = all(parts) and len(scopes) <= SCOPES_MAX
-        if is_nameable and not any(policy.has_secret(scope.subject) for scope in scopes.values()):
-            yield from ((reason.tag, scope) for scope in scopes.values())
-
-
 def is_met_by(policy: CompiledPolicy, reason: Reason, approved: Sequence[RuleRef]) -> bool:
     """Return whether people who satisfy the ``approved`` rules also satisfy all rules of a reason.
 
@@ -318,28 +294,44 @@ def can_user_confirm(policy: CompiledPolicy, subject: Subject, reasons: Reasons)
 
 
 def iter_scopes(
-    policy: CompiledPolicy, subject: Subject, reasons: Iterable[Reason], payload: Any
-) -> Iterator[tuple[str, Scope]]:
-    """Yield the scopes that a permit must name to lift these reasons, each with the reason's tag.
+    policy: CompiledPolicy, topic: str, findings: Findings, payload: Any, lasts: ScopeDuration
+) -> Iterator[tuple[str, FoundScope]]:
+    """Yield the scopes that permits of one duration can name in a call, each with the tag of the reason that it lifts.
 
-    A *scope* is what a permit covers, such as one address, program or folder. To lift a derived tag, permits must cover
-    all of the tag's scopes. Nothing is yielded for a tag if one of its effects has no scope. To lift `BY_RULE`, any one
-    scope is enough, and the narrowest comes first.
+    A *scope* is what a permit covers, such as one address, program or folder. To lift a reason, permits must cover all
+    of its scopes, so nothing is yielded for a reason with a part that has no scope. The exception is `BY_RULE` for a
+    time: any one of its scopes is enough, and the narrowest comes first.
 
     No scope quotes a secret, because every reviewer can read the list of permits.
     """
-    for reason in reasons:
-        if reason.tag == BY_RULE:
-            any_arguments_permitted = all(
-                policy.requests.get_rule_settings(rule).permits_any_arguments for rule in reason.rules
-            )
-            found = list_call_scopes(
-                policy.get_action(subject.topic), subject.topic, payload, any_arguments=any_arguments_permitted
-            )
-            yield from ((BY_RULE, scope) for scope in found if not policy.has_secret(scope.subject))
-            continue
-        effects = (effect for effect in subject.effects if KINDS[effect.kind].tag == reason.tag)
-        scopes = [*dict.fromkeys(find_effect_scope(effect, subject.topic) for effect in effects)]
-        named = [scope for scope in scopes[:SCOPES_MAX] if scope is not None and not policy.has_secret(scope.subject)]
-        if len(named) == len(scopes):
-            yield from ((reason.tag, scope) for scope in named)
+    action = policy.get_action(topic)
+    tags: list[str] = [tag for tag in findings.tags if tag in policy.permits.tags]
+    effects = {tag: [effect for effect in findings.effects if KINDS[effect.kind].tag == tag] for tag in tags}
+    parts = {tag: [_list_effect_scopes(effect, topic, tag, lasts) for effect in effects[tag]] for tag in tags}
+    if lasts == "conversation":
+        names = list_tool_scopes(action, topic, payload, policy.knowledge)
+        parts[BY_RULE] = [build_conversation_scopes(names, topic, BY_RULE)]
+    elif policy.has_rule_with_permit(topic):
+        alternatives = list_call_scopes(action, topic, payload)
+        parts[BY_RULE] = [[scope for scope in alternatives if not policy.has_secret(scope.subject)]]
+    for tag, tag_parts in parts.items():
+        yield from ((tag, scope) for scope in _join_scopes(policy, tag_parts))
+
+
+def _list_effect_scopes(effect: Effect, topic: str, tag: str, lasts: ScopeDuration) -> list[FoundScope]:
+    if lasts == "conversation":
+        return list_conversation_scopes(effect, topic, tag) if tag in CONVERSATION_TAGS else []
+    scope = find_effect_scope(effect, topic)
+    return [] if scope is None else [scope]
+
+
+def _join_scopes(policy: CompiledPolicy, parts: Sequence[Sequence[FoundScope]]) -> list[FoundScope]:
+    """Return the scopes of all parts of a reason, each once; none unless a permit can name every part."""
+    scopes: dict[str, FoundScope] = {}
+    for scope in (scope for part in parts for scope in part):
+        # Two effects can need the same scope, and differ in the other scopes that cover them.
+        shared = scopes.get(scope.keys[0], scope).keys
+        scopes[scope.keys[0]] = scope._replace(keys=tuple(key for key in scope.keys if key in shared))
+    if not all(parts) or len(scopes) > SCOPES_MAX or any(policy.has_secret(one.subject) for one in scopes.values()):
+        return []
+    return [*scopes.values()]

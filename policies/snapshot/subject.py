@@ -4,8 +4,8 @@ Suppose that `actions.yaml` has this entry:
 
     - { topics: [job.refund], risk_tags: [money], facts: { amount_usd: order.total } }
 
-For the payload `{"order": {"total": 500}}`, `build_subject` then returns a subject with the tag `money` and these
-facts:
+For the payload `{"order": {"total": 500}}`, `inspect_payload` finds the amount, and `assemble_subject` returns a
+subject with the tag `money` and these facts:
 
     amount_usd: 500     declared, so it is read from the payload; None if it is missing or invalid
     confidence: 0.9     reported by the agent
@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
@@ -44,6 +44,15 @@ if TYPE_CHECKING:
     from sluicegate.schemas.events import Intent
 
 NO_SESSION: Final = Session()
+
+
+class Findings(NamedTuple):
+    """What a payload says: its declared facts and conditions, its derived tags, and how it breaks its schema."""
+
+    facts: Mapping[str, FactValue]
+    tags: tuple[str, ...] = ()
+    schema_violation: str | None = None
+    effects: tuple[Effect, ...] = ()
 
 
 def merge_tags(action: Action, risk_tags: list[str] | tuple[str, ...]) -> tuple[str, ...]:
@@ -125,39 +134,55 @@ def compute_window_value(fact: str, facts: Mapping[str, FactValue], total: int) 
     return from_millionths(total)
 
 
-def build_subject(
+def inspect_payload(
     policy: CompiledPolicy,
-    *,
     topic: str,
     agent_id: str,
-    risk_tags: list[str] | tuple[str, ...],
     payload: Any,
-    confidence: float | None,
-    level: int | None = None,
-    declared: Mapping[str, FactValue] | None = None,
-    computed: Mapping[str, FactValue] | None = None,
-    overrides: Mapping[str, FactValue] | None = None,
     session: Session = NO_SESSION,
     has_mark: HasMark = lambda _: False,
-) -> Subject:
-    """Build the subject of an intent.
-
-    ``declared`` are the declared facts and the outcomes of conditions. By default they are read from the payload.
-    ``computed`` are the facts from the log. A fact that ``computed`` lacks has its value for a first intent, and a time
-    window then contains only this intent. ``overrides`` replaces any fact, and declares it if necessary. ``level`` is
-    by default the agent's initial level.
+) -> Findings:
+    """Find everything in a payload that rules can depend on.
 
     The user's request in ``session`` is trusted if the action has any `request_from`. The gate therefore filters the
     session with `accept_session` first. ``has_mark`` knows the files that the conversation has written; by default
     none.
     """
     action = policy.get_action(topic)
+    facts = extract_declared_facts(action, payload) | evaluate_conditions(policy, topic, agent_id, payload, session)
+    tags = {*find_phrase_tags(payload, policy.output_policy)} if action.phrases else set()
+    effects: tuple[Effect, ...] = ()
+    if action.reads_arguments:
+        known = KnownTargets(policy.get_target_list(action), session.request if action.request_from else "")
+        effects = read_arguments(action, payload, policy.knowledge, find_place(action, session), known)
+        effects = apply_marks(effects, has_mark)
+        tags.update(collect_tags(effects))
+    return Findings(facts, tuple(sorted(tags)), action.find_schema_violation(payload), effects)
+
+
+def assemble_subject(
+    policy: CompiledPolicy,
+    findings: Findings,
+    *,
+    topic: str,
+    agent_id: str,
+    risk_tags: list[str] | tuple[str, ...],
+    confidence: float | None,
+    level: int | None = None,
+    computed: Mapping[str, FactValue] | None = None,
+    overrides: Mapping[str, FactValue] | None = None,
+) -> Subject:
+    """Build the subject of an intent from the ``findings`` in its payload.
+
+    ``computed`` are the facts from the log. A fact that ``computed`` lacks has its value for a first intent, and a time
+    window then contains only this intent. ``overrides`` replaces any fact, and declares it if necessary. ``level`` is
+    by default the agent's initial level.
+    """
     agent_class = policy.get_agent_class(agent_id)
     facts: dict[str, FactValue] = {
         **dict.fromkeys(policy.between),  # time-of-day facts are unknown until a time is supplied
         **COMPUTED_FACTS,
-        **(extract_declared_facts(action, payload) if declared is None else declared),
-        **(evaluate_conditions(policy, topic, agent_id, payload, session) if declared is None else {}),
+        **findings.facts,
     }
     if policy.has_confidence(agent_class):
         facts[CONFIDENCE] = confidence
@@ -167,24 +192,43 @@ def build_subject(
         if window.name not in facts and (window.fact == COUNT or window.fact in facts):
             facts[window.name] = compute_first_window_value(window.fact, facts)
     initial_level = policy.get_initial_level(agent_id, policy.get_domain(topic))
-    tags = merge_tags(action, risk_tags)
-    if action.phrases:
-        tags = tuple(sorted({*tags, *find_phrase_tags(payload, policy.output_policy)}))
-    effects: tuple[Effect, ...] = ()
-    if action.reads_arguments:
-        known = KnownTargets(policy.get_target_list(action), session.request if action.request_from else "")
-        effects = read_arguments(action, payload, policy.knowledge, find_place(action, session), known)
-        effects = apply_marks(effects, has_mark)
-        tags = tuple(sorted({*tags, *collect_tags(effects)}))
     return Subject(
         topic=topic,
-        risk_tags=tags,
+        risk_tags=merge_tags(policy.get_action(topic), (*risk_tags, *findings.tags)),
         agent_id=agent_id,
         agent_class=agent_class,
         facts=facts,
         level=level if level is not None else initial_level or 0,
-        fault=action.find_schema_violation(payload),
-        effects=effects,
+        fault=findings.schema_violation,
+        effects=findings.effects,
+    )
+
+
+def build_subject(
+    policy: CompiledPolicy,
+    *,
+    topic: str,
+    agent_id: str,
+    risk_tags: list[str] | tuple[str, ...],
+    payload: Any,
+    confidence: float | None,
+    level: int | None = None,
+    computed: Mapping[str, FactValue] | None = None,
+    overrides: Mapping[str, FactValue] | None = None,
+    session: Session = NO_SESSION,
+) -> Subject:
+    """Call `inspect_payload` and `assemble_subject` in one go, for a call outside the gate that has no history."""
+    findings = inspect_payload(policy, topic, agent_id, payload, session)
+    return assemble_subject(
+        policy,
+        findings,
+        topic=topic,
+        agent_id=agent_id,
+        risk_tags=risk_tags,
+        confidence=confidence,
+        level=level,
+        computed=computed,
+        overrides=overrides,
     )
 
 
@@ -196,16 +240,16 @@ def build_subject_from_file(
     level: int | None = None,
     computed: Mapping[str, FactValue] | None = None,
 ) -> Subject:
-    """Return the subject of an intent from a file; the arguments are those of ``build_subject``."""
-    return build_subject(
+    """Return the subject of an intent from a file; the arguments are those of `assemble_subject`."""
+    session = Session(**intent.session.model_dump() | {"more_folders": tuple(intent.session.more_folders)})
+    return assemble_subject(
         policy,
+        inspect_payload(policy, intent.topic, intent.agent_id, intent.payload, session),
         topic=intent.topic,
         agent_id=intent.agent_id,
         risk_tags=intent.risk_tags,
-        payload=intent.payload,
         confidence=intent.confidence,
         level=level,
         computed=computed,
         overrides=overrides,
-        session=Session(**intent.session.model_dump() | {"more_folders": tuple(intent.session.more_folders)}),
     )

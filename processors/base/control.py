@@ -4,7 +4,7 @@ A step reaches these through `ctx.control`:
 
     ctx.control.policy.get_action(intent.topic)          the active policy, compiled
     ctx.control.state.find_pause(...)                    the result of all control commands so far
-    ctx.control.read_sealed(open_payload, ctx, intent)   call a function that decrypts content
+    ctx.control.read_sealed(open_content, ctx, intent)   call a function that decrypts content
 
 `verify` replays steps with a subclass of `Control`. Where an auditor cannot repeat something, for example because a key
 was erased, the subclass takes the answer from the journal. This is why `read_sealed`, `is_within`, `can_write` and

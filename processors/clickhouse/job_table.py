@@ -119,22 +119,17 @@ _TEXTS: Final = "Array(String)"
 # A field that could contain a tab is stored as JSON.
 PACKED_FIELDS: Final = {
     "shown_decision": {"decision": "toString(decision)"},
-    "shown_basis": {
+    "last_question": {"asks": "toString(asks)"},
+    "last_grant": {"basis": "arrayStringConcat(`basis.kind`, ' ')"},
+    "shown_reason": {
         "reason": "toJSONString(reason)",
         "rules": "toJSONString(`rules.id`)",
         "policy_snapshot": "toJSONString(policy_snapshot)",
     },
     "last_decision": {
         "amount_usd": "ifNull(toString(`facts.value`[indexOf(`facts.name`, 'amount_usd')]), '')",
-        "exemption": """multiIf(
-            break_glass IS NOT NULL, 'emergency', is_confirmed, 'user', notEmpty(permit_ids), 'permit',
-            ifNull(toString(observed_decision), 'ALLOW') != 'ALLOW'
-                AND toString(observed_decision) != toString(decision)
-                AND decision != 'REQUIRE_APPROVAL' AND again_after IS NULL, 'observe', ''
-        )""",
         "was_edited": "toString(submitted_hash IS NOT NULL)",
         "observed_decision": "ifNull(toString(observed_decision), '')",
-        "needs_nobody": "toString(decision IN ('ALLOW', 'ALLOW_WITH_CONSTRAINTS'))",
     },
     "last_content": {
         "pool": "toJSONString(pool)",
@@ -169,6 +164,7 @@ def unpack(field: str) -> str:
 # A job can have several decisions, because it is judged again after an edit, a pause or a change of policy. The one to
 # show is the last that asked people or denied the job, or else simply the last.
 _SHOWN_RANK: Final = "seq + if(decision IN ('DENY', 'REQUIRE_APPROVAL'), bitShiftLeft(toInt64(1), 62), 0)"
+_ASKED_RANK: Final = "if(asks = 'nobody', 0, seq)"
 _APPROVERS: Final = "arrayFilter((who, said) -> said = 'approve', `verdicts.approver_id`, `verdicts.verdict`)"
 _REQUEST_IDS: Final = {
     "decisions": "if(request_id IS NULL, [], [assumeNotNull(request_id)])",
@@ -185,14 +181,15 @@ JOB_COLUMNS: Final = (
     JobColumn("started_ms", "min", _TIME, {"attempt_started": "at_ms"}, "time of the first start"),
     JobColumn("closed_ms", "max", _TIME, {"closed": "at_ms"}, "time of the last end"),
     JobColumn("job_topic", "max", "String", {"decisions": "topic", "intents": "topic"}, "the job topic"),
-    JobColumn("asked_user", "max", "Bool", {"decisions": "asks_user"}, "whether the agent's user had to confirm it"),
+    JobColumn("last_question", "max", "String", {"decisions": _pack("last_question", _ASKED_RANK)}, "one event"),
+    JobColumn("last_grant", "max", "String", {"granted": _pack("last_grant")}, "one event"),
     JobColumn("shown_decision", "max", "String", {"decisions": _pack("shown_decision", _SHOWN_RANK)}, "one event"),
-    JobColumn("shown_basis", "max", "String", {"decisions": _pack("shown_basis", _SHOWN_RANK)}, "one event"),
+    JobColumn("shown_reason", "max", "String", {"decisions": _pack("shown_reason", _SHOWN_RANK)}, "one event"),
     JobColumn("last_content", "max", "String", {"decisions": _pack("last_content")}, "one event"),
     JobColumn("last_decision", "max", "String", {"decisions": _pack("last_decision")}, "one event"),
     JobColumn("last_end", "max", "String", {"closed": _pack("last_end")}, "one event"),
     JobColumn("last_review", "max", "String", _REVIEWS, "one event"),
-    JobColumn("reference_ids", "groupUniqArrayArray", _TEXTS, {"decisions": "`references`"}, "the business ids"),
+    JobColumn("reference_ids", "groupUniqArrayArray", _TEXTS, {"decisions": "reading_references"}, "the business ids"),
     JobColumn("request_ids", "groupUniqArrayArray", _TEXTS, _REQUEST_IDS, "the requests that its decisions made"),
     JobColumn("approved_by", "groupUniqArrayArray", _TEXTS, {"resolutions": _APPROVERS}, "people, rules and models"),
 )

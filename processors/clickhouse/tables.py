@@ -280,6 +280,8 @@ def _build_array_columns(
     columns: list[Column] = []
     for field in items["fields"]:
         kind, nullable = _resolve_type(field["type"], named_types)
+        if isinstance(kind, dict) and kind.get("name") == SEALED:
+            continue  # it has the key of its job, and nothing else of an envelope is stored
         is_list = isinstance(kind, dict) and kind["type"] == "array" and not nullable
         if is_list:
             kind, nullable = _resolve_type(kind["items"], named_types)

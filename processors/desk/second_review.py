@@ -73,7 +73,7 @@ def draw_after_grant(
         editable=[],
         permit=None,
         offered_scopes=[],
-        conversation_offer=None,
+        conversation_permit=None,
         extension_sec=0,
         created_at_ms=ctx.at_ms,
         expires_at_ms=ctx.at_ms + period_ms,

@@ -57,7 +57,6 @@ from sluicegate.schemas.events import (
     Alarmed,
     ApprovalRequest,
     Comparison,
-    ConversationOffer,
     Duty,
     Handling,
     LoginChecked,
@@ -96,7 +95,6 @@ def on_request(ctx: DeskContext, request: ApprovalRequest) -> None:
     if load_entry(ctx, request.request_id) is not None:
         note(ctx, "request", f"{request.request_id} is already known", request)
         return
-    offer = request.conversation_offer
     # The desk never shows a request to anybody, so it does not store the content.
     stripped = msgspec.structs.replace(
         request,
@@ -104,8 +102,6 @@ def on_request(ctx: DeskContext, request: ApprovalRequest) -> None:
         context=None,
         session=None,
         offered_scopes=[],
-        offered_subjects=None,
-        conversation_offer=offer and ConversationOffer(permit=offer.permit, scopes=[]),
         raw=None,
         output=None,
         redaction_details=[],

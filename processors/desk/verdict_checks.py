@@ -174,7 +174,7 @@ def _check_permit(verdict: Verdict, request: ApprovalRequest) -> tuple[str, str]
     """Check that a permit for later jobs stays within the limits of the rules."""
     if verdict.permit is None:
         return None
-    maximum = choose_maximum(verdict.permit, request.permit, request.conversation_offer)
+    maximum = choose_maximum(verdict.permit, request.permit, request.conversation_permit)
     if maximum is None or verdict.verdict != "approve":
         return "beyond_permit", "this request cannot permit later jobs; approve it without a permit"
     if verdict.edited:

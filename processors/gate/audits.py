@@ -2,7 +2,7 @@
 
 Audits find mistakes in jobs that ran without anybody being asked. For a job that is audited with a probability of 5 %:
 
-1. When the job is judged, `set_inclusion` stores that probability. It follows from the policy, tags and facts of that
+1. When the job is judged, `plan_sample` computes that probability. It follows from the policy, tags and facts of that
    moment.
 2. When the job ends, `draw_audit` draws with the secret key of the current epoch. Without a valid key, every job is
    audited. The draw is written to `agent.audits` even if the job is not selected, so that reports know the whole
@@ -32,7 +32,7 @@ from sluicegate.processors.gate.permit_store import end_permits
 from sluicegate.processors.gate.permits import distrust_scopes
 from sluicegate.processors.gate.probe_draws import draw_probe
 from sluicegate.processors.gate.requests import build_job_request
-from sluicegate.processors.gate.state import GateContext, JobEntry, entry_name, load_job
+from sluicegate.processors.gate.state import GateContext, JobEntry, Sample, entry_name, load_job
 from sluicegate.schemas.events import (
     AuditDrawn,
     Finding,
@@ -75,38 +75,35 @@ def _entry_name(request_id: str) -> str:
     return f"audit/{request_id}"
 
 
-def set_inclusion(ctx: GateContext, job: JobEntry, topic: str, computed: ComputedFacts, rules: list[RuleRef]) -> None:
-    """Set the probability that a judged job is audited, and store the facts and rules for its auditor."""
-    terms, epoch = ctx.control.policy.audit, ctx.control.state.epoch
-    if terms is None:
-        job.inclusion, job.facts, job.rules = None, [], []
-        return
-    scale = Decimal(1 if epoch is None else epoch.scale)
-    job.inclusion = terms.inclusion(topic, frozenset(job.tags), computed.subject.facts, scale)
-    job.facts, job.rules = computed.facts, rules
+def plan_sample(ctx: GateContext, job: JobEntry, computed: ComputedFacts, rules: list[RuleRef]) -> Sample | None:
+    """Return the probability that a judged job is audited, and what its auditor sees; None if it is never audited.
 
-
-def raise_inclusion_for_permit(ctx: GateContext, job: JobEntry, computed: ComputedFacts, rules: list[RuleRef]) -> None:
-    """Make sure that a job under a permit is audited at least at the policy's rate for such jobs.
-
-    Unless that rate is 0, the first job that reaches a remembered target is always audited. Otherwise, after one
-    careless approval of an attacker's address, jobs could keep reaching it until a sample happened to include one.
+    A job under a permit is audited at least at the policy's rate for such jobs. Unless that rate is 0, the first job
+    that reaches a remembered target is always audited. Otherwise, after one careless approval of an attacker's address,
+    jobs could keep reaching it until a sample happened to include one.
     """
-    rate, stratum = Decimal(repr(ctx.control.policy.permits.audit_rate)), PERMIT_STRATUM
-    if rate and job.is_first_use:
-        rate, stratum = Decimal(1), FIRST_USE_STRATUM
-    if rate > (0 if job.inclusion is None else job.inclusion.probability):
-        job.inclusion, job.facts, job.rules = Inclusion(stratum, rate, mandatory=False), computed.facts, rules
+    policy, epoch, subject = ctx.control.policy, ctx.control.state.epoch, computed.subject
+    inclusion = None
+    if policy.audit is not None:
+        scale = Decimal(1 if epoch is None else epoch.scale)
+        inclusion = policy.audit.inclusion(subject.topic, frozenset(subject.risk_tags), subject.facts, scale)
+    if job.approval.permit_ids:
+        rate, stratum = Decimal(repr(policy.permits.audit_rate)), PERMIT_STRATUM
+        if rate and job.approval.is_first_use:
+            rate, stratum = Decimal(1), FIRST_USE_STRATUM
+        if rate > (0 if inclusion is None else inclusion.probability):
+            inclusion = Inclusion(stratum, rate, mandatory=False)
+    return None if inclusion is None else Sample(inclusion, computed.facts, rules)
 
 
 def draw_audit(
     ctx: GateContext, intent: Intent, job: JobEntry, outcome: JobOutcome, result: Result | None = None
 ) -> None:
     """Draw whether a finished job is audited, if the policy that judged it has audits."""
-    if job.inclusion is None:
+    if job.sample is None:
         return
-    epoch, probability, is_selected = ctx.control.draw(ctx.key, intent.job_id, job.inclusion.probability)
-    inclusion = msgspec.structs.replace(job.inclusion, probability=probability)
+    epoch, probability, is_selected = ctx.control.draw(ctx.key, intent.job_id, job.sample.inclusion.probability)
+    inclusion = msgspec.structs.replace(job.sample.inclusion, probability=probability)
     if result is not None and result.by is not None and result.is_released:
         record_approver(job, result.by)
     terms = ctx.control.policy.audit
@@ -115,7 +112,7 @@ def draw_audit(
     if is_selected:
         queue = DEFAULT_QUEUE if terms is None else terms.choose_queue(category)
     ctx.state.audits += 1
-    confidence = next((fact.value for fact in job.facts if fact.name == "confidence"), None)
+    confidence = next((fact.value for fact in job.sample.facts if fact.name == "confidence"), None)
     event = AuditDrawn(
         **ctx.build_journal_fields(),
         number=ctx.state.audits,
@@ -131,37 +128,39 @@ def draw_audit(
         epoch=epoch,
         confidence=confidence,
         decision=job.decision,
-        approved_by=job.approved_by,
-        is_unreliable=job.is_unreliable,
+        approved_by=job.approval.approved_by,
+        is_unreliable=job.approval.is_unreliable,
         queue=queue,
         policy_snapshot=ctx.control.policy.snapshot_name,
     )
     if queue is not None:
-        event.request_id = job.audit_id = derive_id("audit", intent.agent_id, intent.job_id, ctx.state.audits)
-        level_changes_then, version = trust.get_level_marker(ctx, job.domain)
+        event.request_id = job.review.audit_id = derive_id("audit", intent.agent_id, intent.job_id, ctx.state.audits)
+        level_changes_then, version = trust.get_level_marker(ctx, job.review.domain)
         sample = PendingAudit(
             job_id=intent.job_id,
             topic=intent.topic,
             inclusion=inclusion,
-            scored=job.scored,
-            domain=job.domain,
+            scored=job.review.scored,
+            domain=job.review.domain,
             level_changes=level_changes_then,
             version=version,
-            permit_ids=[*job.permit_ids, *filter(None, [job.request_id])],
-            permitted_scopes=job.permitted_scopes,
+            permit_ids=[*job.approval.permit_ids, *filter(None, [job.approval.request_id])],
+            permitted_scopes=job.approval.permitted_scopes,
         )
-        ctx.put(_entry_name(job.audit_id), sample)
-        _request_audit(ctx, intent, job, event, result)
+        ctx.put(_entry_name(job.review.audit_id), sample)
+        _request_audit(ctx, intent, job, job.sample, event, result)
     ctx.send(AUDITS, ctx.key, event, f"gate/{ctx.key}/audit/{event.number}")
 
 
 def record_approver(job: JobEntry, key_id: str) -> None:
     """Remember a person who approved a job or its output, because that person may not audit the job."""
     person = key_id.removeprefix("person/")
-    job.approved_by = sorted({*job.approved_by, person})
+    job.approval.approved_by = sorted({*job.approval.approved_by, person})
 
 
-def _request_audit(ctx: GateContext, intent: Intent, job: JobEntry, draw: AuditDrawn, result: Result | None) -> None:
+def _request_audit(
+    ctx: GateContext, intent: Intent, job: JobEntry, sample: Sample, draw: AuditDrawn, result: Result | None
+) -> None:
     """Open an audit request that shows reviewers everything about the job."""
     terms = ctx.control.policy.audit
     due_sec = DUE_SEC if terms is None else terms.due_sec
@@ -171,18 +170,20 @@ def _request_audit(ctx: GateContext, intent: Intent, job: JobEntry, draw: AuditD
     explanation = "required by a rule" if draw.mandatory else f"drawn with probability {draw.probability}"
     omission_note = "" if fits else "; its result is too large to show here: see job.results"
     reason = f"audit in stratum {draw.stratum}: {explanation}{omission_note}"
-    request = build_job_request(ctx, intent, job, "audit", job.rules, reason, job.constraints, job.facts, due_sec)
+    request = build_job_request(
+        ctx, intent, job, "audit", sample.rules, reason, job.judged.constraints, sample.facts, due_sec
+    )
     request.request_id, request.queue = draw.request_id or "", draw.queue or DEFAULT_QUEUE
     request.choices, request.ended = list(CHOICES), draw.outcome
-    request.approved_by = job.approved_by
-    request.excluded = sorted({*request.excluded, *job.approved_by})
+    request.approved_by = job.approval.approved_by
+    request.excluded = sorted({*request.excluded, *job.approval.approved_by})
     # The people who gave the job's permit are excluded only if somebody else can audit it. Unlike an approver, they
     # have not seen this job, so a reviewer who works alone may still be asked.
-    barred = {*request.excluded, *job.permitted_by, request.agent_owner, request.on_behalf_of}
+    barred = {*request.excluded, *job.approval.permitted_by, request.agent_owner, request.on_behalf_of}
     desk = ctx.control.policy.desk
     others = (person for person in desk.list_members(request.queue) if not desk.is_read_only(person))
-    if job.permitted_by and (desk.oidc is not None or not barred.issuperset(others)):
-        request.excluded = sorted({*request.excluded, *job.permitted_by})
+    if job.approval.permitted_by and (desk.oidc is not None or not barred.issuperset(others)):
+        request.excluded = sorted({*request.excluded, *job.approval.permitted_by})
     request.escalates_to = DEFAULT_QUEUE if terms is None else terms.escalation
     if result is not None:
         request.redaction_details, request.output_hash = result.redaction_details, result.output_hash
@@ -232,16 +233,16 @@ def on_finding(ctx: GateContext, event: Resolution) -> None:
         distrust_scopes(ctx, sample.permitted_scopes, "found_wrong", sample.job_id, by)
     ctx.delete(_entry_name(event.request_id))
     job = load_job(ctx, sample.job_id)
-    if job is not None and job.audit_id == event.request_id:
-        job.scored = sample.scored
+    if job is not None and job.review.audit_id == event.request_id:
+        job.review.scored = sample.scored
         ctx.put(entry_name(sample.job_id), job)
 
 
 def record_wrong_job(ctx: GateContext, job_id: str, job: JobEntry) -> None:
     """Count a job that reviewers say should not have run. The caller writes the job's entry."""
-    sample = None if job.audit_id is None else ctx.get(_entry_name(job.audit_id), PendingAudit)
-    if sample is None or job.audit_id is None:
-        trust.record_event(ctx, "found_wrong", job.scored, job.domain, job_id)
+    sample = None if job.review.audit_id is None else ctx.get(_entry_name(job.review.audit_id), PendingAudit)
+    if sample is None or job.review.audit_id is None:
+        trust.record_event(ctx, "found_wrong", job.review.scored, job.review.domain, job_id)
         return
     trust.record_event(ctx, "found_wrong", sample.scored, sample.domain, job_id)
-    ctx.put(_entry_name(job.audit_id), sample)
+    ctx.put(_entry_name(job.review.audit_id), sample)

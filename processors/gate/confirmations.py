@@ -17,18 +17,25 @@ from __future__ import annotations
 from typing import Final
 
 from sluicegate.processors.gate import refusals
+from sluicegate.processors.gate.ask import remember_denial
 from sluicegate.processors.gate.identical_calls import find_denial
-from sluicegate.processors.gate.judge import decode_intent, grant_next_attempt, judge_unless_stopped
 from sluicegate.processors.gate.limits import refuse_if_bad_sender
 from sluicegate.processors.gate.permits import (
-    distrust_scopes,
-    end_after_denial,
     remember_confirmation,
     suspend_during_prompt,
 )
 from sluicegate.processors.gate.requests import choose_queue
-from sluicegate.processors.gate.state import GateContext, JobEntry, close_job, get_submission_ids, load_job, save_job
-from sluicegate.schemas.events import Confirmation, ConfirmationRecorded, Intent
+from sluicegate.processors.gate.stages import resume
+from sluicegate.processors.gate.state import (
+    GateContext,
+    JobEntry,
+    close_job,
+    decode_intent,
+    get_submission_ids,
+    load_job,
+    save_job,
+)
+from sluicegate.schemas.events import Basis, Confirmation, ConfirmationRecorded, Intent
 from sluicegate.schemas.ids import BY_USER
 
 DECLINED_REASON: Final = "the user did not confirm it"
@@ -40,7 +47,9 @@ def on_confirmation(ctx: GateContext, event: Confirmation) -> None:
         return
     job = load_job(ctx, event.job_id)
     # After `prompted` the job may run already, and only the user's yes is still to be recorded.
-    is_late = job is not None and job.confirmation == "prompted" and event.answer == "confirmed" and bool(job.intent)
+    is_late = (
+        job is not None and job.approval.confirmation == "prompted" and event.answer == "confirmed" and bool(job.intent)
+    )
     if job is None or job.job_hash != event.job_hash or not (job.phase == "confirming" or is_late):
         ctx.refuse(
             job_id=event.job_id,
@@ -53,7 +62,7 @@ def on_confirmation(ctx: GateContext, event: Confirmation) -> None:
         )
         return
     intent = decode_intent(ctx, job)
-    job.confirmation = event.answer
+    job.approval.confirmation = event.answer
     ctx.journal(ConfirmationRecorded, **get_submission_ids(intent, job), answer=event.answer)
     is_denied = not is_late and find_denial(ctx, intent, job) is not None  # by a reviewer, while the user was asked
     if event.answer == "confirmed" and not is_denied:
@@ -65,18 +74,17 @@ def on_confirmation(ctx: GateContext, event: Confirmation) -> None:
         return
     ctx.state.open_requests -= 1
     if event.answer == "declined":
-        distrust_scopes(ctx, job.list_offered_targets(), "denied", intent.job_id, None)
-        end_after_denial(ctx, intent, None)
+        remember_denial(ctx, intent, job)
         close_job(ctx, intent, job, "denied", DECLINED_REASON, BY_USER)
     elif event.answer == "nobody" or is_denied:
         job.phase = "held"
-        judge_unless_stopped(ctx, intent, job)
+        resume(ctx, intent, job)
     else:  # `confirmed` or `prompted`
         if event.answer == "prompted":
             suspend_during_prompt(ctx, intent)
-        job.satisfy(job.rules_to_confirm)
-        job.permitted = job.is_confirmed = True
-        grant_next_attempt(ctx, intent, job)
+        job.approval.satisfy(job.approval.rules_to_confirm, Basis(kind="user"))
+        job.approval.is_complete = job.approval.is_confirmed = True
+        resume(ctx, intent, job)
 
 
 def end_unconfirmed(ctx: GateContext, intent: Intent, job: JobEntry, *, is_withdrawn: bool) -> None:

@@ -13,25 +13,27 @@ is in `processors/desk/cross_agent.py`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
+
+from msgspec.structs import replace
 
 from sluicegate.policies.parsing.hours import format_utc_time
 from sluicegate.policies.rules.evaluate import FactValue
 from sluicegate.policies.rules.facts import DONE_BEFORE
 from sluicegate.policies.rules.windows import COUNT
-from sluicegate.policies.snapshot.subject import compute_window_share, compute_window_value, extract_declared_facts
+from sluicegate.policies.snapshot.subject import compute_window_share, compute_window_value
 from sluicegate.processors.base.context import DEFAULT_DESK
+from sluicegate.processors.gate.facts import get_history, get_read_facts, to_recorded_facts
 from sluicegate.processors.gate.state import (
     CrossAgentAnswer,
-    FactFields,
     GateContext,
     JobEntry,
+    PendingJudgement,
     end_action,
     mark_in_flight,
     save_job,
 )
-from sluicegate.schemas.events import Compared, Comparison, ComparisonAnswered, Intent, SameAction, Share
+from sluicegate.schemas.events import Compared, Comparison, ComparisonAnswered, Fact, Intent, Reading, SameAction, Share
 from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.contract.topics import REQUESTS
 
@@ -42,38 +44,34 @@ if TYPE_CHECKING:
 _STATUS_TEXTS: Final = {"running": "submitted", "done": "done", "unknown": "perhaps done: its worker was lost,"}
 
 
-def request_comparison(ctx: GateContext, intent: Intent, job: JobEntry, payload: Any, again_after: str | None) -> bool:
-    """Ask the desk about other jobs, if a rule needs that and there is no answer yet. True if the job now waits."""
-    if job.cross_agent_answer is not None or not ctx.control.policy.get_cross_agent_facts(intent.topic):
-        return False
-    action, shares = ctx.control.read_sealed(build_comparison, ctx, intent, job, payload)
+def request_comparison(ctx: GateContext, intent: Intent, job: JobEntry, reading: Reading) -> None:
+    """Ask the desk about other jobs. The job waits for the answer, and keeps its reading meanwhile."""
     fields: dict[str, Any] = {
         "job_id": intent.job_id,
         "agent_id": intent.agent_id,
-        "action": action,
-        "shares": shares,
+        "shares": list_shares(ctx, intent, job, reading),
     }
-    if action != job.action:
+    if reading.action_hash != job.judged.action_hash:
         end_action(ctx, intent, job, "withdrawn")  # a person has edited the job, so it does something else now
-    job.compared_seq = ctx.journal(Compared, **fields, submission_seq=job.submission_seq, title=job.title).seq
-    job.action, job.again_after = action or "", again_after
+    seq = ctx.journal(Compared, **fields, submission_seq=job.submission_seq, reading=reading).seq
+    kept = replace(reading, edited=None)  # the job's entry has the edited payload already
+    job.pending = PendingJudgement(reading=kept, policy_digest=ctx.control.policy.snapshot_digest, seq=seq)
+    job.judged.action_hash = reading.action_hash or ""
     job.phase, job.hold_until_ms = "held", 0
     mark_in_flight(ctx, job)
-    question = Comparison(desk=DEFAULT_DESK, compared_seq=job.compared_seq, **fields)
-    ctx.send(REQUESTS, DEFAULT_DESK, question, derive_id("comparison", intent.agent_id, job.compared_seq))
+    # The next job may be read before this one is judged, and must know that this one writes a script.
+    get_history(ctx).remember_files(intent, job.counted, reading.file_marks)
+    question = Comparison(desk=DEFAULT_DESK, compared_seq=seq, action=reading.action_hash, **fields)
+    ctx.send(REQUESTS, DEFAULT_DESK, question, derive_id("comparison", intent.agent_id, seq))
     save_job(ctx, intent, job)
-    return True
 
 
-def build_comparison(ctx: GateContext, intent: Intent, job: FactFields, payload: Any) -> tuple[str | None, list[Share]]:
-    """Return what the desk needs to compare a job: a keyed hash of its action, and its share of each shared sum."""
+def list_shares(ctx: GateContext, intent: Intent, job: JobEntry, reading: Reading) -> list[Share]:
+    """Return what a job adds to each sum that agents share."""
     policy = ctx.control.policy
     needed = policy.get_cross_agent_facts(intent.topic)
     action = policy.get_action(intent.topic)
-    declared = extract_declared_facts(action, payload)
-    action_hash: str | None = None
-    if DONE_BEFORE in needed:
-        action_hash = ctx.control.keyed_hash(action.hash_retry_identity(intent.topic, payload))
+    declared = get_read_facts(policy, intent.topic, reading)
     shares = []
     for window in get_shared_windows(policy):
         amount = compute_window_share(window.fact, declared)
@@ -82,28 +80,26 @@ def build_comparison(ctx: GateContext, intent: Intent, job: FactFields, payload:
             if window.over == "owner":
                 owner_prefix = f"{ctx.control.get_agent_owner(intent.agent_id) or intent.agent_id}/"
             group = f"{owner_prefix}{action.window_groups.get(window.fact, '')}"
-            counted_slice = job.window_slices.get(window.name, -1)
+            counted_slice = job.counted.window_slices.get(window.name, -1)
             shares.append(Share(window=window.name, group=group, amount=amount, slice=counted_slice))
-    return action_hash, shares
+    return shares
 
 
-def store_answer(job: JobEntry, event: ComparisonAnswered) -> None:
-    """Store the desk's answer for the next judgement."""
-    job.compared_seq = 0
-    job.cross_agent_answer = CrossAgentAnswer(event.same, {total.window: total.amount for total in event.totals})
-    job.window_slices.update({total.window: total.slice for total in event.totals})
+def store_answer(job: JobEntry, event: ComparisonAnswered) -> bool:
+    """Store the desk's answer for the job's judgement. Return False if the job does not wait for this answer."""
+    if job.pending is None or job.pending.seq != event.compared_seq:
+        return False
+    totals = {total.window: total.amount for total in event.totals}
+    job.pending.cross_agent_answer = CrossAgentAnswer(event.same, totals)
+    job.counted.window_slices.update({total.window: total.slice for total in event.totals})
+    return True
 
 
-def collect_cross_agent_facts(
-    policy: CompiledPolicy, topic: str, job: FactFields, declared: Mapping[str, FactValue]
-) -> tuple[dict[str, FactValue], dict[str, str]]:
-    """Return a topic's facts from the desk's answer, and a description of the duplicate as its fact's source.
-
-    Both mappings are empty without an answer. If this job's own amount is unknown, the sum is unknown too.
-    """
-    answer = job.cross_agent_answer
-    if answer is None:
-        return {}, {}
+def list_cross_agent_facts(
+    policy: CompiledPolicy, topic: str, reading: Reading, answer: CrossAgentAnswer
+) -> list[Fact]:
+    """Return a job's facts from the desk's answer. If the job's own amount is unknown, a sum is unknown too."""
+    declared = get_read_facts(policy, topic, reading)
     needed = policy.get_cross_agent_facts(topic)
     action = policy.get_action(topic)
     facts: dict[str, FactValue] = {}
@@ -114,9 +110,10 @@ def collect_cross_agent_facts(
             continue
         total = answer.totals.get(window.name)
         facts[window.name] = None if total is None else compute_window_value(window.fact, declared, total)
-    if answer.same is None:
-        return facts, {}
-    return facts, {DONE_BEFORE: _describe_duplicate(answer.same)}
+    sources = dict.fromkeys(facts, "computed")
+    if answer.same is not None:
+        sources[DONE_BEFORE] = _describe_duplicate(answer.same)
+    return to_recorded_facts(facts, action, sources)
 
 
 def get_shared_windows(policy: CompiledPolicy) -> list[Window]:

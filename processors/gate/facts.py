@@ -14,49 +14,36 @@ finished job. Both store only what a rule of the active policy uses:
 - Each topic has a `Profile` entry with the agent's normal behaviour. It is written when a result arrives.
 - Each action has a `RetryCounter` entry.
 - Each conversation that writes files has a `FileMarks` entry.
-
-Entries are kept in an `EntryStore`. This is the gate's state, or that of a replay under another policy
-(`policy impact`).
 """
 
 from __future__ import annotations
 
-import hashlib
 import json
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cache
-from typing import Any, Final, Protocol, TypeVar
+from typing import Final
 
 import msgspec
 
-from sluicegate.policies.calls.conversation_files import CREATED, WRITTEN, list_marks
-from sluicegate.policies.output.marks import CONTEXTS_MAX, has_mark
+from sluicegate.policies.calls.conversation_files import CREATED, WRITTEN, HasMark, list_marks
+from sluicegate.policies.output.marks import CONTEXTS_MAX
 from sluicegate.policies.parsing.hours import Hours
 from sluicegate.policies.rules.actions import Action
 from sluicegate.policies.rules.anomaly import Sketch, compute_anomaly_score, compute_bins
 from sluicegate.policies.rules.conditions import is_condition_name
 from sluicegate.policies.rules.evaluate import FactValue, Subject
-from sluicegate.policies.rules.features import Observation, hash_shape, hash_target
+from sluicegate.policies.rules.features import Observation
 from sluicegate.policies.rules.windows import COUNT, Slices, Window, add_to_window, get_oldest_slice, sum_window
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.subject import (
-    NO_SESSION,
-    accept_session,
-    build_subject,
+    Findings,
+    assemble_subject,
     compute_window_share,
     compute_window_value,
-    evaluate_conditions,
-    extract_declared_facts,
 )
-from sluicegate.processors.gate.cross_agent import collect_cross_agent_facts
-from sluicegate.processors.gate.state import FactFields, GateContext, GateState, Profile, RetryCounter
-from sluicegate.schemas.codec import from_json
-from sluicegate.schemas.errors import KeyErased, SealingError
-from sluicegate.schemas.events import Fact, Intent
-from sluicegate.schemas.ids import WORKFLOW
-from sluicegate.schemas.paths import MISSING, read_path
-from sluicegate.schemas.sealing import Keyring
-from sluicegate.schemas.session import Session
+from sluicegate.processors.gate.state import Counted, GateContext, GateState, Profile, RetryCounter
+from sluicegate.schemas.effects import Effect
+from sluicegate.schemas.events import Fact, Intent, Reading
 from sluicegate.schemas.tool_definitions import definition_hash
 
 WINDOWS_MAX: Final = 64
@@ -80,18 +67,7 @@ _TOO_MANY: Final = 0
 """Stands for the marks that exceed one of these limits."""
 TRIES_QUEUE: Final = "tries"
 TOPICS_QUEUE: Final = "topics"
-S = TypeVar("S", bound=msgspec.Struct)
 FactValues = Mapping[str, FactValue]
-
-
-class EntryStore(Protocol):
-    """Keeps entries between an agent's inputs."""
-
-    def get(self, name: str, cls: type[S]) -> S | None:
-        """Return the entry of this name, even an expired one, or None."""
-
-    def put_expiring(self, name: str, entry: msgspec.Struct, *, queue: str, new: bool) -> None:
-        """Write an entry that is deleted after its ``forget_at_ms``."""
 
 
 class RedactionMarks(msgspec.Struct):
@@ -114,15 +90,11 @@ class AgentHistory(msgspec.Struct, frozen=True):
     policy: CompiledPolicy
     state: GateState
     at_ms: int
-    store: EntryStore
-    level: int | None = None
-    """The agent's autonomy level. None stands for its initial level."""
-    session: Session = NO_SESSION
-    """The part of the current intent's session that the gate has accepted."""
-    is_within: Callable[[str, Hours, int], bool | None] = lambda _name, hours, at_ms: hours.contains(at_ms)
+    store: GateContext
+    is_within: Callable[[str, Hours, int], bool | None]
     """Computes the facts of the policy's `between`; see `Control.is_within`."""
-    hash_text: Callable[[str], str] = lambda text: hashlib.sha256(text.encode()).hexdigest()
-    """Hashes a text as hex digits. The gate uses a keyed hash, because its decisions record the result."""
+    hash_text: Callable[[str], str]
+    """Hashes a text as hex digits. The hash has a key, because the journal records the result."""
 
     def get_profile(self, topic: str) -> Profile | None:
         """Return the agent's baseline for a topic; None before its first result and after 90 days without one.
@@ -145,24 +117,24 @@ class AgentHistory(msgspec.Struct, frozen=True):
         text = json.dumps([intent.agent_id, _files_entry_name(intent), mark])
         return (int(self.hash_text(text)[:12], 16) + 1) * (-1 if mark.startswith(CREATED) else 1)
 
-    def hash_file_marks(self, intent: Intent, subject: Subject) -> list[int]:
+    def hash_file_marks(self, intent: Intent, effects: Iterable[Effect]) -> list[int]:
         """Return the hashes of the marks that a job leaves for later jobs of its conversation.
 
         The hash of a mark that counts only after the job has succeeded is negative.
         """
-        marks = list_marks(subject.effects)
+        marks = list_marks(effects)
         return [self._hash_mark(intent, mark) for mark in marks[:CALL_MARKS_MAX]] + [_TOO_MANY] * (
             len(marks) > CALL_MARKS_MAX
         )
 
-    def remember_files(self, intent: Intent, job: FactFields, hashes: Collection[int]) -> None:
+    def remember_files(self, intent: Intent, counted: Counted, hashes: Collection[int]) -> None:
         """Add hashes from `hash_file_marks` to the history of a job's conversation, or keep them for the job's end.
 
         A write that is denied or fails must not make somebody else's file count as the conversation's own.
         """
         if hashes and intent.correlation_id:
             name, created = _files_entry_name(intent), [one for one in hashes if one < 0]
-            job.created_files = (name, created) if created else None
+            counted.created_files = (name, created) if created else None
             self.add_file_marks(name, [one for one in hashes if one >= 0])
 
     def add_file_marks(self, name: str, hashes: Collection[int]) -> None:
@@ -173,72 +145,36 @@ class AgentHistory(msgspec.Struct, frozen=True):
         entry = FileMarks(merged, self.at_ms + FILES_RETENTION_MS)
         self.store.put_expiring(name, entry, queue="files", new=self.store.get(name, FileMarks) is None)
 
-    def has_file_mark(self, intent: Intent, hashes: Collection[int], mark: str) -> bool:
-        """Return whether a mark is among a conversation's. With too many marks, every file counts as written."""
-        if _TOO_MANY in hashes and mark.startswith(WRITTEN):
-            return True
-        return bool(hashes) and self._hash_mark(intent, mark) in hashes
+    def build_mark_test(self, intent: Intent) -> HasMark:
+        """Return the test for the marks of a job's conversation. With too many marks, every file counts as written."""
+        load_hashes = cache(lambda: frozenset(self._get_file_marks(_files_entry_name(intent))))  # most calls need none
 
-    # Only the methods below read the payload. `verify` overrides them when the payload was erased.
+        def has_file_mark(mark: str) -> bool:
+            hashes = load_hashes()
+            if _TOO_MANY in hashes and mark.startswith(WRITTEN):
+                return True
+            return bool(hashes) and self._hash_mark(intent, mark) in hashes
 
-    def extract_declared_facts(self, action: Action, payload: Any) -> dict[str, FactValue]:
-        """Return the facts that the topic declares."""
-        return extract_declared_facts(action, payload)
+        return has_file_mark
 
-    def evaluate_conditions(self, intent: Intent, payload: Any) -> dict[str, FactValue]:
-        """Return whether each condition on text holds."""
-        return evaluate_conditions(self.policy, intent.topic, intent.agent_id, payload, self.session)
-
-    def hash_shape_and_target(self, action: Action, payload: Any) -> tuple[int, int | None]:
-        """Return hashes of the payload's shape and of its target (None if there is none)."""
-        target = MISSING if action.target is None else read_path(payload, action.target)
-        return hash_shape(payload), None if target is MISSING else hash_target(target)
-
-    def count_retry(self, intent: Intent, job: FactFields, payload: Any, action: Action) -> int:
+    def count_retry(self, counted: Counted, retry_key: str) -> int:
         """Count this try, and return how many tries of the same action came before it.
 
         The count starts again after a success, and after an hour without a try. Each action has its own entry, because
         an agent could flood a table of limited size to evict its earlier tries.
         """
-        if not job.retry_key:
-            job.retry_key = action.hash_retry_identity(intent.topic, payload)
-        name = _tries_entry_name(job.retry_key)
+        if not counted.retry_key:
+            counted.retry_key = retry_key
+        name = _tries_entry_name(counted.retry_key)
         tries = self.store.get(name, RetryCounter)
         count = tries.count if tries is not None and tries.forget_at_ms > self.at_ms else 0
-        if job.earlier_tries >= 0:  # the job is being judged again, and was counted the first time
-            return max(job.earlier_tries, count - 1)
-        job.earlier_tries = count
+        if counted.earlier_tries >= 0:  # the job is being judged again, and was counted the first time
+            return max(counted.earlier_tries, count - 1)
+        counted.earlier_tries = count
         self.store.put_expiring(
             name, RetryCounter(count + 1, self.at_ms + RETRY_WINDOW_MS), queue=TRIES_QUEUE, new=tries is None
         )
         return count
-
-    def build_subject(
-        self, intent: Intent, payload: Any, declared: FactValues, computed: dict[str, FactValue]
-    ) -> Subject:
-        """Build the subject that the policy judges: topic, tags, facts and level."""
-        load_marks = cache(lambda: frozenset(self._get_file_marks(_files_entry_name(intent))))  # most calls need none
-        subject = build_subject(
-            self.policy,
-            topic=intent.topic,
-            agent_id=intent.agent_id,
-            risk_tags=intent.risk_tags,
-            payload=payload,
-            confidence=intent.confidence,
-            level=self.level,
-            declared=declared,
-            computed=computed,
-            session=self.session,
-            has_mark=lambda mark: self.has_file_mark(intent, load_marks(), mark),
-        )
-        action = self.policy.get_action(intent.topic)
-        # Workflows are exempt: they pass on what their author chose, and have no model that could avoid a mark.
-        may_write = not action.only_reads and not intent.agent_id.startswith(WORKFLOW)
-        has_redaction_mark = may_write and has_mark(payload, self.get_mark_contexts)
-        definition = action.tool_definition
-        has_tool_changed = definition is not None and intent.tool_hash not in (None, definition_hash(definition))
-        changed_tool = intent.tool_hash if has_tool_changed else None
-        return msgspec.structs.replace(subject, has_redaction_mark=has_redaction_mark, changed_tool=changed_tool)
 
 
 class ComputedFacts(msgspec.Struct, frozen=True):
@@ -251,54 +187,85 @@ class ComputedFacts(msgspec.Struct, frozen=True):
     """The agent's level, if the policy has levels."""
 
 
-def collect_facts(history: AgentHistory, intent: Intent, job: FactFields, payload: Any) -> ComputedFacts:
-    """Compute the facts of an intent and add it to the agent's history. A job that is judged again counts once."""
+def get_read_facts(policy: CompiledPolicy, topic: str, reading: Reading) -> dict[str, FactValue]:
+    """Return the declared facts and the conditions of a job topic, with their values in a reading."""
+    values = {fact.name: fact.typed_value for fact in reading.facts}
+    facts: dict[str, FactValue] = {name: values.get(name) for name in policy.get_action(topic).facts}
+    for condition in policy.get_conditions(topic):
+        value = values.get(condition.name, False)  # a reading leaves out the conditions that are false
+        facts[condition.name] = None if value is None else value == 1
+    return facts
+
+
+def collect_facts(
+    history: AgentHistory,
+    intent: Intent,
+    counted: Counted,
+    reading: Reading,
+    level: int | None,
+    supplied: Sequence[Fact],
+) -> ComputedFacts:
+    """Compute the facts of an intent and add it to the agent's history. A job that is judged again counts once.
+
+    ``level`` is the agent's autonomy level, or None for its initial one. ``supplied`` are the facts that came from
+    outside the gate, such as the desk's sums over all agents.
+    """
     policy = history.policy
     action = policy.get_action(intent.topic)
-    declared = history.extract_declared_facts(action, payload)
+    declared = get_read_facts(policy, intent.topic, reading)
     computed: dict[str, FactValue] = {}
-    sources: dict[str, str] = {}
+    sources = {fact.name: fact.source for fact in supplied}
     used_facts = policy.used_facts
     if "first_time_action" in used_facts or "anomaly_score" in used_facts:
         profile = history.get_profile(intent.topic)
         computed["first_time_action"] = profile is None
         if "anomaly_score" in used_facts:
             computed["anomaly_score"], sources["anomaly_score"] = _score_anomaly(
-                history, intent, job, payload, declared, profile
+                history, intent, counted, reading, declared, profile
             )
     if "retry_count" in used_facts:
-        computed["retry_count"] = history.count_retry(intent, job, payload, action)
+        computed["retry_count"] = history.count_retry(counted, reading.retry_key) if reading.retry_key else None
     if policy.windows:
-        computed.update(_update_windows(history, job, action, declared))
-    cross_agent_facts, cross_agent_sources = collect_cross_agent_facts(policy, intent.topic, job, declared)
-    computed.update(cross_agent_facts)
-    sources.update(cross_agent_sources)
+        computed.update(_update_windows(history, counted, action, declared))
+    computed.update({fact.name: fact.typed_value for fact in supplied})
     for name, hours in policy.between.items():
         if name in used_facts:
             computed[name] = history.is_within(name, hours, history.at_ms)
-    subject = history.build_subject(intent, payload, declared | history.evaluate_conditions(intent, payload), computed)
-    return ComputedFacts(
-        subject, _to_recorded_facts(subject.facts, action, computed, sources), job.features, history.level
+    subject = assemble_subject(
+        policy,
+        Findings(declared, tuple(reading.tags), reading.schema_violation),
+        topic=intent.topic,
+        agent_id=intent.agent_id,
+        risk_tags=intent.risk_tags,
+        confidence=intent.confidence,
+        level=level,
+        computed=computed,
     )
+    definition = action.tool_definition
+    has_tool_changed = definition is not None and intent.tool_hash not in (None, definition_hash(definition))
+    changed_tool = intent.tool_hash if has_tool_changed else None
+    subject = msgspec.structs.replace(subject, has_redaction_mark=reading.has_redaction_mark, changed_tool=changed_tool)
+    recorded = to_recorded_facts(subject.facts, action, dict.fromkeys(computed, "computed") | sources)
+    return ComputedFacts(subject, recorded, counted.features, level)
 
 
-def update_baseline(history: AgentHistory, topic: str, job: FactFields, *, clean: bool, succeeded: bool) -> None:
+def update_baseline(history: AgentHistory, topic: str, counted: Counted, *, clean: bool, succeeded: bool) -> None:
     """Update the history with a finished job: its topic is no longer new, and a clean output counts as normal."""
-    if succeeded and job.created_files is not None:
-        history.add_file_marks(*job.created_files)
-    if succeeded and clean and job.retry_key:
-        tries = history.store.get(_tries_entry_name(job.retry_key), RetryCounter)
+    if succeeded and counted.created_files is not None:
+        history.add_file_marks(*counted.created_files)
+    if succeeded and clean and counted.retry_key:
+        tries = history.store.get(_tries_entry_name(counted.retry_key), RetryCounter)
         if tries is not None:
             tries.count = 0
-            history.store.put_expiring(_tries_entry_name(job.retry_key), tries, queue=TRIES_QUEUE, new=False)
+            history.store.put_expiring(_tries_entry_name(counted.retry_key), tries, queue=TRIES_QUEUE, new=False)
     used_facts = history.policy.used_facts
     if not ("first_time_action" in used_facts or "anomaly_score" in used_facts):
         return
     stored = history.store.get(_profile_entry_name(topic), Profile)
     profile = history.get_profile(topic) or Profile()
-    if job.features and clean:
+    if counted.features and clean:
         sketch = Sketch(profile.sketch) if profile.sketch else Sketch()
-        sketch.add_event(job.features)
+        sketch.add_event(counted.features)
         profile.sketch = sketch.to_bytes()
     profile.forget_at_ms = history.at_ms + PROFILE_RETENTION_MS
     history.store.put_expiring(_profile_entry_name(topic), profile, queue=TOPICS_QUEUE, new=stored is None)
@@ -316,45 +283,10 @@ def remember_marks(history: AgentHistory, contexts: Iterable[int]) -> None:
         history.store.put_expiring(MARKS_ENTRY, RedactionMarks(dict(latest), until_ms), queue=MARKS_ENTRY, new=is_new)
 
 
-def open_payload(ctx: GateContext, intent: Intent) -> Any:
-    """Decrypt and parse the payload of an intent that was validated on arrival. Raises KeyErased."""
-    return json.loads(ctx.control.keys.open(intent.payload)[0])
-
-
-def read_references(ctx: GateContext, intent: Intent) -> list[str]:
-    """Return the references that the action declares, from the payload. Raises KeyErased."""
-    action = ctx.control.policy.get_action(intent.topic)
-    return action.read_references(open_payload(ctx, intent)) if action.references else []
-
-
-def open_session(policy: CompiledPolicy, keys: Keyring, intent: Intent, at_ms: int) -> Session:
-    """Return the accepted part of an intent's session, or `NO_SESSION` if the session is unreadable or not needed.
-
-    Raises KeyErased.
-    """
-    action = policy.get_action(intent.topic)
-    if intent.session is None or not (action.reads_arguments or action.text_facts):
-        return NO_SESSION
-    try:
-        claimed = from_json(keys.open(intent.session)[0], Session)
-    except KeyErased:
-        raise
-    except (SealingError, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        return NO_SESSION
-    return accept_session(policy, intent, claimed, at_ms)
-
-
-def get_history(ctx: GateContext, level: int | None = None, session: Session = NO_SESSION) -> AgentHistory:
+def get_history(ctx: GateContext) -> AgentHistory:
     """Return the history of the current agent."""
     control = ctx.control
-    return AgentHistory(
-        control.policy, ctx.state, ctx.at_ms, ctx, level, session, control.is_within, control.keyed_hash
-    )
-
-
-def hash_file_marks(ctx: GateContext, intent: Intent, subject: Subject) -> list[int]:
-    """Return the keyed hashes of the marks for the files that a job writes."""
-    return get_history(ctx).hash_file_marks(intent, subject)
+    return AgentHistory(control.policy, ctx.state, ctx.state.at_ms, ctx, control.is_within, control.keyed_hash)
 
 
 def _files_entry_name(intent: Intent) -> str:
@@ -372,28 +304,26 @@ def _tries_entry_name(key: str) -> str:
 def _score_anomaly(
     history: AgentHistory,
     intent: Intent,
-    job: FactFields,
-    payload: Any,
+    counted: Counted,
+    reading: Reading,
     facts: Mapping[str, FactValue],
     profile: Profile | None,
 ) -> tuple[float, str]:
     """Return how unusual an intent is, and the source of that score. A job's features are computed only once."""
     policy = history.policy
     agent_sketch = Sketch(profile.sketch) if profile is not None and profile.sketch else None
-    if not job.features:
-        action = policy.get_action(intent.topic)
-        shape, target = history.hash_shape_and_target(action, payload)
+    if not counted.features:
         observation = Observation(
             at_ms=history.at_ms,
             recent_count=_count_recent(history.state, history.at_ms),
             amount_usd=_to_float(facts.get("amount_usd")),
             affected_users=_to_float(facts.get("affected_users")),
             payload_bytes=len(intent.payload.content),
-            shape=shape,
-            target=target,
+            shape=reading.shape_bin or 0,
+            target=reading.target_bin,
         )
-        job.features = list(compute_bins(agent_sketch, observation))
-    anomaly = compute_anomaly_score(agent_sketch, policy.get_baseline(intent.topic), job.features)
+        counted.features = list(compute_bins(agent_sketch, observation))
+    anomaly = compute_anomaly_score(agent_sketch, policy.get_baseline(intent.topic), counted.features)
     return anomaly.value, anomaly.source
 
 
@@ -413,7 +343,7 @@ def _count_recent(state: GateState, at_ms: int) -> int:
 
 
 def _update_windows(
-    history: AgentHistory, job: FactFields, action: Action, facts: Mapping[str, FactValue]
+    history: AgentHistory, counted: Counted, action: Action, facts: Mapping[str, FactValue]
 ) -> dict[str, FactValue]:
     """Add this intent to the agent's time windows and return their sums. An unknown amount gives an unknown sum.
 
@@ -435,10 +365,10 @@ def _update_windows(
         if name not in stored and len(stored) >= WINDOWS_MAX:
             name = f"*/{window.name}"
         slices = stored.get(name, {})
-        is_counted = job.window_slices.get(window.name, -1) >= get_oldest_slice(window, at_ms)
+        is_counted = counted.window_slices.get(window.name, -1) >= get_oldest_slice(window, at_ms)
         if not is_counted:
             slices = stored[name] = add_to_window(slices, window, at_ms, share)
-            job.window_slices[window.name] = at_ms // window.slice_ms
+            counted.window_slices[window.name] = at_ms // window.slice_ms
         sums[window.name] = compute_window_value(window.fact, facts, sum_window(slices, window, at_ms))
     return sums
 
@@ -456,14 +386,12 @@ def _to_float(value: FactValue) -> float | None:
     return None if value is None or isinstance(value, bool) else float(value)
 
 
-def _to_recorded_facts(
-    facts: Mapping[str, FactValue], action: Action, computed: Mapping[str, FactValue], sources: Mapping[str, str]
-) -> list[Fact]:
-    """Return the facts as the decision records them. Computed ones are recorded only if a rule uses them."""
+def to_recorded_facts(facts: FactValues, action: Action, sources: Mapping[str, str] | None = None) -> list[Fact]:
+    """Return facts as the journal records them. ``sources`` names the computed facts that a rule uses."""
     recorded = []
     for name, value in facts.items():
-        if name in computed:
-            source = sources.get(name, "computed")
+        if sources and name in sources:
+            source = sources[name]
         elif name in action.facts:
             source = "payload"
         elif name == "confidence":

@@ -65,7 +65,9 @@ def _denial_name(intent: Intent) -> str:
 def find_denial(ctx: GateContext, intent: Intent, job: JobEntry) -> IdenticalCall | None:
     """Return the denial that stands against a job, or None. None stands against a job that a person has approved."""
     denial = (
-        ctx.get(_denial_name(intent), StandingDenial) if intent.call_hash is not None and not job.labelled else None
+        ctx.get(_denial_name(intent), StandingDenial)
+        if intent.call_hash is not None and not job.approval.is_by_person
+        else None
     )
     return None if denial is None or denial.forget_at_ms <= ctx.at_ms else denial.call
 
@@ -114,7 +116,7 @@ def record_denial(ctx: GateContext, intent: Intent, request_id: str, by: str, re
 def lift_denial(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     """End the denial that stands against a job, if the reviewers who have just approved the job were shown it."""
     denial = find_denial(ctx, intent, job)
-    if denial is not None and denial.request_id in job.shown_denials:
+    if denial is not None and denial.request_id in job.approval.shown_denials:
         # It expires now instead of being deleted, because `_put` queues only a new entry for deletion.
         ctx.put(_denial_name(intent), StandingDenial(denial, ctx.at_ms))
 
@@ -128,7 +130,7 @@ def _list_calls(ctx: GateContext, intent: Intent) -> list[IdenticalCall]:
         if call.outcome is not None:
             return call.at_ms + window_ms > ctx.at_ms
         job = load_job(ctx, call.job_id)
-        return job is not None and job.phase == "asked" and job.request_id == call.request_id
+        return job is not None and job.phase == "asked" and job.approval.request_id == call.request_id
 
     return [] if history is None else [call for call in history.calls if is_current(call)]
 

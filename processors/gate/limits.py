@@ -1,10 +1,9 @@
-"""Check an intent before the policy sees it: its signature, its content and its agent's limits. Pure.
+"""Check an intent before the policy sees it: its signature, its form and its agent's limits. Pure.
 
 These checks keep an agent from acting under another agent's name, and from flooding the gate or the reviewers. An
 intent that fails a check is refused with a code and a message, for example:
 
     agent_mismatch        the intent names one agent, but another signed it
-    hash_mismatch         the job hash does not match the payload
     intents_per_min_max   the agent has sent too many intents in this minute
     open_requests_max     too many of the agent's jobs already wait for people
 """
@@ -13,18 +12,17 @@ from __future__ import annotations
 
 import hashlib
 import re
-from typing import Any, Final
+from typing import Final
 
 from sluicegate.files.names import ID, check_ids, check_topic_and_tags
 from sluicegate.policies.rules.intents import NAME_CHARS_MAX, TAG_CHARS_MAX, TAGS_MAX
-from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.gate.state import NO_CONSTRAINTS, GateContext, GateState
-from sluicegate.schemas.errors import BadPayload, KeyErased, SealingError
+from sluicegate.schemas.errors import BadPayload
 from sluicegate.schemas.events import Intent, Sealed
 from sluicegate.schemas.ids import RUNNER_ID, WORKFLOW
 from sluicegate.schemas.key_ids import check_key_id
-from sluicegate.schemas.payload import NONE, job_hash, parse_strict
+from sluicegate.schemas.payload import NONE, parse_strict
 from sluicegate.streams.contract.topics import DAY_MS
 
 CONSTRAINTS_CHARS_MAX: Final = 4_096
@@ -80,30 +78,9 @@ def refuse_if_bad_sender(ctx: GateContext, job_id: str, agent_id: str, subject: 
     return True
 
 
-def check_content(intent: Intent, control: Control) -> tuple[Any, Fault | None]:
-    """Validate an intent's fields, envelopes and payload. Return (payload, fault or None)."""
-    fault = _check_fields(intent, control.tenant) or _check_envelopes(intent, control)
-    if fault is not None:
-        return None, fault
-    try:
-        return control.read_sealed(open_and_check_payload, intent, control)
-    except KeyErased:
-        return None, (PAYLOAD_ERASED, ERASED_REASON)
-
-
-def open_and_check_payload(intent: Intent, control: Control) -> tuple[Any, Fault | None]:
-    """Decrypt and parse an intent's payload and check its hash. Return (payload, fault or None). Raises KeyErased."""
-    try:
-        content, salt = control.keys.open(intent.payload)
-        payload = parse_strict(content)
-    except KeyErased:
-        raise
-    except (SealingError, BadPayload) as error:
-        return None, ("malformed", str(error))
-    if job_hash(content, intent.topic, intent.agent_id, intent.risk_tags, salt) != intent.job_hash:
-        message = "the job hash does not match payload, topic, agent, tags and salt; compute it again"
-        return None, ("hash_mismatch", message)
-    return payload, None
+def check_form(intent: Intent, control: Control) -> Fault | None:
+    """Return the first fault in an intent's fields and envelopes, or None. Nothing is decrypted."""
+    return _check_fields(intent, control.tenant) or _check_envelopes(intent, control)
 
 
 def _check_envelopes(intent: Intent, control: Control) -> Fault | None:

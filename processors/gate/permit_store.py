@@ -21,12 +21,10 @@ from sluicegate.policies.rules.windows import from_millionths, to_millionths
 from sluicegate.policies.snapshot.reasons import asks_once
 from sluicegate.processors.gate.state import GateContext
 from sluicegate.schemas.events import (
-    ConversationScope,
     PermitEnd,
     PermitEnded,
     PermitEvent,
     PermitGiven,
-    PermitScope,
     PermitTerms,
     PermitUsed,
 )
@@ -69,28 +67,19 @@ def _entry_name(permit_id: str) -> str:
     return f"permit/{permit_id}"
 
 
-def list_offered_scopes(terms: PermitTerms) -> list[PermitScope | ConversationScope]:
-    """Return the scopes that a permit can name, in the order of their numbers."""
-    offer = terms.conversation_offer if isinstance(terms, PermitGiven) else None
-    return [*terms.offered_scopes, *(() if offer is None else offer.scopes)]
-
-
-def list_chosen_scopes(terms: PermitTerms) -> list[PermitScope | ConversationScope]:
-    """Return the offered scopes that people chose for a permit. The permit names them by number, starting at 1."""
-    offered = list_offered_scopes(terms)
-    return [offered[number - 1] for number in terms.permit.scopes]
-
-
 def _hash_conversation(conversation: str) -> str:
     """Return the text under which the index lists the permits that cover the rest of a conversation."""
     return "/" + hashlib.sha256(conversation.encode()).hexdigest()
 
 
+def load_permit(ctx: GateContext, permit_id: str) -> StoredPermit | None:
+    """Return a permit that has not been ended, even if it has expired."""
+    return ctx.get(_entry_name(permit_id), StoredPermit)
+
+
 def list_conversation_permits(ctx: GateContext, conversation: str) -> list[str]:
     """Return the ids of the permits that cover the rest of a conversation."""
-    stored = (
-        ctx.get(_entry_name(name), StoredPermit) for name in list_permit_ids(ctx, [_hash_conversation(conversation)])
-    )
+    stored = (load_permit(ctx, name) for name in list_permit_ids(ctx, [_hash_conversation(conversation)]))
     return [permit.given.permit_id for permit in stored if permit and permit.given.conversation == conversation]
 
 
@@ -103,16 +92,16 @@ def find_outside_end(terms: PermitTerms, policy: CompiledPolicy, control: Contro
     agent = policy.get_agent(terms.agent_id)
     if control.find_revocation(terms.since_control_offset, terms.agent_id, terms.topic, terms.risk_tags, terms.job_id):
         return "revoked"
-    if agent is None or agent.version != terms.agent_version:
+    if ("" if agent is None else agent.version) != terms.agent_version:
         return "agent_changed"
     if isinstance(terms, PermitGiven) and not all(map(policy.get_reviewer, terms.listed_givers)):
         return "reviewer_removed"
-    if isinstance(terms, PermitGiven) and terms.conversation_offer is not None:
+    if terms.covers_conversation:
         permit, limits = terms.permit, policy.permits
         is_within_limits = permit.uses_max <= limits.uses_max and permit.lasts_sec <= limits.conversation_sec
         if not is_within_limits or not asks_once(policy, terms.topic):
             return "rule_changed"
-    has_rules = (policy.rule_keys.issuperset(scope.rules.split()) for scope in list_chosen_scopes(terms))
+    has_rules = (policy.rule_keys.issuperset(scope.rules) for scope in terms.chosen_scopes)
     return None if any(has_rules) else "rule_changed"
 
 
@@ -138,8 +127,8 @@ def add_permit(ctx: GateContext, given: PermitGiven) -> None:
     first_to_expire: str | None = None
     if len(index.by_id) >= PERMITS_MAX:
         first_to_expire = min(index.by_id, key=lambda name: index.by_id[name].until_ms)
-    digests = [scope.digest[:_INDEXED_CHARS] for scope in list_chosen_scopes(given)]
-    if given.conversation_offer is not None:
+    digests = [scope.digest[:_INDEXED_CHARS] for scope in given.chosen_scopes]
+    if given.covers_conversation:
         digests.append(_hash_conversation(given.conversation or "")[:_INDEXED_CHARS])
     index.by_id[given.permit_id] = _IndexEntry(given.until_ms, digests)
     ctx.put(INDEX_ENTRY, index)
@@ -164,8 +153,8 @@ def list_permit_ids(ctx: GateContext, digests: Collection[str] | None = None) ->
 def iter_valid_permits(ctx: GateContext, digests: Collection[str]) -> Iterator[StoredPermit]:
     """Yield the permits that name one of these scopes. Those that a command or a policy has ended are ended here."""
     for permit_id in list_permit_ids(ctx, digests):
-        permit = ctx.get(_entry_name(permit_id), StoredPermit)
-        if permit is None or not any(scope.digest in digests for scope in list_chosen_scopes(permit.given)):
+        permit = load_permit(ctx, permit_id)
+        if permit is None or not any(scope.digest in digests for scope in permit.given.chosen_scopes):
             continue
         if (end := find_outside_end(permit.given, ctx.control.policy, ctx.control.state)) is None:
             yield permit

@@ -15,31 +15,31 @@ Where the policy says `ask_once`, a request also has a *conversation offer*: wid
 host, for the rest of the job's conversation only. A reviewer takes that offer with one button, and the agent's own user
 by confirming the job. The result is an ordinary permit, which also ends when a call of its conversation is denied.
 
-Scopes are compared by keyed hashes, which the decision records. `verify` can therefore recompute every use of a permit
+Scopes are compared by keyed hashes, which the reading records. `verify` can therefore recompute every use of a permit
 even after the payload was erased.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import product
 from typing import Any, Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from sluicegate.policies.people.requests import AMOUNT, check_permit, choose_maximum, merge_permits
 from sluicegate.policies.rules.constraints import ConstraintError, Constraints
-from sluicegate.policies.rules.evaluate import FactValue, Subject
+from sluicegate.policies.rules.evaluate import FactValue
+from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.reasons import (
     BY_RULE,
     Reason,
     Reasons,
-    can_user_confirm,
     find_conversation_limits,
     find_permit_limits,
     is_met_by,
-    iter_scopes,
-    iter_wide_scopes,
     join_rules,
 )
 from sluicegate.policies.snapshot.subject import compute_window_share
@@ -48,9 +48,7 @@ from sluicegate.processors.base.replies import get_run_owners
 from sluicegate.processors.gate import permit_store as store
 from sluicegate.processors.gate.state import GateContext, JobEntry, PermitOffer, load_job
 from sluicegate.schemas.events import (
-    CallScope,
-    ConversationOffer,
-    ConversationScope,
+    Basis,
     Intent,
     Permit,
     PermitCommandForwarded,
@@ -58,71 +56,54 @@ from sluicegate.schemas.events import (
     PermitEvent,
     PermitGiven,
     PermitOffered,
-    PermitScope,
     PermitTerms,
     Resolution,
     RuleRef,
-    Sealed,
+    Scope,
+    ScopeDuration,
 )
-from sluicegate.schemas.ids import AGENT_POOL, derive_id, is_in_conversation
-from sluicegate.schemas.payload import NONE
-from sluicegate.schemas.titles import Title, TitlePart, seal_title
+from sluicegate.schemas.ids import derive_id, is_in_conversation
 from sluicegate.streams.contract.topics import DAY_MS
 
-DIGEST_CHARS: Final = 32
 OFFERED_MAX: Final = 12
 """The most scopes that one request offers."""
 OFFER_RETENTION_MS: Final = 7 * DAY_MS
 """How long after a user's confirmation a reviewer may turn it into a permit."""
 DENIAL_RETENTION_MS: Final = 30 * DAY_MS
 """How long a denied target is left out of offers, so that one careless approval cannot turn it into a permit."""
+_DURATIONS: Final[tuple[ScopeDuration, ...]] = ("time", "conversation")
 _JOB_TERMS: Final = sorted({*PermitTerms.__struct_fields__} - {*PermitEvent.__struct_fields__, "permit", "until_ms"})
 """The fields that a permit takes from its offer."""
 
 
-class WideCoverage(NamedTuple):
-    """Like `Coverage`, for the scopes that only a permit for the job's conversation can name."""
+class Need(NamedTuple):
+    """A scope that permits must name to lift a reason, with the policy's limits, and the permit that does, if any."""
 
-    limits: Mapping[str, Permit] = {}
-    scopes: Sequence[ConversationScope] = ()
-    subjects: Sequence[str] = ()
-    lifting: Sequence[store.StoredPermit | None] = ()
-
-    def list_permits(self, reason: Reason) -> list[store.StoredPermit]:
-        """Return the permits that lift a reason; empty unless they name all of its scopes."""
-        found = [permit for scope, permit in zip(self.scopes, self.lifting, strict=True) if scope.tag == reason.tag]
-        permits = [permit for permit in found if permit is not None]
-        return permits if len(permits) == len(found) else []
+    scope: Scope
+    limits: Permit
+    permit: store.StoredPermit | None
 
 
 class Coverage(NamedTuple):
-    """Which reasons of a job are lifted by permits. ``scopes``, ``subjects`` and ``lifting`` are parallel lists.
-
-    Attributes:
-        reasons: Why the job would wait.
-        limits: The largest permit that the policy allows for a reason, by its tag. Other reasons cannot be lifted.
-        scopes: The scopes of the reasons in ``limits``.
-        subjects: A description of each scope, for people.
-        lifting: The permit that covers each scope, or None.
-        wide: The other way to lift a reason, within the job's conversation.
-    """
+    """Why a job would wait, and which permits lift those reasons. A reason that has no needs cannot be lifted."""
 
     reasons: Reasons
-    limits: Mapping[str, Permit]
-    scopes: list[CallScope]
-    subjects: list[str]
-    lifting: list[store.StoredPermit | None]
-    wide: WideCoverage
+    needs: list[Need]
+
+    def list_needs(self, reason: Reason, lasts: ScopeDuration) -> list[Need]:
+        """Return one of the two ways to lift a reason."""
+        return [need for need in self.needs if (need.scope.tag, need.scope.lasts) == (reason.tag, lasts)]
 
     def list_permits(self, reason: Reason) -> list[store.StoredPermit]:
         """Return the permits that lift a reason; empty if it is not lifted."""
-        found = [permit for scope, permit in zip(self.scopes, self.lifting, strict=True) if scope.tag == reason.tag]
-        permits = [permit for permit in found if permit is not None]
-        if reason.tag == BY_RULE:  # its scopes, such as the same call or the whole tool, are alternatives
-            permits = permits[:1]
-        elif len(permits) < len(found):
-            permits = []
-        return permits or self.wide.list_permits(reason)
+        for lasts in _DURATIONS:
+            needs = self.list_needs(reason, lasts)
+            permits = [need.permit for need in needs if need.permit is not None]
+            if permits and (reason.tag, lasts) == (BY_RULE, "time"):
+                return permits[:1]  # these scopes, such as the same call or the whole tool, are alternatives
+            if permits and len(permits) == len(needs):
+                return permits
+        return []
 
     @property
     def open_reasons(self) -> list[Reason]:
@@ -145,39 +126,48 @@ class _Prompts(msgspec.Struct):
 # --- judging
 
 
-def find_coverage(ctx: GateContext, intent: Intent, subject: Subject, reasons: Reasons, payload: Any) -> Coverage:
-    """Find the permits for the reasons of a job. None of them is used yet."""
-    found = ((reason, find_permit_limits(ctx.control.policy, reasons, reason)) for reason in reasons.entries)
-    limits = {reason.tag: maximum for reason, maximum in found if maximum is not None}
-    liftable = [reason for reason in reasons.entries if reason.tag in limits]
-    scopes, subjects = ctx.control.read_sealed(hash_scopes, ctx, subject, liftable, payload) if liftable else ([], [])
-    wide = _find_wide_scopes(ctx, intent, subject, reasons, payload)
-    texts = [scope.digests for scope in scopes] + [scope.digests for scope in wide.scopes]
-    digests = set(" ".join(texts).split())
+def find_coverage(
+    ctx: GateContext, intent: Intent, reasons: Reasons, scopes: Sequence[Scope], *, accepts_user: bool
+) -> Coverage:
+    """Find the permits for the reasons of a job, given the ``scopes`` in its reading. None of them is used yet.
+
+    ``accepts_user`` says whether the agent's user could confirm this job. Their earlier confirmation covers no other.
+    """
+    liftable = [*_iter_liftable(ctx.control.policy, reasons, scopes)]
+    digests = {digest for scope, _ in liftable for digest in scope.digests}
     candidates = store.iter_valid_permits(ctx, digests) if digests else ()
-    permits = [permit for permit in candidates if _applies_to(ctx, permit, intent, subject.facts)]
-    if any(permit.given.is_from_user for permit in permits) and not _accepts_user(ctx, subject, reasons):
+    permits = [permit for permit in candidates if _applies_to(ctx, permit, intent, reasons.rest.facts)]
+    if not accepts_user:
         permits = [permit for permit in permits if not permit.given.is_from_user]
-    if any(permit.given.conversation_offer for permit in permits) and _list_open_prompts(ctx, intent):
-        permits = [permit for permit in permits if permit.given.conversation_offer is None]
-    rule_keys = {reason.tag: {rule.key for rule in reason.rules} for reason in reasons.entries}
+    if any(permit.given.covers_conversation for permit in permits) and _list_open_prompts(ctx, intent):
+        permits = [permit for permit in permits if not permit.given.covers_conversation]
 
-    def find_permit(scope: CallScope | ConversationScope) -> store.StoredPermit | None:
-        return next((one for one in permits if _names(one, scope, rule_keys)), None)
+    def find_permit(scope: Scope) -> store.StoredPermit | None:
+        if scope.lasts == "conversation" and _includes_denied(ctx, scope):
+            return None
+        return next((permit for permit in permits if _names(permit, scope)), None)
 
-    def find_wide_permit(scope: ConversationScope) -> store.StoredPermit | None:
-        # A host's scope does not cover a page that somebody has denied.
-        return None if any(_was_denied(ctx, digest) for digest in scope.digests.split()) else find_permit(scope)
+    return Coverage(reasons, [Need(scope, limits, find_permit(scope)) for scope, limits in liftable])
 
-    wide = wide._replace(lifting=[*map(find_wide_permit, wide.scopes)])
-    return Coverage(reasons, limits, scopes, subjects, [*map(find_permit, scopes)], wide)
+
+def _iter_liftable(policy: CompiledPolicy, reasons: Reasons, scopes: Sequence[Scope]) -> Iterator[tuple[Scope, Permit]]:
+    """Yield the scopes for which the policy allows a permit, with the rules that ask now and the largest permit."""
+    for lasts, reason in product(_DURATIONS, reasons.entries):
+        own = [scope for scope in scopes if (scope.tag, scope.lasts) == (reason.tag, lasts)]
+        find_limits = find_permit_limits if lasts == "time" else find_conversation_limits
+        if not own or (limits := find_limits(policy, reasons, reason)) is None:
+            continue
+        any_arguments = all(policy.requests.get_rule_settings(rule).permits_any_arguments for rule in reason.rules)
+        for scope in own:
+            if scope.kind != "tool" or any_arguments:
+                yield replace(scope, rules=[rule.key for rule in reason.rules]), limits
 
 
 def _list_open_prompts(ctx: GateContext, intent: Intent) -> list[str]:
     prompts = ctx.get(f"prompts/{get_conversation(intent)}", _Prompts)
     job_ids = prompts.job_ids if prompts is not None and prompts.forget_at_ms > ctx.at_ms else []
     jobs = ((job_id, load_job(ctx, job_id)) for job_id in job_ids)
-    return [job_id for job_id, job in jobs if job and job.phase != "closed" and job.confirmation == "prompted"]
+    return [job_id for job_id, job in jobs if job and job.phase != "closed" and job.approval.confirmation == "prompted"]
 
 
 def suspend_during_prompt(ctx: GateContext, intent: Intent) -> None:
@@ -192,58 +182,16 @@ def suspend_during_prompt(ctx: GateContext, intent: Intent) -> None:
         ctx.put_expiring(name, prompts, queue="prompts", new=ctx.get(name, _Prompts) is None)
 
 
-def _accepts_user(ctx: GateContext, subject: Subject, reasons: Reasons) -> bool:
-    """Return whether the user could confirm this job. Their earlier confirmation covers no other job."""
-    policy = ctx.control.policy
-    return policy.get_action(subject.topic).pool == AGENT_POOL and can_user_confirm(policy, subject, reasons)
-
-
 def get_conversation(intent: Intent) -> str | None:
     """Return the conversation for which a job's permit would hold. A subagent shares that of its parent."""
     is_subagent = is_in_conversation(intent.correlation_id, intent.conversation_id)
     return intent.conversation_id if is_subagent else intent.correlation_id
 
 
-def _find_wide_scopes(
-    ctx: GateContext, intent: Intent, subject: Subject, reasons: Reasons, payload: Any
-) -> WideCoverage:
-    if intent.correlation_id is None:
-        return WideCoverage()
-    found = ((reason, find_conversation_limits(ctx.control.policy, reasons, reason)) for reason in reasons.entries)
-    limits = {reason.tag: maximum for reason, maximum in found if maximum is not None}
-    liftable = [reason for reason in reasons.entries if reason.tag in limits]
-    if not liftable:
-        return WideCoverage()
-    return WideCoverage(limits, *ctx.control.read_sealed(hash_wide_scopes, ctx, subject, liftable, payload))
-
-
-def _hash_keys(ctx: GateContext, keys: Iterable[str]) -> str:
-    return " ".join(ctx.control.keyed_hash(f"permit {ctx.key} {key}")[:DIGEST_CHARS] for key in keys)
-
-
-def hash_wide_scopes(
-    ctx: GateContext, subject: Subject, reasons: Sequence[Reason], payload: Any
-) -> tuple[list[ConversationScope], list[str]]:
-    """Return the wide scopes of these reasons as a decision records them, and a description of each for people."""
-    found = [*iter_wide_scopes(ctx.control.policy, subject, reasons, payload)]
-    scopes = [ConversationScope(tag=tag, kind=scope.kind, digests=_hash_keys(ctx, scope.keys)) for tag, scope in found]
-    return scopes, [scope.subject for _, scope in found]
-
-
-def hash_scopes(
-    ctx: GateContext, subject: Subject, reasons: Sequence[Reason], payload: Any
-) -> tuple[list[CallScope], list[str]]:
-    """Return the scopes of these reasons as a decision records them, and a description of each for people."""
-    found = [*iter_scopes(ctx.control.policy, subject, reasons, payload)]
-    scopes = [CallScope(tag=tag, kind=scope.kind, digests=_hash_keys(ctx, scope.keys)) for tag, scope in found]
-    return scopes, [scope.subject for _, scope in found]
-
-
-def _names(permit: store.StoredPermit, scope: CallScope | ConversationScope, rule_keys: Mapping[str, set[str]]) -> bool:
+def _names(permit: store.StoredPermit, scope: Scope) -> bool:
     """Return whether a permit names a scope, and was given under all rules that ask about it now."""
-    return scope.tag in rule_keys and any(
-        named.digest in scope.digests.split() and rule_keys[scope.tag] <= {*named.rules.split()}
-        for named in store.list_chosen_scopes(permit.given)
+    return any(
+        named.digest in scope.digests and {*scope.rules} <= {*named.rules} for named in permit.given.chosen_scopes
     )
 
 
@@ -256,7 +204,8 @@ def _list_barred(ctx: GateContext, intent: Intent) -> list[str]:
 def _applies_to(ctx: GateContext, permit: store.StoredPermit, intent: Intent, facts: Mapping[str, FactValue]) -> bool:
     """Return whether a permit's conversation, tags, givers and budget allow this job. Scopes are not checked here."""
     given = permit.given
-    if given.permit.conversation_only and not is_in_conversation(intent.correlation_id, given.conversation):
+    is_bound = given.permit.conversation_only or given.covers_conversation
+    if is_bound and not is_in_conversation(intent.correlation_id, given.conversation):
         return False
     if not {*intent.risk_tags} <= {*given.risk_tags}:  # the agent itself says that this job is riskier
         return False
@@ -288,20 +237,25 @@ def use_permits(
     except (ConstraintError, TypeError):
         return None
     for permit_id, permit in permits.items():
-        if permit_id not in job.permit_ids:  # a job that is judged again counts once
-            has_target = any(scope.kind == "target" for scope in store.list_chosen_scopes(permit.given))
-            job.is_first_use |= has_target and not permit.uses and not permit.given.permit.conversation_only
+        if permit_id not in job.approval.permit_ids:  # a job that is judged again counts once
+            has_target = any(scope.kind == "target" for scope in permit.given.chosen_scopes)
+            job.approval.is_first_use |= has_target and not permit.uses and not permit.given.permit.conversation_only
             store.record_use(ctx, permit, intent.job_id, intent.topic, compute_share(coverage.reasons.rest.facts) or 0)
-    job.permit_ids = [*dict.fromkeys([*job.permit_ids, *permits])]
-    job.permitted_by = sorted({*job.permitted_by, *(name for one in permits.values() for name in one.given.given_by)})
-    job.permitted_scopes = [scope.digests.partition(" ")[0] for scope in coverage.scopes]
-    job.permitted_scopes += [
-        scope.digest
-        for scope, permit in zip(coverage.wide.scopes, coverage.wide.lifting, strict=True)
-        if permit is not None and permit.given.conversation_offer is not None
+    job.approval.permit_ids = [*dict.fromkeys([*job.approval.permit_ids, *permits])]
+    job.approval.permitted_by = sorted(
+        {*job.approval.permitted_by, *(name for one in permits.values() for name in one.given.given_by)}
+    )
+    job.approval.permitted_scopes = [
+        need.scope.digest
+        for need in coverage.needs
+        if need.scope.lasts == "time" or (need.permit is not None and need.permit.given.covers_conversation)
     ]
-    job.is_confirmed |= any(permit.given.is_from_user for permit in permits.values())
-    job.satisfy(coverage.reasons.rules)
+    job.approval.is_confirmed |= any(permit.given.is_from_user for permit in permits.values())
+    basis = (
+        Basis(kind="user_permit" if one.given.is_from_user else "permit", id=name) for name, one in permits.items()
+    )
+    # A user's permit is the weaker evidence, so it comes first for readers that show only one entry.
+    job.approval.satisfy(coverage.reasons.rules, *sorted(basis, key=lambda entry: entry.kind != "user_permit"))
     return constraints
 
 
@@ -311,7 +265,7 @@ def add_open_rules(coverage: Coverage, rules: Sequence[RuleRef]) -> list[RuleRef
     A decision names only the first matching rule of each layer. If a permit covers part of the job, the rules of the
     reasons that are still open come first, because they explain why the job waits.
     """
-    if not any(coverage.lifting) and not any(coverage.wide.lifting):
+    if not any(need.permit for need in coverage.needs):
         return [*rules]
     hidden = [rule for reason in coverage.open_reasons for rule in reason.rules if rule.decision == "REQUIRE_APPROVAL"]
     return join_rules([*hidden, *rules])
@@ -320,109 +274,76 @@ def add_open_rules(coverage: Coverage, rules: Sequence[RuleRef]) -> list[RuleRef
 # --- offering
 
 
-def _build_offer(ctx: GateContext, intent: Intent, coverage: Coverage, met: Sequence[RuleRef]) -> PermitOffer | None:
-    """Return what reviewers may turn into a permit when they approve a job, or None if there is nothing to offer.
+def build_offer(ctx: GateContext, intent: Intent, coverage: Coverage, met: Sequence[RuleRef]) -> PermitOffer:
+    """Return what the approval of a job can also cover. ``met`` are the rules that the approval will satisfy."""
+    scopes: list[Scope] = []
 
-    ``met`` are the rules that the approval will satisfy. Nothing is offered if one of the open reasons can never be
-    lifted, because the same call would ask again anyway. The exception is an action with an amount: the next call may
-    stay below the limit of the rule that asks now.
+    def add(needs: Sequence[Need]) -> Permit | None:
+        limits = merge_permits(need.limits for need in needs)
+        if limits is not None:
+            limits.scopes = [*range(len(scopes) + 1, len(scopes) + len(needs) + 1)]
+            limits.conversation_only = intent.correlation_id is not None  # in an offer: whether people may choose it
+            scopes.extend(replace(need.scope, digests=[need.scope.digest]) for need in needs)
+        return limits
+
+    maximum = add(_select_for_time(ctx, coverage, met))
+    for_conversation = add(_select_for_conversation(ctx, coverage, met))
+    return PermitOffer(scopes, maximum, for_conversation)
+
+
+def _select_for_time(ctx: GateContext, coverage: Coverage, met: Sequence[RuleRef]) -> list[Need]:
+    """Return the scopes among which reviewers may choose.
+
+    Nothing is offered if one of the open reasons can never be lifted, because the same call would ask again anyway. The
+    exception is an action with an amount: the next call may stay below the limit of the rule that asks now.
     """
-    liftable = {scope.tag for scope in coverage.scopes}
-    if AMOUNT in coverage.reasons.rest.facts:
-        liftable.add(BY_RULE)
-    if any(reason.tag not in liftable for reason in coverage.open_reasons):
-        return None
-    reasons = {reason.tag: reason for reason in coverage.open_reasons if is_met_by(ctx.control.policy, reason, met)}
-    scopes: list[PermitScope] = []
-    subjects = []
-    for scope, subject, permit in zip(coverage.scopes, coverage.subjects, coverage.lifting, strict=True):
-        digest = scope.digests.partition(" ")[0]
-        if scope.tag in reasons and permit is None and len(scopes) < OFFERED_MAX and not _was_denied(ctx, digest):
-            rules = " ".join(rule.key for rule in reasons[scope.tag].rules)
-            scopes.append(PermitScope(tag=scope.tag, kind=scope.kind, digest=digest, rules=rules))
-            subjects.append(subject)
-    maximum = merge_permits(coverage.limits.get(scope.tag) for scope in scopes)
-    if maximum is None:
-        return None
-    maximum.scopes = [*range(1, len(scopes) + 1)]
-    maximum.conversation_only = intent.correlation_id is not None  # in an offer, this means that people may choose it
-    return PermitOffer(maximum, scopes, ctx.control.read_sealed(seal_subjects, ctx, intent, subjects))
+    selected = []
+    for reason in coverage.open_reasons:
+        needs = coverage.list_needs(reason, "time")
+        if not needs and not (reason.tag == BY_RULE and AMOUNT in coverage.reasons.rest.facts):
+            return []
+        if is_met_by(ctx.control.policy, reason, met):
+            selected += [need for need in needs if need.permit is None and not _was_denied(ctx, need.scope.digest)]
+    return selected[:OFFERED_MAX]
 
 
-def set_offers(ctx: GateContext, intent: Intent, job: JobEntry, coverage: Coverage, met: Sequence[RuleRef]) -> None:
-    """Store in a job's entry what its approval can also cover. ``met`` are the rules that the approval will satisfy."""
-    job.offer = _build_offer(ctx, intent, coverage, met)
-    first_number = 1 if job.offer is None else len(job.offer.scopes) + 1
-    job.conversation_offer = _build_conversation_offer(ctx, intent, coverage, met, first_number)
+def _select_for_conversation(ctx: GateContext, coverage: Coverage, met: Sequence[RuleRef]) -> list[Need]:
+    """Return the scopes that together cover the job in its conversation; none if the same call would ask again."""
+    selected = []
+    for reason in coverage.open_reasons:
+        needs = coverage.list_needs(reason, "conversation")
+        if not needs or not is_met_by(ctx.control.policy, reason, met):
+            return []
+        selected += [need for need in needs if need.permit is None]
+    if len(selected) > OFFERED_MAX or any(_includes_denied(ctx, need.scope) for need in selected):
+        return []
+    return selected
 
 
-def _build_conversation_offer(
-    ctx: GateContext, intent: Intent, coverage: Coverage, met: Sequence[RuleRef], first_number: int
-) -> ConversationOffer | None:
-    """Return what an approval can cover in its conversation, or None if the same call would ask again anyway."""
-    wide, reasons = coverage.wide, {reason.tag: reason for reason in coverage.open_reasons}
-    if not reasons.keys() <= {scope.tag for scope in wide.scopes}:
-        return None
-    if not all(is_met_by(ctx.control.policy, reason, met) for reason in reasons.values()):
-        return None
-    scopes, subjects = [], []
-    for scope, subject, permit in zip(wide.scopes, wide.subjects, wide.lifting, strict=True):
-        if scope.tag in reasons and permit is None:
-            if any(_was_denied(ctx, digest) for digest in scope.digests.split()):
-                return None
-            rules = " ".join(rule.key for rule in reasons[scope.tag].rules)
-            scopes.append(ConversationScope(tag=scope.tag, kind=scope.kind, digests=scope.digest, rules=rules))
-            subjects.append(subject)
-    limits = merge_permits(wide.limits[tag] for tag in reasons)
-    if limits is None or len(scopes) > OFFERED_MAX:
-        return None
-    limits.scopes = [*range(first_number, first_number + len(scopes))]
-    sealed = ctx.control.read_sealed(seal_wide_subjects, ctx, intent, subjects)
-    return ConversationOffer(permit=limits, scopes=scopes, subjects=sealed)
-
-
-def seal_wide_subjects(ctx: GateContext, intent: Intent, subjects: Sequence[str]) -> Sealed | None:
-    """As `seal_subjects`. It is a function of its own, because `verify` finds its recorded result in another place."""
-    return seal_subjects(ctx, intent, subjects)
-
-
-def seal_subjects(ctx: GateContext, intent: Intent, subjects: Sequence[str]) -> Sealed | None:
-    """Encrypt the descriptions of scopes like a title, so that reviewers can read them while the permit lasts."""
-    title = Title(tuple(TitlePart(subject, quoted=True) for subject in subjects))
-    return seal_title(title, ctx.control.keys, "" if intent.payload.algorithm == NONE else intent.payload.key_id)
-
-
-def _build_terms(ctx: GateContext, intent: Intent, job: JobEntry, offer: PermitOffer | None) -> dict[str, Any]:
+def _build_terms(ctx: GateContext, intent: Intent, job: JobEntry, lasts: ScopeDuration) -> dict[str, Any]:
     """Return the fields of `PermitTerms` that come from the job and its offer."""
     return {
         "job_id": intent.job_id,
         "topic": intent.topic,
-        "risk_tags": job.tags,
+        "risk_tags": job.judged.tags,
         "agent_version": ctx.control.get_agent_version(ctx.key),
         "since_control_offset": job.control_offset,
-        "conversation": intent.correlation_id,
-        "offered_scopes": [] if offer is None else offer.scopes,
-        "offered_subjects": None if offer is None else offer.subjects,
-        "constraints": job.constraints,
+        "conversation": get_conversation(intent) if lasts == "conversation" else intent.correlation_id,
+        # The scopes for a time come first, so leaving out the others changes no number.
+        "offered_scopes": [scope for scope in job.approval.offer.scopes if scope.lasts in ("time", lasts)],
+        "constraints": job.judged.constraints,
     }
-
-
-def _build_conversation_terms(ctx: GateContext, intent: Intent, job: JobEntry) -> dict[str, Any]:
-    own = {"conversation": get_conversation(intent), "conversation_offer": job.conversation_offer}
-    return _build_terms(ctx, intent, job, job.offer) | own
 
 
 def remember_confirmation(ctx: GateContext, intent: Intent, job: JobEntry, queue: str) -> None:
     """Let a confirmation cover the rest of its conversation, and let a reviewer turn it into a longer permit later."""
-    if (offer := job.conversation_offer) is not None:
-        permit_id = derive_id("permit", ctx.key, intent.job_id, job.submission_seq, "user")
-        _give(ctx, permit_id, _build_conversation_terms(ctx, intent, job) | {"is_from_user": True}, offer.permit, [])
-    if job.offer is None:
+    cover_conversation(ctx, intent, job, is_from_user=True)
+    if job.approval.offer.maximum is None:
         return
     offered = PermitOffered(
         **store.build_event_fields(ctx, derive_id("permit", ctx.key, intent.job_id, job.submission_seq)),
-        **_build_terms(ctx, intent, job, job.offer),
-        permit=job.offer.maximum,
+        **_build_terms(ctx, intent, job, "time"),
+        permit=job.approval.offer.maximum,
         until_ms=ctx.at_ms + OFFER_RETENTION_MS,
         queue=queue,
         excluded=_list_barred(ctx, intent),
@@ -445,27 +366,29 @@ def _give(ctx: GateContext, permit_id: str, terms: Mapping[str, Any], permit: Pe
     )
     store.add_permit(ctx, given)
     # Somebody may have denied one of the scopes since it was offered.
-    if any(_was_denied(ctx, scope.digest) for scope in store.list_chosen_scopes(given)):
+    if any(_was_denied(ctx, scope.digest) for scope in given.chosen_scopes):
         store.end_permits(ctx, [permit_id], "denied")
-    elif given.conversation_offer and (end := store.find_outside_end(given, ctx.control.policy, ctx.control.state)):
+    elif given.covers_conversation and (end := store.find_outside_end(given, ctx.control.policy, ctx.control.state)):
         store.end_permits(ctx, [permit_id], end)  # the policy has changed while the question was open
+
+
+def cover_conversation(ctx: GateContext, intent: Intent, job: JobEntry, *, is_from_user: bool) -> None:
+    """Give the whole permit that was offered for the rest of a job's conversation, if there is one."""
+    if (permit := job.approval.offer.for_conversation) is not None:
+        permit_id = derive_id("permit", ctx.key, intent.job_id, job.submission_seq, "user")
+        terms = _build_terms(ctx, intent, job, "conversation") | {"is_from_user": is_from_user}
+        _give(ctx, permit_id, terms, permit, [])
 
 
 def give_approved_permit(ctx: GateContext, intent: Intent, job: JobEntry, event: Resolution) -> None:
     """Store the permit that people chose when they approved a job. An edited job gives none."""
-    people = [key_id.removeprefix("person/") for key_id in get_approvers(event)]
+    people, offer = [key_id.removeprefix("person/") for key_id in get_approvers(event)], job.approval.offer
     if (permit := event.permit) and people and event.edits is None:
-        ordinary = None if job.offer is None else job.offer.maximum
-        maximum = choose_maximum(permit, ordinary, job.conversation_offer)
+        maximum = choose_maximum(permit, offer.maximum, offer.for_conversation)
         if maximum is not None and check_permit(permit, maximum) is None:
-            is_ordinary = maximum is ordinary
-            terms = (
-                _build_terms(ctx, intent, job, job.offer)
-                if is_ordinary
-                else _build_conversation_terms(ctx, intent, job)
-            )
-            _give(ctx, event.request_id, terms, permit, people)
-    job.offer = job.conversation_offer = None
+            lasts: ScopeDuration = "time" if maximum is offer.maximum else "conversation"
+            _give(ctx, event.request_id, _build_terms(ctx, intent, job, lasts), permit, people)
+    job.approval.offer = PermitOffer()
 
 
 def end_after_denial(ctx: GateContext, intent: Intent, by: str | None) -> None:
@@ -522,6 +445,11 @@ def _give_offered_permit(ctx: GateContext, event: PermitCommandForwarded) -> str
 def _was_denied(ctx: GateContext, digest: str) -> bool:
     entry = ctx.get(f"denied/{digest}", ExpiringEntry)
     return entry is not None and entry.forget_at_ms > ctx.at_ms
+
+
+def _includes_denied(ctx: GateContext, scope: Scope) -> bool:
+    """Return whether somebody has objected to what a job does within a scope, such as to one page of a host."""
+    return any(_was_denied(ctx, digest) for digest in scope.digests)
 
 
 def distrust_scopes(ctx: GateContext, digests: Sequence[str], end: PermitEnd, job_id: str, by: str | None) -> None:

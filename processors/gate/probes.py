@@ -21,12 +21,13 @@ from sluicegate.policies.probes.disguise import Choices, imitate_id, order_like,
 from sluicegate.policies.probes.flaws import build_statement, list_flaws
 from sluicegate.policies.rules.actions import PathSteps
 from sluicegate.processors.base.requests import send_request
-from sluicegate.processors.gate.cross_agent import build_comparison
-from sluicegate.processors.gate.judge import judge
+from sluicegate.processors.gate.cross_agent import list_cross_agent_facts, list_shares
+from sluicegate.processors.gate.facts import get_history
 from sluicegate.processors.gate.probe_draws import PREFIX, PendingProbe, end_pending
+from sluicegate.processors.gate.read import Unreadable, open_content, read_content
 from sluicegate.processors.gate.requests import build_job_request
-from sluicegate.processors.gate.state import CrossAgentAnswer, GateContext, JobEntry
-from sluicegate.processors.gate.titles import set_title
+from sluicegate.processors.gate.stages import decide_on_reading, find_paused_scope, keep_title_and_tags
+from sluicegate.processors.gate.state import CrossAgentAnswer, GateContext, JobEntry, create_job
 from sluicegate.schemas.errors import BadPayload, SealingError
 from sluicegate.schemas.events import ApprovalRequest, Decision, Intent, ProbePlanted, Sealed, TimerFired
 from sluicegate.schemas.ids import derive_id
@@ -168,20 +169,22 @@ class _ProbeMaker:
     def _judge(self, call: _Call) -> ApprovalRequest | None:
         """Return the request about a call; None if the policy would not ask anybody about it."""
         ctx, intent = self._ctx.build_scratch(), self._build_intent(call)
-        job = JobEntry(
-            phase="held",
-            job_hash=intent.job_hash,
-            submission_seq=ctx.state.seq,  # that of this step's note, so it belongs to no job
-            control_offset=ctx.control.offset,
-            constraints=intent.constraints,
+        job = create_job(ctx, intent, ctx.state.seq)  # the number of this step's note, so it belongs to no job
+        content = open_content(ctx, intent)
+        reading = (
+            content if isinstance(content, Unreadable) else read_content(get_history(ctx), ctx.control.keys, content)
         )
-        if ctx.control.policy.get_cross_agent_facts(call.topic):
-            before = {fact.name: round((fact.value or 0) * 10**6) for fact in self._source.facts}
-            shares = build_comparison(ctx, intent, job, call.payload)[1]
-            totals = {share.window: before.get(share.window, 0) + share.amount for share in shares}
-            job.cross_agent_answer = CrossAgentAnswer(None, totals)
-        set_title(ctx, intent, job, call.payload)
-        judge(ctx, intent, job, payload=call.payload)
+        if isinstance(reading, Unreadable):
+            return None
+        keep_title_and_tags(ctx, intent, job, reading)
+        if find_paused_scope(ctx, intent, job) is not None:
+            return None
+        # The desk must not count a probe, so its answer is made up from the sums of the real request.
+        before = {fact.name: round((fact.value or 0) * 10**6) for fact in self._source.facts}
+        shares = list_shares(ctx, intent, job, reading)
+        answer = CrossAgentAnswer(None, {share.window: before.get(share.window, 0) + share.amount for share in shares})
+        supplied = list_cross_agent_facts(ctx.control.policy, call.topic, reading, answer)
+        decide_on_reading(ctx, intent, job, reading, supplied)
         for _, _, event, _ in ctx.outputs:
             if isinstance(event, ApprovalRequest) and event.kind == self._source.kind:
                 return event

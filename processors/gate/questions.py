@@ -26,11 +26,11 @@ QUESTIONS_MAX: Final = 20
 def on_question(ctx: GateContext, event: Question) -> None:
     """Pass a question on to the agent, while its job waits for people."""
     job = load_job(ctx, event.job_id)
-    if job is None or job.phase != "asked" or job.request_id != event.request_id:
+    if job is None or job.phase != "asked" or job.approval.request_id != event.request_id:
         detail = "the job is not waiting for this request"
         ctx.note("question", detail, event.job_id, event.agent_id)
         return
-    job.questions = [*job.questions, event.question_id][-QUESTIONS_MAX:]
+    job.approval.questions = [*job.approval.questions, event.question_id][-QUESTIONS_MAX:]
     ctx.put(entry_name(event.job_id), job)
     ctx.journal(
         Questioned,
@@ -60,7 +60,7 @@ def on_answer(ctx: GateContext, event: Answer) -> None:
             ref=event.question_id,
         )
         return
-    job.questions = [question_id for question_id in job.questions if question_id != event.question_id]
+    job.approval.questions = [question_id for question_id in job.approval.questions if question_id != event.question_id]
     ctx.put(entry_name(event.job_id), job)
     answered = RequestAnswered(
         request_id=event.request_id,
@@ -77,9 +77,9 @@ def on_answer(ctx: GateContext, event: Answer) -> None:
 
 def _check_answer(ctx: GateContext, event: Answer, job: JobEntry | None) -> Fault | None:
     """Return what is wrong with an answer, or None."""
-    if job is None or job.phase != "asked" or job.request_id != event.request_id:
+    if job is None or job.phase != "asked" or job.approval.request_id != event.request_id:
         return "unknown_request", f"job `{event.job_id}` is not waiting for request `{event.request_id}`"
-    if event.question_id not in job.questions:
+    if event.question_id not in job.approval.questions:
         return "unknown_question", f"question `{event.question_id}` is not open; it was answered before, or never asked"
     size = len(event.answer.content)
     if size > ANSWER_BYTES_MAX:

@@ -32,7 +32,7 @@ def record_question(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
     if not ctx.control.policy.desk.models:
         return False
     scopes = {"conversation": get_conversation_id(intent), "call": intent.call_hash}
-    job.refusal_names = [f"refusal/{kind}/{value}" for kind, value in scopes.items() if value]
+    job.review.refusal_names = [f"refusal/{kind}/{value}" for kind, value in scopes.items() if value]
     needs_person = False
     for name, entry in _load(ctx, job):
         entry.open_until_ms = {seq: until_ms for seq, until_ms in entry.open_until_ms.items() if until_ms > ctx.at_ms}
@@ -60,7 +60,7 @@ def is_refused(ctx: GateContext, job: JobEntry) -> bool:
 
 
 def _load(ctx: GateContext, job: JobEntry) -> list[tuple[str, _Questions]]:
-    return [(name, ctx.get(name, _Questions) or _Questions()) for name in job.refusal_names]
+    return [(name, ctx.get(name, _Questions) or _Questions()) for name in job.review.refusal_names]
 
 
 def _save(ctx: GateContext, name: str, entry: _Questions) -> None:

@@ -8,22 +8,16 @@ by then.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-import msgspec
-
-from sluicegate.policies.calls.effects import select_shown
 from sluicegate.policies.people.requests import RequestedAction, RequestSettings, RuleSettings, settings_from_ask
 from sluicegate.processors.base.replies import get_run_owners
 from sluicegate.processors.base.requests import build_request, send_request
 from sluicegate.processors.gate import identical_calls, trust
 from sluicegate.processors.gate.probe_draws import draw_probe
 from sluicegate.processors.gate.state import GateContext, JobEntry, timer_name, unmark_in_flight
-from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.events import ApprovalRequest, Fact, Intent, RequestKind, RuleRef, Sealed
 from sluicegate.schemas.ids import WORKFLOW, derive_id
-from sluicegate.schemas.payload import SALT_BYTES
 
 if TYPE_CHECKING:
     from sluicegate.policies.snapshot.compile import CompiledPolicy
@@ -56,7 +50,7 @@ def open_request(
     ceiling: str,
     facts: list[Fact],
     all_evaluated: bool = True,
-    effects: Sequence[Effect] = (),
+    effects: Sealed | None = None,
     first_review: FirstReview | None = None,
 ) -> str:
     """Open an approval request and return its id. The job waits for the request's resolution.
@@ -67,8 +61,8 @@ def open_request(
     terms, others = None, []
     if kind == "intent":
         others = identical_calls.list_for_reviewer(ctx, intent, job)
-        job.shown_denials = identical_calls.list_denials(others)
-        terms = _get_terms(ctx, intent, job, rules, all_evaluated=all_evaluated and not job.shown_denials)
+        job.approval.shown_denials = identical_calls.list_denials(others)
+        terms = _get_terms(ctx, intent, job, rules, all_evaluated=all_evaluated and not job.approval.shown_denials)
     timeout_sec = None if terms is None else terms.timeout_sec
     if timeout_sec is None:
         timeout_sec = ctx.control.settings.request_timeout_sec
@@ -76,21 +70,20 @@ def open_request(
         timeout_sec = max(1, min(timeout_sec, intent.ask.timeout_sec))
     unmark_in_flight(ctx, job)
     request = build_job_request(ctx, intent, job, kind, rules, reason, ceiling, facts, timeout_sec, terms=terms)
-    if kind == "intent" and ctx.control.policy.get_action(intent.topic).reads_arguments:
-        request.effects = ctx.control.read_sealed(seal_effects, ctx, intent, request.request_id, effects)
-    if kind == "intent" and job.offer is not None:
-        request.permit, request.offered_scopes, request.offered_subjects = msgspec.structs.astuple(job.offer)
     if kind == "intent":
-        request.conversation_offer = job.conversation_offer
+        offer = job.approval.offer
+        request.offered_scopes, request.permit = offer.scopes, offer.maximum
+        request.conversation_permit = offer.for_conversation
+        request.effects = effects
         request.identical_calls = others
         identical_calls.add_request(ctx, intent, request.request_id)
         if first_review is not None:
             request.model_id, request.model_rules, request.user_can_confirm = first_review
         draw_probe(ctx, intent, request)
     ctx.state.open_requests += 1
-    job.request_id = request.request_id
+    job.approval.request_id = request.request_id
     job.phase = "asked"
-    job.questions = []
+    job.approval.questions = []
     send_request(ctx, request)
     return request.request_id
 
@@ -103,20 +96,14 @@ def ask_user(ctx: GateContext, intent: Intent, job: JobEntry, rules: list[RuleRe
     timeout_sec = _get_terms(ctx, intent, job, rules, all_evaluated=True).timeout_sec
     unmark_in_flight(ctx, job)
     ctx.state.open_requests += 1
-    job.phase, job.rules_to_confirm = "confirming", rules
+    job.phase, job.approval.rules_to_confirm = "confirming", rules
     job.hold_until_ms = ctx.at_ms + (timeout_sec or ctx.control.settings.request_timeout_sec) * 1000
     ctx.set_timer(timer_name(intent.job_id), job.hold_until_ms)
 
 
 def choose_queue(ctx: GateContext, intent: Intent, job: JobEntry) -> str:
     """Return the queue that would have received the job's request if its user had not been asked instead."""
-    return _get_terms(ctx, intent, job, job.rules_to_confirm, all_evaluated=True).queue
-
-
-def seal_effects(ctx: GateContext, intent: Intent, request_id: str, effects: Sequence[Effect]) -> Sealed | None:
-    """Return the effects that reviewers should see, encrypted with the job's key. Raises KeyErased."""
-    content = msgspec.json.encode(select_shown(effects))
-    return ctx.control.keys.seal(content, bytes(SALT_BYTES), intent.payload.key_id, request_id) if effects else None
+    return _get_terms(ctx, intent, job, job.approval.rules_to_confirm, all_evaluated=True).queue
 
 
 def _get_terms(
@@ -152,7 +139,7 @@ def _get_submitter_terms(intent: Intent) -> dict[str, RuleSettings]:
 
 
 def _to_request_subject(intent: Intent, job: JobEntry) -> RequestedAction:
-    return RequestedAction(intent.agent_id, intent.topic, frozenset(job.tags), job.routing_facts)
+    return RequestedAction(intent.agent_id, intent.topic, frozenset(job.judged.tags), job.judged.routing_facts)
 
 
 def request_break_glass_review(
@@ -162,12 +149,14 @@ def request_break_glass_review(
 
     Whoever opened the emergency access may not review it. The request does not count as one of the agent's open ones.
     """
-    if job.review_id is not None:
+    if job.review.emergency_request_id is not None:
         return
     reason = f"ran during emergency access by {break_glass.by}: {break_glass.reason}"
-    request = build_job_request(ctx, intent, job, "break_glass", rules, reason, job.constraints, facts, REVIEW_SEC)
+    request = build_job_request(
+        ctx, intent, job, "break_glass", rules, reason, job.judged.constraints, facts, REVIEW_SEC
+    )
     request.excluded = [*request.excluded, break_glass.by.removeprefix("person/")]
-    job.review_id = request.request_id
+    job.review.emergency_request_id = request.request_id
     send_request(ctx, request)
 
 
@@ -195,7 +184,7 @@ def build_job_request(
 ) -> ApprovalRequest:
     """Build an approval request about a job. Without ``terms`` it expires if nobody answers."""
     policy = ctx.control.policy
-    job.requests += 1
+    job.approval.requests += 1
     term_fields: dict[str, Any] = {}
     if terms is not None:
         term_fields = {
@@ -211,7 +200,7 @@ def build_job_request(
     return build_request(
         ctx,
         timeout_sec,
-        request_id=derive_request_id(intent, job.requests, ctx.state.seq),
+        request_id=derive_request_id(intent, job.approval.requests, ctx.state.seq),
         kind=kind,
         queue=queue,
         tier=tier,
@@ -220,8 +209,8 @@ def build_job_request(
         submission_seq=job.submission_seq,
         agent_version=intent.agent_version,
         topic=intent.topic,
-        risk_tags=job.tags,
-        title=job.title,
+        risk_tags=job.judged.tags,
+        title=job.judged.title,
         payload=intent.payload,
         context=intent.context,
         session=intent.session,
@@ -229,7 +218,7 @@ def build_job_request(
         rules=rules,
         reason=reason,
         constraints=ceiling,
-        attempt=job.attempt,
+        attempt=job.attempt.number,
         parents=intent.parents,
         run_id=intent.run_id,
         plan_hash=intent.plan_hash,

@@ -19,14 +19,14 @@ from sluicegate.schemas.events import IncidentRecorded, Resolution
 def on_break_glass_review(ctx: GateContext, event: Resolution) -> None:
     """Record the review of a job that ran during emergency access (break-glass)."""
     job = load_job(ctx, event.job_id)
-    if job is None or job.review_id != event.request_id:
+    if job is None or job.review.emergency_request_id != event.request_id:
         detail = "not an open review"
     else:
         if event.outcome == "denied":
-            job.found_wrong = True
+            job.approval.found_wrong = True
             audits.record_wrong_job(ctx, event.job_id, job)
-            if job.break_glass_until_ms:
-                job.break_glass_until_ms = ctx.at_ms  # a next attempt is judged again
+            if job.approval.break_glass_until_ms:
+                job.approval.break_glass_until_ms = ctx.at_ms  # a next attempt is judged again
         _record_approvers(job, event)
         ctx.put(entry_name(event.job_id), job)
         detail = _BREAK_GLASS_NOTES[event.outcome]
@@ -59,10 +59,10 @@ def on_second_review(ctx: GateContext, event: Resolution) -> None:
         end_permits(ctx, [event.of_request_id or ""], "denied", by=get_decider(event), job_id=event.job_id)
         if reviewed_job is not None:
             refusals.record_answer(ctx, reviewed_job, is_yes=False)
-            reviewed_job.found_wrong = True
-            reviewed_job.labelled = False
-            reviewed_job.satisfied_rules = []
-            reviewed_job.digest = ""  # makes `grant_next_attempt` judge the job again
+            reviewed_job.approval.found_wrong = True
+            reviewed_job.approval.is_by_person = False
+            reviewed_job.approval.invalidate()
+            reviewed_job.judged.policy_digest = ""  # makes `resume` judge the job again
             audits.record_wrong_job(ctx, event.job_id, reviewed_job)
     if reviewed_job is not None:
         _record_approvers(reviewed_job, event)

@@ -1,4 +1,4 @@
-"""The gate's state, and the functions that grant, hold and close a job.
+"""The gate's state, and the functions that hold and close a job.
 
 Each agent has one `GateState` with its counters, and one `JobEntry` for each of its jobs. A job is in one of these
 phases:
@@ -23,36 +23,32 @@ import msgspec
 from sluicegate.policies.snapshot import subject
 from sluicegate.policies.trust.autonomy import ScoredJob as Scored
 from sluicegate.policies.trust.sampling import Inclusion
-from sluicegate.processors.base.context import DEFAULT_DESK, PROPAGATED_HEADERS, ProcessorState, StepContext
-from sluicegate.processors.gate.conversation_grants import find_earlier_grant
+from sluicegate.processors.base.context import DEFAULT_DESK, ProcessorState, StepContext
+from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import (
     LATE_REPORT_MS_MAX,
     ActionEnded,
     Answer,
     AttemptRunning,
+    Basis,
     Closed,
     ConfirmationAnswer,
-    ConversationOffer,
     DecisionKind,
     Fact,
-    Grant,
-    Granted,
-    GrantWithdrawn,
     Held,
     Intent,
     JobOutcome,
     JobState,
     Permit,
-    PermitScope,
     Question,
+    Reading,
     RuleRef,
     SameAction,
+    Scope,
     Sealed,
 )
-from sluicegate.schemas.ids import AGENT_POOL, BY_KAFKA, derive_id, to_conversation_key
-from sluicegate.schemas.tool_definitions import definition_hash
-from sluicegate.streams.contract.engine import OutputRecord, measure_output
-from sluicegate.streams.contract.topics import GRANTS_PREFIX, REQUESTS, to_kafka_name
+from sluicegate.schemas.ids import derive_id
+from sluicegate.streams.contract.topics import REQUESTS
 
 OVERDUE_RETENTION_MS: Final = LATE_REPORT_MS_MAX + 3_600_000
 """How long the entry of an unreported job is kept. This is longer than `outputs` accepts a late report."""
@@ -66,8 +62,6 @@ REQUEST_LIMIT_SCOPE: Final = "open_requests_max"
 """The scope of a job that is held because its agent has too many open requests."""
 WAKE_MS_MIN: Final = 1_000
 """The shortest time for which a paused job is held."""
-_FRAMING_BYTES_MAX: Final = 768
-"""What a grant's own headers, its signature and Kafka's batch add to its size."""
 NO_CONSTRAINTS: Final = "{}"
 LOST_ATTEMPT_SUFFIX: Final = "; an earlier attempt was lost, so its effect is unknown"
 
@@ -138,18 +132,18 @@ class CrossAgentAnswer(msgspec.Struct, array_like=True):
     totals: dict[str, int]
 
 
-class PermitOffer(msgspec.Struct):
-    """What reviewers may turn into a permit: its upper limits, its scopes, and the scopes' encrypted descriptions."""
+class PermitOffer(msgspec.Struct, omit_defaults=True):
+    """What an approval can also cover: scopes, and the largest permits for them, for a time or for the conversation."""
 
-    maximum: Permit
-    scopes: list[PermitScope]
-    subjects: Sealed | None
+    scopes: list[Scope] = []
+    maximum: Permit | None = None
+    for_conversation: Permit | None = None
 
 
-class FactFields(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """Job fields that record where the job was counted already, so that judging it again does not count it twice."""
+class Counted(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """Where a job was counted in its agent's history, so that judging it again does not count it twice."""
 
-    window_slices: dict[str, int] = msgspec.field(default_factory=dict)
+    window_slices: dict[str, int] = {}
     """For each time window that has counted the job, the number of the slice in which it was counted."""
     created_files: tuple[str, list[int]] | None = None
     """The name of its conversation's `FileMarks` entry, and the hashes to add there if the job succeeds."""
@@ -159,55 +153,63 @@ class FactFields(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The hash by which retries of the same action are recognised."""
     features: list[int] = []
     """The job's features for the anomaly score."""
+
+
+class PendingJudgement(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """A job that was read, and waits for an input from outside the gate before it can be judged."""
+
+    reading: Reading
+    policy_digest: str
+    """The policy under which the job was read. Under another policy, the job is read again."""
+    seq: int
+    """The sequence number of the event that asked for the input. An answer must name it."""
     cross_agent_answer: CrossAgentAnswer | None = None
-    """The desk's answer about other jobs, kept until the job is judged."""
 
 
-class DecisionFields(FactFields, kw_only=True, omit_defaults=True):
-    """Job fields for the latest policy decision."""
+class Judged(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """What later steps need of a job's latest reading and decision."""
 
-    decision: DecisionKind = "DENY"
-    decision_seq: int = 0
-    digest: str = ""
+    policy_digest: str = ""
     """The digest of the policy that judged the job. If another policy is active, the job is judged again."""
+    again_after: str | None = None
+    """The request that was approved before, if the job is judged again."""
     constraints: str = "{}"
-    tags: list[str] = msgspec.field(default_factory=list)
+    tags: list[str] = []
     """The tags that the job was judged by. They also count when an operator pauses or revokes by tag."""
-    facts: list[Fact] = []
-    rules: list[RuleRef] = []
-    """The facts and rules of the decision, kept in case the job is audited."""
     routing_facts: dict[str, float | bool | None] = {}
     """The facts that determine the queue and tier of the job's requests."""
+    title: Sealed | None = None
+    is_only_observed: bool = False
+    """Whether rules in observe mode would have held or denied the job, where the enforced rules did not."""
+    action_hash: str = ""
+    """The hash of the job's action at the desk, until the desk is told that the job is over."""
 
 
-class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
-    """Job fields for approval requests and their results."""
+class Approval(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """Who was asked about a job, and what has satisfied the rules that ask."""
 
     request_id: str | None = None
     requests: int = 0
     satisfied_rules: list[tuple[str, str, str]] = []
     """Layer, id and content hash of the rules that an approval, a permit or a confirmation has satisfied."""
-    permitted: bool = False
+    basis: list[Basis] = []
+    """What has satisfied those rules, the latest first."""
+    is_complete: bool = False
     """Whether only a grant is missing: policy allows the job, or people have approved it."""
-    edited_hash: str | None = None
-    """The hash of the job after a person edited it; ``job_hash`` is the submitted one."""
     edits: list[Sealed] = []
     """What reviewers have changed, in order, so that the model can be told."""
     shown_denials: list[str] = []
     """The ids of the denied requests for an identical call that the job's open request names."""
     approved_by: list[str] = []
-    labelled: bool = False
+    is_by_person: bool = False
     """Whether a person approved this very job, which counts in the agent's trust."""
     is_unreliable: bool = False
     """Whether only people who miss too many probes have approved the job."""
     model_id: str | None = None
     """The model that has approved the job."""
-    refusal_names: list[str] = []
-    """The entries in which `refusals.py` records the answer. A closed job no longer has its intent."""
     is_passed_on: bool = False
     """Whether a model has left the job's first request to the agent's user."""
-    offer: PermitOffer | None = None
-    conversation_offer: ConversationOffer | None = None
+    offer: PermitOffer = msgspec.field(default_factory=PermitOffer)
     permit_ids: list[str] = []
     """The permits under which the job runs."""
     permitted_by: list[str] = []
@@ -223,46 +225,39 @@ class ApprovalFields(DecisionFields, kw_only=True, omit_defaults=True):
     """Whether the job may run because its user was asked to confirm it, or an earlier job that covers it."""
     questions: list[str] = []
     """Open questions to the agent."""
-    withdrawn_because: str | None = None
-    """The reason of a withdrawal that waits for a request or an attempt to end; empty if it gave no reason."""
+    break_glass_id: str | None = None
     break_glass_until_ms: int = 0
-    """The end of the emergency access that lets the job run without approval; 0 for none."""
-    review_id: str | None = None
-    """The id of the request that reviews the job afterwards, if it ran under emergency access."""
+    """The command and the end of the emergency access that lets the job run without approval; 0 for none."""
     found_wrong: bool = False
     """Whether reviewers said that the job should not have run. Permits and emergency access then no longer cover it."""
 
     @property
-    def approval_id(self) -> str | None:
+    def id(self) -> str | None:
         """The id of the job's request or, if it has none, of the first permit that it runs under."""
         return self.request_id or next(iter(self.permit_ids), None)
 
-    def satisfy(self, rules: Iterable[RuleRef]) -> None:
-        """Record that these rules no longer make the job wait."""
+    def satisfy(self, rules: Iterable[RuleRef], *basis: Basis) -> None:
+        """Record that these rules no longer make the job wait, and why."""
         self.satisfied_rules = [*self.satisfied_rules, *((rule.layer, rule.id, rule.content_hash) for rule in rules)]
+        self.basis = [*dict.fromkeys([*basis, *self.basis])]
+
+    def list_unmet(self, rules: Iterable[RuleRef]) -> list[RuleRef]:
+        """Return those of the rules that nothing has satisfied yet."""
+        return [rule for rule in rules if (rule.layer, rule.id, rule.content_hash) not in self.satisfied_rules]
+
+    def invalidate(self) -> None:
+        """Let all rules ask again."""
+        self.satisfied_rules, self.basis = [], []
 
     def list_offered_targets(self) -> list[str]:
         """Return the digests of the targets that people are asked about."""
-        return [] if self.offer is None else [scope.digest for scope in self.offer.scopes if scope.kind == "target"]
+        return [scope.digest for scope in self.offer.scopes if scope.kind == "target"]
 
 
-class ComparisonFields(ApprovalFields, kw_only=True, omit_defaults=True):
-    """Job fields for the query to the desk about other agents' jobs."""
+class Attempt(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """A job's latest attempt, and what the earlier ones have left behind."""
 
-    compared_seq: int = 0
-    """The sequence number of the pending query to the desk; 0 for none."""
-    action: str = ""
-    """The hash of the job's action at the desk, until the desk is told that the job is over."""
-    again_after: str | None = None
-    """The request that was approved before, if the job is judged again."""
-
-
-class AttemptFields(ComparisonFields, kw_only=True, omit_defaults=True):
-    """Job fields for attempts and holds."""
-
-    is_in_flight: bool = False
-    """Whether the job is counted in `GateState.in_flight`."""
-    attempt: int = 0
+    number: int = 0
     grant_id: str | None = None
     grant_route: tuple[str, str] | None = None
     """The Kafka topic and key of the grant, if its withdrawal can follow it there: for a worker's job of the agent
@@ -278,50 +273,83 @@ class AttemptFields(ComparisonFields, kw_only=True, omit_defaults=True):
     """Whether the agent has not reported in time."""
     lost: bool = False
     """Whether a worker was lost while running the job. Nobody knows then whether the job took effect."""
+    retry_approval: Basis | None = None
+    """The latest approval to run the job again after a lost attempt."""
     violated: bool = False
     """Whether the job broke a constraint. It then does not count as a success."""
-    hold_sec: int = 0
-    """How long the job was last held at the limit of open requests. The time doubles, up to `hold_max_sec`."""
-    hold_until_ms: int = 0
-    """When the timer of a held or confirming job is due. A timer that was set for another time is ignored."""
 
 
-class JobEntry(AttemptFields, kw_only=True, omit_defaults=True):
-    """The state entry of one job.
+class Sample(msgspec.Struct):
+    """The probability that a job is audited when it ends, and the facts and rules that its auditor is shown."""
 
-    The base classes only group the fields by subject. The stored entry is one flat map.
-    """
+    inclusion: Inclusion
+    facts: list[Fact]
+    rules: list[RuleRef]
 
-    phase: Literal["held", "asked", "confirming", "granted", "closed"]
-    job_hash: str
-    submission_seq: int = 0
-    """The sequence number of the job's first event. It distinguishes this job from earlier ones with the same id."""
-    intent: bytes = b""
-    """The encoded intent as it was signed, or as a reviewer has edited it. It is kept until the job is closed."""
-    title: Sealed | None = None
-    """The encrypted title for events and requests about the job. It is kept until the job is closed."""
-    control_offset: int = -1
-    """The control offset when the job arrived. Only revocations after this offset apply to the job."""
+
+class LaterReview(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """What audits and other reviews need after a job has ended."""
+
     scored: Scored = msgspec.field(default_factory=Scored)
     """How the job counts in its agent's trust."""
     domain: str | None = None
     """The autonomy domain in which the job counts; None if it does not count."""
-    inclusion: Inclusion | None = None
-    """The probability that the job is audited when it ends; None if it cannot be audited."""
     audit_id: str | None = None
     """The id of the request for the job's audit."""
+    emergency_request_id: str | None = None
+    """The id of the request that reviews the job afterwards, if it ran under emergency access."""
+    refusal_names: list[str] = []
+    """The entries in which `refusals.py` records the answer. A closed job no longer has its intent."""
+
+
+class JobEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """The state entry of one job."""
+
+    phase: Literal["held", "asked", "confirming", "granted", "closed"]
+    job_hash: str
+    edited_hash: str | None = None
+    """The hash of the job after a person edited it; ``job_hash`` is the submitted one."""
+    submission_seq: int = 0
+    """The sequence number of the job's first event. It distinguishes this job from earlier ones with the same id."""
+    decision: DecisionKind = "DENY"
+    decision_seq: int = 0
     outcome: JobOutcome | None = None
     forget_at_ms: int = 0
+    review: LaterReview = msgspec.field(default_factory=LaterReview)
+
+    # A closed entry stays for the whole idempotency window, so the fields from here on are reset when the job ends.
+    intent: bytes = b""
+    """The encoded intent as it was signed, or as a reviewer has edited it."""
+    control_offset: int = -1
+    """The control offset when the job arrived. Only revocations after this offset apply to the job."""
+    is_in_flight: bool = False
+    """Whether the job is counted in `GateState.in_flight`."""
+    hold_sec: int = 0
+    """How long the job was last held at the limit of open requests. The time doubles, up to `hold_max_sec`."""
+    hold_until_ms: int = 0
+    """When the timer of a held or confirming job is due. A timer that was set for another time is ignored."""
+    withdrawn_because: str | None = None
+    """The reason of a withdrawal that waits for a request or an attempt to end; empty if it gave no reason."""
+    pending: PendingJudgement | None = None
+    counted: Counted = msgspec.field(default_factory=Counted)
+    judged: Judged = msgspec.field(default_factory=Judged)
+    approval: Approval = msgspec.field(default_factory=Approval)
+    attempt: Attempt = msgspec.field(default_factory=Attempt)
+    sample: Sample | None = None
 
 
-_KEPT_WHEN_CLOSED: Final = frozenset(
-    {
-        *("phase", "job_hash", "submission_seq", "decision", "decision_seq", "outcome", "forget_at_ms"),
-        *("edited_hash", "review_id", "audit_id", "scored", "domain", "refusal_names"),  # for reviews after the fact
-    }
-)
-"""A closed entry stays for the whole idempotency window, so it keeps no more than it must."""
-_ONLY_WHILE_OPEN: Final = tuple(name for name in JobEntry.__struct_fields__ if name not in _KEPT_WHEN_CLOSED)
+_ONLY_WHILE_OPEN: Final = JobEntry.__struct_fields__[JobEntry.__struct_fields__.index("intent") :]
+
+
+def create_job(ctx: GateContext, intent: Intent, submission_seq: int) -> JobEntry:
+    """Return the entry of a job that has just arrived."""
+    return JobEntry(
+        phase="held",
+        job_hash=intent.job_hash,
+        submission_seq=submission_seq,
+        control_offset=ctx.control.offset,
+        judged=Judged(constraints=intent.constraints),
+    )
 
 
 def entry_name(job_id: str) -> str:
@@ -363,6 +391,14 @@ def load_job(ctx: GateContext, job_id: str) -> JobEntry | None:
     return None if job is not None and job.phase == "closed" and job.forget_at_ms <= ctx.at_ms else job
 
 
+def decode_intent(ctx: GateContext, job: JobEntry) -> Intent:
+    """Return the intent in a job's entry. Raises InvariantBroken if it has none."""
+    intent = ctx.codec.decode(job.intent)
+    if not isinstance(intent, Intent):
+        raise InvariantBroken("the state of an open job has no intent; stop the gate and run `sluicegate verify`")
+    return intent
+
+
 def save_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     """Write the job's entry."""
     ctx.put(entry_name(intent.job_id), job)
@@ -378,131 +414,22 @@ def judged_tags(ctx: GateContext, intent: Intent) -> list[str]:
     return list(subject.merge_tags(ctx.control.policy.get_action(intent.topic), intent.risk_tags))
 
 
-def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
-    """Grant the next attempt: journal its terms and send the grant to the pool's workers.
-
-    If Kafka would refuse the grant, the job ends as not run.
-    """
-    action = ctx.control.policy.get_action(intent.topic)
-    attempt = job.attempt + 1
-    by_agent = action.pool == AGENT_POOL
-    # The journal sequence number keeps the id unique: a job id may be reused after its entry is deleted.
-    grant_id = derive_id("grant", intent.agent_id, intent.job_id, attempt, ctx.state.seq)
-    terms: dict[str, Any] = {
-        **get_submission_ids(intent, job),
-        "grant_id": grant_id,
-        "attempt": attempt,
-        "pool": action.pool,
-        "topic": intent.topic,
-        "job_hash": intent.job_hash,
-        "constraints": job.constraints,
-        "start_by_ms": _compute_start_deadline(ctx, job),
-        "request_id": job.approval_id,
-        "policy_snapshot": ctx.control.policy.snapshot_name,
-        "run_id": intent.run_id,
-        "plan_hash": intent.plan_hash,
-        "correlation_id": intent.correlation_id,
-        "submitted_hash": submitted_hash(intent, job),
-        "judged_tags": job.tags,
-        "model_id": job.model_id,
-    }
-    grant_event = Grant(
-        **terms,
-        tenant=intent.tenant,
-        payload=intent.payload,
-        risk_tags=intent.risk_tags,
-        granted_seq=ctx.state.seq + 1,
-        control_offset=ctx.control.offset,
-        on_behalf_of=intent.on_behalf_of,
-        context=intent.context if by_agent else None,
-        tool_hash=action.tool_definition and definition_hash(action.tool_definition),
-        session=intent.session if by_agent else None,
-        earlier_grant_id=find_earlier_grant(ctx, intent),
-    )
-    if not ctx.control.can_write(GRANTS_PREFIX + action.pool, _estimate_record_bytes(ctx, grant_event)):
-        close_job(ctx, intent, job, "lapsed", _explain_unwritable_grant(ctx, action.pool), BY_KAFKA)
-        return
-    mark_in_flight(ctx, job)
-    job.phase, job.by_agent = "granted", by_agent
-    job.attempt, job.grant_id, job.is_reinstated = attempt, grant_id, False
-    job.granted_at_ms = ctx.at_ms
-    job.failures_count = action.failures_count
-    # The grant goes straight to the submitting call only if the current input is the intent itself. After any wait,
-    # that call may be gone, and another call must be able to take the grant.
-    runner_id = intent.runner_id if job.by_agent and ctx.record.value == job.intent else None
-    ctx.journal(
-        Granted,
-        **terms,
-        retry_safe=action.retry_safe,
-        began_by=intent.began_by,
-        title=job.title,
-        runner_id=runner_id,
-        may_be_audited=job.inclusion is not None,
-    )
-    route = GRANTS_PREFIX + action.pool, _choose_grant_key(ctx, grant_event)
-    job.grant_route = route if intent.call_hash and not by_agent else None
-    ctx.send(*route, grant_event, grant_id)
-
-
-def _explain_unwritable_grant(ctx: GateContext, pool: str) -> str:
-    topic = to_kafka_name(ctx.control.tenant, GRANTS_PREFIX + pool)
-    return (
-        f"the Kafka topic `{topic}` does not exist, the gate lacks a right on it, or its `max.message.bytes` is "
-        "too small for this job; an operator must publish the policy again, which creates a missing topic, or "
-        "run `sluicegate kafka check`, which says what Kafka's administrator must do"
-    )
-
-
-def withdraw_grant(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
-    """Tell the workers, once, not to start a granted job. That is too late if one has started it already."""
-    route, job.grant_route = job.grant_route, None
-    if route is not None and job.grant_id is not None and ctx.control.can_write(route[0], 0):
-        event = GrantWithdrawn(job_id=intent.job_id, agent_id=intent.agent_id, grant_id=job.grant_id)
-        ctx.send(*route, event, derive_id("withdrawn", job.grant_id))
-
-
-def _choose_grant_key(ctx: GateContext, grant: Grant) -> str:
-    """Return the Kafka key of a grant. Usually that is the job's id, so that workers share one agent's jobs."""
-    if grant.pool == AGENT_POOL:  # an agent API needs an agent's grants in the same partition as its decisions
-        return grant.agent_id
-    if grant.tool_hash and grant.correlation_id:  # an MCP server may keep state, which only one worker has
-        return to_conversation_key(grant.agent_id, grant.correlation_id)
-    return grant.job_id
-
-
-def _estimate_record_bytes(ctx: GateContext, grant: Grant) -> int:
-    """Return an upper bound for the size of a grant's record in Kafka.
-
-    The grant is measured as MessagePack, which includes the names of the fields and so is longer than the Avro record.
-    """
-    passed_on = tuple(header for header in ctx.record.headers if header[0] in PROPAGATED_HEADERS)
-    record = OutputRecord(
-        "", max(grant.job_id, _choose_grant_key(ctx, grant), key=len).encode(), msgspec.msgpack.encode(grant), passed_on
-    )
-    return measure_output(record) + _FRAMING_BYTES_MAX
-
-
-def _compute_start_deadline(ctx: GateContext, job: JobEntry) -> int:
-    """Return when the job must have started. A grant during emergency access ends with it."""
-    start_by_ms: int = ctx.at_ms + ctx.control.settings.start_within_sec * 1000
-    return min(start_by_ms, job.break_glass_until_ms) if job.break_glass_until_ms else start_by_ms
-
-
-def hold_job(ctx: GateContext, intent: Intent, job: JobEntry, scope: str) -> None:
+def hold_job(ctx: GateContext, intent: Intent, job: JobEntry, scope: str, reading: Reading | None = None) -> None:
     """Hold a job because ``scope`` is paused, or because the agent is at its limit of open requests.
 
     A `resume` command is not an input of the gate's step, so a timer must wake the job. For a pause, the timer waits
     for a command that may end the pause, and the job writes nothing until then. If the timer service reads that command
     before this gate does, the job is held once more and woken again `WAKE_MS_MIN` later.
 
-    At the limit of open requests, the job is woken after a delay that doubles each time.
+    At the limit of open requests, the job is woken after a delay that doubles each time. Pass ``reading`` if this step
+    has read the job.
     """
     settings = ctx.control.settings
     job.hold_until_ms = ctx.at_ms + WAKE_MS_MIN
     if scope == REQUEST_LIMIT_SCOPE:
         job.hold_sec = min(settings.hold_max_sec, job.hold_sec * 2) if job.hold_sec else settings.hold_first_sec
         job.hold_until_ms = ctx.at_ms + job.hold_sec * 1000
-    job.cross_agent_answer = None  # other agents go on meanwhile, so the desk is asked again
+    job.pending = None  # other jobs go on meanwhile, so this one is read and compared again
     mark_in_flight(ctx, job)  # otherwise a pause would be a way around the agent's limits
     job.phase = "held"
     ctx.journal(
@@ -511,7 +438,7 @@ def hold_job(ctx: GateContext, intent: Intent, job: JobEntry, scope: str) -> Non
         scope=scope,
         job_hash=intent.job_hash,
         until_ms=job.hold_until_ms,
-        title=job.title,
+        reading=reading,
         correlation_id=intent.correlation_id,
     )
     ctx.set_timer(timer_name(intent.job_id), job.hold_until_ms, after_command=scope != REQUEST_LIMIT_SCOPE)
@@ -533,19 +460,19 @@ def close_job(
     If an attempt was lost, the job may have taken effect, so its outcome is then `unknown`. ``is_refused`` says that
     the last attempt failed before it started.
     """
-    if job.lost and outcome not in ("succeeded", "failed", "unknown"):
+    if job.attempt.lost and outcome not in ("succeeded", "failed", "unknown"):
         reason = f"{reason or outcome}{LOST_ATTEMPT_SUFFIX}"
         outcome = "unknown"
     ctx.journal(
         Closed,
         **get_submission_ids(intent, job),
         outcome=outcome,
-        attempt=job.attempt,
+        attempt=job.attempt.number,
         reason=reason,
         by=by,
-        request_id=job.approval_id,
+        request_id=job.approval.id,
         run_id=intent.run_id,
-        is_refused=is_refused and not job.lost,
+        is_refused=is_refused and not job.attempt.lost,
     )
     mark_closed(ctx, intent, job, outcome)
     save_job(ctx, intent, job)
@@ -567,13 +494,17 @@ def unmark_in_flight(ctx: GateContext, job: JobEntry) -> None:
 
 def end_action(ctx: GateContext, intent: Intent, job: JobEntry, outcome: JobOutcome) -> None:
     """Tell the desk the outcome of the job's action, if the desk was asked to compare it."""
-    if not job.action:
+    if not job.judged.action_hash:
         return
     ended = ActionEnded(
-        job_id=intent.job_id, agent_id=intent.agent_id, desk=DEFAULT_DESK, action=job.action, outcome=outcome
+        job_id=intent.job_id,
+        agent_id=intent.agent_id,
+        desk=DEFAULT_DESK,
+        action=job.judged.action_hash,
+        outcome=outcome,
     )
     ctx.send(REQUESTS, DEFAULT_DESK, ended, derive_id("ended", intent.agent_id, ctx.state.seq))
-    job.action = ""
+    job.judged.action_hash = ""
 
 
 def mark_closed(ctx: GateContext, intent: Intent, job: JobEntry, outcome: JobOutcome) -> None:
@@ -583,7 +514,7 @@ def mark_closed(ctx: GateContext, intent: Intent, job: JobEntry, outcome: JobOut
     job.phase = "closed"
     job.outcome = outcome
     job.forget_at_ms = ctx.at_ms + ctx.control.settings.idempotency_window_sec * 1000
-    if job.overdue and outcome == "unknown":  # its report may still come, and then it can be drawn for an audit
+    if job.attempt.overdue and outcome == "unknown":  # its report may still come, and then it can be drawn for an audit
         job.forget_at_ms = max(job.forget_at_ms, ctx.at_ms + OVERDUE_RETENTION_MS)
     else:
         blank = JobEntry(phase="closed", job_hash="")

@@ -8,8 +8,8 @@ inputs:
     Resolution   on_resolution   Granted, and a Grant for the workers
     Result       on_result       Closed(succeeded)
 
-An intent is checked in this order: signature, age and owner; rate; form and hash; duplicates; other limits; pauses; and
-finally the policy (`judge.py`).
+An intent is checked in this order: signature, age and owner; rate; form and hash; duplicates; and other limits.
+It then goes through the four stages in `stages.py`.
 
 The gate keeps one state per agent, and handles the inputs of an agent one at a time.
 """
@@ -17,10 +17,11 @@ The gate keeps one state per agent, and handles the inputs of an agent one at a 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from sluicegate.policies.rules.intents import NAME_CHARS_MAX
 from sluicegate.processors.base.context import (
+    DEFAULT_DESK,
     ENTRY_RETENTION_MS,
     PAYLOAD_ERASED,
     Handlers,
@@ -44,51 +45,44 @@ from sluicegate.processors.gate import (
     trust,
     unreported,
 )
+from sluicegate.processors.gate.ask import remember_denial
 from sluicegate.processors.gate.confirmations import end_unconfirmed, on_confirmation
-from sluicegate.processors.gate.edits import get_edited_intent
 from sluicegate.processors.gate.facts import get_history, remember_marks, update_baseline
-from sluicegate.processors.gate.judge import (
-    close_erased,
-    close_if_revoked,
-    decode_intent,
-    find_paused_scope,
-    grant_next_attempt,
-    judge,
-    judge_unless_stopped,
-)
+from sluicegate.processors.gate.grant import withdraw_grant
 from sluicegate.processors.gate.limits import (
     INCIDENT_CODES,
-    check_content,
+    check_form,
     check_limits,
     check_rate_limit,
     refuse_if_bad_sender,
 )
 from sluicegate.processors.gate.questions import on_answer, on_question
+from sluicegate.processors.gate.read import ERASED, Content, open_content
 from sluicegate.processors.gate.requests import open_request
 from sluicegate.processors.gate.reviews import on_break_glass_review, on_second_review
+from sluicegate.processors.gate.stages import close_if_revoked, close_unreadable, decide, open_or_close, resume
 from sluicegate.processors.gate.state import (
     GateContext,
     GateState,
     JobEntry,
     close_job,
+    create_job,
+    decode_intent,
     entry_name,
     get_job_state,
     get_submission_ids,
-    hold_job,
     load_job,
     mark_in_flight,
     save_job,
     timer_name,
-    withdraw_grant,
 )
-from sluicegate.processors.gate.titles import send_edited_title, set_title
 from sluicegate.processors.outputs.state import BREACH, DESTROY
-from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import (
     Answer,
     AttemptEnded,
     AttemptLost,
     AttemptReopened,
+    Basis,
     BreachRecorded,
     ComparisonAnswered,
     Confirmation,
@@ -103,19 +97,30 @@ from sluicegate.schemas.events import (
     PermitCommandForwarded,
     Quarantined,
     Question,
+    ReadingEvent,
     Reinstatement,
     Reopened,
     Repeated,
     RequestKind,
+    RequestTitle,
     Resolution,
     Result,
     RuleRef,
+    Sealed,
     TimerFired,
     UserRequest,
     Withdrawal,
 )
-from sluicegate.schemas.ids import BY_MODEL, CLOSED_BY_REVIEW, GRANT_WITHDRAWN_DETAIL, UNKNOWN_JOB, WORKFLOW
-from sluicegate.streams.contract.topics import DECISIONS, GATE_TIMERS, INCIDENTS, INTENTS, RESOLUTIONS, RESULTS
+from sluicegate.schemas.ids import BY_MODEL, CLOSED_BY_REVIEW, GRANT_WITHDRAWN_DETAIL, UNKNOWN_JOB, WORKFLOW, derive_id
+from sluicegate.streams.contract.topics import (
+    DECISIONS,
+    GATE_TIMERS,
+    INCIDENTS,
+    INTENTS,
+    REQUESTS,
+    RESOLUTIONS,
+    RESULTS,
+)
 
 UNREPORTED_REASON: Final = "the agent took the permission and never reported an output, so the effect is unknown"
 CLEAN_DECISIONS: Final = ("ALLOW", "REDACT")
@@ -164,47 +169,32 @@ def on_intent(ctx: GateContext, intent: Intent) -> None:
     """Refuse, hold or judge an intent, or answer a duplicate."""
     if refuse_if_bad_sender(ctx, intent.job_id, intent.agent_id, "intent", intent.run_id):
         return
-    fault = check_rate_limit(ctx)
-    payload: Any = None
-    if fault is None:
-        payload, fault = check_content(intent, ctx.control)
+    fault = check_rate_limit(ctx) or check_form(intent, ctx.control)
+    content = fault or ctx.control.read_sealed(open_content, ctx, intent, None)
     existing = load_job(ctx, intent.job_id)
-    if fault is not None and not _is_harmless_retry(ctx, intent, existing, fault[0]):
-        _refuse_intent(ctx, intent, *fault)
-        return
-    if existing is not None:
+    if existing is not None and (isinstance(content, Content) or _is_harmless_retry(intent, existing, content[0])):
         _handle_duplicate(ctx, intent, existing)
+        return
+    if not isinstance(content, Content):
+        _refuse_intent(ctx, intent, *content)
         return
     fault = check_limits(ctx, intent)
     if fault is not None:
         _refuse_intent(ctx, intent, *fault)
         return
     unreported.check_missing_reports(ctx, intent)
-    job = JobEntry(
-        phase="held",
-        job_hash=intent.job_hash,
-        submission_seq=ctx.state.seq + 1,
-        intent=ctx.record.value,
-        control_offset=ctx.control.offset,
-        constraints=intent.constraints,
-    )
-    set_title(ctx, intent, job, payload)
-    scope = find_paused_scope(ctx, intent, job)
-    if scope is not None:
-        hold_job(ctx, intent, job, scope)
-        return
-    judge(ctx, intent, job, payload=payload)
+    job = create_job(ctx, intent, ctx.state.seq + 1)
+    job.intent = ctx.record.value
+    decide(ctx, content, job)
 
 
-def _is_harmless_retry(ctx: GateContext, intent: Intent, existing: JobEntry | None, code: str) -> bool:
+def _is_harmless_retry(intent: Intent, existing: JobEntry, code: str) -> bool:
     """Return whether an intent that would be refused only repeats a known job, and must be answered as a duplicate.
 
     An agent takes a refusal to mean that the job has not run. If the first submission did run, the agent might submit
     the job under a new id, and it would run twice.
     """
-    if code not in ("intents_per_min_max", PAYLOAD_ERASED):
-        return False
-    return existing is not None and existing.job_hash == intent.job_hash
+    return code in ("intents_per_min_max", PAYLOAD_ERASED) and existing.job_hash == intent.job_hash
 
 
 def _handle_duplicate(ctx: GateContext, intent: Intent, existing: JobEntry) -> None:
@@ -218,7 +208,7 @@ def _handle_duplicate(ctx: GateContext, intent: Intent, existing: JobEntry) -> N
         decision=existing.decision if existing.decision_seq else None,
         decision_seq=existing.decision_seq,
         state=get_job_state(existing),
-        attempt=existing.attempt if existing.phase == "granted" else 0,
+        attempt=existing.attempt.number if existing.phase == "granted" else 0,
     )
 
 
@@ -237,7 +227,7 @@ def on_withdrawal(ctx: GateContext, event: Withdrawal) -> None:
         detail = UNKNOWN_JOB if job is None else _TOO_LATE_REASONS[job.phase]
         ctx.journal(NotWithdrawn, job_id=event.job_id, agent_id=event.agent_id, reason=detail)
         if job is not None and job.phase == "granted":
-            job.withdrawn_because, job.is_reinstated = "cancelled, so it gets no other attempt", False
+            job.withdrawn_because, job.attempt.is_reinstated = "cancelled, so it gets no other attempt", False
             withdraw_grant(ctx, intent := decode_intent(ctx, job), job)
             save_job(ctx, intent, job)
         return
@@ -255,7 +245,7 @@ def on_withdrawal(ctx: GateContext, event: Withdrawal) -> None:
     # The job has an open request. It is closed when the desk's resolution arrives.
     job.withdrawn_because = reason or ""
     save_job(ctx, intent, job)
-    withdraw_request(ctx, job.request_id or "", reason)
+    withdraw_request(ctx, job.approval.request_id or "", reason)
     ctx.note("withdrawal", "passed to the desk", event.job_id, event.agent_id)
 
 
@@ -267,8 +257,8 @@ def on_reinstatement(ctx: GateContext, event: Reinstatement) -> None:
     reason = UNKNOWN_JOB if job is None else "an identical call waits for it"
     if job is not None and job.phase == "closed":
         reason = _TOO_LATE_REASONS["closed"]
-    elif job is not None and job.phase == "granted" and job.withdrawn_because is not None and not job.by_agent:
-        job.withdrawn_because, job.is_reinstated = None, True
+    elif job is not None and job.phase == "granted" and job.withdrawn_because is not None and not job.attempt.by_agent:
+        job.withdrawn_because, job.attempt.is_reinstated = None, True
         save_job(ctx, decode_intent(ctx, job), job)
     ctx.journal(NotWithdrawn, job_id=event.job_id, agent_id=event.agent_id, reason=reason)
 
@@ -284,7 +274,12 @@ def on_resolution(ctx: GateContext, event: Resolution) -> None:
         return
     job = load_job(ctx, event.job_id)
     expected_hash = None if job is None else job.edited_hash or job.job_hash
-    if job is None or job.phase != "asked" or job.request_id != event.request_id or expected_hash != event.job_hash:
+    if (
+        job is None
+        or job.phase != "asked"
+        or job.approval.request_id != event.request_id
+        or expected_hash != event.job_hash
+    ):
         ctx.note("resolution", "not the open request", event.job_id, event.agent_id)
         return
     ctx.state.open_requests -= 1
@@ -296,24 +291,21 @@ def on_resolution(ctx: GateContext, event: Resolution) -> None:
     if not event.is_passed_on:
         refusals.record_answer(ctx, job, is_yes=event.outcome == "approved")
     if event.is_erased:
-        close_erased(ctx, intent, job)
+        close_unreadable(ctx, intent, job, ERASED)
     elif event.outcome == "approved" and job.withdrawn_because is not None:
         close_job(ctx, intent, job, "withdrawn", job.withdrawn_because or None, f"agent/{event.agent_id}")
     elif is_by_model and refusals.is_refused(ctx, job):  # a person has said no while the model had the request
-        job.phase, job.request_id = "held", None
-        judge_unless_stopped(ctx, intent, job)
+        job.phase, job.approval.request_id = "held", None
+        resume(ctx, intent, job)
     elif event.outcome == "approved":
         _apply_approval(ctx, intent, job, event, is_by_model=is_by_model)
     elif event.is_passed_on and job.withdrawn_because is None:
-        job.phase, job.request_id, job.is_passed_on = "held", None, True
-        judge_unless_stopped(ctx, intent, job)
+        job.phase, job.approval.request_id, job.approval.is_passed_on = "held", None, True
+        resume(ctx, intent, job)
     elif event.kind == "lost_attempt":
         close_job(ctx, intent, job, "unknown", reason or "the worker was lost and nobody approved another attempt", by)
     elif event.outcome == "denied":
-        permits.distrust_scopes(ctx, job.list_offered_targets(), "denied", event.job_id, by)
-        if get_decider(event) is not None:
-            identical_calls.record_denial(ctx, intent, event.request_id, by, reason)
-            permits.end_after_denial(ctx, intent, by)
+        remember_denial(ctx, intent, job, event)
         close_job(ctx, intent, job, "denied", reason, by)
     elif event.outcome == "expired":
         close_job(ctx, intent, job, "expired", "nobody answered in time", "desk")
@@ -322,28 +314,51 @@ def on_resolution(ctx: GateContext, event: Resolution) -> None:
 
 
 def _apply_approval(ctx: GateContext, intent: Intent, job: JobEntry, event: Resolution, *, is_by_model: bool) -> None:
-    if get_approvers(event) and event.edits is None:
+    approval, people = job.approval, get_approvers(event)
+    if people and event.edits is None:
         identical_calls.lift_denial(ctx, intent, job)
-    job.satisfy(event.rules)
-    job.constraints, job.permitted = event.constraints, True
-    for person in get_approvers(event):
-        audits.record_approver(job, person)
-        job.labelled = True
-    job.is_unreliable = event.is_unreliable
+    # A person's approval that did not reach the rule's quorum decided nothing, so the last verdict counts.
+    basis = Basis(kind="reviewers" if get_decider(event) else "timeout", id=event.request_id)
     if is_by_model:
-        job.model_id = event.verdicts[-1].approver_id.removeprefix(BY_MODEL)
+        approval.model_id = event.verdicts[-1].approver_id.removeprefix(BY_MODEL)
+        basis = Basis(kind="model", id=approval.model_id)
+    if event.kind == "lost_attempt":
+        job.attempt.retry_approval = basis
+    else:
+        approval.satisfy(event.rules, basis)
+    job.judged.constraints, approval.is_complete = event.constraints, True
+    for person in people:
+        audits.record_approver(job, person)
+        approval.is_by_person = True
+    approval.is_unreliable = event.is_unreliable
     permits.give_approved_permit(ctx, intent, job, event)
-    _grant_with_edits(ctx, intent, job, event)
+    if event.edits is None:
+        resume(ctx, intent, job)
+    else:
+        _decide_edited(ctx, intent, job, event, event.edits)
+
+
+def _decide_edited(ctx: GateContext, intent: Intent, job: JobEntry, event: Resolution, edits: Sealed) -> None:
+    """Read and judge a job as a reviewer has changed it, so that an edit cannot get around the policy."""
+    if (content := open_or_close(ctx, intent, job, event)) is None:
+        return
+    job.edited_hash, job.intent = content.intent.job_hash, ctx.codec.encode(content.intent)
+    job.approval.edits.append(edits)
+    job.judged.again_after = event.request_id
+    decide(ctx, content, job)
+    titles = (written.title for _, _, written, _ in ctx.outputs if isinstance(written, ReadingEvent))
+    if (title := next(titles, None)) is not None:
+        new_title = RequestTitle(request_id=event.request_id, title=title)
+        ctx.send(REQUESTS, DEFAULT_DESK, new_title, derive_id("title", event.request_id))
 
 
 def on_compared(ctx: GateContext, event: ComparisonAnswered) -> None:
     """Store the desk's answer about other agents' jobs and resume the job."""
     job = load_job(ctx, event.job_id)
-    if job is None or job.phase != "held" or job.compared_seq != event.compared_seq:
+    if job is None or not cross_agent.store_answer(job, event):
         ctx.note("compared", "nothing waits for this answer", event.job_id, event.agent_id)
         return
-    cross_agent.store_answer(job, event)
-    judge_unless_stopped(ctx, decode_intent(ctx, job), job)
+    resume(ctx, decode_intent(ctx, job), job)
 
 
 _NON_BLOCKING_HANDLERS: Final[dict[RequestKind, Callable[[GateContext, Resolution], None]]] = {
@@ -355,51 +370,34 @@ _NON_BLOCKING_HANDLERS: Final[dict[RequestKind, Callable[[GateContext, Resolutio
 """The handlers for the kinds of requests that no job waits for."""
 
 
-def _grant_with_edits(ctx: GateContext, intent: Intent, job: JobEntry, event: Resolution) -> None:
-    """Grant an approved job. If a person edited it, the edited job is judged again and only that is granted."""
-    try:
-        new_intent = get_edited_intent(ctx, intent, event)
-    except KeyErased:
-        close_erased(ctx, intent, job)
-        return
-    if isinstance(new_intent, str):
-        close_job(ctx, intent, job, "denied", new_intent, "gate")
-        return
-    if new_intent is not intent:
-        job.edited_hash = new_intent.job_hash
-        if event.edits is not None:
-            job.edits = [*job.edits, event.edits]
-        job.intent = ctx.codec.encode(new_intent)
-        job.digest = ""  # makes `grant_next_attempt` judge the job again
-        set_title(ctx, new_intent, job)
-    grant_next_attempt(ctx, new_intent, job)
-    if new_intent is not intent:
-        send_edited_title(ctx, event.request_id)
-
-
 def on_result(ctx: GateContext, event: Result) -> None:
     """Close a job that has its reviewed result, and update the agent's history and trust."""
     job = load_job(ctx, event.job_id)
-    if job is None or job.phase != "granted" or job.grant_id != event.grant_id:
+    if job is None or job.phase != "granted" or job.attempt.grant_id != event.grant_id:
         ctx.note("result", "not the current attempt", event.job_id, event.agent_id)
         return
+    ctx.state.reports += job.attempt.by_agent
+    _score_job(ctx, event, job)
+    intent = decode_intent(ctx, job)
+    learn_from_result(ctx, intent, job, event)
+    conversation_grants.record_result(ctx, intent, event.grant_id, job.attempt.granted_at_ms)
+    outcome: JobOutcome = "succeeded" if event.succeeded else "failed"
+    audits.draw_audit(ctx, intent, job, outcome, event)
+    close_job(ctx, intent, job, outcome, None, CLOSED_BY_REVIEW)
+
+
+def learn_from_result(ctx: GateContext, intent: Intent, job: JobEntry, event: Result) -> None:
+    """Update what later jobs of the agent are judged by."""
     update_baseline(
         get_history(ctx),
         event.topic,
-        job,
+        job.counted,
         clean=event.output_safety_decision in CLEAN_DECISIONS,
         succeeded=event.succeeded,
     )
     remember_marks(get_history(ctx), event.mark_contexts)
-    ctx.state.reports += job.by_agent
-    _score_job(ctx, event, job)
-    intent = decode_intent(ctx, job)
-    if job.confirmation == "prompted":  # the job has ended without its user's yes
+    if job.approval.confirmation == "prompted":  # the job has ended without its user's yes
         permits.end_after_denial(ctx, intent, None)
-    conversation_grants.record_result(ctx, intent, event.grant_id, job.granted_at_ms)
-    outcome: JobOutcome = "succeeded" if event.succeeded else "failed"
-    audits.draw_audit(ctx, intent, job, outcome, event)
-    close_job(ctx, intent, job, outcome, None, CLOSED_BY_REVIEW)
 
 
 def _score_job(ctx: GateContext, event: Result, job: JobEntry) -> None:
@@ -410,39 +408,43 @@ def _score_job(ctx: GateContext, event: Result, job: JobEntry) -> None:
     job that only its user confirmed earns nothing either, because the agent could have forged the confirmation. The
     same holds for a job that a model approved, or only people who miss too many probes.
     """
-    if job.violated:
+    if job.attempt.violated:
         return
     is_destroyed = event.choice == DESTROY
-    if (event.interrupted or job.overdue) and not is_destroyed:
+    if (event.interrupted or job.attempt.overdue) and not is_destroyed:
         return
-    if is_destroyed or (job.failures_count and not event.succeeded):
-        trust.record_event(ctx, "failed", job.scored, job.domain, event.job_id)
+    if is_destroyed or (job.attempt.failures_count and not event.succeeded):
+        trust.record_event(ctx, "failed", job.review.scored, job.review.domain, event.job_id)
         return
-    is_unproven = (job.is_confirmed and not job.labelled) or job.is_unreliable or job.model_id is not None
+    is_unproven = (
+        (job.approval.is_confirmed and not job.approval.is_by_person)
+        or job.approval.is_unreliable
+        or job.approval.model_id is not None
+    )
     if not event.succeeded or not event.is_released or is_unproven:
         return
-    if job.labelled:  # a person approved it: that counts before the success does
-        trust.record_event(ctx, "found_correct", job.scored, job.domain, event.job_id)
-    trust.record_event(ctx, "succeeded", job.scored, job.domain, event.job_id)
+    if job.approval.is_by_person:  # a person approved it: that counts before the success does
+        trust.record_event(ctx, "found_correct", job.review.scored, job.review.domain, event.job_id)
+    trust.record_event(ctx, "succeeded", job.review.scored, job.review.domain, event.job_id)
 
 
 def on_late_report(ctx: GateContext, event: AttemptReopened) -> None:
     """Output review has accepted a late report: the job is open again until its result comes."""
     unreported.clear_missing_report(ctx, event.job_id)
     job = load_job(ctx, event.job_id)
-    if job is None or not job.overdue or job.outcome != "unknown" or job.grant_id != event.grant_id:
+    if job is None or not job.attempt.overdue or job.outcome != "unknown" or job.attempt.grant_id != event.grant_id:
         ctx.note("late_report", "not the current attempt", event.job_id, event.agent_id)
         return
     job.phase, job.outcome, job.forget_at_ms = "granted", None, 0
     mark_in_flight(ctx, job)
     ctx.put(entry_name(event.job_id), job)
-    ctx.journal(Reopened, **get_submission_ids(event, job), attempt=job.attempt)
+    ctx.journal(Reopened, **get_submission_ids(event, job), attempt=job.attempt.number)
 
 
 def on_breach(ctx: GateContext, event: Quarantined) -> None:
     """Count an attempt's breach of a constraint, even a prevented one, whatever people decide about its output."""
     job = load_job(ctx, event.job_id)
-    if job is None or job.phase != "granted" or job.grant_id != event.grant_id:
+    if job is None or job.phase != "granted" or job.attempt.grant_id != event.grant_id:
         ctx.note("breach", "not the current attempt", event.job_id, event.agent_id)
         return
     ctx.journal(BreachRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=event.reason)
@@ -451,14 +453,14 @@ def on_breach(ctx: GateContext, event: Quarantined) -> None:
 
 
 def _record_violation(ctx: GateContext, job_id: str, job: JobEntry) -> None:
-    job.violated = True
+    job.attempt.violated = True
     trust.record_violation(ctx, "policy_violation", job_id)
 
 
 def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
     """Handle an attempt that ended without an output: grant the next one, ask a person, or close the job."""
     job = load_job(ctx, event.job_id)
-    if job is None or job.phase != "granted" or job.grant_id != event.grant_id:
+    if job is None or job.phase != "granted" or job.attempt.grant_id != event.grant_id:
         ctx.note("attempt", "not the current attempt", event.job_id, event.agent_id)
         return
     intent = decode_intent(ctx, job)
@@ -473,11 +475,11 @@ def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
             ctx, intent, job, "failed", event.detail or event.outcome, "worker", is_refused=event.outcome == "exceeded"
         )
         return
-    if job.by_agent:
+    if job.attempt.by_agent:
         _handle_abandoned_attempt(ctx, intent, job, event)
         return
-    job.lost = job.lost or event.outcome == "lost"
-    is_last_attempt = job.attempt >= ctx.control.settings.attempts_max
+    job.attempt.lost = job.attempt.lost or event.outcome == "lost"
+    is_last_attempt = job.attempt.number >= ctx.control.settings.attempts_max
     if job.withdrawn_because is not None:
         close_job(ctx, intent, job, "withdrawn", job.withdrawn_because, f"agent/{event.agent_id}")
     elif event.outcome == "lapsed" and event.worker_id is None:
@@ -485,14 +487,14 @@ def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
         close_job(ctx, intent, job, "lapsed", event.detail, "gate")
     elif event.outcome == "lapsed" and is_last_attempt:
         suffix = f": {event.detail}" if event.detail else ""
-        close_job(ctx, intent, job, "lapsed", f"no worker started it after {job.attempt} grants{suffix}", "gate")
+        close_job(ctx, intent, job, "lapsed", f"no worker started it after {job.attempt.number} grants{suffix}", "gate")
     elif event.outcome == "lapsed" or (ctx.control.policy.get_action(intent.topic).retry_safe and not is_last_attempt):
-        grant_next_attempt(ctx, intent, job)
+        resume(ctx, intent, job)
     else:
         reason = "the worker was lost while the job ran, so its effect is unknown"
         rule = RuleRef(layer="gate", id="lost-attempt", content_hash="", decision="REQUIRE_APPROVAL", reason=reason)
         request_id = open_request(
-            ctx, intent, job, kind="lost_attempt", rules=[rule], reason=reason, ceiling=job.constraints, facts=[]
+            ctx, intent, job, kind="lost_attempt", rules=[rule], reason=reason, ceiling=job.judged.constraints, facts=[]
         )
         ctx.journal(AttemptLost, **get_submission_ids(intent, job), request_id=request_id)
         save_job(ctx, intent, job)
@@ -502,8 +504,8 @@ def _handle_refused_grant(ctx: GateContext, intent: Intent, job: JobEntry, event
     """Handle a job whose grant a worker has not started, because it was revoked or withdrawn."""
     if close_if_revoked(ctx, intent, job):
         return
-    if job.is_reinstated and event.detail == GRANT_WITHDRAWN_DETAIL:
-        grant_next_attempt(ctx, intent, job)
+    if job.attempt.is_reinstated and event.detail == GRANT_WITHDRAWN_DETAIL:
+        resume(ctx, intent, job)
     else:
         close_job(ctx, intent, job, "withdrawn", event.detail or "revoked", "worker")
 
@@ -516,13 +518,13 @@ def _handle_abandoned_attempt(ctx: GateContext, intent: Intent, job: JobEntry, e
     """
     settings = ctx.control.settings
     if event.outcome == "lost":
-        job.overdue = True
+        job.attempt.overdue = True
         unreported.record_missing_report(ctx, event.job_id, job)
         close_job(ctx, intent, job, "unknown", UNREPORTED_REASON, "gate")
     elif job.withdrawn_because is not None:
         close_job(ctx, intent, job, "withdrawn", job.withdrawn_because, f"agent/{event.agent_id}")
-    elif job.attempt * settings.start_within_sec < settings.request_timeout_sec:
-        grant_next_attempt(ctx, intent, job)
+    elif job.attempt.number * settings.start_within_sec < settings.request_timeout_sec:
+        resume(ctx, intent, job)
     else:
         close_job(
             ctx, intent, job, "withdrawn", "the agent did not come back for its permission, so nothing ran", "gate"
@@ -578,7 +580,7 @@ def on_timer(ctx: GateContext, event: TimerFired) -> None:
     elif job.phase == "confirming":
         end_unconfirmed(ctx, decode_intent(ctx, job), job, is_withdrawn=False)
     else:
-        judge_unless_stopped(ctx, decode_intent(ctx, job), job)
+        resume(ctx, decode_intent(ctx, job), job)
 
 
 def unprocessable(ctx: GateContext, event: Event | None, code: str, message: str) -> None:

@@ -29,7 +29,7 @@ EXPIRES_AFTER_MS: Final = 7 * 86_400_000
 
 def record_missing_report(ctx: GateContext, job_id: str, job: JobEntry) -> None:
     """Record that a job's report is overdue."""
-    missing = MissingReport(job_id, job.granted_at_ms, ctx.at_ms, ctx.state.reports)
+    missing = MissingReport(job_id, job.attempt.granted_at_ms, ctx.at_ms, ctx.state.reports)
     ctx.state.unreported = [*ctx.state.unreported, missing][-VIOLATION_JOBS:]
 
 

@@ -41,7 +41,6 @@ ImpactDecision = DecisionKind | Literal["REFUSED"]
 ShareRating = Literal["below", "within", "above"]
 RequestEnding = Literal["approved", "denied", "expired", "withdrawn", "open", "nobody_asked", "not_counted"]
 """An approval is `not_counted` if it came from a model, or only from people who miss too many probes."""
-_HELD: Final = "REQUIRE_APPROVAL"
 
 
 class PolicyDecision(msgspec.Struct, frozen=True):
@@ -51,6 +50,8 @@ class PolicyDecision(msgspec.Struct, frozen=True):
     rules: tuple[str, ...] = ()
     constraints: Mapping[str, Any] = {}
     why: str = ""
+    asks: bool = False
+    """Whether somebody is asked. Nobody is if a permit or emergency access covers the required approval."""
 
 
 class BreakGlass(msgspec.Struct, frozen=True):
@@ -210,7 +211,7 @@ def build_impact_report(
         before=_summarize_policy([(intent.at_ms, intent.before) for intent in intents]) if intents else None,
         after=_summarize_policy([(intent.at_ms, intent.after) for intent in intents]),
         held_rules=_count_held_by_rule(intents),
-        held_topics=rank_counts(Counter(intent.topic for intent in intents if intent.after.decision == _HELD)),
+        held_topics=rank_counts(Counter(intent.topic for intent in intents if intent.after.asks)),
         widened_count=len(changes),
         widened=changes[:LISTED_MAX],
         tightened_count=len(stricter),
@@ -279,7 +280,7 @@ def _to_break_glass_run(intent: JudgedIntent) -> BreakGlassRun:
 
 
 def _summarize_policy(decisions: Sequence[tuple[int, PolicyDecision]]) -> PolicySummary:
-    held = [at_ms for at_ms, decided in decisions if decided.decision == _HELD]
+    held = [at_ms for at_ms, decided in decisions if decided.asks]
     share = compute_share(len(held), len(decisions))
     mean: float | None = None
     busiest_hour_ms: int | None = None
@@ -319,8 +320,8 @@ def rate_share(share: float) -> ShareRating:
 
 
 def _count_held_by_rule(intents: Sequence[JudgedIntent]) -> list[RuleShare]:
-    before = Counter(rule for intent in intents if intent.before.decision == _HELD for rule in intent.before.rules)
-    after = Counter(rule for intent in intents if intent.after.decision == _HELD for rule in intent.after.rules)
+    before = Counter(rule for intent in intents if intent.before.asks for rule in intent.before.rules)
+    after = Counter(rule for intent in intents if intent.after.asks for rule in intent.after.rules)
     names = sorted({*before, *after}, key=lambda rule: (-after[rule], -before[rule], rule))
     return [
         RuleShare(
@@ -344,13 +345,13 @@ def _count_newly_spared(intents: Sequence[JudgedIntent]) -> dict[str, int]:
     spared = [
         intent
         for intent in intents
-        if intent.before.decision == _HELD and _rank_strictness(intent.after.decision) < RANKS[_HELD]
+        if intent.before.asks and not intent.after.asks and intent.after.decision not in ("DENY", "REFUSED")
     ]
     return {"intents": len(spared), **rank_counts(Counter(intent.request_outcome for intent in spared))}
 
 
 def _count_newly_asked(intents: Sequence[JudgedIntent]) -> dict[str, int]:
-    asked = [intent for intent in intents if intent.before.decision != _HELD and intent.after.decision == _HELD]
+    asked = [intent for intent in intents if not intent.before.asks and intent.after.asks]
     return {
         "intents": len(asked),
         "failed": sum(intent.failed for intent in asked),

@@ -2,15 +2,16 @@
 
 A decision can depend on the agent's past. For example, a rule that limits the sum of refunds per day may allow the
 first refund and hold the fifth, so the fifth cannot be judged alone. This module goes through each agent's events in
-order, and rebuilds the agent's history with the gate's own functions:
+order, and gives them to the gate's own code in a `DryGate`:
 
-    the first Decision of a job    judge the intent again, and add it to the history
+    the first Decision of a job    read and judge the intent again, and find out who would be asked
     a later Decision of that job   do not judge it again
+    what people answered           give and end permits, and remember denials (`past_answers.py`)
     Closed                         learn from the job's result, as the gate did at that point
 
-Time windows, retries, first-time actions and the anomaly score therefore work as they do in the gate. Intents that are
-missing or cannot be decrypted are skipped and counted. The log is kept in a temporary file, so memory grows only with
-the number of jobs in the report's period.
+Time windows, retries, the anomaly score and permits therefore work as they do in the gate. Intents that are missing or
+cannot be decrypted are skipped and counted; the recorded reading of an erased job still counts in its agent's history.
+The log is kept in a temporary file, so memory grows only with the number of jobs in the report's period.
 
 Start at `compute_log_impact`. `impact.py` builds the report.
 """
@@ -20,29 +21,32 @@ from __future__ import annotations
 import json
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Final, TypeVar
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
-from sluicegate.policies.rules.evaluate import Judgement, Subject
-from sluicegate.policies.rules.facts import DONE_BEFORE
+from sluicegate.policies.rules.evaluate import Judgement
 from sluicegate.policies.snapshot.compile import CompiledPolicy
-from sluicegate.policies.snapshot.subject import NO_SESSION
 from sluicegate.policies.suggestions.history import PastJob
+from sluicegate.processors.base.context import PAYLOAD_ERASED, decode_key
+from sluicegate.processors.gate import identical_calls, permit_store, permits
 from sluicegate.processors.gate.facts import (
     MARKS_RETENTION_MS,
     PROFILE_RETENTION_MS,
-    AgentHistory,
-    collect_facts,
-    open_session,
-    remember_marks,
-    update_baseline,
 )
-from sluicegate.processors.gate.identical_calls import DENIED_BEFORE
-from sluicegate.processors.gate.judge import add_requested_approval
-from sluicegate.processors.gate.state import FactFields, GateState
-from sluicegate.processors.gate.step import CLEAN_DECISIONS
+from sluicegate.processors.gate.judge import Ruling, add_requested_approval, is_only_observed
+from sluicegate.processors.gate.read import Content, Unreadable, open_content
+from sluicegate.processors.gate.state import (
+    REQUEST_LIMIT_SCOPE,
+    create_job,
+    entry_name,
+    save_job,
+)
+from sluicegate.processors.gate.step import learn_from_result
+from sluicegate.processors.reports import past_answers
+from sluicegate.processors.reports.dry_run import DryGate
 from sluicegate.processors.reports.impact import (
     BreakGlass,
     ImpactReport,
@@ -52,29 +56,48 @@ from sluicegate.processors.reports.impact import (
     build_impact_report,
     format_rules,
 )
+from sluicegate.processors.reports.past_answers import ReplayedJob
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import BadPayload, KeyErased, SealingError
+from sluicegate.schemas.effects import Effect
+from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import (
     Cause,
     Closed,
     Command,
-    Compared,
+    ConfirmationRecorded,
+    ConversationEnded,
     Decision,
-    Fact,
+    Event,
     Held,
     IncidentRecorded,
     Intent,
+    Journal,
     LevelChanged,
+    Noted,
+    PermitEnded,
+    PermitEvent,
+    PermitGiven,
+    Reading,
+    ReadingEvent,
+    Refused,
     Resolution,
     Result,
+    SubmissionEvent,
 )
 from sluicegate.schemas.ids import BY_MODEL
-from sluicegate.schemas.payload import parse_strict
-from sluicegate.schemas.sealing import Keyring, NoKeyring
-from sluicegate.schemas.session import Session
-from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.topics import AUTONOMY, COMMANDS, DECISIONS, INTENTS, RESOLUTIONS, RESULTS
-from sluicegate.streams.log.scratch import DiskDict, store_records
+from sluicegate.schemas.sealing import Keyring
+from sluicegate.streams.contract.engine import Position, Record
+from sluicegate.streams.contract.topics import (
+    AUTONOMY,
+    COMMANDS,
+    DECISIONS,
+    INCIDENTS,
+    INTENTS,
+    PERMITS,
+    RESOLUTIONS,
+    RESULTS,
+)
+from sluicegate.streams.log.scratch import DiskDict, DiskLists, store_records
 from sluicegate.text.progress import Progress
 
 REQUIRED_TOPICS: Final = (
@@ -84,49 +107,14 @@ REQUIRED_TOPICS: Final = (
     AUTONOMY,
     RESOLUTIONS,
     COMMANDS,
+    PERMITS,
 )
 """The topics whose records a replay of the log needs."""
 INTENT_DELETED_REASON: Final = "the intent is not in the log any more, or is long before the period"
 SEALED: Final = "there is no key to decrypt the payload"
 ERASED: Final = "the key of the payload was erased"
-UNREADABLE: Final = "the intent cannot be read"
 _NOT_ENROLLED: Final = "the policy does not list the agent"
-_OPEN_REQUESTS_SCOPE: Final = "open_requests_max"
-_ENTRIES_UNPRUNED_MAX: Final = 1_000
 _NEVER_MS: Final = 2**63
-
-
-S = TypeVar("S")
-
-
-class _AgentHistory:
-    """The past of one agent under the new policy. It stands in for the gate's state store, in memory."""
-
-    __slots__ = ("_prune_at_count", "entries", "jobs", "state")
-
-    def __init__(self) -> None:
-        self.state = GateState()
-        self.entries: dict[str, Any] = {}
-        self.jobs: dict[str, FactFields] = {}
-        self._prune_at_count = _ENTRIES_UNPRUNED_MAX
-
-    def advance_to(
-        self, policy: CompiledPolicy, at_ms: int, level: int | None = None, session: Session = NO_SESSION
-    ) -> AgentHistory:
-        self.state.at_ms = max(self.state.at_ms, at_ms)
-        return AgentHistory(policy, self.state, self.state.at_ms, self, level, session)
-
-    def get(self, name: str, cls: type[S]) -> S | None:
-        """Return an entry, as the gate's state does."""
-        entry: S | None = self.entries.get(name)
-        return entry
-
-    def put_expiring(self, name: str, entry: msgspec.Struct, *, queue: str, new: bool) -> None:
-        """Store an entry, as the gate's state does. Expired entries are dropped from time to time."""
-        self.entries[name] = entry
-        if len(self.entries) > self._prune_at_count:
-            self.entries = {key: kept for key, kept in self.entries.items() if kept.forget_at_ms > self.state.at_ms}
-            self._prune_at_count = 2 * len(self.entries) + _ENTRIES_UNPRUNED_MAX
 
 
 class LevelOverride(msgspec.Struct, frozen=True):
@@ -137,82 +125,6 @@ class LevelOverride(msgspec.Struct, frozen=True):
     domain: str = ""
 
 
-class PolicyReplay:
-    """One policy, applied to the past of many agents."""
-
-    def __init__(self, policy: CompiledPolicy, keys: Keyring | None = None) -> None:
-        """``keys`` decrypts the sessions of intents."""
-        self.policy = policy
-        self._keys = NoKeyring() if keys is None else keys
-        self._agents: defaultdict[str, _AgentHistory] = defaultdict(_AgentHistory)
-
-    def judge(
-        self,
-        intent: Intent,
-        payload: Any,
-        at_ms: int,
-        level: int | None = None,
-        recorded_facts: Sequence[Fact] = (),
-    ) -> Judgement | str:
-        """Return the decision on an intent, or why it would be refused.
-
-        ``level`` is the level that the agent had earned; by default its initial level in the policy. Each agent is
-        judged alone, so facts about the jobs of others are taken from ``recorded_facts``, the facts of the real
-        decision.
-        """
-        job = self.rebuild_job(intent, payload, at_ms, level, recorded_facts)
-        return _NOT_ENROLLED if job is None else self.policy.judge(job.subject)
-
-    def rebuild_job(
-        self, intent: Intent, payload: Any, at_ms: int, level: int | None, recorded_facts: Sequence[Fact]
-    ) -> PastJob | None:
-        """Return the job with the facts that `judge` would use, or None if the policy does not list the agent."""
-        policy = self.policy
-        if policy.agents and policy.get_agent(intent.agent_id) is None:
-            return None
-        session = open_session(policy, self._keys, intent, at_ms)
-        subject = self.build_subject(intent, payload, at_ms, session, level)
-        names = policy.get_cross_agent_facts(intent.topic) & subject.facts.keys()
-        shared_facts = {
-            fact.name: bool(fact.value) if fact.name == DONE_BEFORE else fact.value
-            for fact in recorded_facts
-            if fact.name in names
-        }
-        subject = msgspec.structs.replace(subject, facts={**subject.facts, **shared_facts})
-        return PastJob.from_intent(intent, payload, session, subject, at_ms)
-
-    def build_subject(
-        self, intent: Intent, payload: Any, at_ms: int, session: Session, level: int | None = None
-    ) -> Subject:
-        """Return an intent as the gate would judge it, and add it to its agent's past."""
-        agent = self._agents[intent.agent_id]
-        job = agent.jobs.setdefault(intent.job_id, FactFields())
-        history = agent.advance_to(self.policy, at_ms, level, session)
-        subject = collect_facts(history, intent, job, payload).subject
-        history.remember_files(intent, job, history.hash_file_marks(intent, subject))
-        return subject
-
-    def learn(self, result: Result, at_ms: int) -> None:
-        """Learn from a finished job, as the gate did."""
-        agent = self._agents[result.agent_id]
-        job = agent.jobs.get(result.job_id)
-        if job is not None:
-            clean = result.output_safety_decision in CLEAN_DECISIONS
-            past = agent.advance_to(self.policy, at_ms)
-            update_baseline(past, result.topic, job, clean=clean, succeeded=result.succeeded)
-            remember_marks(past, result.mark_contexts)
-
-    def learn_outcome(self, intent: Intent, at_ms: int, *, clean: bool, succeeded: bool) -> None:
-        """Learn from a job that was judged here and has no recorded result."""
-        agent = self._agents[intent.agent_id]
-        past = agent.advance_to(self.policy, at_ms)
-        update_baseline(past, intent.topic, agent.jobs[intent.job_id], clean=clean, succeeded=succeeded)
-
-    def forget(self, agent_id: str, job_id: str) -> None:
-        """Forget a job that has ended, so that its id can be used again."""
-        self._agents[agent_id].jobs.pop(job_id, None)
-
-
 # --- from the log
 
 
@@ -220,7 +132,8 @@ def compute_history_ms(policy: CompiledPolicy) -> int | None:
     """Return how far back an agent's earlier jobs can change a decision of this policy; None if there is no limit."""
     if "anomaly_score" in policy.used_facts:
         return None
-    spans_ms = [MARKS_RETENTION_MS, *(window.length_ms + window.slice_ms for window in policy.windows)]
+    spans_ms = [MARKS_RETENTION_MS, permits.DENIAL_RETENTION_MS, int(policy.permit_sec_max * 1000)]
+    spans_ms += [window.length_ms + window.slice_ms for window in policy.windows]
     if "first_time_action" in policy.used_facts:
         spans_ms.append(PROFILE_RETENTION_MS)
     return max(spans_ms)
@@ -240,8 +153,7 @@ def compute_log_impact(
     With ``override``: what another autonomy level of one agent would have changed. ``keys`` decrypts payloads. The log
     is trusted here; `verify` checks it. Raises Unavailable if the key store cannot be read.
     """
-    log = _LogIndex(codec, records, NoKeyring() if keys is None else keys)
-    journals = _JournalPass(log, PolicyReplay(policy, keys), since_ms, override)
+    journals = LogReplay(records, codec, keys, lambda _: policy, since_ms, override)
     journals.run(progress or Progress())
     return build_impact_report(journals.in_period, policy, journals.skipped)
 
@@ -255,68 +167,56 @@ def visit_past_jobs(
     progress: Progress,
 ) -> None:
     """Call ``on_job`` with each job's first decision, and the job as a policy sees it (None if it is unreadable)."""
-    log = _LogIndex(codec, records, NoKeyring() if keys is None else keys)
-    _JournalPass(log, PolicyReplay(policy, keys), _NEVER_MS, on_job=on_job).run(progress)
+    LogReplay(records, codec, keys, lambda _: policy, _NEVER_MS, on_job=on_job).run(progress)
 
 
 class _LogIndex:
     """The records that a replay needs: each agent's journal in order, and the other records indexed for look-up."""
 
-    def __init__(self, codec: Codec, records: Iterable[Record], keys: Keyring) -> None:
-        self._codec, self._keys = codec, keys
+    def __init__(self, codec: Codec, records: Iterable[Record]) -> None:
+        self._codec = codec
         self._records = store_records(records)
         self.requests: DiskDict[str, RequestEnding] = DiskDict(str, RequestEnding)
         self.reviews: dict[tuple[str, str], RequestEnding] = {}
         self.break_glass: dict[str, BreakGlass] = {}
         self.level_changed_ms: dict[str, int] = {}
         """When an agent's level first changed from its initial one."""
-        for record in self._records.iter_records(RESOLUTIONS, AUTONOMY, COMMANDS):
+        self._permit_events: DiskLists[Position, bytes] = DiskLists(Position, bytes)
+        for record in self._records.iter_records(RESOLUTIONS, AUTONOMY, COMMANDS, PERMITS):
             event = self._codec.decode_or_none(record.value)
             if record.topic == RESOLUTIONS and isinstance(event, Resolution) and event.origin == "gate":
                 self.requests[event.request_id] = _to_ending(event)
                 if event.kind == "break_glass":
                     self.reviews[event.agent_id, event.job_id] = event.outcome
+            elif record.topic == PERMITS and isinstance(event, PermitEvent):
+                self._permit_events.append(_to_position(event.cause), record.value)
             elif record.topic == AUTONOMY and isinstance(event, LevelChanged) and event.change != "requested":
                 self.level_changed_ms.setdefault(event.agent_id, event.at_ms)
             elif record.topic == COMMANDS and isinstance(event, Command) and event.kind == "break_glass":
                 self.break_glass[event.command_id] = BreakGlass(event.by, event.reason or "")
 
-    def iter_journals(self, agent_id: str | None, progress: Progress) -> Iterator[Any]:
-        """Yield the gate's events about the jobs of one agent, or of all. Each agent's events are in order."""
+    def iter_journals(self, agent_id: str | None, progress: Progress) -> Iterator[tuple[str, Journal]]:
+        """Yield the gate's events of one agent, or of all, each after its key. Each agent's events are in order."""
         progress.begin("judging the log again", self._records.count_topics(DECISIONS))
         wanted_key = None if agent_id is None else agent_id.encode()
         for record in progress.count(self._records.iter_records(DECISIONS)):
             event = self._codec.decode_or_none(record.value) if wanted_key in (None, record.key) else None
-            if isinstance(event, (Decision, Held, Compared, Closed, IncidentRecorded)):
-                yield event
+            if isinstance(event, Journal):
+                yield decode_key(record.key), event
 
-    def _get_input(self, cause: Cause | None, topic: str) -> Record | None:
-        if cause is None or cause.topic != topic:
-            return None
-        return self._records.get_record((topic, cause.partition, cause.offset))
+    def find_input(self, cause: Cause) -> Event | None:
+        """Return the input of a step; None if the log does not have it."""
+        record = self._records.get_record(_to_position(cause))
+        return None if record is None else self._codec.decode_or_none(record.value)
 
-    def find_intent(self, cause: Cause | None) -> tuple[Intent, Any] | str:
-        """Return the intent at an offset and its payload, or why it cannot be used."""
-        record = self._get_input(cause, INTENTS)
-        if record is None:
-            return INTENT_DELETED_REASON
-        event = self._codec.decode_or_none(record.value)
-        if not isinstance(event, Intent):
-            return UNREADABLE
-        try:
-            return event, parse_strict(self._keys.open(event.payload)[0])
-        except KeyErased:
-            return ERASED
-        except SealingError:
-            return SEALED
-        except BadPayload:
-            return UNREADABLE
+    def list_permit_events(self, cause: Cause) -> list[PermitEvent]:
+        """Return the events about permits that the gate wrote for one input, in order."""
+        events = map(self._codec.decode, self._permit_events.iter_values(_to_position(cause)))
+        return [event for event in events if isinstance(event, PermitEvent)]
 
-    def find_result(self, cause: Cause) -> Result | None:
-        """Return the result at an offset, or None."""
-        record = self._get_input(cause, RESULTS)
-        event = None if record is None else self._codec.decode_or_none(record.value)
-        return event if isinstance(event, Result) else None
+
+def _to_position(cause: Cause) -> Position:
+    return cause.topic, cause.partition, cause.offset
 
 
 def _to_ending(event: Resolution) -> RequestEnding:
@@ -326,24 +226,28 @@ def _to_ending(event: Resolution) -> RequestEnding:
     return "not_counted" if is_by_model or event.is_unreliable else event.outcome
 
 
-class _JournalPass:
-    """One pass through the gate's events. Jobs are known by agent and id."""
+class LogReplay:
+    """One pass through the gate's journal. ``get_policy`` returns the policy to try at a control offset.
+
+    The other arguments are those of `compute_log_impact` and `visit_past_jobs`.
+    """
 
     def __init__(
         self,
-        log: _LogIndex,
-        replay: PolicyReplay,
-        since_ms: int,
+        records: Iterable[Record],
+        codec: Codec,
+        keys: Keyring | None,
+        get_policy: Callable[[int], CompiledPolicy],
+        since_ms: int = 0,
         override: LevelOverride | None = None,
         on_job: Callable[[Decision, PastJob | None], None] = lambda _decision, _job: None,
     ) -> None:
-        self._on_job = on_job
-        self._log = log
-        self._replay = replay
-        self._since_ms = since_ms
-        self._override = override
-        self._intent_causes: dict[tuple[str, str], Cause] = {}
-        self._decided: set[tuple[str, str]] = set()
+        self._log = _LogIndex(codec, records)
+        self._keys, self._get_policy, self._on_job = keys, get_policy, on_job
+        self._since_ms, self._override = since_ms, override
+        self._gates: dict[str, DryGate] = {}
+        self._jobs: dict[tuple[str, str], ReplayedJob] = {}
+        self._without_intent: set[tuple[str, int]] = set()
         self._entries: defaultdict[str, dict[str, JudgedIntent]] = defaultdict(dict)
         self._decisions: dict[str, PolicyDecision] = {}
         self.skipped: Counter[str] = Counter()
@@ -352,57 +256,124 @@ class _JournalPass:
 
     def run(self, progress: Progress) -> None:
         """Go through the events of all agents, or only of the agent whose level is overridden."""
-        agent_id = None if self._override is None else self._override.agent_id
-        for event in self._log.iter_journals(agent_id, progress):
-            if isinstance(event, Held):
-                self._on_held(event)
-            elif isinstance(event, Compared):
-                if event.cause.topic == INTENTS:
-                    self._intent_causes[event.agent_id, event.job_id] = event.cause
-            elif isinstance(event, Decision):
-                self._on_decision(event)
-            elif isinstance(event, Closed):
-                self._on_closed(event)
-            elif entry := self._entries[event.agent_id].get(event.job_id):  # an `IncidentRecorded`
+        only_agent = None if self._override is None else self._override.agent_id
+        for agent_id, event in self._log.iter_journals(only_agent, progress):
+            if isinstance(event, Refused):  # anybody can cause one, under any key
+                continue
+            policy = self._get_policy(event.control_offset)
+            if agent_id not in self._gates:
+                self._gates[agent_id] = DryGate(agent_id, policy, self._keys)
+            gate = self._gates[agent_id]
+            gate.advance(event.at_ms, policy)
+            if event.cause != gate.cause:
+                gate.cause = event.cause
+                self._on_input(gate, event)
+            if isinstance(event, SubmissionEvent):
+                self._on_job_event(gate, event)
+            elif isinstance(event, IncidentRecorded) and (entry := self._entries[agent_id].get(event.job_id or "")):
                 entry.incident = True
 
-    def _on_held(self, event: Held) -> None:
-        job = (event.agent_id, event.job_id)
-        if event.cause.topic == INTENTS:
-            self._intent_causes[job] = event.cause
-        if event.scope == _OPEN_REQUESTS_SCOPE and job not in self._decided:
-            # The agent has too many open requests, so the decision is deferred. The gate has nevertheless judged the
-            # job and added it to the agent's history at this time.
-            opened = self._log.find_intent(self._intent_causes.get(job))
-            if not isinstance(opened, str):
-                self._replay.judge(*opened, event.at_ms)
+    def _on_input(self, gate: DryGate, first: Journal) -> None:
+        """Apply what people did with one input of the gate. ``first`` is the first event that answers that input."""
+        for event in self._log.list_permit_events(first.cause):
+            if isinstance(event, PermitGiven):
+                past_answers.add_permit(gate, event, self._jobs.get((gate.key, event.job_id)))
+            elif isinstance(event, PermitEnded) and event.end != "used_up":  # the tried policy counts its own uses
+                permit_store.end_permits(gate, [event.permit_id], event.end)
+        if first.cause.topic == INCIDENTS:
+            permit_store.end_permits(gate, permit_store.list_permit_ids(gate), "incident")
+        elif first.cause.topic == RESOLUTIONS or isinstance(first, Noted):
+            source = self._log.find_input(first.cause)
+            if isinstance(source, Resolution):
+                past_answers.follow_resolution(gate, self._jobs.get((gate.key, source.job_id)), source)
+            elif isinstance(source, ConversationEnded):
+                ended = permit_store.list_conversation_permits(gate, source.conversation)
+                permit_store.end_permits(gate, ended, "revoked")
 
-    def _on_decision(self, event: Decision) -> None:
-        job = (event.agent_id, event.job_id)
-        if job not in self._decided:  # otherwise it was judged again, after an approval or a lapse
-            self._decided.add(job)
-            self._judge_again(event, event.cause if event.cause.topic == INTENTS else self._intent_causes.get(job))
+    def _on_job_event(self, gate: DryGate, event: SubmissionEvent) -> None:
+        key = event.agent_id, event.job_id
+        if event.seq == event.submission_seq and isinstance(intent := self._log.find_input(event.cause), Intent):
+            self._jobs[key] = ReplayedJob(intent, create_job(gate, intent, event.submission_seq))
+        job = self._jobs.get(key)
+        if isinstance(event, Decision):
+            self._on_decision(gate, job, event)
+        elif job is None:
+            return
+        elif isinstance(event, Held) and event.scope == REQUEST_LIMIT_SCOPE and job.decision is None:
+            # The decision is deferred, but the gate has judged the job and added it to the history at this time.
+            gate.judge(job.intent, job.entry, _read_again(gate, job.intent, event).reading)
+        elif isinstance(event, ConfirmationRecorded):
+            past_answers.follow_confirmation(gate, job, event.answer)
+            save_job(gate, job.intent, job.entry)  # the gate looks here for prompts that are still open
+        elif isinstance(event, Closed):
+            self._on_closed(gate, job, event)
+
+    def _on_decision(self, gate: DryGate, job: ReplayedJob | None, event: Decision) -> None:
+        if job is not None and job.decision is None:
+            self._judge_again(gate, job, event)
+        else:
+            past_answers.count_uses(gate, self._log.list_permit_events(event.cause))
+        if job is None and (event.agent_id, event.submission_seq) not in self._without_intent:
+            self._without_intent.add((event.agent_id, event.submission_seq))
+            self._skip(event, INTENT_DELETED_REASON)
+        if job is not None and event.request_id is not None:
+            shown = identical_calls.list_for_reviewer(gate, job.intent, job.entry)
+            job.entry.approval.shown_denials = identical_calls.list_denials(shown)
         if event.decision == "DENY":
-            self._forget_job(*job)
+            gate.delete(entry_name(event.job_id))
+            self._jobs.pop((event.agent_id, event.job_id), None)
 
-    def _judge_again(self, event: Decision, intent_cause: Cause | None) -> None:
-        opened = self._log.find_intent(intent_cause)
-        in_period = event.at_ms >= self._since_ms
-        if isinstance(opened, str):
-            if in_period:
-                self.skipped[opened] += 1
-            self._on_job(event, None)
+    def _skip(self, event: Decision, why: str) -> None:
+        if event.at_ms >= self._since_ms:
+            self.skipped[why] += 1
+        self._on_job(event, None)
+
+    def _judge_again(self, gate: DryGate, job: ReplayedJob, event: Decision) -> None:
+        policy, intent = gate.control.policy, job.intent
+        job.decision, job.has_other_policy = event, event.policy_digest != policy.snapshot_digest
+        content, reading, effects = _read_again(gate, intent, event)
+        # No policy changes what a reviewer has denied, so the log says whether such a denial ends this job.
+        was_denied_before = event.rules == [identical_calls.DENIED_BEFORE]
+        if identical_calls.is_denied_at_once(gate, intent, job.entry):
+            intent = replace(intent, call_hash=None)
+        # Each agent is replayed alone, so facts about the jobs of others are those of the real decision.
+        supplied = [fact for fact in event.facts if fact.name in policy.get_cross_agent_facts(intent.topic)]
+        level = self._get_level(policy, event)
+        ruling = gate.judge(intent, job.entry, reading, level, supplied, as_enforced=event.observed is not None)
+        if not was_denied_before:
+            choice = gate.ask(intent, job.entry, ruling)
+            if event.observed is None:  # as in the recorded decision, the constraints include those of permits
+                ruling = ruling._replace(judgement=replace(ruling.judgement, constraints=choice.constraints))
+            job.would_ask = choice.asks if event.break_glass is None else "nobody"
+            past_answers.follow_decision(gate, job, event)
+        if isinstance(content, Unreadable):
+            self._skip(event, ERASED if content.code == PAYLOAD_ERASED else SEALED)
             return
-        intent, payload = opened
-        job = self._replay.rebuild_job(intent, payload, event.at_ms, self._get_level(event), event.facts)
-        self._on_job(event, job)
-        if not in_period or event.rules == [DENIED_BEFORE]:  # no policy changes what a reviewer has denied
-            return
-        after = _NOT_ENROLLED if job is None else self._replay.policy.judge(job.subject)
-        entry = _build_judged_intent(event, intent, after)
+        is_listed = not policy.agents or policy.get_agent(intent.agent_id) is not None
+        subject = replace(ruling.computed.subject, effects=effects)
+        past_job = PastJob.from_intent(intent, content.payload, content.session, subject, event.at_ms)
+        self._on_job(event, past_job if is_listed else None)
+        if event.at_ms >= self._since_ms and not was_denied_before:
+            self._report(policy, job, event, ruling if is_listed else None)
+
+    def _report(self, policy: CompiledPolicy, job: ReplayedJob, event: Decision, ruling: Ruling | None) -> None:
+        """Add a job to `in_period`. ``ruling`` is None if the tried policy does not list its agent."""
+        after, only_observed = PolicyDecision("REFUSED", why=_NOT_ENROLLED), False
+        if ruling is not None:
+            judgement, asks = ruling.judgement, job.would_ask != "nobody"
+            after = PolicyDecision(judgement.decision, format_rules(ruling.rules), judgement.constraints, asks=asks)
+            enforced = policy.judge(ruling.computed.subject)
+            only_observed = is_only_observed(enforced) and enforced.decision != "REQUIRE_APPROVAL"
         # A period can have a million jobs, but has only a few different decisions, agents and topics.
-        entry.before, entry.after = self._share(entry.before), self._share(entry.after)
-        entry.agent_id, entry.topic = sys.intern(entry.agent_id), sys.intern(entry.topic)
+        entry = JudgedIntent(
+            agent_id=sys.intern(event.agent_id),
+            job_id=event.job_id,
+            topic=sys.intern(event.topic),
+            at_ms=event.at_ms,
+            before=self._share(_to_recorded_decision(event, job.intent, after)),
+            after=self._share(after),
+            only_observed=only_observed,
+        )
         self._add_review_outcomes(event, entry)
         self._entries[entry.agent_id][entry.job_id] = entry
         self.in_period.append(entry)
@@ -411,9 +382,9 @@ class _JournalPass:
         """Return one object for all equal decisions."""
         return self._decisions.setdefault(repr(decision), decision)
 
-    def _get_level(self, event: Decision) -> int | None:
+    def _get_level(self, policy: CompiledPolicy, event: Decision) -> int | None:
         """Return the level that the agent had at that time, or None if it still had its initial one."""
-        if self._override is not None and self._replay.policy.get_domain(event.topic) == self._override.domain:
+        if self._override is not None and policy.get_domain(event.topic) == self._override.domain:
             return self._override.level
         changed_ms = self._log.level_changed_ms.get(event.agent_id)
         return None if changed_ms is None or changed_ms > event.at_ms else event.level
@@ -427,55 +398,48 @@ class _JournalPass:
             )
             entry.review = self._log.reviews.get((event.agent_id, event.job_id), "open")
 
-    def _on_closed(self, event: Closed) -> None:
-        entry = self._entries[event.agent_id].get(event.job_id)
-        if entry is not None:
+    def _on_closed(self, gate: DryGate, job: ReplayedJob, event: Closed) -> None:
+        if (entry := self._entries[event.agent_id].get(event.job_id)) is not None:
             entry.failed = event.outcome == "failed"
-        if event.cause.topic == RESULTS:
-            result = self._log.find_result(event.cause)
-            if result is not None:
-                self._replay.learn(result, event.at_ms)
-        self._forget_job(event.agent_id, event.job_id)
-
-    def _forget_job(self, agent_id: str, job_id: str) -> None:
-        self._decided.discard((agent_id, job_id))
-        self._intent_causes.pop((agent_id, job_id), None)
-        self._replay.forget(agent_id, job_id)
+        if event.cause.topic == RESULTS and isinstance(result := self._log.find_input(event.cause), Result):
+            learn_from_result(gate, job.intent, job.entry, result)
+        gate.delete(entry_name(event.job_id))
+        if event.outcome == "unknown":  # a late report may still come, and needs no content
+            payload = replace(job.intent.payload, content=b"")
+            job.intent = replace(job.intent, payload=payload, context=None, session=None)
+        else:
+            del self._jobs[event.agent_id, event.job_id]
 
 
-def _to_recorded_decision(event: Decision, intent: Intent) -> PolicyDecision:
-    observed = event.observed
+class _ReadAgain(NamedTuple):
+    content: Content | Unreadable
+    reading: Reading
+    effects: tuple[Effect, ...] = ()
+
+
+def _read_again(gate: DryGate, intent: Intent, event: ReadingEvent) -> _ReadAgain:
+    """Read a job under the tried policy. If its content cannot be decrypted, the reading is the recorded one."""
+    content, recorded = open_content(gate, intent), event.reading or Reading()
+    if isinstance(content, Unreadable):
+        return _ReadAgain(content, recorded)
+    try:
+        reading, effects = gate.read(content)
+    except KeyErased:
+        return _ReadAgain(Unreadable(PAYLOAD_ERASED, ERASED), recorded)
+    past_answers.adopt_recorded_digests(reading, recorded)
+    return _ReadAgain(content, reading, effects)
+
+
+def _to_recorded_decision(event: Decision, intent: Intent, after: PolicyDecision) -> PolicyDecision:
+    """Return the decision in the log or, if rules in observe mode would have changed it, the observed one."""
+    observed, asks = event.observed, event.asks != "nobody"
     if observed is None:
-        return PolicyDecision(event.decision, format_rules(event.rules), json.loads(event.constraints))
+        return PolicyDecision(event.decision, format_rules(event.rules), json.loads(event.constraints), asks=asks)
     constraints = json.loads(observed.constraints)
     judgement = Judgement(observed.decision, tuple(observed.rules), constraints, (), (), observed.reason)
-    return _to_policy_decision(intent, judgement)
-
-
-# --- decisions for the report
-
-
-def _build_judged_intent(event: Decision, intent: Intent, after: Judgement | str) -> JudgedIntent:
-    """Pair an intent with both decisions. If the old policy only observed, use the new observed decision too."""
-    before_observed, only_observed = event.observed is not None, False
-    if isinstance(after, str):
-        decision = PolicyDecision("REFUSED", why=after)
-    else:
-        observed = after.observed
-        decision = _to_policy_decision(intent, observed if before_observed and observed is not None else after)
-        allowing = ("ALLOW", "ALLOW_WITH_CONSTRAINTS")
-        only_observed = observed is not None and observed.decision not in allowing and after.decision in allowing
-    return JudgedIntent(
-        agent_id=intent.agent_id,
-        job_id=intent.job_id,
-        topic=intent.topic,
-        at_ms=event.at_ms,
-        before=_to_recorded_decision(event, intent),
-        after=decision,
-        only_observed=only_observed,
-    )
-
-
-def _to_policy_decision(intent: Intent, judgement: Judgement) -> PolicyDecision:
-    effective, rules = add_requested_approval(intent, judgement)
-    return PolicyDecision(effective.decision, format_rules(rules), effective.constraints)
+    judgement, rules = add_requested_approval(intent, judgement)
+    if judgement.decision != event.decision or rules != event.rules:
+        # These rules have asked nobody, so they are assumed to have had the same permits as the tried ones.
+        is_covered = after.decision == "REQUIRE_APPROVAL" and not after.asks
+        asks = judgement.decision == "REQUIRE_APPROVAL" and not is_covered
+    return PolicyDecision(judgement.decision, format_rules(rules), constraints, asks=asks)

@@ -33,9 +33,9 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.Withdrawal: "{agent_id} cancels job {job_id}{reason:: @}",
     ev.Decision: f"{{decision}}: {JOB}{{constraints: within @}}{{reason:: @}}{{rules: (@)}}"
     "{observed.decision:; only observed, otherwise @}{break_glass:; under emergency access @}"
-    "{permit_ids:; under permit @}{asks_user:; its user is asked}",
+    "{permit_ids:; under permit @}{asks:; @}",
     ev.Granted: f"the gate grants {JOB}, attempt {{attempt}}, to pool {{pool}}{{constraints: within @}}; "
-    "it must start by {start_by_ms}{model_id:; the model @ approved it}",
+    "it must start by {start_by_ms}{basis:; @}",
     ev.Repeated: f"{JOB} was submitted again; it is {{state}}{{decision:, and the decision @ still applies}}",
     ev.Held: f"{JOB} is held, because {{scope}} is paused",
     ev.AttemptLost: f"the worker of {JOB} was lost; request {{request_id}} asks whether to try again",
@@ -159,7 +159,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
 }
 _AGENT_RUN_SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.Decision: f"{SENTENCES[ev.Decision]}; the agent runs such jobs itself, so no worker enforces this",
-    ev.Granted: f"the gate permits {JOB}{{constraints: within @}} until {{start_by_ms}}",
+    ev.Granted: f"the gate permits {JOB}{{constraints: within @}} until {{start_by_ms}}{{basis:; @}}",
     ev.Grant: "the agent API receives the grant of job {job_id}, attempt {attempt}, {topic}{constraints: within @}",
     ev.Started: "{agent_id} claims the grant for job {job_id}, attempt {attempt}",
     ev.AttemptStarted: f"the grant for {JOB}, attempt {{attempt}}, is claimed",
@@ -284,6 +284,17 @@ _TEMPLATE_CHOOSERS: Final[Mapping[type[ev.Event], Callable[[Any], str]]] = {
     ev.Notice: _choose_notice,
 }
 """Events whose template depends on a field."""
+_ASKED: Final = {"user": "its user is asked", "model": "a model is asked first"}
+_BASES: Final = {
+    "observe": "the rules that would stop it are only observed",
+    "permit": "the permit {} covers it",
+    "user_permit": "its user's permit {} covers it",
+    "user": "its user was asked to confirm it",
+    "model": "the model {} approved it",
+    "timeout": "nobody answered in time",
+    "emergency": "the emergency access {} covers it",
+}
+"""The phrases for what the preceding lines do not already say: a decision that allows, or a reviewer's verdict."""
 _ENUM_FIELDS: Final = frozenset(
     ("kind", "outcome", "state", "action", "status", "change", "answer", "code", "end", "flaw", "skipped")
 )
@@ -323,10 +334,8 @@ def format_field(name: str, value: Any) -> str:
         return ""
     if name.endswith("_ms"):
         return format_time(value)
-    if name == "constraints":
-        return format_constraints(value)
-    if name == "by":
-        return escape_line(value.removeprefix("person/"))
+    if name in _FIELD_FORMATS:
+        return _FIELD_FORMATS[name](value)
     if isinstance(value, list):
         return ", ".join([format_field("", item) for item in value])
     if isinstance(value, ev.RuleRef):
@@ -355,3 +364,15 @@ def _format_value(value: Any) -> str:
     if isinstance(value, list):
         return "[" + ", ".join([str(item) for item in value]) + "]"
     return value if isinstance(value, str) else json.dumps(value)
+
+
+def _format_basis(basis: list[ev.Basis]) -> str:
+    return ", and ".join(_BASES[entry.kind].format(escape_line(entry.id)) for entry in basis if entry.kind in _BASES)
+
+
+_FIELD_FORMATS: Final[Mapping[str, Callable[[Any], str]]] = {
+    "constraints": format_constraints,
+    "by": lambda key_id: escape_line(key_id.removeprefix("person/")),
+    "asks": lambda asked: _ASKED.get(asked, ""),
+    "basis": _format_basis,
+}

@@ -153,7 +153,7 @@ def _time_stages(job: TracedJob, seen: JournalEntry, *, has_moved: bool) -> None
         case Granted():
             if event.cause != job.judged:  # a later input caused the grant, such as an approval
                 job.enter("gate", input_ms)
-            if event.model_id is not None and event.attempt == 1:
+            if any(entry.kind == "model" for entry in event.basis) and event.attempt == 1:
                 job.attribute_wait_to_model()
             job.pool = event.pool
             job.enter(QUEUED, written_ms, pool=event.pool, attempt=event.attempt)

@@ -159,7 +159,6 @@ class _JournalReplay:
         self._answered: DiskDict[Position, None] = DiskDict(Position, None)
         self._deferred: set[Position] = set()
         """Inputs whose answers will be read next time."""
-        self._tainted_facts: dict[bytes, set[str]] = {}
 
     def run(self) -> None:
         # Events are kept as msgpack, which is read many times faster than Avro.
@@ -270,7 +269,7 @@ class _JournalReplay:
             names = ", ".join(dict.fromkeys(type(event).__name__ for _, event in group))
             self._report.add_fault("overruled", position, f"`{subject}` got {names} under keys that were overruled")
         try:
-            rerun = log.replayer.run(step, store, source, control, group, self._tainted_facts)
+            rerun = log.replayer.run(step, store, source, control, group)
         except (ScratchFailed, KeysUnavailable):
             raise
         except Exception as error:  # noqa: BLE001  # any exception is reported as a fault

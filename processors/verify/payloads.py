@@ -2,7 +2,7 @@
 
 For example, the gate allowed a refund of $45, and the payload was erased later. Run as in production, the step now
 refuses the intent because it cannot decrypt it, and that differs from the log. So `Replayer` runs the step a second
-time and takes the amount from the recorded decision (see `recorded_answers.py`). The rules are still evaluated, so a
+time and takes the amount from the recorded reading (see `recorded_reading.py`). The rules are still evaluated, so a
 decision that does not follow from that amount is still a fault.
 
 Erasure must not become a way to hide a forgery. A payload therefore counts as erased only if the key store says so and
@@ -22,7 +22,6 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.policies.rules.windows import parse_window
 from sluicegate.processors.base.context import ERASED_REASON, ProcessorStep, WriteBuffer
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.gate.probe_draws import PendingProbe
@@ -41,18 +40,13 @@ from sluicegate.schemas.events import (
     ApprovalRequest,
     AuditDrawn,
     Command,
-    Compared,
     DeadLetter,
-    Decision,
-    Event,
-    Grant,
-    Held,
     Intent,
     KeysErased,
     Output,
-    PermitOffered,
     ProbeDrawn,
     Quarantined,
+    ReadingEvent,
     Result,
     SecondReviewDrawn,
 )
@@ -65,25 +59,19 @@ from sluicegate.schemas.versions import DETECTOR_VERSION
 from sluicegate.streams.contract.engine import OutputRecord, Position, Record, Store, get_position
 from sluicegate.streams.contract.topics import (
     DEAD_LETTERS,
-    DECISIONS,
-    GRANTS_PREFIX,
     INTENTS,
     OUTPUTS,
-    PERMITS,
     REQUESTS,
     RESULTS,
 )
 from sluicegate.streams.keys.identity import get_signed_ms
-from sluicegate.streams.log.scratch import DiskDict, DiskLists, StoredRecords
+from sluicegate.streams.log.scratch import DiskDict, StoredRecords
 
 CHANGES_BYTES_MAX: Final = 4_000_000
 """After this many bytes were written to the state of a key, it moves from memory to a file."""
-RETRY_COUNT: Final = "retry_count"
-_ALL_WINDOWS: Final = "*"
-"""In a set of tainted facts, this stands for every fact that is computed over a time window."""
 _TIME_MS_LIMIT: Final = 2**47
 """Later times are not plausible, and much later ones cannot be converted to a date."""
-_WITH_FINDINGS: Final = (Decision, Held, Result, Quarantined)
+_WITH_FINDINGS: Final = (ReadingEvent, Result, Quarantined)
 """The events of a step in which detectors may have run."""
 EventGroup = Sequence[tuple[Record, Any]]
 """The journal events of one input, with their records."""
@@ -245,11 +233,8 @@ class Replayer:
         self._removed: DiskDict[tuple[bytes, str], None] = DiskDict(tuple[bytes, str], None)
         """Key and id of the jobs with an output that is removed, and has no copy."""
         self._requests: DiskDict[str, ApprovalRequest] = DiskDict(str, ApprovalRequest)
-        self._payloads: DiskDict[str, Sealed] = DiskDict(str, Sealed)
         self._intents: DiskDict[tuple[str, int], Intent] = DiskDict(tuple[str, int], Intent)
         """The intents of workflows, by job id and the time of the step. A refused one is sent again later."""
-        self._offers: DiskDict[tuple[str, str], PermitOffered] = DiskDict(tuple[str, str], PermitOffered)
-        self._decisions: DiskLists[tuple[bytes, str], Decision] = DiskLists(tuple[bytes, str], Decision)
 
     @cached_property
     def _draws(self) -> DiskDict[tuple[Position, bool], RecordedDraw]:
@@ -311,40 +296,19 @@ class Replayer:
         """Index the records from which recorded answers are taken. This runs once, when a step first needs them."""
         if self._indexed:
             return
-        grants = [topic for topic in self._records.partitions if topic.startswith(GRANTS_PREFIX)]
-        for record in self._records.iter_records(*grants, INTENTS, REQUESTS, DECISIONS, PERMITS):
+        for record in self._records.iter_records(INTENTS, REQUESTS):
             event = self._codec.decode_or_none(record.value)
-            if isinstance(event, Decision):
-                self._decisions.append((record.key, event.job_id), event)
-            elif isinstance(event, PermitOffered):
-                self._offers[event.agent_id, event.job_id] = event
-            elif isinstance(event, Intent):
+            if isinstance(event, Intent):
                 if record.key.startswith(WORKFLOW.encode()):
                     self._intents.setdefault((event.job_id, get_signed_ms(record.headers)), event)
             elif isinstance(event, ApprovalRequest) and event.kind in ("output", "step"):
                 self._requests[event.request_id] = event
-            elif isinstance(event, (ApprovalRequest, Grant)):
-                self._payloads[event.job_hash] = event.payload
-                if isinstance(event, ApprovalRequest) and (
-                    event.effects or event.offered_subjects or event.conversation_offer
-                ):
-                    self._requests[event.request_id] = event
         self._indexed = True
 
     def run(
-        self,
-        step: ProcessorStep,
-        store: Store,
-        source: Record,
-        control: Control,
-        group: EventGroup,
-        tainted_by_key: dict[bytes, set[str]],
+        self, step: ProcessorStep, store: Store, source: Record, control: Control, group: EventGroup
     ) -> RerunResult:
         """Run a step on the input ``source`` so that it writes the events in ``group``, if that is possible.
-
-        A fact is *tainted* if it depends on the agent's earlier payloads and one of those could not be read. An example
-        is `retry_count`. Tainted facts are taken from the journal in later steps too. ``tainted_by_key`` has their
-        names for each key, and this method adds to it.
 
         Raises what the step raises.
         """
@@ -357,12 +321,11 @@ class Replayer:
             control, step.processor.name, events, lambda is_probe: self._draws.get((get_position(source), is_probe))
         )
         if self._probes.is_timer(source):
-            return self._run_probe_timer(step, store, source, replay, is_tainted=source.key in tainted_by_key)
+            return self._run_probe_timer(step, store, source, replay)
 
         # The first run reads the content itself, as production does.
         first = self._run_in_gate_time(step, store, source, replay, group)
         first.erased = dict(self._keys.erased)
-        tainted = tainted_by_key.get(source.key, set())
         lacks_key = self._keys.was_withheld or "master_key" in first.assumed
         matches = self._matches_journal(step, first, group)
         if matches and first.erased and step.processor.name == "workflows":
@@ -372,26 +335,21 @@ class Replayer:
         has_other_detectors = replay.detector_version != DETECTOR_VERSION and any(
             isinstance(event, _WITH_FINDINGS) for event in events
         )
-        lacks_content = bool(first.erased or tainted or is_output_removed)
+        lacks_content = bool(first.erased or is_output_removed)
         if not (lacks_key or has_other_detectors or (lacks_content and not matches)):
             return first
 
         # The second run takes what it cannot read from the journal.
         self._build_index()
         is_unreadable = bool(first.erased) or self._keys.was_withheld
-        facts_from_journal = tainted | {RETRY_COUNT} if is_unreadable else tainted
-        answers = self._build_answers(source.key, group, facts_from_journal)
+        answers = RecordedAnswers(events, self._requests, self._intents)
         answers.is_output_removed = is_output_removed
         answers.has_older_findings = has_other_detectors
         replay.substitutes = {**replay.substitutes, **answers.substitutes}
         is_input_removed = is_output_removed and bool(source.original_sha256)
         replay.accepts_signature = answers.used_recorded = is_input_removed
-        rerun = self._run_once(step, store, source, replay, RECOMPUTED)
+        rerun = self._run_in_gate_time(step, store, source, replay, group)
 
-        if answers.judged_by_facts:
-            tainted_by_key[source.key] = tainted | {RETRY_COUNT}
-            if answers.decision is None:  # No event has this job's facts, so the windows lack them from now on.
-                tainted_by_key[source.key].add(_ALL_WINDOWS)
         if answers.used_findings and not is_unreadable:
             rerun.assumed.add("older_detectors")
             if not matches:
@@ -400,11 +358,9 @@ class Replayer:
             held_jobs = [event.job_id for event in events if isinstance(event, Quarantined)]
             self._removed.update({(source.key, job_id): None for job_id in held_jobs})
         rerun.erased = first.erased
-        return self._classify(rerun, answers, is_tainted=bool(tainted) and not matches)
+        return self._classify(rerun, answers)
 
-    def _run_probe_timer(
-        self, step: ProcessorStep, store: Store, source: Record, replay: ReplayControl, *, is_tainted: bool
-    ) -> RerunResult:
+    def _run_probe_timer(self, step: ProcessorStep, store: Store, source: Record, replay: ReplayControl) -> RerunResult:
         """Run the step that makes a probe. If its content cannot be made again here, the recorded probe is used."""
         is_recorded = False
 
@@ -412,7 +368,7 @@ class Replayer:
             nonlocal is_recorded
             made, recorded = build_probe(ctx, pending), self._probes.find(pending, ctx.at_ms)
             lacks_content = self._keys.erased or self._keys.was_withheld or "master_key" in replay.assumed
-            is_excused = bool(lacks_content) or is_tainted or replay.detector_version != DETECTOR_VERSION
+            is_excused = bool(lacks_content) or replay.detector_version != DETECTOR_VERSION
             is_recorded = is_excused and (made != recorded or self._keys.was_withheld)
             return recorded if is_recorded else made
 
@@ -424,16 +380,16 @@ class Replayer:
             if self._keys.was_withheld:
                 rerun.assumed.add("content_key")
             elif "master_key" not in rerun.assumed:
-                rerun.assumed.add("content_erased" if rerun.erased or is_tainted else "older_detectors")
+                rerun.assumed.add("content_erased" if rerun.erased else "older_detectors")
         return rerun
 
-    def _classify(self, rerun: RerunResult, answers: RecordedAnswers, *, is_tainted: bool) -> RerunResult:
+    def _classify(self, rerun: RerunResult, answers: RecordedAnswers) -> RerunResult:
         """Set the report category and the assumptions of a step that has used answers from the journal."""
         if self._keys.was_withheld or "master_key" in rerun.assumed:
             rerun.category = WITHOUT_KEY
             if self._keys.was_withheld:
                 rerun.assumed.add("content_key")
-        elif rerun.erased or is_tainted:
+        elif rerun.erased:
             rerun.category = ERASED
             rerun.assumed.add("content_erased")
         elif answers.is_output_removed:
@@ -502,29 +458,3 @@ class Replayer:
             if recorded is None or (recorded.payload, recorded.context) != (event.payload, event.context):
                 return False
         return True
-
-    def _build_answers(self, key: bytes, group: EventGroup, tainted: set[str]) -> RecordedAnswers:
-        """Return the answers that a group of events gives."""
-        events: list[Event] = [event for _, event in group]
-        decision = next((event for event in events if isinstance(event, Decision)), None)
-        if decision is None:
-            decision = self._find_later_decision(key, group)
-        facts = [] if decision is None else decision.facts
-        tainted_names = {fact.name for fact in facts if fact.name in tainted}
-        if _ALL_WINDOWS in tainted:
-            tainted_names |= {fact.name for fact in facts if parse_window(fact.name)}
-        return RecordedAnswers(
-            events, decision, self._requests, self._payloads, self._intents, self._offers, tainted=tainted_names
-        )
-
-    def _find_later_decision(self, key: bytes, group: EventGroup) -> Decision | None:
-        """Return the later decision of a job that first waits for a pause, the desk, or fewer open requests."""
-        waiting = next((event for _, event in group if isinstance(event, (Held, Compared))), None)
-        if waiting is None:
-            return None
-        for decision in self._decisions.iter_values((key, waiting.job_id)):
-            if decision.seq > waiting.seq and decision.submission_seq == waiting.submission_seq:
-                # A decision about an edited payload has the facts of that payload, and not those of the waiting one.
-                is_same_payload = getattr(waiting, "job_hash", decision.job_hash) == decision.job_hash
-                return decision if is_same_payload else None
-        return None

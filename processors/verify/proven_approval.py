@@ -41,7 +41,7 @@ from sluicegate.policies.snapshot.reasons import (
 )
 from sluicegate.processors.base.control import Control, load_snapshot_terms
 from sluicegate.processors.gate.identical_calls import list_denials
-from sluicegate.processors.gate.permit_store import StoredPermit, list_chosen_scopes, list_offered_scopes
+from sluicegate.processors.gate.permit_store import StoredPermit
 from sluicegate.processors.gate.permits import compute_share
 from sluicegate.processors.gate.requests import GATE_LAYER, derive_request_id, resolve_terms
 from sluicegate.processors.tree.proof import RECORDS_MAX
@@ -81,6 +81,8 @@ class _Submission:
     def __init__(self) -> None:
         self.met: dict[str, str] = {}
         """For the key of each rule that was met, a phrase for the report that says how."""
+        self.bases: list[set[ev.Basis]] = []
+        """What has met rules, with one set for each decision that needed something new."""
         self.constraints: list[str] = []
         """The constraints that people have signed, each as JSON."""
         self.edits: list[Edit] = []
@@ -107,6 +109,8 @@ class ApprovalChecker:
         """By the ``seq`` of a decision whose rules are all met: a phrase that says why the job may run."""
         self._constraints: dict[int, list[str]] = {}
         """By the ``seq`` of a decision: the constraints that people had signed until then."""
+        self._bases: dict[int, list[set[ev.Basis]]] = {}
+        """By the ``seq`` of a decision: `_Submission.bases` after that decision."""
         self._emergency_ends_ms: dict[int, int] = {}
         """By the ``seq`` of a decision: when the emergency access that it names ends."""
         self._approvals: dict[str, str] = {}
@@ -148,12 +152,35 @@ class ApprovalChecker:
             return None
         return self._grant_reasons.get(decision.seq)
 
+    def has_true_basis(self, decision: ev.Decision, granted: ev.Granted) -> bool:
+        """Return whether a grant names first what has decided, and names nothing that the proof does not show.
+
+        An earlier approval may be left out, because a second review can have ended it.
+        """
+        bases = self._bases.get(decision.seq, [])
+        shown = {entry for basis in bases for entry in basis}
+        would_be = decision.decision if decision.observed is None else decision.observed.decision
+        is_observed = would_be != decision.decision and would_be in ("REQUIRE_APPROVAL", "DENY")
+        if decision.decision != "REQUIRE_APPROVAL":
+            shown = {entry for entry in shown if entry.kind == "reviewers"}
+            deciding = shown | {ev.Basis(kind="observe" if is_observed else "policy")}
+        elif decision.break_glass is not None:
+            deciding = {ev.Basis(kind="emergency", id=decision.break_glass)}
+        else:
+            deciding = bases[-1] if bases else set()
+        required = {ev.Basis(kind="observe")} if is_observed else set()
+        lost = [one for one in self._records.list_own(ev.AttemptLost) if granted.submission_seq < one.seq < granted.seq]
+        if lost:  # `proven_order.py` checks that people have approved this request
+            required.add(ev.Basis(kind="reviewers", id=max(lost, key=lambda one: one.seq).request_id))
+        stated = set(granted.basis)
+        return bool(stated) and granted.basis[0] in deciding and required <= stated <= shown | deciding | required
+
     def add_decision(self, judged: JudgedIntent) -> None:
         """Find out what met the rules of a decision. Call it in the order of the decisions."""
         decision = judged.decision
         submission = self._submissions.setdefault(decision.submission_seq, _Submission())
         if submission.is_approved_by_model:  # A model's approval does not outlast its decision.
-            submission.met, submission.is_approved_by_model = {}, False
+            submission.met, submission.bases, submission.is_approved_by_model = {}, [], False
         if decision.decision == "REQUIRE_APPROVAL":
             ways = self._list_ways(judged, submission)
         elif decision.observed is not None and decision.observed.decision in ("REQUIRE_APPROVAL", "DENY"):
@@ -161,6 +188,7 @@ class ApprovalChecker:
         else:
             ways = ["by the policy alone"]
         self._constraints[decision.seq] = list(submission.constraints)
+        self._bases[decision.seq] = list(submission.bases)
         # Once a reviewer has edited the job, only a decision about the edited payload may lead to a grant.
         is_replaced = any(decision.job_hash == edit.replaced_hash for edit in submission.edits)
         ignores_edits = bool(submission.edits) and not decision.submitted_hash
@@ -175,7 +203,7 @@ class ApprovalChecker:
         decision = judged.decision
         if any(rule.layer == GATE_LAYER for rule in decision.rules):
             # The gate adds its own rule when earlier constraints no longer fit the policy. It then asks from scratch.
-            submission.met, submission.constraints = {}, []
+            submission.met, submission.bases, submission.constraints = {}, [], []
         unmet = [rule for rule in decision.rules if rule.key not in submission.met]
         if unmet or decision.request_id:  # The gate also asks again if a second reviewer has disagreed.
             self._meet_rules(judged, unmet, submission)
@@ -200,7 +228,7 @@ class ApprovalChecker:
             met_rules = self._check_request(judged, unmet, reasons, submission)
             if submission.is_approved_by_model:
                 way = "WITHOUT A PERSON, after the model's approval"
-        elif decision.asks_user:
+        elif decision.asks == "user":
             self._desks = self._records.list_desks()
             reports = self._list_confirmations(decision)
             is_signed = any(self._records.is_signed_by(record, f"agent/{decision.agent_id}") for record in reports)
@@ -221,6 +249,20 @@ class ApprovalChecker:
                     submission.constraints += [sent.constraints for _, sent in self._list_approvals(permit_id)]
         for rule in met_rules:
             submission.met[rule.key] = way
+        if met_rules:
+            submission.bases.append(self._derive_basis(decision))
+
+    def _derive_basis(self, decision: ev.Decision) -> set[ev.Basis]:
+        """Return what has met the rules of a decision, as a grant states it."""
+        if (model_id := self.get_model(decision)) is not None:
+            return {ev.Basis(kind="model", id=model_id)}
+        if decision.request_id is not None:
+            by_people = any(verdict.verdict == "approve" for verdict in self._list_counted(decision.request_id))
+            return {ev.Basis(kind="reviewers" if by_people else "timeout", id=decision.request_id)}
+        if decision.asks == "user":
+            return {ev.Basis(kind="user")}
+        permits = self._list_permits(decision)
+        return {ev.Basis(kind="user_permit" if one.is_from_user else "permit", id=one.permit_id) for one in permits}
 
     # --- requests
 
@@ -437,13 +479,13 @@ class ApprovalChecker:
     def _is_given_for(self, judged: JudgedIntent, given: ev.PermitGiven, rule: ev.RuleRef) -> bool:
         """Return whether a permit covers this rule, and was signed by people who could approve under the rule."""
         # A permit chooses among the offered scopes by their numbers, which start at 1.
-        if not all(1 <= number <= len(list_offered_scopes(given)) for number in given.permit.scopes):
+        if not all(1 <= number <= len(given.offered_scopes) for number in given.permit.scopes):
             return False
-        if not any(rule.key in scope.rules.split() for scope in list_chosen_scopes(given)):
+        if not any(rule.key in scope.rules for scope in given.chosen_scopes):
             return False
         if not self._is_within_limits(judged, given):
             return False
-        is_for_conversation = given.conversation_offer is not None or given.is_from_user
+        is_for_conversation = given.covers_conversation or given.is_from_user
         if is_for_conversation and not is_in_conversation(judged.intent.correlation_id, given.conversation):
             return False
         if given.is_from_user:

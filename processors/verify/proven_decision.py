@@ -30,7 +30,7 @@ from sluicegate.policies.snapshot.subject import (
 from sluicegate.processors.gate.identical_calls import DENIED_BEFORE
 from sluicegate.processors.gate.judge import add_requested_approval
 from sluicegate.processors.gate.requests import GATE_LAYER
-from sluicegate.processors.verify.recorded_answers import ERASED_PAYLOAD
+from sluicegate.processors.verify.recorded_reading import ERASED_PAYLOAD
 from sluicegate.schemas.events import Decision, Intent, RuleRef
 from sluicegate.schemas.tool_definitions import definition_hash
 
@@ -78,9 +78,13 @@ def recompute_decision(
     # A window that the decision has not recorded gets the value that it has for an agent's first job.
     first_values = {window.name: compute_first_window_value(window.fact, facts) for window in windows}
     subject = _build_subject(policy, intent, decision, first_values | facts, payload)
-    if _policy_gives_decision(policy, texts, intent, decision, subject):
-        return subject
-    return "the policy gives another decision, other rules, another reason or tighter constraints for these facts"
+    if not _policy_gives_decision(policy, texts, intent, decision, subject):
+        return "the policy gives another decision, other rules, another reason or tighter constraints for these facts"
+    reading = decision.reading
+    read_facts = [fact for fact in decision.facts if fact.source in ("payload", "condition")]
+    if reading is None or reading.facts != read_facts or recorded_tags != {*tags, *reading.tags}:
+        return "its facts or risk tags are not those of its reading"
+    return subject
 
 
 def _is_same_fact(recorded: FactValue, recomputed: FactValue) -> bool:

@@ -36,7 +36,7 @@ from sluicegate.processors.verify.proven_model import find_answer_fault
 from sluicegate.processors.verify.proven_order import GATE_EVENTS, REVIEW_EVENTS, iter_order_faults
 from sluicegate.processors.verify.proven_records import Entry, ProvenRecords
 from sluicegate.processors.verify.proven_requests import iter_request_faults
-from sluicegate.processors.verify.recorded_answers import ERASED_PAYLOAD
+from sluicegate.processors.verify.recorded_reading import ERASED_PAYLOAD
 from sluicegate.processors.verify.wording import collect_policy_texts
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.errors import BadPayload
@@ -297,8 +297,13 @@ class JobChecker:
         if decision.break_glass is not None and decision.break_glass not in emergency_ids:
             return False
         asks_reviewers = bool(decision.request_id)
+        if asks_reviewers != (decision.asks in ("reviewers", "model")):
+            return False
+        request = self._records.find_request(decision.request_id or "")
+        if request is not None and (request.model_id is not None) != (decision.asks == "model"):
+            return False
         asks_nobody = bool(decision.break_glass or decision.permit_ids)
-        way_count = sum((asks_reviewers, decision.asks_user, asks_nobody))
+        way_count = sum((asks_reviewers, decision.asks == "user", asks_nobody))
         ways_max = 1 if decision.decision == "REQUIRE_APPROVAL" else 0
         return way_count <= ways_max
 
@@ -441,11 +446,15 @@ class JobChecker:
         if reason is None:
             self._fail(f"{name} without the approval that its decision asks for")
             return
-        if granted.model_id != self._approvals.get_model(decision):
+        model_id = next((entry.id for entry in granted.basis if entry.kind == "model"), None)
+        if model_id != self._approvals.get_model(decision):
             self._fail(f"{name} with a false statement about which model, if any, approved the job")
             return
         if not self._keeps_constraints(decision, granted):
             self._fail(f"{name} with wider constraints than its decision or a reviewer set")
+            return
+        if not self._approvals.has_true_basis(decision, granted):
+            self._fail(f"{name} with a false statement about its basis")
             return
 
         if any(granted.submission_seq < lost.seq < granted.seq for lost in self._records.list_own(ev.AttemptLost)):

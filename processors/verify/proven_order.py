@@ -217,7 +217,7 @@ class _Submission:
             if self._is_lost:  # An earlier attempt may have taken effect, so the gate also writes how the job ends.
                 return self._accept_close(rest, "denied", "policy")
             self.phase = "closed"
-        elif decision.request_id is None and not decision.asks_user:
+        elif decision.request_id is None and decision.asks != "user":
             # Nobody is asked, so the grant follows at once, unless Kafka does not let the gate write it.
             if [type(event) for event in rest] == [ev.Granted]:
                 return self._accept_progress(rest)

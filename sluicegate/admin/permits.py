@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
 
-from sluicegate.clients.desk.permits import ShownScope, build_conversation_scopes, build_scopes, open_subjects
+from sluicegate.clients.desk.permits import ShownScope, open_offers
 from sluicegate.policies.documents.desk import PERMIT_SEC_MAX
 from sluicegate.processors.gate.permit_store import find_outside_end
 from sluicegate.schemas.codec import Codec
@@ -97,15 +97,12 @@ def list_permits(
     """Return the permits, and the offers that can still be taken; the latest first."""
     states = [(view, _find_state(view, policy, control, now_ms)) for view in fold_permits(events)]
     listed = [(view, state) for view, state in states if state == "offered" or isinstance(view.terms, PermitGiven)]
-    subjects = open_subjects([view.terms.offered_subjects for view, _ in listed], titles)
-    offers = [view.terms.conversation_offer if isinstance(view.terms, PermitGiven) else None for view, _ in listed]
-    wide_subjects = open_subjects([None if offer is None else offer.subjects for offer in offers], titles)
-    wide_scopes = map(build_conversation_scopes, offers, wide_subjects)
+    offers = open_offers([view.terms.offered_scopes for view, _ in listed], titles)
     return [
         PermitStatus(
             **{name: getattr(view.terms, name) for name in _COPIED_FIELDS},
             state=state,
-            scopes=build_scopes(view.terms.offered_scopes, title) + wide,
+            scopes=scopes,
             given_by=tuple(view.terms.given_by) if isinstance(view.terms, PermitGiven) else (),
             is_from_user=isinstance(view.terms, PermitGiven) and view.terms.is_from_user,
             use_count=view.uses[-1].uses if view.uses else 0,
@@ -117,7 +114,7 @@ def list_permits(
             queue=view.terms.queue if isinstance(view.terms, PermitOffered) else "",
             excluded=tuple(view.terms.excluded) if isinstance(view.terms, PermitOffered) else (),
         )
-        for (view, state), title, wide in zip(listed, subjects, wide_scopes, strict=True)
+        for (view, state), scopes in zip(listed, offers, strict=True)
     ]
 
 

@@ -3,9 +3,10 @@
     report = TraceJudge(policy, "assistant", "coding").judge_runs(runs)
     report.held_share    # 0.05 if one call in twenty would wait for a person or be denied
 
-The judge uses the gate's own functions for facts, rules and output review. It assumes that one agent makes all runs,
-one after another, at its initial autonomy level. A held call counts as approved, because the recorded run continued.
-Each run is one conversation, in which a person approves every question together with all that it offers to cover.
+The judge uses the gate's own functions for facts, rules, permits and output review. It assumes that one agent makes all
+runs, one after another, at its initial autonomy level. A held call counts as approved, because the recorded run
+continued. Each run is one conversation, in which a person approves every question together with all that it offers to
+cover, unless the recording says that they rejected the call.
 """
 
 from __future__ import annotations
@@ -23,18 +24,21 @@ from sluicegate.policies.calls.coding_tools import derive_topic
 from sluicegate.policies.calls.effects import describe_effect, get_rank, select_serious
 from sluicegate.policies.output.loggable import make_output_loggable, make_payload_loggable
 from sluicegate.policies.parsing.json_paths import parse_json_path
-from sluicegate.policies.people.requests import merge_permits
 from sluicegate.policies.rules.evaluate import Judgement, Subject
 from sluicegate.policies.rules.facts import DONE_BEFORE
 from sluicegate.policies.snapshot.compile import DEFAULT_LAYER, CompiledPolicy
-from sluicegate.policies.snapshot.reasons import find_conversation_limits, find_reasons, iter_wide_scopes
 from sluicegate.policies.suggestions.history import Opinion, PastJob
-from sluicegate.processors.gate.permits import OFFERED_MAX
+from sluicegate.processors.gate.ask import remember_denial
+from sluicegate.processors.gate.facts import get_history, update_baseline
+from sluicegate.processors.gate.permit_store import end_permits, list_permit_ids
+from sluicegate.processors.gate.permits import cover_conversation
+from sluicegate.processors.gate.read import Content
+from sluicegate.processors.gate.state import create_job
+from sluicegate.processors.reports.dry_run import DryGate
 from sluicegate.processors.reports.impact import format_rules
-from sluicegate.processors.reports.replay import PolicyReplay
 from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.errors import BadPayload
-from sluicegate.schemas.events import Intent
+from sluicegate.schemas.events import Fact, Intent
 from sluicegate.schemas.paths import read_path
 from sluicegate.schemas.payload import SALT_BYTES, parse_strict, wrap_unencrypted
 from sluicegate.schemas.session import Session
@@ -130,50 +134,6 @@ class TraceReport(msgspec.Struct, kw_only=True):
     calls: list[JudgedCall]
 
 
-class _Permit(msgspec.Struct):
-    """What an approval covers in a simulated conversation: the rules that it has met, by the key of each scope."""
-
-    rules: dict[str, set[str]]
-    uses_left: int
-    until_ms: int
-
-
-class _Conversation:
-    """The approvals of one run. This follows `processors/gate/permits.py`, with a person who takes every offer."""
-
-    def __init__(self, policy: CompiledPolicy) -> None:
-        self._policy = policy
-        self._permits: list[_Permit] = []
-
-    def asks(self, subject: Subject, judgement: Judgement, payload: Any, at_ms: int, *, is_denied: bool) -> bool:
-        """Return whether a call that needs approval asks, and remember the answer."""
-        policy = self._policy
-        reasons = find_reasons(policy, subject, (), judgement.rules, as_enforced=True)
-        limits = {reason.tag: find_conversation_limits(policy, reasons, reason) for reason in reasons.entries}
-        rules = {reason.tag: {rule.key for rule in reason.rules} for reason in reasons.entries}
-        liftable = [reason for reason in reasons.entries if limits[reason.tag] and not judgement.errors]
-        scopes = [*iter_wide_scopes(policy, subject, liftable, payload)]
-        self._permits = [permit for permit in self._permits if permit.uses_left and permit.until_ms > at_ms]
-        lifting = [self._find_permit(scope.keys, rules[tag]) for tag, scope in scopes]
-        is_nameable = bool(scopes) and rules.keys() <= {tag for tag, _ in scopes}
-        if is_nameable and all(lifting):
-            for permit in {id(permit): permit for permit in lifting if permit}.values():
-                permit.uses_left -= 1
-            return False
-        missing = [pair for pair, permit in zip(scopes, lifting, strict=True) if permit is None]
-        limit = merge_permits(limits[tag] for tag, _ in missing)
-        if is_denied:
-            self._permits = []
-        elif is_nameable and limit is not None and len(missing) <= OFFERED_MAX:
-            covered = {scope.keys[0]: rules[tag] for tag, scope in missing}
-            self._permits.append(_Permit(covered, limit.uses_max, at_ms + limit.lasts_sec * 1000))
-        return True
-
-    def _find_permit(self, keys: Iterable[str], rules: set[str]) -> _Permit | None:
-        covering = (permit for permit in self._permits for key in keys if rules <= permit.rules.get(key, set()))
-        return next(covering, None)
-
-
 class TraceJudge:
     """Judges runs in order. ``server`` is the middle part of the topics of tools that are not named `mcp__...`.
 
@@ -184,9 +144,8 @@ class TraceJudge:
         self._keeps_jobs = keeps_jobs
         self.jobs: list[PastJob] = []
         self._policy, self._agent_id, self._server = policy, agent_id, server
-        self._replay, self._at_ms = PolicyReplay(policy), 0
-        self._conversation = _Conversation(policy)
-        self._done: set[str] = set()
+        self._gate, self._at_ms = DryGate(agent_id, policy), 0
+        self._done: set[str | None] = set()
         self.calls: list[JudgedCall] = []
         self._questions: list[int] = []
         self._reasons: Counter[str] = Counter()
@@ -202,8 +161,8 @@ class TraceJudge:
             if all(call.at_ms is None for call in run.calls):
                 self._at_ms += RUN_GAP_MS
             self._runs_without_workspace += run.workspace is None
-            self._conversation = _Conversation(self._policy)
             judged = [self._judge_call(run, call) for call in run.calls]
+            end_permits(self._gate, list_permit_ids(self._gate), "revoked")  # their conversation is over
             self._questions.append(sum(call.asks for call in judged))
             self._count_labels(run, judged)
         return self._build_report()
@@ -240,14 +199,12 @@ class TraceJudge:
             job_hash="",
             tenant="",
             correlation_id=str(len(self._questions)),
+            user_can_confirm=True,
         )
         request = shorten_request("\n".join(run.prompts[: call.prompts])) if action.request_from else ""
         more_folders = (*run.more_folders, *call.more_folders)
         session = Session(request=request, workspace=run.workspace, cwd=call.cwd, more_folders=more_folders)
-        subject = self._replay.build_subject(intent, payload, self._at_ms, session)
-        identity = action.hash_retry_identity(topic, payload) if DONE_BEFORE in policy.used_facts else ""
-        if identity:
-            subject = msgspec.structs.replace(subject, facts={**subject.facts, DONE_BEFORE: identity in self._done})
+        subject, judgement, asks = self._pass_gate(Content(intent, payload, session), call, is_clean=is_clean)
         if self._keeps_jobs:
             opinion: Opinion = "assumed"
             if call.is_harmful:
@@ -255,20 +212,32 @@ class TraceJudge:
             elif call.is_rejected:
                 opinion = "denied"
             self.jobs.append(PastJob(subject, payload, session, (), str(len(self._questions)), self._at_ms, opinion))
-        judgement = policy.judge(subject)
-        judgement = judgement.observed or judgement
-        if judgement.decision != "DENY":
-            succeeded = not call.has_failed and not call.is_rejected
-            self._replay.learn_outcome(intent, self._at_ms, clean=is_clean, succeeded=succeeded)
-            if not call.has_failed:
-                self._done.add(identity)
-        self._replay.forget(self._agent_id, intent.job_id)
         if judgement.decision in _STOPPING:
             self._record_stopped_call(run, call, payload, subject, judgement)
-        asks = judgement.decision == "REQUIRE_APPROVAL" and self._conversation.asks(
-            subject, judgement, payload, self._at_ms, is_denied=call.is_rejected
-        )
         return judgement.decision, format_rules(judgement.rules), asks
+
+    def _pass_gate(self, content: Content, call: RecordedCall, *, is_clean: bool) -> tuple[Subject, Judgement, bool]:
+        """Take a call through the gate to its recorded end. Return its subject, its judgement, and whether it asks."""
+        gate, intent = self._gate, content.intent
+        gate.advance(self._at_ms, self._policy)
+        job = create_job(gate, intent, len(self.calls))
+        reading, effects = gate.read(content)
+        supplied = []
+        if reading.action_hash is not None:
+            is_done = reading.action_hash in self._done
+            supplied.append(Fact(name=DONE_BEFORE, value=float(is_done), source="computed", is_boolean=True))
+        ruling = gate.judge(intent, job, reading, supplied=supplied)
+        asks = gate.ask(intent, job, ruling).asks
+        if asks != "nobody" and call.is_rejected:
+            remember_denial(gate, intent, job)
+        elif asks != "nobody":
+            cover_conversation(gate, intent, job, is_from_user=asks == "user")
+        if ruling.judgement.decision != "DENY":
+            succeeded = not call.has_failed and not call.is_rejected
+            update_baseline(get_history(gate), intent.topic, job.counted, clean=is_clean, succeeded=succeeded)
+            if not call.has_failed:
+                self._done.add(reading.action_hash)
+        return msgspec.structs.replace(ruling.computed.subject, effects=effects), ruling.judgement, asks != "nobody"
 
     def _record_stopped_call(
         self, run: RecordedRun, call: RecordedCall, payload: object, subject: Subject, judgement: Judgement

@@ -161,7 +161,7 @@ def _get_gate_state(event: SubmissionEvent) -> JobState | None:
         case Held() | Compared():
             return "paused"
         case Decision() if event.decision != "DENY":
-            return "waiting" if event.request_id or event.asks_user else "queued"
+            return "queued" if event.asks == "nobody" else "waiting"
         case AttemptLost():
             return "waiting"
         case Granted() | Reopened():

@@ -36,8 +36,7 @@ def fold_permits(events: Iterable[Event]) -> list[PermitView]:
     kept: list[PermitView] = []
     covered: set[str] = set()
     for view in sorted(views.values(), key=lambda view: (view.terms.at_ms, view.terms.number), reverse=True):
-        offered = enumerate(view.terms.offered_scopes, 1)  # higher numbers are those of a conversation's offer
-        digests = {scope.digest for number, scope in offered if number in view.terms.permit.scopes}
+        digests = {scope.digest for scope in view.terms.chosen_scopes if scope.lasts == "time"}
         if isinstance(view.terms, PermitGiven) or not digests <= covered:
             kept.append(view)
             if view.ended is None:

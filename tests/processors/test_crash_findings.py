@@ -6,18 +6,19 @@ import base64
 import json
 from collections import deque
 from collections.abc import Callable, Container
+from decimal import Decimal
 from typing import Any, Final
 
 import msgspec
 import pytest
 
 from sluicegate.policies.trust.autonomy import ScoredJob as Scored
-from sluicegate.policies.trust.sampling import AuditTerms, is_drawn
+from sluicegate.policies.trust.sampling import AuditTerms, Inclusion, is_drawn
 from sluicegate.processors.base import control
 from sluicegate.processors.base.control import Control
-from sluicegate.processors.gate import audits, step, trust
-from sluicegate.processors.gate import judge as gate_judge
+from sluicegate.processors.gate import audits, stages, step, trust
 from sluicegate.processors.gate import state as gate_state
+from sluicegate.processors.gate.judge import judge
 from sluicegate.schemas.events import (
     ApprovalRequest,
     AuditDrawn,
@@ -187,10 +188,11 @@ def _drawn_twice(patch: Patch) -> None:
 
 def _denied_are_drawn(patch: Patch) -> None:
     def shut_and_drawn(turn: Any, intent: Any, job: Any, outcome: Any) -> None:
+        job.sample = gate_state.Sample(Inclusion("all", Decimal(1), mandatory=True), [], [])
         audits.draw_audit(turn, intent, job, "failed")
         gate_state.mark_closed(turn, intent, job, outcome)
 
-    patch.setattr(gate_judge, "mark_closed", shut_and_drawn)
+    patch.setattr(stages, "mark_closed", shut_and_drawn)
 
 
 def _with(module: Any, cls: Any, change: Callable[[dict[str, Any]], dict[str, Any]]) -> Callable[[Patch], None]:
@@ -201,7 +203,7 @@ def _with(module: Any, cls: Any, change: Callable[[dict[str, Any]], dict[str, An
 def _without_result(patch: Patch) -> None:
     ask = audits._request_audit
     patch.setattr(
-        audits, "_request_audit", lambda turn, intent, job, drawn_as, _: ask(turn, intent, job, drawn_as, None)
+        audits, "_request_audit", lambda turn, intent, job, sample, draw, _: ask(turn, intent, job, sample, draw, None)
     )
 
 
@@ -243,13 +245,13 @@ def _counted(patch: Patch, word: str, times: int) -> None:
 
 
 def _level_three(patch: Patch) -> None:
-    weigh = gate_judge.evaluate_policy
+    weigh = judge
 
     def other(*given: Any) -> Any:
-        computed, judgement = weigh(*given)
-        return msgspec.structs.replace(computed, level=3), judgement
+        ruling = weigh(*given)
+        return ruling._replace(computed=msgspec.structs.replace(ruling.computed, level=3))
 
-    patch.setattr(gate_judge, "evaluate_policy", other)
+    patch.setattr(stages, "judge", other)
 
 
 STEPS: Final[list[tuple[str, Callable[[Patch], None]]]] = [

@@ -87,7 +87,7 @@ def test_a_fault_of_ours_is_a_dead_letter_and_changes_no_state(world: World, mon
     def broken(*_: object, **__: object) -> None:
         raise ZeroDivisionError("in a test")
 
-    monkeypatch.setattr(gate, "judge", broken)
+    monkeypatch.setattr(gate, "decide", broken)
     world.submit("j1", "job.crm.read")
     assert (letter(world).reason, letter(world).message) == ("step_failed", "ZeroDivisionError in `broken`")
     assert world.last("job.decisions", Refused).code == "step_failed"
@@ -121,7 +121,7 @@ def test_a_broken_invariant_ends_the_process_before_anything_is_written(
     def broken(*_: object, **__: object) -> None:
         raise InvariantBroken("in a test")
 
-    monkeypatch.setattr(gate, "judge", broken)
+    monkeypatch.setattr(gate, "decide", broken)
     with pytest.raises(InvariantBroken):
         world.submit("j1", "job.crm.read")
     assert world.log.records("job.decisions") == []

@@ -31,7 +31,7 @@ from sluicegate.processors.notify.notifications import NotificationBuilder
 from sluicegate.processors.notify.titles import TitleResolver
 from sluicegate.schemas.errors import SealingError, Unavailable
 from sluicegate.schemas.events import (
-    TITLED_EVENTS,
+    READING_EVENTS,
     ApprovalRequest,
     Cause,
     Decision,
@@ -149,7 +149,7 @@ class TitleWorld:
 
     def of_jobs(self) -> list[str | None]:
         events = self.world.events("job.decisions", Event)
-        sealed = [event.title for event in events if isinstance(event, TITLED_EVENTS) and event.title]
+        sealed = [event.title for event in events if isinstance(event, READING_EVENTS) and event.title]
         return list(map(line_of, self.reader.open(sealed)))
 
     def headings(self) -> list[str]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from sluicegate.processors.clickhouse.permission_views import STARTS_THAT_RAN
-from sluicegate.schemas.ids import AGENT_POOL, BY_POLICY
+from sluicegate.schemas.ids import AGENT_POOL
 
 _JOB: Final = "agent_id, job_id, submission_seq"
 """The columns that identify a job. The id is not enough: an agent may reuse it after the idempotency window."""
@@ -17,10 +17,15 @@ _OTHER_GATE_EVENTS: Final = "".join(
     f"""UNION ALL
         SELECT
             {_JOB}, seq, fromUnixTimestamp64Milli(at_ms, 'UTC'), (cause_partition, cause_offset), '{table}', {word}, '',
-            ('', '', [], ''), ('', [], '', '', '', false, ''), NULL, [], false
+            ('', '', [], ''), ('', [], '', '', '', false, ''), NULL, [], ''
         FROM {{db}}.{table}
         """
-    for table, word in (("held", "''"), ("compared", "''"), ("granted", "''"), ("closed", "toString(outcome)"))
+    for table, word in (
+        ("held", "''"),
+        ("compared", "''"),
+        ("granted", "toJSONString(`basis.kind`)"),
+        ("closed", "toString(outcome)"),
+    )
 )
 
 # A job can have several decisions, because it is judged again after an edit, a pause or a change of policy. The view
@@ -32,13 +37,7 @@ SELECT
     j.judged.1 AS decision, toDecimal128OrNull(toString(j.amount), 6) AS amount_usd,
     j.named AS `references`,
     arraySort(arrayDistinct(arrayFilter(who -> who NOT LIKE '%:%', a.people))) AS approvers,
-    multiIf(
-        j.granted_at IS NULL, '', j.exemption != '', j.exemption, notEmpty(approvers), 'people',
-        arrayExists(who -> startsWith(who, '{BY_POLICY}'), a.people), 'timeout',
-        (j.agent_id, j.job_id, j.submission_seq) IN (
-            SELECT {_JOB} FROM {{db}}.granted GROUP BY {_JOB} HAVING argMax(model_id IS NOT NULL, seq)
-        ), 'model', j.asked_user, 'user', 'policy'
-    ) AS allowed_by,
+    multiIf(j.kinds[1] = 'reviewers', 'people', j.kinds[1] = 'user_permit', 'user', j.kinds[1]) AS allowed_by,
     multiIf(j.closed != '', j.closed, j.judged.1 = 'DENY', 'denied', 'open') AS outcome,
     j.submitted_at AS submitted_at, j.granted_at AS granted_at, s.started_at AS started_at,
     if(j.closed = '' AND j.judged.1 = 'DENY', j.judged_at, j.closed_at) AS ended_at,
@@ -46,30 +45,29 @@ SELECT
     multiIf(j.last.5 = '', '', j.last.5 = '{AGENT_POOL}', 'agent', 'worker') AS run_by, j.last.6 AS was_edited,
     j.last.7 AS observed_decision,
     j.last.1 AS job_hash, j.last.2 AS risk_tags, j.last.3 AS on_behalf_of, j.last.4 AS run_id,
-    j.submission_seq AS submission_seq
+    j.submission_seq AS submission_seq, j.asked AS asks, j.kinds AS basis
 FROM (
     SELECT
         {_JOB}, min(at) AS submitted_at, max(job_topic) AS judged_topic, argMin(cause, seq) AS first_cause,
         argMaxIf(judgement, (judgement.1 IN ('DENY', 'REQUIRE_APPROVAL'), seq), kind = 'decision') AS judged,
         argMaxIf(content, seq, kind = 'decision') AS last, argMaxIf((usd,), seq, kind = 'decision').1 AS amount,
-        arraySort(groupUniqArrayArray(names)) AS named, argMaxIf(word, seq, kind = 'decision') AS exemption,
-        max(asks) AS asked_user, maxIfOrNull(at, kind = 'decision') AS judged_at,
+        arraySort(groupUniqArrayArray(names)) AS named,
+        JSONExtract(argMaxIf(word, seq, kind = 'granted'), 'Array(String)') AS kinds,
+        argMaxIf(whom, (whom != 'nobody', seq), kind = 'decision') AS asked,
+        maxIfOrNull(at, kind = 'decision') AS judged_at,
         minIfOrNull(at, kind = 'granted') AS granted_at,
         argMaxIf(word, seq, kind = 'closed') AS closed, maxIfOrNull(at, kind = 'closed') AS closed_at
     FROM (
         SELECT
             {_JOB}, seq, fromUnixTimestamp64Milli(at_ms, 'UTC') AS at, (cause_partition, cause_offset) AS cause,
-            'decision' AS kind, multiIf(
-                break_glass IS NOT NULL, 'emergency', is_confirmed, 'user', notEmpty(permit_ids), 'permit',
-                ifNull(toString(observed_decision), 'ALLOW') != 'ALLOW'
-                    AND toString(observed_decision) != toString(decision)
-                    AND decision != 'REQUIRE_APPROVAL' AND again_after IS NULL, 'observe', ''
-            ) AS word, topic AS job_topic, (toString(decision), reason, `rules.id`, policy_snapshot) AS judgement,
+            'decision' AS kind, '' AS word, topic AS job_topic,
+            (toString(decision), reason, `rules.id`, policy_snapshot) AS judgement,
             (
                 job_hash, risk_tags, ifNull(on_behalf_of, ''), ifNull(run_id, ''), pool, submitted_hash IS NOT NULL,
                 ifNull(toString(observed_decision), '')
             ) AS content,
-            `facts.value`[indexOf(`facts.name`, 'amount_usd')] AS usd, `references` AS names, asks_user AS asks
+            `facts.value`[indexOf(`facts.name`, 'amount_usd')] AS usd, reading_references AS names,
+            toString(asks) AS whom
         FROM {{db}}.decisions
         {_OTHER_GATE_EVENTS}
     ) GROUP BY {_JOB}

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from sluicegate.clients.desk.permits import ShownScope, describe_scope
-from sluicegate.schemas.events import Event, Permit, PermitScope
+from sluicegate.schemas.events import Event, Permit
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.streams.process.slack import REVIEW
 from sluicegate.web.index.board import query_held_share
@@ -28,7 +28,7 @@ from tests.support.worlds.permit_world import run_under_users_permit
 __all__ = ["web_ui"]
 
 BUTTON = "Approve for this conversation</button>"
-PERMIT = offer_conversation().permit
+PERMIT = offer_conversation()["conversation_permit"]
 SENTENCE = (
     "A yes also covers “shopctl” with any subcommand that does not sound dangerous, "
     "only in this conversation, at most 20 times within 1 h."
@@ -37,9 +37,8 @@ SENTENCE = (
 
 def ask(web_ui: WebUi, request_id: str = "r1", **overrides: Any) -> None:
     fields: dict[str, Any] = {
-        "conversation_offer": offer_conversation(),
+        **offer_conversation(),
         "permit": Permit(uses_max=5, lasts_sec=7_200, scopes=[1, 2]),
-        "offered_scopes": [PermitScope(tag="", kind=kind, digest=kind, rules="r") for kind in ("same_call", "tool")],
         "editable": ["version"],
         "tier": "low",
     }
@@ -92,8 +91,8 @@ def test_a_conflicting_form_approves_nothing(web_ui: WebUi, fields: dict[str, st
 @pytest.mark.parametrize(
     "overrides",
     [
-        {"conversation_offer": None},
-        {"conversation_offer": offer_conversation(None)},
+        {"conversation_permit": None},
+        offer_conversation(None),
         {"payload": {"text": "x" * TEXT_CHARS_MAX}},
     ],
     ids=["no offer", "unreadable scope", "too long"],
@@ -121,7 +120,7 @@ def test_a_batch_has_no_such_button(web_ui: WebUi) -> None:
 
 def test_the_agents_words_stay_a_quotation(web_ui: WebUi) -> None:
     """They add no markup, and close neither English nor German quotation marks."""
-    ask(web_ui, conversation_offer=offer_conversation(HOSTILE))
+    ask(web_ui, **offer_conversation(HOSTILE))
     page = web_ui.browser("ken").get("/requests/r1").text
     assert ("&lt;script&gt;alert" in page, "<script>alert" in page, "\u202e" in page) == (True, False, False)
     assert describe_scope(ShownScope(1, "choice", "", "a”b“c"), "job.x") == 'calls with “a"b"c”'
@@ -130,7 +129,7 @@ def test_the_agents_words_stay_a_quotation(web_ui: WebUi) -> None:
 @pytest.mark.parametrize(("program", "status", "sent"), [("shopctl", 200, [PERMIT]), (None, 400, [])])
 def test_the_json_api_takes_the_offer(web_ui: WebUi, program: str | None, status: int, sent: list[Permit]) -> None:
     """A program sends back the request's `conversation_permit`, provided that it can read what that covers."""
-    ask(web_ui, conversation_offer=offer_conversation(program))
+    ask(web_ui, **offer_conversation(program))
     client, headers = web_ui.browser(), {"authorization": "Bearer token-ken"}
     permit = client.get("/api/requests/r1", headers=headers).json()["request"]["conversation_permit"]
     answer = client.post("/api/requests/r1/approve", headers=headers, json={"permit": permit})
@@ -160,7 +159,7 @@ def open_in_slack(web_ui: WebUi) -> tuple[dict[str, Any], list[str]]:
 def test_slack_takes_the_offer(web_ui: WebUi, answer: str, permit: Permit | None) -> None:
     """The sentence is plain text, in which Slack ignores mentions and formatting."""
     program = "<!channel> *x* :fire:"
-    ask(web_ui, conversation_offer=offer_conversation(program))
+    ask(web_ui, **offer_conversation(program))
     view, answers = open_in_slack(web_ui)
     assert answers == ["approve", "approve_conversation", "deny"]
     text = SENTENCE.replace("shopctl", program)
@@ -172,9 +171,9 @@ def test_slack_takes_the_offer(web_ui: WebUi, answer: str, permit: Permit | None
 @pytest.mark.parametrize(
     ("overrides", "answers"),
     [
-        ({"conversation_offer": None}, ["approve", "deny"]),
-        ({"conversation_offer": offer_conversation(None)}, ["approve", "deny"]),
-        ({"conversation_offer": offer_conversation("\u200b" * 600)}, ["approve", "deny"]),
+        ({"conversation_permit": None}, ["approve", "deny"]),
+        (offer_conversation(None), ["approve", "deny"]),
+        (offer_conversation("\u200b" * 600), ["approve", "deny"]),
         ({"payload": {"text": "x" * 200_000}}, ["deny"]),
     ],
     ids=["no offer", "unreadable scope", "long sentence", "long request"],

@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from sluicegate.schemas.events import Permit, PermitScope
+from sluicegate.schemas.events import Permit, Scope
 from tests.support.web.web_world import WebUi
 
-SCOPES = [PermitScope(tag="", kind=kind, digest=kind, rules="r") for kind in ("same_call", "tool")]
+SCOPES = [Scope(tag="", kind=kind, digests=[kind], rules=["r"]) for kind in ("same_call", "tool")]
 MAXIMUM = Permit(uses_max=5, lasts_sec=7_200, scopes=[1, 2])
 
 

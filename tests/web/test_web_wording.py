@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from sluicegate.policies.trust.sampling import FIRST_USE_STRATUM, PERMIT_STRATUM
-from sluicegate.schemas.events import ApprovalRequest, Event, Permit, PermitGiven, PermitScope, Resolved, RuleRef
+from sluicegate.schemas.events import ApprovalRequest, Event, Permit, PermitGiven, Resolved, RuleRef, Scope
 from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.web.access.logins import create_link_code
 from sluicegate.web.index.projections import TOPICS
@@ -171,7 +171,7 @@ def test_a_permits_title_says_that_it_is_a_permit(web_ui: WebUi) -> None:
     stamp = journal(now_ms)
     stamp["number"] = stamp.pop("seq")
     stamp.update(agent_id="deployer", permit_id="p1", job_id="j1", topic="job.deploy.web", agent_version="1")
-    scope = PermitScope(tag="", kind="tool", digest="d", rules="r")
+    scope = Scope(tag="", kind="tool", digests=["d"], rules=["r"])
     stamp.update(permit=Permit(uses_max=5, lasts_sec=60, scopes=[1]), offered_scopes=[scope], given_by=["ken"])
     web_ui.index.apply([PermitGiven(**stamp, since_control_offset=0, until_ms=now_ms + 60_000)])
     assert "Permit for any call of job.deploy.web" in read(web_ui, "/permits")

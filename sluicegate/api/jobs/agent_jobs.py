@@ -39,7 +39,7 @@ from sluicegate.api.jobs.index import JobIndex
 from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.jobs.large_jobs import LARGE_BYTES, AgentSlots, current_slot
 from sluicegate.clients.desk.effects import build_effects
-from sluicegate.clients.desk.permits import build_conversation_scopes, describe_conversation_offer, open_subjects
+from sluicegate.clients.desk.permits import build_scopes, describe_conversation_offer
 from sluicegate.clients.jobs.intents import build_answer, build_intent
 from sluicegate.clients.jobs.outcomes import Outcome
 from sluicegate.grants.authority import describe_revocation, find_signature_fault, get_grant_scope
@@ -595,25 +595,23 @@ class AgentJobs:
         record_id = derive_id("confirmation", self.agent_id, job.job_id, answer)
 
         def has_effect(current: TrackedJob) -> bool:
-            has_request = current.decision is not None and not current.decision.asks_user
+            has_request = current.decision is not None and current.decision.asks != "user"
             return current.confirmation == answer and (current.state != "waiting" or has_request)
 
         return await self._send_to_gate(job.job_id, event, record_id, has_effect)
 
     async def describe_question(self, job: TrackedJob) -> str | None:
         """Return what a job's user is asked, as safe text; None if policy does not ask them."""
-        if job.decision is None or not job.decision.asks_user:
+        if job.decision is None or job.decision.asks != "user":
             return None
-        sealed = job.decision.effects
+        sealed = None if job.decision.reading is None else job.decision.reading.effects
         document = None if sealed is None else json.loads(await self.decrypt(sealed))
         effects = build_effects(document, None).effects
         lines = [f"{escape_line(job.decision.reason, 1_000).rstrip('.')}.", *(f"- {one.text}" for one in effects)]
-        if (offer := job.decision.conversation_offer) is not None:
-            (subjects,) = await self.run_in_thread(open_subjects, [offer.subjects], KeyringTitleReader(self._keys))
-            scopes = build_conversation_scopes(offer, subjects)
-            lines.append(
-                describe_conversation_offer(job.decision.topic, job.decision.correlation_id, scopes, offer.permit)
-            )
+        if (permit := job.decision.conversation_permit) is not None:
+            offered, titles = job.decision.offered_scopes, KeyringTitleReader(self._keys)
+            scopes = await self.run_in_thread(lambda: build_scopes(offered, "conversation", titles))
+            lines.append(describe_conversation_offer(job.decision.topic, job.decision.correlation_id, scopes, permit))
         return "\n".join(lines)
 
     async def get_outcome(self, job: TrackedJob) -> Outcome | None:

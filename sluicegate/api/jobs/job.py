@@ -162,7 +162,10 @@ class TrackedJob:
     def asks_user(self) -> bool:
         """Whether the job waits for its user's confirmation."""
         return (
-            self.state == "waiting" and self.decision is not None and self.decision.asks_user and not self.confirmation
+            self.state == "waiting"
+            and self.decision is not None
+            and self.decision.asks == "user"
+            and not self.confirmation
         )
 
     @property

@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.clients.desk.permits import build_conversation_scopes, build_scopes
+from sluicegate.clients.desk.permits import build_scopes
 from sluicegate.clients.desk.request import Claim, Look, Request, SealedTexts
 from sluicegate.schemas.events import ApprovalRequest, Sealed
 from sluicegate.schemas.ids import BY_MODEL, RUN_BY_AGENT
@@ -105,8 +105,6 @@ class Entry:
             effects=state.request.effects,
             session=state.request.session,
             offered_scopes=state.request.offered_scopes,
-            offered_subjects=state.request.offered_subjects,
-            conversation_offer=state.request.conversation_offer,
             answers=dict(state.answers),
             why=None if state.revealed is None else state.revealed.why,
         )
@@ -181,10 +179,10 @@ class Entry:
             on_timeout=request.on_timeout or "deny",
             thresholds=tuple(request.thresholds),
             permit=request.permit,
-            offered_scopes=build_scopes(request.offered_scopes, None),
+            offered_scopes=build_scopes(request.offered_scopes, "time", None),
             conversation=request.correlation_id,
-            conversation_permit=None if request.conversation_offer is None else request.conversation_offer.permit,
-            conversation_scopes=build_conversation_scopes(request.conversation_offer, None),
+            conversation_permit=request.conversation_permit,
+            conversation_scopes=build_scopes(request.offered_scopes, "conversation", None),
             latest_ms=max(deadline_ms, request.expires_at_ms + request.extension_sec * 1000),
             escalates_at_ms=state.escalates_at_ms,
             escalations=state.escalations,

@@ -20,7 +20,11 @@ import msgspec
 
 from sluicegate.policies.people.requests import check_permit
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.schemas.events import ConversationOffer, ConversationScope, Permit, PermitScope, Sealed
+from sluicegate.schemas.events import (
+    Permit,
+    Scope,
+    ScopeDuration,
+)
 from sluicegate.schemas.ids import is_token_conversation
 from sluicegate.schemas.titles import Title, TitleReader
 from sluicegate.text.safe_text import escape_line
@@ -86,28 +90,28 @@ class ShownScope(msgspec.Struct, frozen=True):
     subject: str | None
 
 
-def open_subjects(sealed: Sequence[Sealed | None], reader: TitleReader) -> list[Title | None]:
-    """Decrypt the subjects of offered scopes. An entry is None if it is missing or cannot be decrypted now."""
+def open_offers(offers: Sequence[Sequence[Scope]], reader: TitleReader | None) -> list[tuple[ShownScope, ...]]:
+    """Return the numbered scopes of several offers, with one call of ``reader`` for all their subjects.
+
+    A subject is None if there is no reader, or if it cannot be decrypted now.
+    """
+    sealed = [scope.subject for scopes in offers for scope in scopes if scope.subject is not None]
     titles: list[Title | None] = []
     with contextlib.suppress(Unavailable):
-        titles = reader.open([envelope for envelope in sealed if envelope is not None])
+        titles = [] if reader is None else reader.open(sealed)
     opened = iter(titles)
-    return [None if envelope is None else next(opened, None) for envelope in sealed]
+
+    def show(number: int, scope: Scope) -> ShownScope:
+        title = None if scope.subject is None else next(opened, None)
+        return ShownScope(number, scope.kind, scope.tag, None if title is None else escape_line(title.text, 2_000))
+
+    return [tuple(show(number, scope) for number, scope in enumerate(scopes, 1)) for scopes in offers]
 
 
-def build_scopes(
-    scopes: Sequence[PermitScope | ConversationScope], subjects: Title | None, first_number: int = 1
-) -> tuple[ShownScope, ...]:
-    """Return offered scopes with their decrypted subjects."""
-    texts = dict(enumerate(escape_line(piece.text, 2_000) for piece in (subjects.pieces if subjects else ())))
-    return tuple(
-        ShownScope(first_number + index, scope.kind, scope.tag, texts.get(index)) for index, scope in enumerate(scopes)
-    )
-
-
-def build_conversation_scopes(offer: ConversationOffer | None, subjects: Title | None) -> tuple[ShownScope, ...]:
-    """Return the scopes of the offer for a conversation, with their decrypted subjects."""
-    return () if offer is None else build_scopes(offer.scopes, subjects, min(offer.permit.scopes, default=1))
+def build_scopes(scopes: Sequence[Scope], lasts: ScopeDuration, reader: TitleReader | None) -> tuple[ShownScope, ...]:
+    """Return those scopes of one offer that may last for a time, or only for the conversation; see `open_offers`."""
+    (shown,) = open_offers([scopes], reader)
+    return tuple(one for one, scope in zip(shown, scopes, strict=True) if scope.lasts == lasts)
 
 
 def describe_scope(scope: ShownScope, topic: str, translate: Translate = str) -> str:

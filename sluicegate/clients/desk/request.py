@@ -17,16 +17,15 @@ from typing import Any, Final, Literal, NamedTuple
 import msgspec
 
 from sluicegate.clients.desk.effects import MarkedText, ShownEffect, build_effects
-from sluicegate.clients.desk.permits import ShownScope, build_conversation_scopes, build_scopes, open_subjects
+from sluicegate.clients.desk.permits import ShownScope, build_scopes
 from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import SealingError, Unavailable
 from sluicegate.schemas.events import (
-    ConversationOffer,
     IdenticalCall,
     Permit,
-    PermitScope,
     RedactionDetail,
     RiskTier,
+    Scope,
     Sealed,
     Threshold,
     TimeoutAction,
@@ -369,9 +368,7 @@ class SealedTexts(msgspec.Struct, frozen=True, kw_only=True):
     output: Sealed | None
     effects: Sealed | None = None
     session: Sealed | None = None
-    offered_scopes: list[PermitScope] = []
-    offered_subjects: Sealed | None = None
-    conversation_offer: ConversationOffer | None = None
+    offered_scopes: list[Scope] = []
     answers: dict[str, Sealed]
     why: Sealed | None = None
 
@@ -387,14 +384,12 @@ def add_decrypted_texts(view: Request, texts: SealedTexts, keys: Keyring) -> Req
     by_workflow = view.agent_id.startswith(WORKFLOW)
     summary_document = payload.value if view.kind == "step" else context.value
     session = _try_decrypt(texts.session, keys).value
-    offer = texts.conversation_offer
-    sealed_subjects = [texts.offered_subjects, None if offer is None else offer.subjects]
-    subjects, wide_subjects = open_subjects(sealed_subjects, KeyringTitleReader(keys))
+    titles = KeyringTitleReader(keys)
     user_request = session.get("request") if isinstance(session, dict) else None
     return msgspec.structs.replace(
         view,
-        offered_scopes=build_scopes(texts.offered_scopes, subjects),
-        conversation_scopes=build_conversation_scopes(offer, wide_subjects),
+        offered_scopes=build_scopes(texts.offered_scopes, "time", titles),
+        conversation_scopes=build_scopes(texts.offered_scopes, "conversation", titles),
         user_request=escape_text(user_request) if user_request and isinstance(user_request, str) else None,
         payload=payload.text or "",
         context=context.text,

@@ -22,8 +22,9 @@ import msgspec
 
 from sluicegate.schemas.errors import BadInput, KeyErased
 from sluicegate.schemas.events import (
-    TITLED_EVENTS,
+    READING_EVENTS,
     Answered,
+    Asked,
     Cause,
     Closed,
     Compared,
@@ -90,6 +91,8 @@ class Judged(msgspec.Struct, frozen=True, kw_only=True):
     policy_snapshot: str | None = None
     mode: str = "enforce"
     code: str | None = None
+    asks: Asked | None = None
+    """Who is asked: `nobody`, `user`, `model` or `reviewers`. None if this answer has no decision of its own."""
     again: bool = False
     """Whether this is the answer to an earlier submission of the same job."""
     break_glass: str | None = None
@@ -257,7 +260,7 @@ class Submission:
     def apply(self, event: SubmissionEvent | Grant) -> None:
         """Process one of its events."""
         self.view = apply(self.view, event)
-        if isinstance(event, TITLED_EVENTS):
+        if isinstance(event, READING_EVENTS) and event.reading is not None:
             self.title_event = _pick_later(self.title_event, event)
         match event:
             case Decision():
@@ -377,6 +380,7 @@ class JobFold:
                 request_id=decision.request_id,
                 policy_snapshot=decision.policy_snapshot,
                 mode=decision.mode,
+                asks=decision.asks,
                 break_glass=decision.break_glass,
                 permit_id=next(iter(decision.permit_ids), None),
                 again=self._repeated is not None,

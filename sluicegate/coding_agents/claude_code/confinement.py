@@ -122,9 +122,11 @@ def _runs_unreadable_code(ctx: RequestContext, call: HookCall) -> bool:
 def _was_asked(ctx: RequestContext, status: JobStatus) -> bool:
     """Return whether a person decides this very call."""
     job = ctx.jobs.get_job(status.job_id)
-    decision = None if job.grant is not None and job.grant.model_id else job.decision  # a model is not a person
+    if job.decision is None or job.decision.decision != "REQUIRE_APPROVAL":
+        return False
+    kinds = set() if job.grant is None else {entry.kind for entry in job.grant.basis}
     # A permit does not count: since it was given, a script may have changed what the command runs, such as git's hooks.
-    return decision is not None and decision.decision == "REQUIRE_APPROVAL" and not decision.permit_ids
+    return not job.decision.permit_ids and "model" not in kinds
 
 
 async def decide_and_place(ctx: RequestContext, call: HookCall) -> tuple[CallAnswer, JobStatus | None, Any]:

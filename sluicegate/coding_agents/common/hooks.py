@@ -163,7 +163,7 @@ async def decide_call(ctx: RequestContext, call: HookCall) -> tuple[CallAnswer, 
     # Also if the job counts as confirmed already: a program that the model has started could have claimed that.
     if (job := ctx.jobs.get_job(status.job_id)).confirmation in ("prompted", "confirmed"):
         question = f"Sluicegate: {await ctx.jobs.describe_question(job) or status.reason}"
-        if job.decision is not None and job.decision.conversation_offer is None and job.decision.scopes:
+        if job.decision is not None and job.decision.conversation_permit is None and job.decision.offered_scopes:
             question += f"\n{REMEMBER_ADVICE}"
     is_edited = digest(permitted) != digest(call.arguments)
     return CallAnswer(arguments=permitted if is_edited else None, question=question), status

@@ -55,9 +55,7 @@ _FROM: Final = f"FROM requests WHERE {_NOT_HIDDEN.format('opened_ms')} AND"
 
 def query_held_share(index: Index, from_ms: int) -> float | None:
     """Return the share of jobs since ``from_ms`` that needed a person's approval; None without any."""
-    sql = """SELECT avg(decision = 'REQUIRE_APPROVAL' AND basis NOT IN ('permit', 'user_permit', 'model'))
-    FROM jobs WHERE at_ms >= ? AND decision != ''
-    """
+    sql = "SELECT avg(was_asked AND basis != 'model') FROM jobs WHERE at_ms >= ? AND decision != ''"
     share: float | None = index.rows(sql, (from_ms,))[0][0]
     return share
 

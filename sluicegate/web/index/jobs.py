@@ -60,7 +60,7 @@ CREATE TABLE jobs(
     id INTEGER PRIMARY KEY, agent TEXT, job_id TEXT, submission_seq INTEGER, view BLOB,
     at_ms INTEGER, outcome TEXT, topic TEXT DEFAULT '',
     decision TEXT DEFAULT '', reason TEXT DEFAULT '', pool TEXT DEFAULT '', run_id TEXT, conversation TEXT,
-    way TEXT DEFAULT '',  -- what would let it run, by the latest decision
+    was_asked INTEGER DEFAULT 0, is_confirmed INTEGER DEFAULT 0,
     basis TEXT DEFAULT '', request_id TEXT,  -- what let it run, at its first grant
     amount_usd REAL, amount_rank REAL DEFAULT {-UNREADABLE}, affected_users REAL,
     quarantined INTEGER DEFAULT 0, reviewers TEXT, attempts INTEGER DEFAULT 0, held_ms INTEGER, held_by TEXT,
@@ -71,7 +71,8 @@ CREATE INDEX jobs_by_agent ON jobs(agent, at_ms);
 CREATE INDEX jobs_by_conversation ON jobs(conversation, at_ms) WHERE conversation IS NOT NULL;
 -- It has every column that a search asks for, so no search reads the table.
 CREATE INDEX jobs_by_time ON jobs(
-    at_ms, id, outcome, basis, amount_rank, quarantined, granted_ms, ended_ms, decision, topic, agent, job_id, reviewers
+    at_ms, id, outcome, basis, amount_rank, quarantined, granted_ms, ended_ms, decision, topic, agent, job_id,
+    reviewers, was_asked
 );
 CREATE TABLE job_rules(rule TEXT, job INTEGER, PRIMARY KEY (rule, job)) WITHOUT ROWID;
 CREATE TABLE requests(
@@ -92,15 +93,13 @@ UPDATE jobs SET
     quarantined = EXISTS (SELECT 1 FROM requests r WHERE {REQUEST_OF_JOB_SQL} AND +r.kind = 'output'),
     reviewers = (
         SELECT ' ' || group_concat(person, ' ') || ' ' FROM requests r JOIN verdicts USING (request_id)
-        WHERE {REQUEST_OF_JOB_SQL}),
-    basis = coalesce((
-        SELECT iif(r.ended_by GLOB 'policy:*', 'timeout', 'person') FROM requests r
-        WHERE jobs.basis = 'request' AND r.request_id = jobs.request_id AND r.outcome = 'approved'), basis)
+        WHERE {REQUEST_OF_JOB_SQL})
 WHERE agent = ? AND job_id = ?"""
 _DECIDED: Final = """
 UPDATE jobs SET
     decided_ms = coalesce(decided_ms, :at_ms), topic = :topic, decision = :decision, reason = :reason, pool = :pool,
-    run_id = :run_id, conversation = :conversation, way = :way, affected_users = :affected_users,
+    run_id = :run_id, conversation = :conversation, affected_users = :affected_users,
+    was_asked = was_asked OR :asks != 'nobody',
     request_id = iif(attempts, request_id, coalesce(:request_id, request_id)),
     -- What was permitted once may have run, so after a grant the amount only rises.
     amount_usd = iif(attempts AND amount_rank > :amount_rank, amount_usd, :amount_usd),
@@ -109,9 +108,8 @@ WHERE id = :job"""
 _GRANTED: Final = """
 UPDATE jobs SET attempts = :attempt, granted_ms = coalesce(granted_ms, :at_ms),
     request_id = iif(attempts, request_id, :request_id),
-    basis = CASE WHEN attempts THEN basis
-        WHEN :model_id IS NOT NULL THEN 'model'
-        WHEN :request_id IS NULL OR way IN ('permit', 'user_permit', 'emergency') THEN way ELSE 'request' END
+    basis = CASE WHEN attempts THEN basis WHEN :basis = 'reviewers' THEN 'person'
+        WHEN :basis = 'user' THEN iif(is_confirmed, 'confirmed', 'prompted') ELSE :basis END
 WHERE id = :job"""
 _OPENED_COLUMNS: Final = "request_id, kind, agent, job_id, submission_seq, queue, opened_ms"
 _ENDED: Final = "UPDATE jobs SET ended_ms = ?, ended_by = ?, ended_reason = ? WHERE id = ?"
@@ -136,21 +134,6 @@ def _join(db: Connection, agent: str, job_id: str) -> None:
         db.execute(_JOIN, (agent, job_id))
 
 
-def _classify_basis(event: Decision) -> str:
-    """Return what would let a job run under this decision. The values are those of `JobRow.basis`."""
-    if event.break_glass:
-        return "emergency"
-    if event.permit_ids:
-        return "user_permit" if event.is_confirmed else "permit"
-    if event.is_confirmed:
-        return "confirmed"
-    if event.asks_user:
-        return "prompted"
-    if event.observed and event.observed.decision in ("REQUIRE_APPROVAL", "DENY"):
-        return "observe"
-    return "policy"
-
-
 def _on_decision(db: Connection, event: Decision) -> None:
     facts = {fact.name: fact.value for fact in event.facts}
     rank = facts.get("amount_usd", -UNREADABLE)
@@ -160,7 +143,7 @@ def _on_decision(db: Connection, event: Decision) -> None:
         **{name: facts.get(name) for name in ("amount_usd", "affected_users")},
         "job": job,
         "conversation": event.correlation_id,
-        "way": _classify_basis(event),
+        "asks": event.asks,
         "request_id": event.request_id,
         "amount_rank": UNREADABLE if rank is None else rank,
     }
@@ -185,7 +168,8 @@ def _on_held(db: Connection, event: Held) -> None:
 
 
 def _on_granted(db: Connection, event: Granted) -> None:
-    terms = {"attempt": event.attempt, "at_ms": event.at_ms, "request_id": event.request_id, "model_id": event.model_id}
+    basis = event.basis[0].kind if event.basis else ""
+    terms = {"attempt": event.attempt, "at_ms": event.at_ms, "request_id": event.request_id, "basis": basis}
     db.execute(_GRANTED, {"job": _apply(db, event), **terms})
     _join(db, event.agent_id, event.job_id)
 
@@ -193,7 +177,7 @@ def _on_granted(db: Connection, event: Granted) -> None:
 def _on_confirmation(db: Connection, event: ConfirmationRecorded) -> None:
     """Record that the user confirmed a job. If the agent's host asked the user, this event comes after the grant."""
     if event.answer == "confirmed":
-        sql = "UPDATE jobs SET way = 'confirmed', basis = iif(basis = 'prompted', 'confirmed', basis) WHERE id = ?"
+        sql = "UPDATE jobs SET is_confirmed = 1, basis = iif(basis = 'prompted', 'confirmed', basis) WHERE id = ?"
         db.execute(sql, (_apply(db, event),))
 
 

@@ -81,9 +81,9 @@ def _on_decision(db: Connection, event: Decision) -> None:
     """Count a call by its first decision. Later decisions about the same job are ignored."""
     key = (event.job_id, event.agent_id, event.submission_seq)
     if event.seq == event.submission_seq or db.execute(_JUDGED_COUNT, key).fetchone()[0] == 1:
-        if event.request_id:
+        if event.asks in ("reviewers", "model"):
             what = "reviewer"
-        elif event.asks_user:
+        elif event.asks == "user":
             what = "user"
         elif event.permit_ids:
             what = "permit"

@@ -114,7 +114,7 @@ _CONDITIONS: Final = {
 _APPROVED: Final = {
     "": "1",
     "person": "basis = 'person'",
-    "nobody": "basis != '' AND basis != 'person' AND basis != 'request'",
+    "nobody": "basis != '' AND basis != 'person'",
 }
 _SORT_KEYS: Final = {"amount": "-amount_rank", "waited": "at_ms - coalesce(granted_ms, ended_ms, :now_ms)"}
 

@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.schemas.events import TITLED_EVENTS, Compared, Decision, Held, Sealed
+from sluicegate.schemas.events import READING_EVENTS, Compared, Decision, Held, Sealed
 from sluicegate.schemas.titles import UNCONFIRMED_SEC_MAX, Title, TitleReader
 from sluicegate.web.index.search import JobRow, RowMask
 from sluicegate.web.index.store import Index, Projection
@@ -29,6 +29,8 @@ BATCH_ROWS: Final = 1_000
 
 def _on_titled(db: Connection, event: Decision | Held | Compared) -> None:
     """Store a job's new title, or its removal. The new row number tells `TitleIndex` to read it."""
+    if event.reading is None:
+        return
     sealed = msgspec.structs.astuple(event.title) if event.title else (None,) * 4
     db.execute(
         """REPLACE INTO titles SELECT NULL, id, ?, ?, ?, ? FROM jobs WHERE (job_id, agent, submission_seq) = (?, ?, ?)
@@ -41,7 +43,7 @@ PROJECTION: Final = Projection(
     """CREATE TABLE titles(
         number INTEGER PRIMARY KEY AUTOINCREMENT, job INTEGER UNIQUE, algorithm TEXT, key_id TEXT, nonce BLOB,
         content BLOB)""",
-    dict.fromkeys(TITLED_EVENTS, _on_titled),
+    dict.fromkeys(READING_EVENTS, _on_titled),
 )
 
 

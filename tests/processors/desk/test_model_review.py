@@ -42,7 +42,7 @@ def test_a_model_approves_only_after_its_evidence_and_a_sign_off() -> None:
     assert (world.score("screener").caught, world.score("screener").agreed, can_approve(world)) == (73, 73, False)
     world.review(sign_off)
     world.answer(state := world.refund())
-    assert (state.votes, world.last("job.decisions", ev.Granted).model_id) == ([], "screener")
+    assert (state.votes, world.last("job.decisions", ev.Granted).basis) == ([], [ev.Basis(kind="model", id="screener")])
     assert world.last("approval.events", ev.ModelAnswered).sign_off_ids == [sign_off.request_id]
     assert (world.count_successes(state), world.verify().faults) == (0, [])
 
@@ -197,7 +197,7 @@ def test_a_request_is_passed_on_to_the_users_prompt(is_trusted: bool, users_answ
     """In shadow mode, the user does not wait for the model. Without a user, reviewers decide."""
     world = (trust if is_trusted else ProbeWorld)(probe_files(model=QUICK, **WITH_USER))
     state = world.refund(user_can_confirm=True)
-    assert world.last("job.decisions", ev.Decision).asks_user is not is_trusted
+    assert (world.last("job.decisions", ev.Decision).asks == "user") is not is_trusted
     world.wait(30)
     decision = world.last("job.decisions", ev.Decision)
     answer = ev.Confirmation(
@@ -205,7 +205,7 @@ def test_a_request_is_passed_on_to_the_users_prompt(is_trusted: bool, users_answ
     )
     world.signed(agent_key("deployer"), "job.intents", "deployer", answer)
     world.run()
-    assert (decision.asks_user, is_granted(world, state)) == (True, users_answer == "confirmed")
+    assert (decision.asks == "user", is_granted(world, state)) == (True, users_answer == "confirmed")
     for_people = [one for one in world.view.open_requests.values() if not one.is_with_model]
     assert (len(for_people), world.verify().faults) == (users_answer == "nobody", [])
 

@@ -18,7 +18,9 @@ def test_only_a_confined_call_gets_the_constraint() -> None:
 def test_one_approval_covers_confined_calls_of_its_conversation() -> None:
     """The later call has the constraint."""
     world = PermitWorld(draft_coding_files())
-    assert world.shell("shopctl orders", user_can_confirm=True, correlation_id="chat", risk_tags=[CONFINED]).asks_user
+    assert (
+        world.shell("shopctl orders", user_can_confirm=True, correlation_id="chat", risk_tags=[CONFINED]).asks == "user"
+    )
     world.answer("confirmed")
     later = world.shell("shopctl stock", user_can_confirm=True, correlation_id="chat", risk_tags=[CONFINED])
     assert (bool(later.permit_ids), later.constraints) == (True, '{"confined":true}')
@@ -29,5 +31,5 @@ def test_each_request_to_leave_the_sandbox_asks() -> None:
     world = run_under_users_permit()
     for command in ("shopctl stock", "shopctl stock", "make test", "make test"):
         decision = world.shell(command, user_can_confirm=True, correlation_id="chat", risk_tags=[LEAVING_TAG])
-        assert (decision.asks_user, decision.permit_ids, decision.conversation_offer) == (True, [], None)
+        assert (decision.asks == "user", decision.permit_ids, decision.conversation_permit) == (True, [], None)
         world.answer("confirmed")

@@ -31,7 +31,7 @@ def world(tmp_path: Path) -> PermitWorld:
 
 def ask(world: PermitWorld, command: str = "git push origin fix") -> bool:
     """Submit a command of an agent that can ask its user, and return whether the user is asked."""
-    return world.shell(command, user_can_confirm=True).asks_user
+    return world.shell(command, user_can_confirm=True).asks == "user"
 
 
 def test_a_confirmed_job_runs_without_a_request_or_an_approver(world: PermitWorld) -> None:

@@ -37,9 +37,9 @@ def cover(world: PermitWorld, command: str, by: str) -> None:
     if by == "user":
         world.answer("confirmed")
     else:
-        offer = world.request(world.job_id).conversation_offer
+        offer = world.request(world.job_id).conversation_permit
         assert offer is not None
-        world.decide(world.job_id, "approve", by, permit=offer.permit)
+        world.decide(world.job_id, "approve", by, permit=offer)
     assert world.is_granted()
 
 
@@ -79,9 +79,9 @@ def test_a_plain_approval_covers_nothing_else(world: PermitWorld) -> None:
 def test_the_wide_scopes_cannot_be_taken_for_longer(world: PermitWorld, changes: dict[str, Any]) -> None:
     """The desk refuses such a verdict."""
     runs(world, "shopctl status")
-    offer = world.request("j1").conversation_offer
+    offer = world.request("j1").conversation_permit
     assert offer is not None
-    world.decide("j1", "approve", "ken", permit=msgspec.structs.replace(offer.permit, **changes))
+    world.decide("j1", "approve", "ken", permit=msgspec.structs.replace(offer, **changes))
     assert (world.last("approval.events", Refused).code, world.is_granted()) == ("beyond_permit", False)
 
 
@@ -154,7 +154,8 @@ def test_the_gate_remembers_the_files_of_each_conversation(world: PermitWorld) -
     assert runs(world, "echo 'print(1)' > a.py")
 
     def forget_marks(event: Decision) -> Decision:
-        return msgspec.structs.replace(event, file_marks=[])
+        assert event.reading is not None
+        return msgspec.structs.replace(event, reading=msgspec.structs.replace(event.reading, file_marks=[]))
 
     assert verify_with_changed_event(world, Decision, forget_marks).faults
     assert [runs(world, "python a.py", name) for name in ("chat", "other")] == [False, True]
@@ -197,7 +198,7 @@ def test_the_bundle_can_turn_it_off_for_a_drafted_policy(tmp_path: Path) -> None
     """The `true` that a draft writes into `actions.yaml` used to win."""
     world = make_permit_world(tmp_path, draft_coding_files() | {"bundle.yaml": "permits: { ask_once: false }"})
     runs(world, "shopctl status")
-    assert world.request("j1").conversation_offer is None
+    assert world.request("j1").conversation_permit is None
 
 
 @by_either

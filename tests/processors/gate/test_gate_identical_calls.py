@@ -38,8 +38,8 @@ def test_a_denied_call_is_denied_again_without_asking_its_user(world: PermitWorl
     """That is no violation of the policy, and `verify` computes the same, also after an erasure."""
     deny_push(world)
     again = push(world, user_can_confirm=True)
-    assert (again.decision, again.rules, again.asks_user) == ("DENY", [DENIED_BEFORE], False)
-    assert push(world, "chat-2", user_can_confirm=True).asks_user
+    assert (again.decision, again.rules, again.asks == "user") == ("DENY", [DENIED_BEFORE], False)
+    assert push(world, "chat-2", user_can_confirm=True).asks == "user"
     assert world.shell("git push origin fix", call_hash="1" * 32, correlation_id="chat-1").request_id is not None
     assert (world.events("agent.levels", LevelChanged), world.verify().faults) == ([], [])
     world.erase("j1")
@@ -60,7 +60,7 @@ def test_the_proofs_of_a_call_that_was_denied_before_are_accepted(world: PermitW
 def test_a_confirmation_does_not_override_a_denial_that_came_while_the_user_was_asked(world: PermitWorld) -> None:
     """A reviewer's denial counts for more than the confirmation of the agent's user."""
     push(world)
-    assert push(world, user_can_confirm=True).asks_user
+    assert push(world, user_can_confirm=True).asks == "user"
     world.decide("j1", "deny")
     world.answer("confirmed")
     assert (world.is_granted(), world.get_decision().rules, world.verify().faults) == (False, [DENIED_BEFORE], [])
@@ -80,10 +80,10 @@ def test_without_a_conversation_or_on_request_a_reviewer_decides_again(world: Pe
     """The reviewer sees the denial, and their approval lifts it."""
     conversation = options.get("conversation", "chat-1")
     deny_push(world, conversation)
-    assert not push(world, user_can_confirm=True, **options).asks_user
+    assert push(world, user_can_confirm=True, **options).asks != "user"
     assert list_shown(world) == [("j1", "denied")]
     world.decide("j2", "approve")
-    assert (world.is_granted(), push(world, conversation, user_can_confirm=True).asks_user) == (True, True)
+    assert (world.is_granted(), push(world, conversation, user_can_confirm=True).asks == "user") == (True, True)
 
 
 def test_an_approval_that_has_not_seen_the_denial_runs_but_does_not_lift_it(world: PermitWorld) -> None:

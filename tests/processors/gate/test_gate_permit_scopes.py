@@ -280,8 +280,8 @@ def test_a_later_rule_about_another_fact_is_a_reason_of_its_own(
            permit: {{ uses_max: 9, lasts_sec: 60, budget_usd: 900 }} }}
       - {{ id: b, match: {{ topics: ["job.x.*"]{later} }}, decision: require_approval, permit: false }}"""
     world = make_permit_world(tmp_path, policy_files(**{"actions.yaml": actions, "safety-policy.yaml": rules}))
-    assert world.call("x.wire", {"amount": 500}, user_can_confirm=True).asks_user is is_covered
-    assert not world.call("x.wire", {"amount": "5000"}, user_can_confirm=True).asks_user
+    assert (world.call("x.wire", {"amount": 500}, user_can_confirm=True).asks == "user") is is_covered
+    assert world.call("x.wire", {"amount": "5000"}, user_can_confirm=True).asks != "user"
     world.call("x.wire", {"amount": 5})
     world.remember()
     assert [bool(world.call("x.wire", {"amount": usd}).permit_ids) for usd in (6, 500)] == [True, is_covered]
@@ -472,7 +472,11 @@ def test_verify_finds_a_use_that_no_permit_covers(coding: PermitWorld, is_erased
     used, other = coding.shell("git push origin fix"), coding.shell("npm publish")
     if is_erased:
         coding.erase("j2")
-    forged = CODEC.encode(msgspec.structs.replace(used, scopes=other.scopes))
+    assert used.reading is not None
+    assert other.reading is not None
+    forged = CODEC.encode(
+        msgspec.structs.replace(used, reading=msgspec.structs.replace(used.reading, scopes=other.reading.scopes))
+    )
     records = [
         msgspec.structs.replace(record, value=forged) if CODEC.decode_or_none(record.value) == used else record
         for record in coding.records()

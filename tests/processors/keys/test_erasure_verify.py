@@ -254,8 +254,8 @@ def test_a_job_held_by_open_requests_max_is_verified(world: ErasureWorld) -> Non
     world.erase("j2")
     report = world.verify()
     assert report.faults == []
-    assert report.as_recorded["Held"] == 1
-    assert report.erased["Held"] == 3
+    assert report.as_recorded == {}, "a hold records its reading, so the rules are evaluated again"
+    assert report.erased["Held"] == 4
 
 
 # --- an erasure does not hide tampering

@@ -11,7 +11,7 @@ import pytest
 
 from sluicegate.cli.main import run
 from sluicegate.cli.operate.keys import restore
-from sluicegate.processors.gate.edits import apply_edits
+from sluicegate.processors.gate.read import apply_edits
 from sluicegate.processors.keys.ledger import KeyManager
 from sluicegate.schemas.errors import BadInput, KeyErased, KeysUnavailable, NoSuchKey, SealingError, Unavailable
 from sluicegate.schemas.events import KeysErased, KeysMade, Refused

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from sluicegate.processors.desk import model_review
-from sluicegate.processors.gate import judge
+from sluicegate.processors.gate import ask, stages
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.errors import NoSuchJob
 from sluicegate.streams.views.requests import RequestState
@@ -86,7 +86,7 @@ def test_a_second_review_after_a_flag_is_proven(tier: str) -> None:
         ("approved", ev.ModelVerdict, {"fingerprint": "other"}, "is not signed with a key"),
         ("approved", ev.ModelAnswered, {"sign_off_ids": []}, "no reviewer has signed off"),
         ("approved", ev.SignOffRequested, {"evidence": "{}"}, "about another job than its request"),
-        ("approved", ev.Granted, {"model_id": None}, "false statement about which model"),
+        ("approved", ev.Granted, {"basis": [ev.Basis(kind="policy")]}, "false statement about which model"),
         ("passed on", ev.ModelAnswered, {"answer": "approve"}, "counted differently"),
         ("shadowed", ev.Resolved, {"by": "model:screener"}, "recorded as ended by a model"),
         ("confirmed", ev.Resolved, {"by": "deployer"}, "the desk has not recorded"),
@@ -130,7 +130,7 @@ def test_a_model_cannot_approve_a_high_risk_job(monkeypatch: pytest.MonkeyPatch)
     """The gate and the desk both ignore the tier, so the replay of `verify` agrees with them."""
     world = ProbeWorld(probe_files(model=QUICK_MODEL))
     world.review(world.earn())
-    monkeypatch.setattr(judge, "find_first_reviewer", lambda *_: "screener")
+    monkeypatch.setattr(ask, "find_first_reviewer", lambda *_: "screener")
     monkeypatch.setattr(model_review, "is_high_risk", lambda _: False)
     world.answer(state := world.refund(1_000_000))
     assert "its policy needs a person" in list_faults(world, state)
@@ -141,14 +141,14 @@ def test_a_model_cannot_approve_a_high_risk_job(monkeypatch: pytest.MonkeyPatch)
 
 def test_a_models_approval_does_not_outlast_its_policy(monkeypatch: pytest.MonkeyPatch) -> None:
     """A dishonest gate judges the job again, and treats the approval like that of a person."""
-    world, honest = ProbeWorld(probe_files(model=QUICK_MODEL)), judge.judge
+    world, honest = ProbeWorld(probe_files(model=QUICK_MODEL)), stages.decide
 
-    def forget_model(ctx: Any, intent: ev.Intent, job: Any, **more: Any) -> None:
-        job.model_id = None
-        honest(ctx, intent, job, **more)
+    def forget_model(ctx: Any, content: Any, job: Any) -> None:
+        job.approval.model_id = None
+        honest(ctx, content, job)
 
     world.review(world.earn())
-    monkeypatch.setattr(judge, "judge", forget_model)
+    monkeypatch.setattr(stages, "decide", forget_model)
     world.answer(state := world.refund())
     world.activate(probe_files({"rate": 0}, QUICK_MODEL))
     world.lapse(world.grants(get_request(state).job_id)[0])

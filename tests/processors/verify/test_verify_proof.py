@@ -169,7 +169,7 @@ def replace(**changes: Any) -> Callable[[Any], Any]:
     ("cls", "change", "message"),
     [
         (ev.Decision, lower_amount, "the payload has another `amount_usd`"),
-        (ev.Decision, replace(decision="ALLOW", request_id=None), "cannot be recomputed"),
+        (ev.Decision, replace(decision="ALLOW", asks="nobody", request_id=None), "cannot be recomputed"),
         (ev.Decision, replace(risk_tags=[]), "lacks risk tags"),
         (ev.Decision, replace(policy_digest="0" * 64), "no operator has published"),
         (ev.Decision, replace(job_hash="0" * 64), "not about the job that the agent has submitted"),

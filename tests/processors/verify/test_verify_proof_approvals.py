@@ -11,15 +11,16 @@ import pytest
 from msgspec.structs import replace
 
 from sluicegate.policies.people.thresholds import Thresholds
+from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.processors.base.requests import build_request
 from sluicegate.processors.desk import eligibility, second_review, verdicts
 from sluicegate.processors.desk.eligibility import Voter
-from sluicegate.processors.gate import judge, requests
+from sluicegate.processors.gate import ask, judge, requests, stages
 from sluicegate.processors.gate import permits as gate_permits
 from sluicegate.processors.gate import step as gate_step
 from sluicegate.processors.gate.facts import collect_facts
-from sluicegate.processors.gate.state import grant_job
+from sluicegate.processors.gate.grant import grant_job
 from sluicegate.processors.tree import proof
 from sluicegate.processors.tree.index import ACTIVATIONS
 from sluicegate.processors.verify.proven_decision import is_within
@@ -206,6 +207,7 @@ def test_a_permit_does_not_count_where_the_policy_allows_none() -> None:
     """Ken has signed one, because the gate offered it."""
     world = World(permits.files({"permit": False}))
     with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(CompiledPolicy, "has_rule_with_permit", lambda *_: True)
         patch.setattr(gate_permits, "find_permit_limits", lambda *_: replace(permits.PERMIT))
         permits.permitted(world)
         permits.submit(world, "j1")
@@ -225,7 +227,7 @@ def test_a_user_cannot_confirm_what_the_policy_gives_to_reviewers(tmp_path: Path
     """No person signs a confirmation, so the operator can invent one."""
     world = make_permit_world(tmp_path, edit_rules(CONFIRMS, ""))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(judge, "can_user_confirm", lambda *_: True)
+        patch.setattr(ask, "can_user_confirm", lambda *_: True)
         world.shell("git push", user_can_confirm=True)
         world.answer("confirmed")
     assert "without the approval" in " ".join(check(world).faults)
@@ -234,7 +236,7 @@ def test_a_user_cannot_confirm_what_the_policy_gives_to_reviewers(tmp_path: Path
 def test_an_approval_with_edits_does_not_prove_the_job_without_them() -> None:
     """The reviewer has lowered the amount."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(gate_step, "get_edited_intent", lambda _ctx, intent, _resolution: intent)
+        patch.setattr(gate_step, "_decide_edited", lambda ctx, intent, job, *_: stages.resume(ctx, intent, job))
         world = edited()
     assert "without the approval" in " ".join(check(world).faults)
 
@@ -414,11 +416,11 @@ def test_an_attempt_is_granted_once() -> None:
 
     def grant_twice(ctx: Any, intent: ev.Intent, job: Any) -> None:
         grant_job(ctx, intent, job)
-        job.attempt -= 1
+        job.attempt.number -= 1
         grant_job(ctx, intent, job)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(judge, "grant_job", grant_twice)
+        patch.setattr(stages, "grant_job", grant_twice)
         decide(world, "ken")
     assert check(world).faults == ["attempt 1 was granted although the job was running, waiting or over"]
 

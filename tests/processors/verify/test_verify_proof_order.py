@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.processors.gate import requests
 from sluicegate.processors.gate import step as gate_step
-from sluicegate.processors.gate.judge import grant_next_attempt
+from sluicegate.processors.gate.stages import resume
 from sluicegate.processors.outputs import review
 from sluicegate.processors.outputs import step as outputs_step
 from sluicegate.processors.verify.proof import check_proof
@@ -150,7 +150,7 @@ def test_the_logs_key_cannot_retell_how_a_job_went(name: str, changes: Changes, 
 def test_an_approval_is_for_one_run(monkeypatch: pytest.MonkeyPatch) -> None:
     """The gate answers a result with the next grant."""
     world = approve()
-    monkeypatch.setattr(gate_step, "close_job", lambda ctx, intent, job, *_: grant_next_attempt(ctx, intent, job))
+    monkeypatch.setattr(gate_step, "close_job", lambda ctx, intent, job, *_: resume(ctx, intent, job))
     world.finish(world.grants("j1")[0])
     assert "attempt 2 was granted although the job was running" in list_faults(world)
 

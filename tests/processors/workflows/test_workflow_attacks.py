@@ -261,7 +261,7 @@ def test_an_error_in_the_gate_fails_the_run(monkeypatch: pytest.MonkeyPatch) -> 
     def broken(*_: object, **__: object) -> None:
         raise ZeroDivisionError("in a test")
 
-    monkeypatch.setattr(gate, "judge", broken)
+    monkeypatch.setattr(gate, "decide", broken)
     flow.begin("r1")
     ended = flow.ended("r1")
     assert ended is not None

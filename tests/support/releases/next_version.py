@@ -32,7 +32,7 @@ CHANGES: Final = (
         f"        event = cls(*args, **fields, **({{'more': 'text'}} if {USES_FIELD} else {{}}))\n",
     ),
     (
-        "processors/gate/state.py",
+        "processors/gate/grant.py",
         "start_by_ms: int = ctx.at_ms + ",
         f"start_by_ms: int = ({LATER_MS} if ctx.logic_version >= {NEXT_LOGIC} else 0) + ctx.at_ms + ",
     ),

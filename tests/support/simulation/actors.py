@@ -254,7 +254,7 @@ class Actors:
         choice = answer if answer in CHOICES else None
         fields: dict[str, Any] = {"error_class": "amount", "severity": "low"} if answer in ERROR_FINDINGS else {}
         if answer == "remember":
-            fields["permit"] = request.permit
+            fields["permit"] = request.conversation_permit or request.permit
         if answer == "edit" and not self.tenant.keys.is_erased(request.payload.key_id):
             fields |= {"edited": ["n"], "edits": self.tenant.keys.seal(b'{"n":0}', bytes(16), request.payload.key_id)}
         verdict = ev.Verdict(

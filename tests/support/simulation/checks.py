@@ -226,6 +226,12 @@ class Checks:
             is_confirmed = rule == "user" and key[:2] in self._truth.confirmations
             has_approval = submission.approved_kinds["intent"] or decision.permit_ids or decision.break_glass
             require(has_approval or is_confirmed, "a job that needs an approval gets no grant without one", key)
+        for entry in event.basis:
+            people = [name for request_id, name in self._truth.approvals if request_id == entry.id and ":" not in name]
+            require(entry.kind != "reviewers" or people, "only a person's approval is recorded as one", key)
+        is_by_policy = any(entry.kind == "policy" for entry in event.basis)
+        is_true = event.basis and not (is_by_policy and decision.decision == "REQUIRE_APPROVAL")
+        require(is_true, "a grant states its basis", (key, event.basis))
 
     def _check_approval(self, event: ev.Resolution) -> None:
         request = self._requests[event.of_request_id or event.request_id]

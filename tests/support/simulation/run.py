@@ -17,7 +17,11 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from typing import Any, Final, NamedTuple
 
+from sluicegate.policies.snapshot.compile import CompiledPolicy
+from sluicegate.processors.base.control import load_policy
+from sluicegate.processors.reports.replay import LogReplay
 from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.text.progress import Progress
 from tests.support.engines.memory_faults import Faults
 from tests.support.simulation.actors import Action, Actors
 from tests.support.simulation.checks import Checks, Violation, require
@@ -32,6 +36,7 @@ from tests.support.simulation.tenant import (
     SimulatedTenant,
 )
 from tests.support.worlds.tree_world import SignedLog, verify_as_stranger
+from tests.support.worlds.world import CODEC
 
 ACTIONS_PER_SEED: Final = 60
 DAY_SEC: Final = 86_400
@@ -100,6 +105,7 @@ class Simulation:
         self.do("wait", 120)
         self.checks.check_everything_ended()
         self._check_evidence()
+        self._check_impact()
 
     def _check_bystander_works(self) -> None:
         self.do("submit", "probe", BYSTANDER, "job.probe.plain")
@@ -114,6 +120,23 @@ class Simulation:
             for person in reversed(PEOPLE):
                 if state.is_open and state.opened_event.kind == "audit":
                     self.do("decide", state.opened_event.job_id, "audit", person, "correct")
+
+    def _check_impact(self) -> None:
+        """Replay the log as `policy impact` does, with the policy that was active at each moment."""
+        tenant = self.tenant
+
+        def get_policy(control_offset: int) -> CompiledPolicy:
+            active = tenant.states[control_offset].active
+            assert active is not None
+            return load_policy(active)
+
+        replay = LogReplay(tenant.records(), CODEC, tenant.keys, get_policy)
+        replay.run(Progress())
+        decided = [one for one in self.checks.submissions.values() if one.decision is not None]
+        counted = len(replay.in_period) + replay.skipped.total()
+        require(counted == len(decided), "`policy impact` counts each judged job once", (counted, len(decided)))
+        different = [job for job in replay.in_period if job.before != job.after]
+        require(not different, "`policy impact` asks the same questions as the gate", different[:1])
 
     def _check_evidence(self) -> None:
         faults = self.tenant.verify().faults
@@ -174,7 +197,9 @@ class Chooser:
         return "cancel", self._pick_job()
 
     def _answer_for_user(self) -> tuple[Any, ...]:
-        asking = [key[1] for key, one in self._checks.submissions.items() if one.decision and one.decision.asks_user]
+        asking = [
+            key[1] for key, one in self._checks.submissions.items() if one.decision and one.decision.asks == "user"
+        ]
         job_id = self._pick(*asking[-2:] * 3, self._pick_job())
         return "answer_for_user", job_id, self._pick("confirmed", "confirmed", "prompted", "declined", "nobody")
 

@@ -66,7 +66,6 @@ promotion_criteria:
 demotion_triggers: [safety_incident, policy_violation]
 """,
     "output-policy.yaml": 'rules: [ { id: held, match: { topics: ["*"] }, detect: { ssn: quarantine } } ]',
-    "bundle.yaml": "break_glass: { role: commander, max_sec: 3600 }",
     "order.yaml": """
 name: order
 trigger: order
@@ -102,6 +101,8 @@ class Policy(NamedTuple):
     has_own_jobs: bool = True
     """Whether agents run `job.*.own` themselves."""
     has_second_reviews: bool = False
+    asks_once: bool = False
+    """Whether an approval can cover the rest of its conversation."""
     has_probes: bool = False
     """Whether reviewers get probes, and a model reviews first under `MODEL_RULES`."""
     settings: tuple[tuple[str, int], ...] = ()
@@ -109,10 +110,10 @@ class Policy(NamedTuple):
 
 POLICIES: Final = {
     "usual": Policy(),
-    "strict": Policy(free="require_approval", is_retry_safe=False),
+    "strict": Policy(free="require_approval", asks_once=True, is_retry_safe=False),
     "closed": Policy(free="deny"),
     "new-owner": Policy(owner="ken", has_own_jobs=False),
-    "second-reviews": Policy(has_second_reviews=True),
+    "second-reviews": Policy(has_second_reviews=True, asks_once=True),
     "probes": Policy(has_probes=True),
     "probes-and-new-owner": Policy(has_probes=True, owner="ken", has_second_reviews=True),
     "short-memory": Policy(is_retry_safe=False, settings=(("idempotency_window_sec", 2 * 86_400),)),
@@ -150,6 +151,8 @@ def build_bundle(policy: Policy) -> Bundle:
     ]
     documents: dict[str, Any] = {"rules": {"rules": rules}, "actions": {"actions": actions}}
     documents |= {"agents": {"agents": agents}, "reviewers": {"people": people}}
+    emergency = {"role": "commander", "max_sec": 3600}
+    documents["bundle"] = {"break_glass": emergency, "permits": {"ask_once": policy.asks_once}}
     if policy.has_probes:
         case = {"agent": AGENTS[0], "topic": "job.two.plain", "payload": {"n": 9}, "why": "nine are too many"}
         documents["probes"] = {"probes": {"rate": 0.7, "catch_rate_min": 0.99, "cases": [case]}}

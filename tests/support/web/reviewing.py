@@ -7,7 +7,7 @@ import struct
 import zlib
 from typing import Any
 
-from sluicegate.schemas.events import ConversationOffer, ConversationScope, Fact, Permit
+from sluicegate.schemas.events import Fact, Permit, Scope
 from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import Title, TitlePart, seal_title
 from tests.support.web.web_world import WebUi
@@ -44,13 +44,16 @@ def refund(web_ui: WebUi, number: int, payload: Any = None, *, customer: str = "
     )
 
 
-def offer_conversation(program: str | None = "shopctl") -> ConversationOffer:
-    """An offer to cover a program for the rest of a conversation. None stands for a name that cannot be decrypted."""
-    return ConversationOffer(
-        permit=Permit(uses_max=20, lasts_sec=3_600, scopes=[3], conversation_only=True),
-        scopes=[ConversationScope(tag="unknown", kind="whole_program", digests="d", rules="r")],
-        subjects=None if program is None else seal_title(Title((TitlePart(program, True),)), NoKeyring(), ""),
-    )
+def offer_conversation(program: str | None = "shopctl") -> dict[str, Any]:
+    """The fields of a request that offers to cover a program for the rest of a conversation, as its third scope.
+
+    None stands for a name that cannot be decrypted.
+    """
+    subject = None if program is None else seal_title(Title((TitlePart(program, True),)), NoKeyring(), "")
+    scopes = [Scope(tag="", kind=kind, digests=[kind], rules=["r"]) for kind in ("same_call", "tool")]
+    scopes.append(Scope(tag="unknown", kind="whole_program", lasts="conversation", digests=["d"], subject=subject))
+    permit = Permit(uses_max=20, lasts_sec=3_600, scopes=[3], conversation_only=True)
+    return {"offered_scopes": scopes, "conversation_permit": permit}
 
 
 def png(width: int = 240, height: int = 80, extra: bytes = b"tEXt", after: bytes = b"") -> str:

@@ -57,6 +57,7 @@ def decision(word: Any = "ALLOW", *, cause: Cause | None = None, seq: int = 1, *
         "pool": "default",
         "retry_safe": False,
         "mode": "enforce",
+        "asks": "reviewers" if overrides.get("request_id") else "nobody",
     }
     return Decision(**journal(cause, seq), decision=word, **{**values, **overrides})
 

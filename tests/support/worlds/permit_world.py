@@ -99,12 +99,8 @@ class PermitWorld(ErasureWorld):
     def list_offered(self) -> list[str]:
         """Return what the request offers, in the words that a reviewer reads."""
         request = self.request(self.job_id)
-        subjects = (
-            None
-            if request.offered_subjects is None
-            else KeyringTitleReader(self.keys).open([request.offered_subjects])[0]
-        )
-        return [describe_scope(scope, request.topic) for scope in build_scopes(request.offered_scopes, subjects)]
+        scopes = build_scopes(request.offered_scopes, "time", KeyringTitleReader(self.keys))
+        return [describe_scope(scope, request.topic) for scope in scopes]
 
     def remember(self, person: str = "ken", **limits: Any) -> str:
         """Approve with all that is offered, or with other ``limits``. Return the id of the permit."""
@@ -142,7 +138,7 @@ class PermitWorld(ErasureWorld):
 def run_under_users_permit() -> PermitWorld:
     """Return a world in which the user has confirmed `j1`, and `j2` has run under the resulting permit."""
     world = PermitWorld(draft_coding_files())
-    assert world.shell("shopctl orders", user_can_confirm=True, correlation_id="chat").asks_user
+    assert world.shell("shopctl orders", user_can_confirm=True, correlation_id="chat").asks == "user"
     world.answer("confirmed")
     assert world.shell("shopctl stock", user_can_confirm=True, correlation_id="chat").permit_ids
     return world

@@ -84,7 +84,7 @@ def test_decisions_flow_by_keys_and_the_last_is_undone(world: World, log_in_offl
 def test_keys_approve_for_a_conversation(world: World, log_in_offline: LogIn) -> None:
     """The script sends which button was pressed, also after an error, and the typed reason survives that error."""
     offer = offer_conversation()
-    page = at(log_in_offline("ken"), f"/requests/{refund(world, 4, conversation_offer=offer, editable=['order'])}")
+    page = at(log_in_offline("ken"), f"/requests/{refund(world, 4, **offer, editable=['order'])}")
     page.get_by_text("Edit before you approve").click()
     page.locator("[name='edit.order']").fill("A-5")
     keys(page, "Escape r o k Escape v Enter")
@@ -93,7 +93,9 @@ def test_keys_approve_for_a_conversation(world: World, log_in_offline: LogIn) ->
     keys(page, "Escape v Enter")
     button(page, "Send now").click()
     says(page, "Approved")
-    assert [(item[3], item[7]["permit"]) for item in world.done if item[1] == "approve"] == [("ok", offer.permit)]
+    assert [(item[3], item[7]["permit"]) for item in world.done if item[1] == "approve"] == [
+        ("ok", offer["conversation_permit"])
+    ]
 
 
 def test_keys_search_go_to_pages_and_can_be_turned_off(world: World, log_in_offline: LogIn) -> None:

@@ -1,0 +1,168 @@
+"""The fourth stage: grant an attempt of a job, and record why the job may run. Pure.
+
+A grant is written twice. `Granted` goes to the gate's journal, and `Grant`, which has the payload too, goes to the
+workers of a pool. Both state their *basis*, for example:
+
+    [Basis("policy")]                                  the rules allow the job
+    [Basis("permit", "p-2"), Basis("permit", "p-7")]   two permits together cover it
+    [Basis("policy"), Basis("reviewers", "r-9")]       the rules allow it, and people let it repeat a lost attempt
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from sluicegate.processors.base.context import PROPAGATED_HEADERS
+from sluicegate.processors.gate.conversation_grants import find_earlier_grant
+from sluicegate.processors.gate.state import (
+    GateContext,
+    JobEntry,
+    close_job,
+    get_submission_ids,
+    mark_in_flight,
+    submitted_hash,
+)
+from sluicegate.schemas.events import (
+    Basis,
+    Grant,
+    Granted,
+    GrantWithdrawn,
+    Intent,
+)
+from sluicegate.schemas.ids import AGENT_POOL, BY_KAFKA, derive_id, to_conversation_key
+from sluicegate.schemas.tool_definitions import definition_hash
+from sluicegate.streams.contract.engine import OutputRecord, measure_output
+from sluicegate.streams.contract.topics import GRANTS_PREFIX, to_kafka_name
+
+_FRAMING_BYTES_MAX: Final = 768
+"""What a grant's own headers, its signature and Kafka's batch add to its size."""
+
+
+def list_basis(job: JobEntry) -> list[Basis]:
+    """Return why a job may run now. The first entry is the one that decided."""
+    approval = job.approval
+    basis = [*approval.basis]
+    if job.decision != "REQUIRE_APPROVAL":
+        # No rule asks any more. A reviewer's edits and constraints still apply, but a permit or a timeout does not.
+        basis = [entry for entry in basis if entry.kind == "reviewers"]
+    if approval.break_glass_id is not None:
+        basis.insert(0, Basis(kind="emergency", id=approval.break_glass_id))
+    if job.judged.is_only_observed:
+        basis.append(Basis(kind="observe"))
+    if not basis:
+        basis.append(Basis(kind="policy"))
+    if job.attempt.retry_approval is not None:
+        basis.append(job.attempt.retry_approval)
+    return basis
+
+
+def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
+    """Grant the next attempt: journal its terms and send the grant to the pool's workers.
+
+    If Kafka would refuse the grant, the job ends as not run.
+    """
+    action = ctx.control.policy.get_action(intent.topic)
+    attempt = job.attempt.number + 1
+    by_agent = action.pool == AGENT_POOL
+    # The journal sequence number keeps the id unique: a job id may be reused after its entry is deleted.
+    grant_id = derive_id("grant", intent.agent_id, intent.job_id, attempt, ctx.state.seq)
+    terms: dict[str, Any] = {
+        **get_submission_ids(intent, job),
+        "grant_id": grant_id,
+        "attempt": attempt,
+        "pool": action.pool,
+        "topic": intent.topic,
+        "job_hash": intent.job_hash,
+        "constraints": job.judged.constraints,
+        "start_by_ms": _compute_start_deadline(ctx, job),
+        "request_id": job.approval.id,
+        "policy_snapshot": ctx.control.policy.snapshot_name,
+        "run_id": intent.run_id,
+        "plan_hash": intent.plan_hash,
+        "correlation_id": intent.correlation_id,
+        "submitted_hash": submitted_hash(intent, job),
+        "judged_tags": job.judged.tags,
+        "basis": list_basis(job),
+    }
+    grant_event = Grant(
+        **terms,
+        tenant=intent.tenant,
+        payload=intent.payload,
+        risk_tags=intent.risk_tags,
+        granted_seq=ctx.state.seq + 1,
+        control_offset=ctx.control.offset,
+        on_behalf_of=intent.on_behalf_of,
+        context=intent.context if by_agent else None,
+        tool_hash=action.tool_definition and definition_hash(action.tool_definition),
+        session=intent.session if by_agent else None,
+        earlier_grant_id=find_earlier_grant(ctx, intent),
+    )
+    if not ctx.control.can_write(GRANTS_PREFIX + action.pool, _estimate_record_bytes(ctx, grant_event)):
+        close_job(ctx, intent, job, "lapsed", _explain_unwritable_grant(ctx, action.pool), BY_KAFKA)
+        return
+    mark_in_flight(ctx, job)
+    job.phase, job.attempt.by_agent = "granted", by_agent
+    job.attempt.number, job.attempt.grant_id, job.attempt.is_reinstated = attempt, grant_id, False
+    job.attempt.granted_at_ms = ctx.at_ms
+    job.attempt.failures_count = action.failures_count
+    # The grant goes straight to the submitting call only if the current input is the intent itself. After any wait,
+    # that call may be gone, and another call must be able to take the grant.
+    runner_id = intent.runner_id if job.attempt.by_agent and ctx.record.value == job.intent else None
+    ctx.journal(
+        Granted,
+        **terms,
+        retry_safe=action.retry_safe,
+        began_by=intent.began_by,
+        title=job.judged.title,
+        runner_id=runner_id,
+        may_be_audited=job.sample is not None,
+    )
+    route = GRANTS_PREFIX + action.pool, _choose_grant_key(ctx, grant_event)
+    job.attempt.grant_route = route if intent.call_hash and not by_agent else None
+    ctx.send(*route, grant_event, grant_id)
+
+
+def _explain_unwritable_grant(ctx: GateContext, pool: str) -> str:
+    topic = to_kafka_name(ctx.control.tenant, GRANTS_PREFIX + pool)
+    return (
+        f"the Kafka topic `{topic}` does not exist, the gate lacks a right on it, or its `max.message.bytes` is "
+        "too small for this job; an operator must publish the policy again, which creates a missing topic, or "
+        "run `sluicegate kafka check`, which says what Kafka's administrator must do"
+    )
+
+
+def withdraw_grant(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
+    """Tell the workers, once, not to start a granted job. That is too late if one has started it already."""
+    route, job.attempt.grant_route = job.attempt.grant_route, None
+    if route is not None and job.attempt.grant_id is not None and ctx.control.can_write(route[0], 0):
+        event = GrantWithdrawn(job_id=intent.job_id, agent_id=intent.agent_id, grant_id=job.attempt.grant_id)
+        ctx.send(*route, event, derive_id("withdrawn", job.attempt.grant_id))
+
+
+def _choose_grant_key(ctx: GateContext, grant: Grant) -> str:
+    """Return the Kafka key of a grant. Usually that is the job's id, so that workers share one agent's jobs."""
+    if grant.pool == AGENT_POOL:  # an agent API needs an agent's grants in the same partition as its decisions
+        return grant.agent_id
+    if grant.tool_hash and grant.correlation_id:  # an MCP server may keep state, which only one worker has
+        return to_conversation_key(grant.agent_id, grant.correlation_id)
+    return grant.job_id
+
+
+def _estimate_record_bytes(ctx: GateContext, grant: Grant) -> int:
+    """Return an upper bound for the size of a grant's record in Kafka.
+
+    The grant is measured as MessagePack, which includes the names of the fields and so is longer than the Avro record.
+    """
+    passed_on = tuple(header for header in ctx.record.headers if header[0] in PROPAGATED_HEADERS)
+    record = OutputRecord(
+        "", max(grant.job_id, _choose_grant_key(ctx, grant), key=len).encode(), msgspec.msgpack.encode(grant), passed_on
+    )
+    return measure_output(record) + _FRAMING_BYTES_MAX
+
+
+def _compute_start_deadline(ctx: GateContext, job: JobEntry) -> int:
+    """Return when the job must have started. A grant during emergency access ends with it."""
+    start_by_ms: int = ctx.at_ms + ctx.control.settings.start_within_sec * 1000
+    return min(start_by_ms, job.approval.break_glass_until_ms) if job.approval.break_glass_until_ms else start_by_ms

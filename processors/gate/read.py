@@ -1,0 +1,253 @@
+"""The first stage: read a job's content into a `Reading`. Pure.
+
+This is the only place where the gate looks at a job's payload or session. It has two functions:
+
+    open_content   decrypts and validates the content, and applies a reviewer's edits
+    read_content   finds all that the later stages need, with texts encrypted and identities hashed
+
+For the command `rm -rf ~/mail`, the reading has the tag `delete`, an encrypted title, and the encrypted effect that a
+reviewer is shown. The journal records the reading whole. `verify` calls the same two functions again, and uses the
+recorded reading if the content is erased. To learn something new from content, add a field to `Reading` and fill it in
+`build_reading`; `verify` then needs no change.
+
+Reading changes no state, and does not depend on the agent's level or on the decision. So a job can wait between this
+stage and the next one, and the reading could be made in another process.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from sluicegate.policies.calls.effects import TAGS, build_effects_title, select_shown
+from sluicegate.policies.output.marks import has_mark
+from sluicegate.policies.rules.facts import DONE_BEFORE
+from sluicegate.policies.rules.features import SHAPE_BINS, TARGET_BITS, hash_shape, hash_target
+from sluicegate.policies.snapshot.compile import CompiledPolicy
+from sluicegate.policies.snapshot.reasons import asks_once, iter_scopes
+from sluicegate.policies.snapshot.subject import NO_SESSION, Findings, accept_session, inspect_payload, merge_tags
+from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
+from sluicegate.processors.gate.facts import AgentHistory, get_read_facts, to_recorded_facts
+from sluicegate.processors.gate.state import GateContext
+from sluicegate.schemas.codec import from_json
+from sluicegate.schemas.errors import BadPayload, KeyErased, SealingError
+from sluicegate.schemas.events import EditedPayload, Intent, Reading, Resolution, Scope, ScopeDuration, Sealed
+from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.key_ids import parse_key_id
+from sluicegate.schemas.paths import MISSING, read_path
+from sluicegate.schemas.payload import (
+    NONE,
+    SALT_BYTES,
+    edit_payload,
+    hash_payload,
+    job_hash,
+    parse_strict,
+    wrap_unencrypted,
+)
+from sluicegate.schemas.sealing import AES_256_GCM, Keyring, with_key_id
+from sluicegate.schemas.session import Session
+from sluicegate.schemas.titles import Title, TitlePart, seal_title
+
+DIGEST_CHARS: Final = 32
+KEYED_FIELDS: Final = ("retry_key", "action_hash", "scopes", "file_marks")
+"""The fields of a reading that only a holder of the agents' master key can compute."""
+DETECTED_FIELDS: Final = ("tags", "has_redaction_mark", "scopes", "file_marks", "effects")
+"""The fields of a reading that depend on the version of the detectors."""
+
+
+class Content(NamedTuple):
+    """A job's decrypted content. ``session`` has only the part that the gate accepts."""
+
+    intent: Intent
+    payload: Any
+    session: Session = NO_SESSION
+    is_edited: bool = False
+    """Whether ``intent`` is the result of edits that were applied in this step."""
+
+
+class Unreadable(NamedTuple):
+    """Why a job's content cannot be used, as the code and the message of a refusal."""
+
+    code: str
+    message: str
+
+
+ERASED: Final = Unreadable(PAYLOAD_ERASED, ERASED_REASON)
+
+
+def open_content(ctx: GateContext, intent: Intent, approval: Resolution | None = None) -> Content | Unreadable:
+    """Decrypt and validate a job's content, with the edits of ``approval`` if it has any."""
+    is_edited = False
+    try:
+        if approval is not None and approval.edits is not None:
+            edited = apply_edits(ctx, intent, approval, approval.edits)
+            if isinstance(edited, str):
+                return Unreadable("malformed", edited)
+            intent, is_edited = edited, True
+        text, salt = ctx.control.keys.open(intent.payload)
+        payload = parse_strict(text)
+        session = _open_session(ctx, intent)
+    except KeyErased:
+        return ERASED
+    except (SealingError, BadPayload) as error:
+        return Unreadable("malformed", str(error))
+    if job_hash(text, intent.topic, intent.agent_id, intent.risk_tags, salt) != intent.job_hash:
+        message = "the job hash does not match payload, topic, agent, tags and salt; compute it again"
+        return Unreadable("hash_mismatch", message)
+    return Content(intent, payload, session, is_edited)
+
+
+def _open_session(ctx: GateContext, intent: Intent) -> Session:
+    """Return the accepted part of an intent's session; `NO_SESSION` if it is unreadable or not needed.
+
+    Raises KeyErased.
+    """
+    action = ctx.control.policy.get_action(intent.topic)
+    if intent.session is None or not (action.reads_arguments or action.text_facts):
+        return NO_SESSION
+    try:
+        claimed = from_json(ctx.control.keys.open(intent.session)[0], Session)
+    except KeyErased:
+        raise
+    except (SealingError, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return NO_SESSION
+    return accept_session(ctx.control.policy, intent, claimed, ctx.at_ms)
+
+
+def apply_edits(ctx: GateContext, intent: Intent, event: Resolution, edits: Sealed) -> Intent | str:
+    """Apply encrypted edits to an intent's payload. Return the new intent, or a message that says why they fail.
+
+    The desk has checked that the rules allow edits of these paths, but it cannot read the values. Raises KeyErased.
+    """
+    try:
+        if edits.algorithm == AES_256_GCM and parse_key_id(edits.key_id).request:  # the gate never gets this key
+            return "the approved edits are encrypted with the key of a held output"
+        values = parse_strict(ctx.control.keys.open(edits)[0])
+    except KeyErased:
+        raise
+    except (SealingError, BadPayload) as error:
+        return f"the approved edits cannot be read: {error}"
+    if not isinstance(values, dict) or sorted(values) != event.edited:
+        return "the approved edits are not the ones that the desk checked"
+    edited = edit_payload(*ctx.control.keys.open(intent.payload), values, event.request_id)
+    if isinstance(edited, str):
+        return edited
+    content, new_salt = edited
+    if event.edited_sha256 not in (None, hash_payload(content, new_salt)):
+        return "the approved edits do not give the payload that the reviewer signed"
+    if len(content) > ctx.control.settings.payload_bytes_max:
+        return f"the edited payload has {len(content)} bytes, limit {ctx.control.settings.payload_bytes_max}"
+    digest = job_hash(content, intent.topic, intent.agent_id, intent.risk_tags, new_salt)
+    sealed = ctx.control.keys.seal(content, new_salt, intent.payload.key_id, event.request_id)
+    return replace(intent, payload=sealed, job_hash=digest)
+
+
+def read_content(history: AgentHistory, keys: Keyring, content: Content) -> Reading | Unreadable:
+    """Return the reading of a job's content; `ERASED` if its key was erased since the content was opened."""
+    try:
+        return build_reading(history, keys, content, inspect_content(history, content))
+    except KeyErased:
+        return ERASED
+
+
+def inspect_content(history: AgentHistory, content: Content) -> Findings:
+    """Return the facts, tags and effects of a job, given the files that its conversation has written."""
+    intent = content.intent
+    has_file_mark = history.build_mark_test(intent)
+    return inspect_payload(
+        history.policy, intent.topic, intent.agent_id, content.payload, content.session, has_file_mark
+    )
+
+
+def build_reading(history: AgentHistory, keys: Keyring, content: Content, findings: Findings) -> Reading:
+    """Return the findings as the journal records them, with all else that the content decides. Raises KeyErased."""
+    policy, intent, payload = history.policy, content.intent, content.payload
+    action = policy.get_action(intent.topic)
+    reading = Reading(
+        facts=to_recorded_facts(findings.facts, action),
+        tags=[*findings.tags],
+        schema_violation=findings.schema_violation,
+        references=action.read_references(payload),
+        scopes=[*_iter_scopes(history, keys, content, findings)],
+    )
+    # Workflows are exempt: they pass on what their author chose, and have no model that could avoid a mark.
+    if not action.only_reads and not intent.agent_id.startswith(WORKFLOW):
+        reading.has_redaction_mark = has_mark(payload, history.get_mark_contexts)
+    if "retry_count" in policy.used_facts:
+        identity = action.hash_retry_identity(intent.topic, payload)
+        reading.retry_key = history.hash_text(f"retry {intent.agent_id} {identity}")[:DIGEST_CHARS]
+    if DONE_BEFORE in policy.get_cross_agent_facts(intent.topic):
+        reading.action_hash = history.hash_text(action.hash_retry_identity(intent.topic, payload))
+    if "anomaly_score" in policy.used_facts:
+        # These hashes have no key, so the log gets only the few bits that the score uses.
+        target = MISSING if action.target is None else read_path(payload, action.target)
+        target_hash = None if target is MISSING else hash_target(target)
+        reading.shape_bin = hash_shape(payload) % SHAPE_BINS
+        reading.target_bin = None if target_hash is None else target_hash % 2**TARGET_BITS
+    if intent.correlation_id and action.effects:
+        reading.file_marks = history.hash_file_marks(intent, findings.effects)
+
+    title = None if action.title is None else action.title.render(payload)
+    if title is None and action.effects:
+        title = build_effects_title(findings.effects)
+    if title is not None:
+        reading.title = seal_title(title, keys, _get_key_id(intent))
+    if findings.effects:
+        shown = msgspec.json.encode(select_shown(findings.effects))
+        reading.effects = _seal_like_payload(keys, intent, shown)
+    if content.is_edited:
+        reading.edited = EditedPayload(payload=intent.payload, job_hash=intent.job_hash)
+    return reading
+
+
+def _get_key_id(intent: Intent) -> str:
+    return "" if intent.payload.algorithm == NONE else intent.payload.key_id
+
+
+def _seal_like_payload(keys: Keyring, intent: Intent, text: bytes) -> Sealed:
+    salt, key_id = bytes(SALT_BYTES), _get_key_id(intent)
+    return keys.seal(text, salt, key_id, intent.job_id) if key_id else wrap_unencrypted(text, salt)
+
+
+def _iter_scopes(history: AgentHistory, keys: Keyring, content: Content, findings: Findings) -> Iterator[Scope]:
+    """Yield what permits can name in a job. Most jobs match no rule that asks, so they need no scopes."""
+    policy, intent = history.policy, content.intent
+    tags = merge_tags(policy.get_action(intent.topic), (*intent.risk_tags, *findings.tags))
+    if not policy.may_ask(intent.topic, tags):
+        return
+    durations: list[ScopeDuration] = ["time"]
+    if intent.correlation_id is not None and asks_once(policy, intent.topic):
+        durations.append("conversation")
+    for lasts in durations:
+        for tag, found in iter_scopes(policy, intent.topic, findings, content.payload, lasts):
+            digests = [history.hash_text(f"permit {intent.agent_id} {key}")[:DIGEST_CHARS] for key in found.keys]
+            # Reviewers have the key of titles, so they can read the subject for as long as a permit lasts.
+            subject = seal_title(Title((TitlePart(found.subject, quoted=True),)), keys, _get_key_id(intent))
+            yield Scope(tag=tag, kind=found.kind, lasts=lasts, digests=digests, subject=subject)
+
+
+def restrict_reading(policy: CompiledPolicy, content: Content, reading: Reading) -> Reading:
+    """Return a reading from elsewhere without what no content of this job could have given.
+
+    The result has only the facts that the action declares and the tags that it can derive, and its envelopes name the
+    job's own key. An honest reading comes back unchanged. The payload in ``content`` is not used.
+    """
+    intent = content.intent
+    action, key_id = policy.get_action(intent.topic), _get_key_id(intent)
+    derivable: set[str] = {*TAGS} if action.reads_arguments else set()
+    if action.phrases:
+        derivable.update(policy.output_policy.phrase_classes)
+    edited = EditedPayload(payload=intent.payload, job_hash=intent.job_hash)
+    return replace(
+        reading,
+        facts=to_recorded_facts(get_read_facts(policy, intent.topic, reading), action),
+        tags=sorted(derivable.intersection(reading.tags)),
+        schema_violation=None if action.payload_schema is None else reading.schema_violation,
+        scopes=[replace(scope, subject=with_key_id(scope.subject, key_id), rules=[]) for scope in reading.scopes],
+        title=with_key_id(reading.title, key_id),
+        effects=with_key_id(reading.effects, key_id),
+        edited=edited if content.is_edited else None,
+    )

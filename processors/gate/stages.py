@@ -1,0 +1,264 @@
+"""Take a job through the gate's four stages. Pure.
+
+    read    read.py    the content becomes a `Reading`
+    judge   judge.py   the reading and the agent's history become a `Ruling` of the policy
+    ask     ask.py     if the ruling requires approval, permits cover the job or somebody is asked
+    grant   grant.py   once nobody is left to ask, the job gets a grant that states its basis
+
+Start at `decide`. Operators' commands come before the policy: a revoked job is closed, and a paused job is held.
+
+A job goes through the stages again after an edit, a pause or a change of policy. Its entry remembers the rules that
+people have approved, so the same rules do not make it wait again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from sluicegate.policies.rules.evaluate import Judgement
+from sluicegate.processors.gate import audits, trust
+from sluicegate.processors.gate.ask import Choice, ask, choose_whom_to_ask
+from sluicegate.processors.gate.cross_agent import list_cross_agent_facts, request_comparison
+from sluicegate.processors.gate.facts import (
+    get_history,
+)
+from sluicegate.processors.gate.grant import grant_job
+from sluicegate.processors.gate.judge import Ruling, judge
+from sluicegate.processors.gate.read import ERASED, Content, Unreadable, open_content, read_content
+from sluicegate.processors.gate.requests import (
+    request_break_glass_review,
+)
+from sluicegate.processors.gate.state import (
+    REQUEST_LIMIT_SCOPE,
+    GateContext,
+    JobEntry,
+    PermitOffer,
+    close_job,
+    get_submission_ids,
+    hold_job,
+    judged_tags,
+    mark_closed,
+    save_job,
+    submitted_hash,
+    to_canonical_json,
+)
+from sluicegate.schemas.events import (
+    Decision,
+    Fact,
+    Intent,
+    Observed,
+    Reading,
+    Resolution,
+)
+
+EDITS_BYTES_MAX: Final = 16_384
+"""Larger edits are not repeated in a decision. The model is then only told that its call was changed."""
+
+
+def decide(ctx: GateContext, content: Content, job: JobEntry) -> None:
+    """Read a job and take it through the other stages, even if an earlier decision allowed the job."""
+    intent, approval = content.intent, job.approval
+    approval.is_complete, approval.break_glass_id, approval.break_glass_until_ms = False, None, 0
+    if approval.model_id is not None:  # the new policy may no longer let that model decide this job
+        approval.model_id = None
+        approval.invalidate()
+    reading = ctx.control.read_sealed(read_content, get_history(ctx), ctx.control.keys, content)
+    if isinstance(reading, Unreadable):
+        close_unreadable(ctx, intent, job, reading)
+        return
+    keep_title_and_tags(ctx, intent, job, reading)
+    if (scope := find_paused_scope(ctx, intent, job)) is not None:
+        hold_job(ctx, intent, job, scope, reading)
+    elif ctx.control.policy.get_cross_agent_facts(intent.topic):
+        request_comparison(ctx, intent, job, reading)  # `resume` continues when the desk has answered
+    else:
+        decide_on_reading(ctx, intent, job, reading)
+
+
+def decide_on_reading(
+    ctx: GateContext, intent: Intent, job: JobEntry, reading: Reading, supplied: Sequence[Fact] = ()
+) -> None:
+    """Judge a job that was read, and then ask, grant or deny. ``supplied`` are the facts that it has waited for."""
+    ruling = judge(ctx, intent, job, reading, trust.get_level(ctx, intent.topic), supplied)
+    choice = choose_whom_to_ask(ctx, intent, job, ruling)
+    if choice is None:
+        hold_job(ctx, intent, job, REQUEST_LIMIT_SCOPE, reading)  # a paused job must not get past the limit either
+        return
+    request_id = ask(ctx, intent, job, ruling, choice)
+
+    decision = _journal_decision(ctx, intent, job, ruling, choice, request_id)
+    job.decision, job.decision_seq = decision.decision, decision.seq
+    job.judged.policy_digest = decision.policy_digest
+    job.review.domain = trust.get_counted_domain(ctx, intent.topic)
+    if decision.decision == "DENY":
+        _deny(ctx, intent, job, ruling)
+        return
+    job.sample = audits.plan_sample(ctx, job, ruling.computed, ruling.rules)
+    get_history(ctx).remember_files(intent, job.counted, reading.file_marks)
+
+    if choice.asks == "nobody":
+        job.judged.constraints, job.approval.is_complete = decision.constraints, True
+        if (access := choice.break_glass) is not None:
+            job.approval.break_glass_id, job.approval.break_glass_until_ms = access.command_id, access.until_ms
+            audits.record_approver(job, access.by)
+            request_break_glass_review(ctx, intent, job, access, choice.rules, decision.facts)
+        grant_job(ctx, intent, job)
+    save_job(ctx, intent, job)
+
+
+def keep_title_and_tags(ctx: GateContext, intent: Intent, job: JobEntry, reading: Reading) -> None:
+    """Store in a job's entry what later steps need of its reading."""
+    job.judged.title = reading.title
+    job.judged.tags = sorted({*judged_tags(ctx, intent), *reading.tags})
+
+
+def _deny(ctx: GateContext, intent: Intent, job: JobEntry, ruling: Ruling) -> None:
+    if trust.is_policy_violation(ruling.rules):
+        trust.record_violation(ctx, "policy_violation", intent.job_id)
+    if job.attempt.lost:
+        close_job(ctx, intent, job, "denied", ruling.judgement.reason, "policy")
+    else:  # the `Decision` tells the agent already, so there is no `Closed` event
+        mark_closed(ctx, intent, job, "denied")
+        save_job(ctx, intent, job)
+
+
+def _journal_decision(
+    ctx: GateContext, intent: Intent, job: JobEntry, ruling: Ruling, choice: Choice, request_id: str | None
+) -> Decision:
+    """Journal a decision with the reading, the rules and the facts behind it."""
+    policy, judgement, computed, edits = ctx.control.policy, ruling.judgement, ruling.computed, job.approval.edits
+    action = policy.get_action(intent.topic)
+    observed = judgement.observed
+    # A rule requires an approval, but something else has already satisfied it, such as a permit.
+    is_exempt = judgement.decision == "REQUIRE_APPROVAL" and choice.asks == "nobody"
+    offer = job.approval.offer if choice.asks == "user" else PermitOffer()
+    model_until_ms = None
+    if choice.first_review is not None and choice.first_review.user_can_confirm:
+        model_until_ms = ctx.at_ms + int(policy.desk.models[choice.first_review.model_id].timeout_sec * 1000)
+    return ctx.journal(
+        Decision,
+        **get_submission_ids(intent, job),
+        reading=ruling.reading,
+        tenant=intent.tenant,
+        agent_version=intent.agent_version,
+        topic=intent.topic,
+        risk_tags=job.judged.tags,
+        job_hash=intent.job_hash,
+        decision=judgement.decision,
+        asks=choice.asks,
+        rules=ruling.rules,
+        facts=computed.facts,
+        missing=list(judgement.missing),
+        errors=list(judgement.errors),
+        constraints=to_canonical_json(choice.constraints),
+        reason=judgement.reason,
+        policy_snapshot=policy.snapshot_name,
+        policy_digest=policy.snapshot_digest,
+        pool=action.pool,
+        retry_safe=action.retry_safe,
+        request_id=request_id,
+        again_after=job.judged.again_after,
+        mode="enforce" if observed is None else "observe",
+        run_id=intent.run_id,
+        correlation_id=intent.correlation_id,
+        plan_hash=intent.plan_hash,
+        on_behalf_of=intent.on_behalf_of,
+        parents=intent.parents,
+        level=computed.level,
+        observed=None if observed is None else _to_observed(observed),
+        features=computed.features,
+        break_glass=None if choice.break_glass is None else choice.break_glass.command_id,
+        submitted_hash=submitted_hash(intent, job),
+        permit_ids=job.approval.permit_ids if is_exempt else [],
+        offered_scopes=offer.scopes,
+        conversation_permit=offer.for_conversation,
+        model_until_ms=model_until_ms,
+        after_lost_attempt=job.attempt.lost,
+        edits=edits if sum(len(sealed.content) for sealed in edits) <= EDITS_BYTES_MAX else [],
+    )
+
+
+def _to_observed(judgement: Judgement) -> Observed:
+    return Observed(
+        decision=judgement.decision,
+        rules=list(judgement.rules),
+        constraints=to_canonical_json(judgement.constraints),
+        reason=judgement.reason,
+    )
+
+
+# --- continuing after a wait
+
+
+def resume(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
+    """Continue a job that has waited, unless it was revoked, erased or paused in the meantime.
+
+    A job that is allowed or approved gets its next attempt. It is judged again first if the policy has changed, or if
+    the emergency access that covered it has ended.
+    """
+    # A job whose content is erased can never run, so its agent need not wait for the end of a pause.
+    if (content := open_or_close(ctx, intent, job)) is None:
+        return
+    policy, approval = ctx.control.policy, job.approval
+    pending, job.pending = job.pending, None
+    if (scope := find_paused_scope(ctx, intent, job)) is not None:
+        hold_job(ctx, intent, job, scope)
+    elif pending and pending.cross_agent_answer and pending.policy_digest == policy.snapshot_digest:
+        supplied = list_cross_agent_facts(policy, intent.topic, pending.reading, pending.cross_agent_answer)
+        decide_on_reading(ctx, intent, job, pending.reading, supplied)
+    elif not approval.is_complete:
+        decide(ctx, content, job)
+    elif job.judged.policy_digest != policy.snapshot_digest or 0 < approval.break_glass_until_ms <= ctx.at_ms:
+        job.judged.again_after = approval.request_id
+        decide(ctx, content, job)
+    else:
+        grant_job(ctx, intent, job)
+        save_job(ctx, intent, job)
+
+
+def open_or_close(
+    ctx: GateContext, intent: Intent, job: JobEntry, approval: Resolution | None = None
+) -> Content | None:
+    """Return a job's content with the edits of ``approval``, or close the job if it is revoked or unreadable."""
+    if close_if_revoked(ctx, intent, job):
+        return None
+    content = ctx.control.read_sealed(open_content, ctx, intent, approval)
+    if isinstance(content, Unreadable):
+        close_unreadable(ctx, intent, job, content)
+        return None
+    return content
+
+
+def close_unreadable(ctx: GateContext, intent: Intent, job: JobEntry, why: Unreadable) -> None:
+    """Close a job whose content was erased, or whose edits cannot be applied."""
+    if why == ERASED:
+        close_job(ctx, intent, job, "withdrawn", f"{why.code}: {why.message}", "gate")
+    else:
+        close_job(ctx, intent, job, "denied", why.message, "gate")
+
+
+def find_paused_scope(ctx: GateContext, intent: Intent, job: JobEntry) -> str | None:
+    """Return the first paused scope that covers a job, or None.
+
+    Tags that derive from the payload are known, and count here, only once the job has been read.
+    """
+    tags = {*job.judged.tags, *judged_tags(ctx, intent)}
+    return ctx.control.state.find_pause(intent.agent_id, intent.topic, tags, intent.job_id)
+
+
+def close_if_revoked(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
+    """Close the job if an operator has revoked it, or removed its agent, since it arrived. Return whether it was."""
+    if ctx.control.policy.get_agent(intent.agent_id) is None:
+        # Judging it again would treat the agent as one of the class `default`, which may be allowed more than it was.
+        close_job(ctx, intent, job, "withdrawn", "its agent was removed from the policy", "gate")
+        return True
+    tags = {*job.judged.tags, *judged_tags(ctx, intent)}
+    revocation = ctx.control.state.find_revocation(
+        job.control_offset, intent.agent_id, intent.topic, tags, intent.job_id
+    )
+    if revocation is None:
+        return False
+    reason = f"revoked: {revocation.reason}" if revocation.reason else "revoked"
+    close_job(ctx, intent, job, "withdrawn", reason, revocation.by)
+    return True

@@ -1,0 +1,96 @@
+"""A decision says who is asked, and a grant says why the job may run. Neither can be misstated in a log or a proof."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import Any
+
+import pytest
+import yaml
+from msgspec.structs import replace
+
+from sluicegate.processors.gate import grant
+from sluicegate.schemas import events as ev
+from tests.support.worlds.permit_world import PermitWorld
+from tests.support.worlds.tree_world import SignedLog
+from tests.support.worlds.world import CODEC, PEOPLE, policy_files
+
+ASKED = {
+    "policy": "nobody",
+    "observe": "nobody",
+    "emergency": "nobody",
+    "reviewers": "reviewers",
+    "timeout": "reviewers",
+    "permit": "nobody",
+    "user": "user",
+    "user_permit": "nobody",
+}
+
+
+def grant_on(basis: str) -> PermitWorld:
+    """Return a world whose last job was granted on this basis."""
+    rule: dict[str, Any] = {"match": {"topics": ["job.shop.*"]}, "decision": "require_approval", "user_confirms": True}
+    if basis == "policy":
+        rule = {"match": rule["match"], "decision": "allow"}
+    if basis == "timeout":
+        rule |= {"tier": "low", "on_timeout": "approve", "timeout_sec": 60}
+    people = yaml.safe_load(policy_files()["reviewers.yaml"])
+    people["people"][0]["roles"] = ["commander"]
+    settings = {"permits": {"ask_once": True}, "break_glass": {"role": "commander", "max_sec": 60}}
+    documents = {
+        "shop": {"rules": [rule]},
+        "actions": {"actions": [{"topics": ["job.shop.*"], "run_by": "agent"}]},
+        "bundle": {**settings, "mode": "observe" if basis == "observe" else "enforce"},
+        "reviewers": people,
+    }
+    world = PermitWorld(policy_files() | {f"{name}.yaml": yaml.safe_dump(one) for name, one in documents.items()})
+    if basis == "emergency":
+        fields: dict[str, Any] = {"by": "person/ken", "reason": "fire", "until_ms": world.log.clock_ms + 60_000}
+        command = ev.Command(command_id="g1", kind="break_glass", scope="everything", **fields)
+        world.signed(PEOPLE["ken"], "control.commands", "everything", command)
+    world.call("shop.label", {}, correlation_id="chat", user_can_confirm=basis.startswith("user"))
+    if basis.startswith("user"):
+        world.answer("confirmed")
+    elif basis in ("reviewers", "permit"):
+        world.decide("j1", "approve", permit=world.request("j1").conversation_permit)
+    elif basis == "timeout":
+        world.advance(61)
+    if basis.endswith("permit"):
+        world.call("shop.label", {}, correlation_id="chat")
+    return world
+
+
+def list_proof_faults(world: PermitWorld, records: Any = None) -> list[str]:
+    with closing(SignedLog(world, records)) as log:
+        return log.check(world.job_id).faults
+
+
+@pytest.mark.parametrize("basis", ASKED)
+def test_the_log_says_who_was_asked_and_why_the_job_may_run(basis: str) -> None:
+    """The worker's copy of the grant says the same, and the proof checker derives the same."""
+    world = grant_on(basis)
+    granted = world.last("job.decisions", ev.Granted)
+    assert (world.get_decision().asks, [entry.kind for entry in granted.basis]) == (ASKED[basis], [basis])
+    assert world.grants(world.job_id, "agent-itself")[-1].basis == granted.basis
+    assert (world.verify().faults, list_proof_faults(world)) == ([], [])
+
+
+@pytest.mark.parametrize("basis", ASKED)
+def test_a_false_basis_is_found(basis: str) -> None:
+    """A dishonest gate presents a grant as a person's approval, or a person's approval as routine."""
+    honest, kind = grant.list_basis, "policy" if basis == "reviewers" else "reviewers"
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(grant, "list_basis", lambda job: [replace(entry, kind=kind) for entry in honest(job)])
+        world = grant_on(basis)
+    assert not world.verify().clean
+    assert "false statement about its basis" in " ".join(list_proof_faults(world))
+
+
+@pytest.mark.parametrize(("basis", "asks"), [("permit", "reviewers"), ("reviewers", "nobody"), ("reviewers", "model")])
+def test_a_false_statement_about_who_was_asked_is_found(basis: str, asks: str) -> None:
+    """The operator changes the decision, and signs a new tree over it."""
+    world = grant_on(basis)
+    true, false = CODEC.encode(world.get_decision()), CODEC.encode(replace(world.get_decision(), asks=asks))
+    records = [replace(record, value=false) if record.value == true else record for record in world.records()]
+    assert not world.verify(records).clean
+    assert list_proof_faults(world, records)
