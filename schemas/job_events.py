@@ -221,8 +221,8 @@ class Decision(ReadingEvent, kw_only=True):
     edits: Annotated[
         list[Sealed], "what reviewers have changed, in order: JSON of values by path, encrypted; empty if too large"
     ] = []
-    offered_scopes: Annotated[OfferedScopes, "if the user is asked: what a permit can name afterwards"] = []
-    conversation_permit: Annotated[Permit | None, "if the user is asked: what their yes also covers"] = None
+    offered_scopes: Annotated[OfferedScopes, "if somebody is asked: what a permit can name afterwards"] = []
+    conversation_permit: Annotated[Permit | None, "what their yes can also cover in its conversation"] = None
     model_until_ms: Annotated[
         int | None, "if the user may be asked after a model: when the model's time ends, ms since the epoch"
     ] = None

@@ -325,7 +325,7 @@ class Scope(msgspec.Struct, kw_only=True):
     kind: Annotated[str, "what it names, such as `target`, `program`, `folder`, `host` or `same_call`"]
     lasts: ScopeDuration = "time"
     digests: Annotated[list[str], "its keyed hash; in a reading, also those of the wider scopes that cover it"]
-    subject: Annotated[Sealed | None, "the address, program or folder, encrypted like a title"] = None
+    subject: Annotated[Sealed | None, "the address, program or folder, encrypted; in an offer like a title"] = None
     rules: Annotated[list[str], "in an offer: the rules that it lifts, each as layer/id@hash"] = []
 
     @property

@@ -23,6 +23,7 @@ from sluicegate.policies.snapshot.reasons import can_user_confirm, find_first_re
 from sluicegate.processors.base.context import get_decider
 from sluicegate.processors.gate import identical_calls, permits, refusals
 from sluicegate.processors.gate.judge import Ruling
+from sluicegate.processors.gate.read import disclose_subject
 from sluicegate.processors.gate.requests import (
     FirstReview,
     ask_user,
@@ -99,6 +100,8 @@ def ask(ctx: GateContext, intent: Intent, job: JobEntry, ruling: Ruling, choice:
     """Let a job wait for those who were chosen. Return the id of the approval request, if one was opened."""
     if choice.asks == "nobody":
         return None
+    for scope in job.approval.offer.scopes:
+        scope.subject = ctx.control.read_sealed(disclose_subject, ctx.control.keys, scope)
     constraints = to_canonical_json(choice.constraints)
     if choice.asks == "user":
         job.judged.constraints = constraints

@@ -1,6 +1,6 @@
 """The first stage: read a job's content into a `Reading`. Pure.
 
-This is the only place where the gate looks at a job's payload or session. It has two functions:
+This is the only place where the gate looks at a job's payload or session. It does so in two functions:
 
     open_content   decrypts and validates the content, and applies a reviewer's edits
     read_content   finds all that the later stages need, with texts encrypted and identities hashed
@@ -224,9 +224,22 @@ def _iter_scopes(history: AgentHistory, keys: Keyring, content: Content, finding
     for lasts in durations:
         for tag, found in iter_scopes(policy, intent.topic, findings, content.payload, lasts):
             digests = [history.hash_text(f"permit {intent.agent_id} {key}")[:DIGEST_CHARS] for key in found.keys]
-            # Reviewers have the key of titles, so they can read the subject for as long as a permit lasts.
-            subject = seal_title(Title((TitlePart(found.subject, quoted=True),)), keys, _get_key_id(intent))
+            subject = _seal_like_payload(keys, intent, found.subject.encode())
             yield Scope(tag=tag, kind=found.kind, lasts=lasts, digests=digests, subject=subject)
+
+
+def disclose_subject(keys: Keyring, scope: Scope) -> Sealed | None:
+    """Encrypt the subject of an offered scope like a title, so that reviewers can read it while a permit lasts.
+
+    Every reviewer has the key of titles, so the subjects in a reading do not use it. Return None if the key is gone.
+    """
+    if scope.subject is None:
+        return None
+    try:
+        text = keys.open(scope.subject)[0].decode()
+        return seal_title(Title((TitlePart(text, quoted=True),)), keys, scope.subject.key_id)
+    except SealingError:
+        return None
 
 
 def restrict_reading(policy: CompiledPolicy, content: Content, reading: Reading) -> Reading:

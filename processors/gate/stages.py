@@ -132,7 +132,7 @@ def _journal_decision(
     observed = judgement.observed
     # A rule requires an approval, but something else has already satisfied it, such as a permit.
     is_exempt = judgement.decision == "REQUIRE_APPROVAL" and choice.asks == "nobody"
-    offer = job.approval.offer if choice.asks == "user" else PermitOffer()
+    offer = PermitOffer() if choice.asks == "nobody" else job.approval.offer
     model_until_ms = None
     if choice.first_review is not None and choice.first_review.user_can_confirm:
         model_until_ms = ctx.at_ms + int(policy.desk.models[choice.first_review.model_id].timeout_sec * 1000)

@@ -65,6 +65,7 @@ class RecordedAnswers(RecordedReading):
         self.substitutes: Final[Mapping[Callable[..., Any], Callable[..., Any]]] = {
             read.open_content: self.open_content,
             read.read_content: self.read_content,
+            read.disclose_subject: self.disclose_subject,
             content_review.review_content: self._review_content,
             review.release_output: self._release,
             runs.check_trigger_payload: self._find_payload_fault,

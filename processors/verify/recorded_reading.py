@@ -24,7 +24,7 @@ from sluicegate.processors.gate.read import Content, Unreadable
 from sluicegate.processors.gate.state import LOST_ATTEMPT_SUFFIX, GateContext
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.errors import KeyWithheld
-from sluicegate.schemas.sealing import Keyring
+from sluicegate.schemas.sealing import Keyring, with_key_id
 
 E = TypeVar("E", bound=ev.Event)
 CONTENT_FAULTS: Final = ("malformed", "hash_mismatch")
@@ -99,3 +99,12 @@ class RecordedReading:
             self.used_recorded = True
             taken.update(read.DETECTED_FIELDS, ["title"] if action.effects else [])
         return replace(reading, **{name: getattr(recorded, name) for name in taken})
+
+    def disclose_subject(self, keys: Keyring, scope: ev.Scope) -> ev.Sealed | None:
+        """As `read.disclose_subject`, or the envelope in the decision's offer if the key is missing."""
+        if (disclosed := read.disclose_subject(keys, scope)) is not None or scope.subject is None:
+            return disclosed
+        offered = (one for decision in self._iter_events(ev.Decision) for one in decision.offered_scopes)
+        return with_key_id(
+            next((one.subject for one in offered if one.digest == scope.digest), None), scope.subject.key_id
+        )

@@ -8,8 +8,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from sluicegate.clients.desk.permits import open_offers
 from sluicegate.processors.gate import read
 from sluicegate.schemas import events as ev
+from sluicegate.schemas.titles import KeyringTitleReader
 from tests.support.worlds.erasure_world import FILES, make_erasure_world, pay, verify_with_changed_event
 from tests.support.worlds.permit_world import PermitWorld, draft_coding_files, make_permit_world
 from tests.support.worlds.world import World, policy_files
@@ -112,3 +114,12 @@ def test_a_reading_that_no_content_could_give_is_found_after_an_erasure(tmp_path
     assert world.verify().clean
     report = verify_with_changed_event(world, ev.Decision, lambda event: replace(event, reading=forged))
     assert any("`reading`" in fault.message for fault in report.faults)
+
+
+def test_the_key_of_titles_opens_only_the_scopes_that_are_offered(tmp_path: Path) -> None:
+    """Every reviewer has that key, also for jobs that they may not decide."""
+    world = make_permit_world(tmp_path, draft_coding_files())
+    decision, titles = world.shell("shopctl orders", user_can_confirm=True), KeyringTitleReader(world.keys)
+    assert decision.reading is not None
+    found, offered = open_offers([decision.reading.scopes, decision.offered_scopes], titles)
+    assert ([scope.subject for scope in found], [scope.subject for scope in offered]) == ([None], ["shopctl orders"])
