@@ -32,7 +32,7 @@ from sluicegate.processors.gate.permit_store import end_permits
 from sluicegate.processors.gate.permits import distrust_scopes
 from sluicegate.processors.gate.probe_draws import draw_probe
 from sluicegate.processors.gate.requests import build_job_request
-from sluicegate.processors.gate.state import GateContext, JobEntry, Sample, entry_name, load_job
+from sluicegate.processors.gate.state import GateContext, JobEntry, Sample, load_job, save_job
 from sluicegate.schemas.events import (
     AuditDrawn,
     Finding,
@@ -235,7 +235,7 @@ def on_finding(ctx: GateContext, event: Resolution) -> None:
     job = load_job(ctx, sample.job_id)
     if job is not None and job.review.audit_id == event.request_id:
         job.review.scored = sample.scored
-        ctx.put(entry_name(sample.job_id), job)
+        save_job(ctx, sample.job_id, job)
 
 
 def record_wrong_job(ctx: GateContext, job_id: str, job: JobEntry) -> None:

@@ -70,7 +70,7 @@ def on_confirmation(ctx: GateContext, event: Confirmation) -> None:
     if event.answer in ("confirmed", "declined"):  # a coding agent reports no `declined`, so its question stays open
         refusals.record_answer(ctx, job, is_yes=event.answer == "confirmed")
     if is_late:
-        save_job(ctx, intent, job)
+        save_job(ctx, intent.job_id, job)
         return
     ctx.state.open_requests -= 1
     if event.answer == "declined":

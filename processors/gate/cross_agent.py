@@ -63,7 +63,7 @@ def request_comparison(ctx: GateContext, intent: Intent, job: JobEntry, reading:
     get_history(ctx).remember_files(intent, job.counted, reading.file_marks)
     question = Comparison(desk=DEFAULT_DESK, compared_seq=seq, action=reading.action_hash, **fields)
     ctx.send(REQUESTS, DEFAULT_DESK, question, derive_id("comparison", intent.agent_id, seq))
-    save_job(ctx, intent, job)
+    save_job(ctx, intent.job_id, job)
 
 
 def list_shares(ctx: GateContext, intent: Intent, job: JobEntry, reading: Reading) -> list[Share]:

@@ -13,7 +13,7 @@ from typing import Final
 
 from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.processors.gate.limits import Fault, check_envelope, refuse_if_bad_sender
-from sluicegate.processors.gate.state import GateContext, JobEntry, entry_name, get_submission_ids, load_job
+from sluicegate.processors.gate.state import GateContext, JobEntry, get_submission_ids, load_job, save_job
 from sluicegate.schemas.events import Answer, Answered, Question, Questioned, RequestAnswered
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.payload import ANSWER_BYTES_MAX
@@ -31,7 +31,7 @@ def on_question(ctx: GateContext, event: Question) -> None:
         ctx.note("question", detail, event.job_id, event.agent_id)
         return
     job.approval.questions = [*job.approval.questions, event.question_id][-QUESTIONS_MAX:]
-    ctx.put(entry_name(event.job_id), job)
+    save_job(ctx, event.job_id, job)
     ctx.journal(
         Questioned,
         **get_submission_ids(event, job),
@@ -61,7 +61,7 @@ def on_answer(ctx: GateContext, event: Answer) -> None:
         )
         return
     job.approval.questions = [question_id for question_id in job.approval.questions if question_id != event.question_id]
-    ctx.put(entry_name(event.job_id), job)
+    save_job(ctx, event.job_id, job)
     answered = RequestAnswered(
         request_id=event.request_id,
         desk=DEFAULT_DESK,

@@ -12,7 +12,7 @@ from typing import Final
 from sluicegate.processors.base.context import get_approvers, get_decider
 from sluicegate.processors.gate import audits, refusals
 from sluicegate.processors.gate.permit_store import end_permits
-from sluicegate.processors.gate.state import GateContext, JobEntry, entry_name, load_job
+from sluicegate.processors.gate.state import GateContext, JobEntry, load_job, save_job
 from sluicegate.schemas.events import IncidentRecorded, Resolution
 
 
@@ -28,7 +28,7 @@ def on_break_glass_review(ctx: GateContext, event: Resolution) -> None:
             if job.approval.break_glass_until_ms:
                 job.approval.break_glass_until_ms = ctx.at_ms  # a next attempt is judged again
         _record_approvers(job, event)
-        ctx.put(entry_name(event.job_id), job)
+        save_job(ctx, event.job_id, job)
         detail = _BREAK_GLASS_NOTES[event.outcome]
     ctx.note("break_glass_review", detail, event.job_id, event.agent_id)
 
@@ -66,7 +66,7 @@ def on_second_review(ctx: GateContext, event: Resolution) -> None:
             audits.record_wrong_job(ctx, event.job_id, reviewed_job)
     if reviewed_job is not None:
         _record_approvers(reviewed_job, event)
-        ctx.put(entry_name(event.job_id), reviewed_job)
+        save_job(ctx, event.job_id, reviewed_job)
 
 
 _SECOND_REVIEW_NOTES: Final = {

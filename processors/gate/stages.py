@@ -104,7 +104,7 @@ def decide_on_reading(
             audits.record_approver(job, access.by)
             request_break_glass_review(ctx, intent, job, access, choice.rules, decision.facts)
         grant_job(ctx, intent, job)
-    save_job(ctx, intent, job)
+    save_job(ctx, intent.job_id, job)
 
 
 def keep_title_and_tags(ctx: GateContext, intent: Intent, job: JobEntry, reading: Reading) -> None:
@@ -120,7 +120,7 @@ def _deny(ctx: GateContext, intent: Intent, job: JobEntry, ruling: Ruling) -> No
         close_job(ctx, intent, job, "denied", ruling.judgement.reason, "policy")
     else:  # the `Decision` tells the agent already, so there is no `Closed` event
         mark_closed(ctx, intent, job, "denied")
-        save_job(ctx, intent, job)
+        save_job(ctx, intent.job_id, job)
 
 
 def _journal_decision(
@@ -214,7 +214,7 @@ def resume(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         decide(ctx, content, job)
     else:
         grant_job(ctx, intent, job)
-        save_job(ctx, intent, job)
+        save_job(ctx, intent.job_id, job)
 
 
 def open_or_close(

@@ -302,8 +302,8 @@ class LaterReview(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The entries in which `refusals.py` records the answer. A closed job no longer has its intent."""
 
 
-class JobEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """The state entry of one job."""
+class _KeptWhenClosed(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """A closed entry stays for the whole idempotency window, so it keeps no more than these fields."""
 
     phase: Literal["held", "asked", "confirming", "granted", "closed"]
     job_hash: str
@@ -317,7 +317,10 @@ class JobEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
     forget_at_ms: int = 0
     review: LaterReview = msgspec.field(default_factory=LaterReview)
 
-    # A closed entry stays for the whole idempotency window, so the fields from here on are reset when the job ends.
+
+class JobEntry(_KeptWhenClosed, kw_only=True, omit_defaults=True):
+    """The state entry of one job."""
+
     intent: bytes = b""
     """The encoded intent as it was signed, or as a reviewer has edited it."""
     control_offset: int = -1
@@ -336,9 +339,6 @@ class JobEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
     approval: Approval = msgspec.field(default_factory=Approval)
     attempt: Attempt = msgspec.field(default_factory=Attempt)
     sample: Sample | None = None
-
-
-_ONLY_WHILE_OPEN: Final = JobEntry.__struct_fields__[JobEntry.__struct_fields__.index("intent") :]
 
 
 def create_job(ctx: GateContext, intent: Intent, submission_seq: int) -> JobEntry:
@@ -399,9 +399,17 @@ def decode_intent(ctx: GateContext, job: JobEntry) -> Intent:
     return intent
 
 
-def save_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
-    """Write the job's entry."""
-    ctx.put(entry_name(intent.job_id), job)
+def save_job(ctx: GateContext, job_id: str, job: JobEntry) -> None:
+    """Write the job's entry. Of a job that has ended for good, only a small part is stored."""
+    entry: _KeptWhenClosed = job
+    if job.phase == "closed" and not _may_be_reported_late(job):
+        entry = _KeptWhenClosed(**{name: getattr(job, name) for name in _KeptWhenClosed.__struct_fields__})
+    ctx.put(entry_name(job_id), entry)
+
+
+def _may_be_reported_late(job: JobEntry) -> bool:
+    """Return whether the report of a closed job may still come. The job can then be drawn for an audit."""
+    return job.attempt.overdue and job.outcome == "unknown"
 
 
 def to_canonical_json(constraints: dict[str, Any]) -> str:
@@ -442,7 +450,7 @@ def hold_job(ctx: GateContext, intent: Intent, job: JobEntry, scope: str, readin
         correlation_id=intent.correlation_id,
     )
     ctx.set_timer(timer_name(intent.job_id), job.hold_until_ms, after_command=scope != REQUEST_LIMIT_SCOPE)
-    save_job(ctx, intent, job)
+    save_job(ctx, intent.job_id, job)
 
 
 def close_job(
@@ -475,7 +483,7 @@ def close_job(
         is_refused=is_refused and not job.attempt.lost,
     )
     mark_closed(ctx, intent, job, outcome)
-    save_job(ctx, intent, job)
+    save_job(ctx, intent.job_id, job)
 
 
 def mark_in_flight(ctx: GateContext, job: JobEntry) -> None:
@@ -508,16 +516,12 @@ def end_action(ctx: GateContext, intent: Intent, job: JobEntry, outcome: JobOutc
 
 
 def mark_closed(ctx: GateContext, intent: Intent, job: JobEntry, outcome: JobOutcome) -> None:
-    """Mark the entry as closed and drop what only an open job needs."""
+    """Mark the entry as closed. The caller saves it."""
     unmark_in_flight(ctx, job)
     end_action(ctx, intent, job, outcome)
     job.phase = "closed"
     job.outcome = outcome
     job.forget_at_ms = ctx.at_ms + ctx.control.settings.idempotency_window_sec * 1000
-    if job.attempt.overdue and outcome == "unknown":  # its report may still come, and then it can be drawn for an audit
+    if _may_be_reported_late(job):
         job.forget_at_ms = max(job.forget_at_ms, ctx.at_ms + OVERDUE_RETENTION_MS)
-    else:
-        blank = JobEntry(phase="closed", job_hash="")
-        for name in _ONLY_WHILE_OPEN:
-            setattr(job, name, getattr(blank, name))
     ctx.schedule_deletion(entry_name(intent.job_id), job.forget_at_ms)

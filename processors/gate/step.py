@@ -68,7 +68,6 @@ from sluicegate.processors.gate.state import (
     close_job,
     create_job,
     decode_intent,
-    entry_name,
     get_job_state,
     get_submission_ids,
     load_job,
@@ -229,7 +228,7 @@ def on_withdrawal(ctx: GateContext, event: Withdrawal) -> None:
         if job is not None and job.phase == "granted":
             job.withdrawn_because, job.attempt.is_reinstated = "cancelled, so it gets no other attempt", False
             withdraw_grant(ctx, intent := decode_intent(ctx, job), job)
-            save_job(ctx, intent, job)
+            save_job(ctx, intent.job_id, job)
         return
     intent = decode_intent(ctx, job)
     reason = event.reason if event.agent_id.startswith(WORKFLOW) else None  # an agent's text is never used as a reason
@@ -244,7 +243,7 @@ def on_withdrawal(ctx: GateContext, event: Withdrawal) -> None:
         return
     # The job has an open request. It is closed when the desk's resolution arrives.
     job.withdrawn_because = reason or ""
-    save_job(ctx, intent, job)
+    save_job(ctx, intent.job_id, job)
     withdraw_request(ctx, job.approval.request_id or "", reason)
     ctx.note("withdrawal", "passed to the desk", event.job_id, event.agent_id)
 
@@ -259,7 +258,7 @@ def on_reinstatement(ctx: GateContext, event: Reinstatement) -> None:
         reason = _TOO_LATE_REASONS["closed"]
     elif job is not None and job.phase == "granted" and job.withdrawn_because is not None and not job.attempt.by_agent:
         job.withdrawn_because, job.attempt.is_reinstated = None, True
-        save_job(ctx, decode_intent(ctx, job), job)
+        save_job(ctx, event.job_id, job)
     ctx.journal(NotWithdrawn, job_id=event.job_id, agent_id=event.agent_id, reason=reason)
 
 
@@ -437,7 +436,7 @@ def on_late_report(ctx: GateContext, event: AttemptReopened) -> None:
         return
     job.phase, job.outcome, job.forget_at_ms = "granted", None, 0
     mark_in_flight(ctx, job)
-    ctx.put(entry_name(event.job_id), job)
+    save_job(ctx, event.job_id, job)
     ctx.journal(Reopened, **get_submission_ids(event, job), attempt=job.attempt.number)
 
 
@@ -449,7 +448,7 @@ def on_breach(ctx: GateContext, event: Quarantined) -> None:
         return
     ctx.journal(BreachRecorded, job_id=event.job_id, agent_id=event.agent_id, detail=event.reason)
     _record_violation(ctx, event.job_id, job)
-    ctx.put(entry_name(event.job_id), job)
+    save_job(ctx, event.job_id, job)
 
 
 def _record_violation(ctx: GateContext, job_id: str, job: JobEntry) -> None:
@@ -497,7 +496,7 @@ def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
             ctx, intent, job, kind="lost_attempt", rules=[rule], reason=reason, ceiling=job.judged.constraints, facts=[]
         )
         ctx.journal(AttemptLost, **get_submission_ids(intent, job), request_id=request_id)
-        save_job(ctx, intent, job)
+        save_job(ctx, intent.job_id, job)
 
 
 def _handle_refused_grant(ctx: GateContext, intent: Intent, job: JobEntry, event: AttemptEnded) -> None:

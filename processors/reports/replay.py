@@ -304,7 +304,7 @@ class LogReplay:
             gate.judge(job.intent, job.entry, _read_again(gate, job.intent, event).reading)
         elif isinstance(event, ConfirmationRecorded):
             past_answers.follow_confirmation(gate, job, event.answer)
-            save_job(gate, job.intent, job.entry)  # the gate looks here for prompts that are still open
+            save_job(gate, event.job_id, job.entry)  # the gate looks here for prompts that are still open
         elif isinstance(event, Closed):
             self._on_closed(gate, job, event)
 

@@ -284,7 +284,7 @@ _TEMPLATE_CHOOSERS: Final[Mapping[type[ev.Event], Callable[[Any], str]]] = {
     ev.Notice: _choose_notice,
 }
 """Events whose template depends on a field."""
-_ASKED: Final = {"user": "its user is asked", "model": "a model is asked first"}
+_ASKED: Final = {"user": "its user is asked", "model": "a model is asked first", "reviewers": "reviewers are asked"}
 _BASES: Final = {
     "observe": "the rules that would stop it are only observed",
     "permit": "the permit {} covers it",

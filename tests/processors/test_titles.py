@@ -218,7 +218,11 @@ def test_verify_recomputes_titles_and_survives_their_erasure(title_world: TitleW
     title_world.edit()
     finish(world, {})
     first = world.events("job.decisions", Decision)[0].title
-    swapped = verify_with_changed_event(world, Decision, lambda event: msgspec.structs.replace(event, title=first))
+    swapped = verify_with_changed_event(
+        world,
+        Decision,
+        lambda event: msgspec.structs.replace(event, reading=msgspec.structs.replace(event.reading, title=first)),
+    )
     assert [fault.kind for fault in swapped.faults] == ["differs"]
     world.erase("j1")
     assert world.verify().faults == []

@@ -78,7 +78,7 @@ def check(world: World, rng: random.Random) -> None:
     assert reduce(apply, gate_events, JobView()).state == expected
     if job.phase == "granted":
         attempt = get_decoder(Attempt).decode(entry_of(world, "outputs") or b"")
-        not_started = "ready" if job.by_agent else "queued"
+        not_started = "ready" if job.attempt.by_agent else "queued"
         expected = {"open": not_started, "started": "running", "held": "output_held"}[attempt.phase]
     events = [event for topic in TOPICS for event in world.events(topic, Event)]
     view = reduce(apply, events, JobView())

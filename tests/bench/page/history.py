@@ -118,6 +118,7 @@ class History:
                 TitlePart(text, quoted=bool(index % 2)) for index, text in enumerate(title.split("|")) if text
             )
             job.update(title=seal_title(Title(pieces), NoKeyring(), ""))
+        job.update(_describe_conclusions(job, scenario))
         events = [self._event(e.Decision, at_ms, job, decision=decision, mode="enforce")]
         if scenario in REQUEST_OUTCOMES:
             events += self._request({**job, "kind": "intent"}, at_ms, waited_ms, scenario, person)
@@ -159,6 +160,15 @@ class History:
             outcome = {"rejected": "denied", "expired": "expired"}.get(scenario, "approved")
             by = {"expired": None, "timeout": "policy:default"}.get(scenario, person)
             yield self._event(e.Resolved, at_ms, job, outcome=outcome, by=by, waited_ms=waited_ms)
+
+
+def _describe_conclusions(job: dict[str, Any], scenario: str) -> dict[str, Any]:
+    """Return what the gate has read, whom it asks, and the basis of its grant."""
+    reading = e.Reading(facts=job["facts"], title=job.get("title"))
+    if scenario not in REQUEST_OUTCOMES:
+        return {"reading": reading, "basis": [e.Basis(kind="policy")]}
+    basis = e.Basis(kind="timeout" if scenario == "timeout" else "reviewers", id=job["request_id"])
+    return {"reading": reading, "asks": "reviewers", "basis": [basis]}
 
 
 def list_agent_names(agents: int) -> list[str]:
