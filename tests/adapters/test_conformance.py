@@ -20,6 +20,7 @@ from sluicegate.coding_agents.copilot.events import ERROR_WARNING
 from sluicegate.coding_agents.registry import COMMAND_HOOK_AGENTS
 from tests.support.adapters import conformance_coding_agents
 from tests.support.adapters.conformance import Call, CallResult, Gate, describe_content, make_pdf, make_png
+from tests.support.effort import pick_cases
 from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
 
 pytestmark = pytest.mark.kafka
@@ -27,6 +28,10 @@ pytestmark = pytest.mark.kafka
 ADAPTERS: Final = ("function", "langchain", "openai", "pydantic", "mcp", "claude_code", "typescript")
 each_adapter = pytest.mark.parametrize(
     "adapter", [*ADAPTERS, *(pytest.param(name, marks=pytest.mark.campaign) for name in COMMAND_HOOK_AGENTS)]
+)
+# Large values take seconds to review. The adapters of the Python frameworks send them with the client of `function`.
+each_client = pytest.mark.parametrize(
+    "adapter", pick_cases([*ADAPTERS, *COMMAND_HOOK_AGENTS], "function", "mcp", "claude_code", "typescript")
 )
 # These limits of the programs are listed under "Limits" on their pages in `docs/integrations`.
 SHOWS_RAW_ERRORS: Final = {
@@ -111,7 +116,7 @@ def test_allowed_values_and_errors_arrive_as_without_the_gate(
     assert ("no such order" in alone[-1].model_read, alone[0].tool_got is None) == (True, False)
 
 
-@each_adapter
+@each_client
 def test_pictures_pdfs_and_large_text_arrive_as_without_the_gate(
     adapter: str, api_tenant: ApiTenant, tmp_path: Path
 ) -> None:
@@ -122,7 +127,7 @@ def test_pictures_pdfs_and_large_text_arrive_as_without_the_gate(
     assert_equal(*run_both(adapter, calls, api_tenant, "plain", tmp_path))
 
 
-@each_adapter
+@each_client
 def test_observe_mode_changes_nothing(adapter: str, api_tenant: ApiTenant, tmp_path: Path) -> None:
     """Enforced, each of these calls would be denied, and its argument or its output would not pass."""
     large = random.Random(1).randbytes(200_000).hex(" ", 4)

@@ -1,6 +1,8 @@
 """The rules for a tool call, one test for each, at every entry point with its real client.
 
 The rules are the table in `docs/reference/tool-calls.md`, which also says which client cannot express which rule.
+A rule that the agent API implements for all clients is tested there and at a few other entry points. The campaign tests
+it at all of them.
 """
 
 from __future__ import annotations
@@ -43,6 +45,7 @@ from tests.support.adapters.lifecycle_tool import NAMES, SECRET, pay
 from tests.support.adapters.mcp_proxy import SLUICEGATE
 from tests.support.adapters.scripted_openai import Caller
 from tests.support.cli_runner import Cli
+from tests.support.effort import pick_cases
 from tests.support.fixtures.api import POLICIES, REDACTED, ApiTenant
 from tests.support.fixtures.kafka import RunningBroker
 from tests.support.fixtures.up import running_up
@@ -72,6 +75,10 @@ rules:
   - { id: rest, match: { topics: ["job.*.read", "job.*.visit", "job.*.remote"] }, decision: allow }
 """,
 }
+
+
+def at_the_api_and(*entries: str) -> pytest.MarkDecorator:
+    return pytest.mark.parametrize("entry", pick_cases(ENTRY_POINTS, "http", *entries))
 
 
 def use_own_policy(folder: Path) -> None:
@@ -183,14 +190,14 @@ def test_identical_calls_with_ids_of_their_own_are_separate_jobs(chat: Chat) -> 
     assert ("paid" in first.read(), "paid" in second.read(), chat.runs) == (True, True, [1, 900, 900])
 
 
-@everywhere
+@at_the_api_and("gated", "mcp")
 def test_an_identical_call_after_the_result_runs_again(chat: Chat) -> None:
     """A second `git status` must run, even if the agent sends no call id."""
     reads = [chat.call("read").read() for _ in range(2)]
     assert (reads[0] == reads[1], "paid" in reads[0], chat.runs) == (True, True, [900, 900])
 
 
-@everywhere
+@at_the_api_and("langchain")
 def test_reviewers_see_a_duplicate_from_another_conversation(chat: Chat, capsys: pytest.CaptureFixture[str]) -> None:
     """Each of the two requests names the other."""
     first = chat.call("pay")
@@ -216,7 +223,7 @@ def test_a_cancelled_call_is_withdrawn(chat: Chat) -> None:
     assert chat.runs == []
 
 
-@everywhere
+@at_the_api_and("proxy", "mcp", "typescript")
 def test_the_model_is_told_what_a_reviewer_has_changed(chat: Chat) -> None:
     """The model must not believe that its own arguments ran."""
     call = chat.call("pay")
@@ -238,7 +245,7 @@ def test_an_edit_is_told_also_while_the_output_waits_for_review(chat: Chat) -> N
     assert status.EDITED in (notice or "")
 
 
-@everywhere
+@at_the_api_and("hooks", "openai")
 def test_a_denial_stands_for_the_conversation_and_a_later_reviewer_sees_it(chat: Chat) -> None:
     """Repeating a denied call in the same conversation asks nobody again."""
     first = chat.call("pay")
@@ -254,7 +261,7 @@ def test_a_denial_stands_for_the_conversation_and_a_later_reviewer_sees_it(chat:
     assert ("denied" in elsewhere.read(), chat.runs) == (True, [])
 
 
-@everywhere
+@at_the_api_and("mcp", "pydantic")
 def test_a_refusal_a_failure_and_a_withheld_output_read_differently(chat: Chat) -> None:
     """An error of the tool itself arrives as it does without the gate. An unknown outcome has the next test."""
     refused = chat.call("export").read()
@@ -268,7 +275,7 @@ def test_a_refusal_a_failure_and_a_withheld_output_read_differently(chat: Chat) 
     assert (status.WITHHELD in leaking.read(), SECRET in leaking.read(), chat.runs) == (True, False, [900, 900])
 
 
-@everywhere
+@at_the_api_and("proxy", "hooks")
 def test_the_outcome_is_unknown_if_a_server_ends_during_the_call(chat: Chat) -> None:
     """The tool may have done its work before the server ended. Claude Code runs its servers itself."""
     assert status.MESSAGES["unknown"] in chat.call("read" if chat.entry == "hooks" else "remote", "crash").read()
@@ -290,7 +297,7 @@ def other_url(site: ApiTenant) -> Iterator[str]:
         yield url
 
 
-@pytest.mark.parametrize("entry", sorted(ENTRY_POINTS.keys() - {"proxy", "mcp"}))
+@pytest.mark.parametrize("entry", pick_cases(sorted(ENTRY_POINTS.keys() - {"proxy", "mcp"}), "http", "hooks"))
 def test_the_users_request_is_known_after_a_resume_and_at_another_instance(chat: Chat, other_url: str) -> None:
     """The user's request is in the log, not in the memory of one process."""
     place = secrets.token_hex(6)
@@ -299,7 +306,7 @@ def test_the_users_request_is_known_after_a_resume_and_at_another_instance(chat:
     assert "denied" in chat.call("visit", place, url=other_url, conversation_id=str(uuid.uuid4())).read()
 
 
-@everywhere
+@at_the_api_and("proxy")
 def test_the_end_of_a_conversation_withdraws_only_its_own_jobs(chat: Chat) -> None:
     """The waiting jobs of other conversations stay."""
     own = chat.call("pay")

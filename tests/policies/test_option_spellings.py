@@ -16,6 +16,7 @@ from sluicegate.policies.calls.files import make_place
 from sluicegate.policies.calls.knowledge import Knowledge, load_shipped_documents
 from sluicegate.policies.calls.shell import read_shell
 from sluicegate.policies.documents.calls import ProgramEntry
+from tests.support.effort import sample_cases
 
 KNOWLEDGE: Final = Knowledge()
 ENTRIES: Final = [entry for document in load_shipped_documents() for entry in document.programs]
@@ -68,7 +69,7 @@ def iter_spellings(entry: ProgramEntry) -> Iterator[tuple[list[str], list[str]]]
 
 
 @pytest.mark.slow
-@each_entry
+@pytest.mark.parametrize("entry", sample_cases(ENTRIES), ids=lambda entry: entry.commands[0][:40])
 def test_joined_options_mean_what_separate_ones_mean(entry: ProgramEntry) -> None:
     """Clusters, attached values and `--name=value`. Only an ambiguous word may count as more serious."""
     command, differing = get_command(entry), {}

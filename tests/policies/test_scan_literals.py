@@ -12,6 +12,7 @@ import yaml
 from sluicegate.policies.output.review import review
 from sluicegate.policies.output.validators import _IBAN_CHARS
 from tests.bench.honest.sources import VIEWS
+from tests.support.effort import sample_cases
 from tests.support.review_views import HEX, PASSWORDS, POLICY, RANDOM, UUID, leaking_views, leaves
 
 HONEST: Final = (
@@ -154,7 +155,7 @@ def test_honest_text_is_left_alone(text: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("template", SETTINGS)
+@pytest.mark.parametrize("template", sample_cases(SETTINGS))
 def test_a_password_that_is_written_out_does_not_leave(template: str) -> None:
     """Whatever it looks like, and wherever its name stands."""
     assert [view for secret in PASSWORDS for view in leaking_views(template.replace("@@", secret), secret)] == []
