@@ -51,11 +51,11 @@ demo: $(STAMP) ## the five patterns, a workflow, an attack and an audit, in a mi
 play: $(STAMP) ## the web UI with agents at work and requests that wait for you, until Ctrl-C
 	$(BIN)/python examples/play.py $(PLAY_FLAGS)
 
-# Debian's own Chromium: the tests drive it, nothing else needs it.
+# Debian's own Chromium: the tests drive it, nothing else needs it. Its headless shell is optional, and faster.
 browser: ## find Chromium for the tests of the web UI, or install it (as root, from Debian)
-	@command -v chromium >/dev/null || { test "$$(id -u)" = 0 && command -v apt-get >/dev/null && \
-		{ apt-get update -qq && apt-get install -y -qq --no-install-recommends chromium fonts-dejavu-core >/dev/null; }; } || \
-		{ echo 'the tests of the web UI need chromium; install it: apt-get install chromium' >&2; exit 1; }
+	@{ command -v chromium && command -v chromium-headless-shell; } >/dev/null || { test "$$(id -u)" = 0 && command -v apt-get >/dev/null && \
+		{ apt-get update -qq && apt-get install -y -qq --no-install-recommends chromium chromium-headless-shell fonts-dejavu-core >/dev/null; }; } || \
+		command -v chromium >/dev/null || { echo 'the tests of the web UI need chromium; install it: apt-get install chromium' >&2; exit 1; }
 
 NODE_STAMP := tests/node/node_modules/.installed
 

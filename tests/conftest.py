@@ -103,14 +103,17 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def interleave_by_file(items: list[pytest.Item]) -> list[pytest.Item]:
     """All tests of a file together; after each file that needs Kafka some that do not.
 
-    Files that use `api_tenant` come late: it runs until the end, and costs a tenth of a core even when idle.
+    Files that use `api_tenant` come last: it runs until the end, and costs a tenth of a core even when idle.
     """
     files: dict[bool, list[list[pytest.Item]]] = {True: [], False: []}
+    last: list[pytest.Item] = []
     for _, group in itertools.groupby(items, lambda item: item.path):
         file = list(group)
-        files[file[0].get_closest_marker("kafka") is not None].append(file)
-    files[True].sort(key=lambda file: any("api_tenant" in getattr(item, "fixturenames", ()) for item in file))
+        if any("api_tenant" in getattr(item, "fixturenames", ()) for item in file):
+            last += file
+        else:
+            files[file[0].get_closest_marker("kafka") is not None].append(file)
     between = len(files[False]) // (len(files[True]) + 2)  # short files are left over, so all processes end together
     rest = iter(files[False])
     mixed = [file for file_items in files[True] for file in (file_items, *itertools.islice(rest, between))]
-    return [item for file in (*mixed, *rest) for item in file]
+    return [item for file in (*mixed, *rest, last) for item in file]

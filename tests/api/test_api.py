@@ -237,7 +237,7 @@ def test_an_index_that_is_damaged_under_a_running_api_is_rebuilt(api_tenant: Api
 
     with api_tenant.other_api("third") as (url, process), api_tenant.client(api_tenant.token, url) as third:
         damage_sqlite(path, "UPDATE entries SET record = x'c1'")
-        assert (until(lambda: ask_again(third)), process.poll()) == ("running", None)
+        assert (until(lambda: ask_again(third)), process.exit_code) == ("running", None)
     damage_sqlite(path, garbage)
     with api_tenant.other_api("third") as (url, _), api_tenant.client(api_tenant.token, url) as third:
         assert ask_again(third) == "running"

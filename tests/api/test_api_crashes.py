@@ -5,8 +5,6 @@ from __future__ import annotations
 import json
 import os
 import signal
-import subprocess
-import sys
 import threading
 from collections import Counter
 from collections.abc import Iterator
@@ -125,9 +123,7 @@ def assert_each_ran_once(tenant: ApiTenant, job_ids: list[str]) -> None:
     until(lambda: all(count_events(tenant)["Closed", job_id] for job_id in job_ids))
     counts = count_events(tenant)
     assert {counts[key] for key in product(("Granted", "AttemptStarted", "Result", "Closed"), job_ids)} == {1}
-    command = [sys.executable, "-m", "sluicegate.cli.main", "verify", "--json"]
-    done = subprocess.run(command, env=os.environ | tenant.tenant.environment, capture_output=True, check=False)
-    assert json.loads(done.stdout)["clean"], done.stdout[-2_000:]
+    assert json.loads(tenant.tenant.run("verify", "--json"))["clean"]
 
 
 def test_nothing_runs_twice_and_nothing_is_lost(tenant: ApiTenant) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import secrets
 import signal
 import sqlite3
@@ -21,6 +22,7 @@ import pytest
 
 from sluicegate.api.instances.peers import STATUS_PATH, TICKET_HEADER
 from sluicegate.api.jobs.feed import TOPICS
+from sluicegate.infra.forks import ForkedProcess
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.services import get_ready_path
 from sluicegate.streams.contract.topics import DECISIONS, to_kafka_name
@@ -44,7 +46,7 @@ class Instance(NamedTuple):
 
     name: str
     url: str
-    process: subprocess.Popen[bytes]
+    process: ForkedProcess
     http: httpx2.Client
     """Has the token of `bot`."""
     health_url: str
@@ -222,12 +224,12 @@ def test_calls_survive_a_rebalance_and_the_loss_of_their_owner(
     assert other.pay(f"{job}-frozen", "late")["state"] == "waiting"
     api_tenant.approve(f"{job}-frozen")
     until(lambda: owner.http.get(f"/v1/jobs/{job}-frozen").json()["state"] == "ready")
-    owner.process.send_signal(signal.SIGSTOP)
+    os.kill(owner.process.pid, signal.SIGSTOP)
     late = calls.submit(owner.pay, f"{job}-frozen", "late", 30)
     assert other.pay(f"{job}-frozen", "first", 30)["state"] == "permitted"
     assert other.http.post("/v1/jobs", json={**READ, "job_id": f"{job}-unread"}).json()["state"] == "permitted"
     instances.await_owners(1)
-    owner.process.send_signal(signal.SIGCONT)
+    os.kill(owner.process.pid, signal.SIGCONT)
     assert owner.http.get(f"/v1/jobs/{job}-unread", params={"wait_sec": 0}).json()["state"] == "running"
     assert other.http.post(f"/v1/jobs/{job}-frozen/output", json={"output": 1}).json()["state"] == "succeeded"
     assert late.result()["state"] in ("running", "succeeded")

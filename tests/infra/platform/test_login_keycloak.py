@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import shutil
 import ssl
 import subprocess
 from collections.abc import Iterator
@@ -31,7 +30,7 @@ from tests.support.fixtures.up import SLUICEGATE, Tenant, running_up
 from tests.support.project_sources import ROOT
 from tests.support.servers.keycloak import PASSWORD, Keycloak, certificate, free_port_on, starting_keycloak
 from tests.support.waiting import until
-from tests.support.web.browsing import session_headers
+from tests.support.web.browsing import HEADLESS_CHROMIUM, session_headers
 
 SECRET: Final = "with+odd/signs:%20"
 KEYS_HOST: Final = "127.0.7.2"
@@ -155,7 +154,7 @@ def company(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.Tem
         url = until(lambda: read_web_address(own / "run") or "", wait_sec=WAIT_SEC)
         keycloak.admin("POST", "", realm(url))
         playwright = stack.enter_context(sync_playwright())
-        chromium = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=["--no-proxy-server"])
+        chromium = playwright.chromium.launch(executable_path=HEADLESS_CHROMIUM, args=["--no-proxy-server"])
         stack.callback(chromium.close)
         yield Company(tenant, keycloak, chromium, url, host)
 

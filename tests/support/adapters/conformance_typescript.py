@@ -7,7 +7,9 @@ import json
 import re
 import shutil
 import subprocess
+from functools import cache
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from tests.support.adapters.claude_code import NODE_MODULES
 from tests.support.adapters.conformance import Call, CallResult, Gate
@@ -35,8 +37,16 @@ def make_project(folder: Path) -> None:
     subprocess.run([NODE_MODULES / ".bin/tsc"], cwd=folder, check=True, timeout=120)
 
 
+@cache
+def _make_shared_project() -> TemporaryDirectory[str]:
+    """Install and compile only once in each test process. The folder is deleted when the process exits."""
+    folder = TemporaryDirectory()
+    make_project(Path(folder.name))
+    return folder
+
+
 def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[CallResult]:
-    make_project(folder)
+    shutil.copytree(_make_shared_project().name, folder, symlinks=True, dirs_exist_ok=True)
     script = {"calls": [call._asdict() for call in calls], "gate": gate and gate._asdict()}
     text = json.dumps(script, default=lambda content: base64.b64encode(content).decode())
     text = re.sub(r'(?<=": )NaN\b', '"not a number"', text)

@@ -1,4 +1,4 @@
-"""The command line, with agent APIs in a group of their own: ``python grouped_api.py GROUP run api ...``.
+"""The command line, with agent APIs in a group of their own. Its arguments are ``GROUP run api ...``.
 
 A test can then kill such an instance without disturbing the one that all tests share.
 """
@@ -18,5 +18,5 @@ def run_in_group(group: str) -> None:
     cli.main()
 
 
-if __name__ == "__main__":
+def main() -> None:
     run_in_group(sys.argv.pop(1))

@@ -29,6 +29,8 @@ from tests.support.web import web_world
 
 AXE: Final = (ROOT / "tests" / "vendor" / "axe-core-4.14.1" / "axe.min.js").read_text("utf-8")
 CHROMIUM: Final = shutil.which("chromium") or shutil.which("google-chrome")
+HEADLESS_CHROMIUM: Final = shutil.which("chromium-headless-shell") or CHROMIUM
+"""The same engine without the browser's own interface, which costs more CPU time in each window than most tests."""
 PICTURES: Final = "SLUICEGATE_PICTURES"
 """Names a folder in which the screenshots are kept, those of dark screens and phones, too."""
 WAIT_MS: Final = 20_000
@@ -70,7 +72,7 @@ def chromium() -> Iterator[Browser]:
     assert CHROMIUM, "the tests of the page need chromium; run `make browser`"
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(
-            executable_path=CHROMIUM, args=["--no-sandbox"] if os.geteuid() == 0 else []
+            executable_path=HEADLESS_CHROMIUM, args=["--no-sandbox"] if os.geteuid() == 0 else []
         )
         yield browser
         browser.close()
