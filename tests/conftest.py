@@ -98,6 +98,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         config.hook.pytest_deselected(items=long)
         items[:] = [item for item in items if not item.get_closest_marker("campaign")]
     items[:] = interleave_by_file(items)
+    # `make play` takes a third of a core from its first use to the end, so it starts as late as possible.
+    items.sort(key=lambda item: "play" in getattr(item, "fixturenames", ()))
 
 
 def interleave_by_file(items: list[pytest.Item]) -> list[pytest.Item]:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
-import sys
 import time
 import urllib.request
 from collections.abc import Iterator
@@ -13,6 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
+from sluicegate.infra.forks import ForkedProcess
 from sluicegate.infra.supervisor import build_health_url
 from sluicegate.schemas.events import Alarmed, Notice, RequestEscalated, RequestOpened, Resolved
 from sluicegate.streams.contract.services import get_ready_path
@@ -32,13 +31,9 @@ class NotifyProcess:
         self.log = log
         self._announced = get_ready_path(settings.run_dir, "notify", "0")
         self._announced.unlink(missing_ok=True)
-        with log.open("ab") as errors:
-            self._child = subprocess.Popen(
-                [sys.executable, "-m", "sluicegate.cli.main", "run", "notify"],
-                env={**os.environ, **settings_to_env(settings)},
-                stdout=errors,
-                stderr=errors,
-            )
+        log.touch()
+        environment = {**os.environ, **settings_to_env(settings)}
+        self._child = ForkedProcess("sluicegate.cli.main", ["run", "notify"], environment, log)
 
     def await_ready(self) -> None:
         """Wait until its ready file says so. Fail after a minute, or if the process has ended."""
@@ -75,12 +70,14 @@ class NotifyProcess:
 
     def wait(self) -> int:
         """Wait until the process ends and return the exit code."""
-        return self._child.wait(WAIT_SEC_MAX)
+        exit_code = self._child.wait(WAIT_SEC_MAX)
+        assert exit_code is not None, self.log.read_text()[-3_000:]
+        return exit_code
 
     @property
     def runs(self) -> bool:
         """Whether it has not ended."""
-        return self._child.poll() is None
+        return self._child.exit_code is None
 
 
 @contextmanager
