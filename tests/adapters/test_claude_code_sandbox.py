@@ -67,6 +67,7 @@ def test_the_hooks_work_in_a_sandbox_that_the_user_has_turned_on(project: Projec
 
 @pytest.mark.kafka
 @pytest.mark.parametrize("way", ["script", pytest.param("http", marks=pytest.mark.campaign)])
+@pytest.mark.smoke
 def test_code_is_confined_and_the_users_rules_hold(project: Project, settings: Path, way: str) -> None:
     """A script finds neither keys nor stored tokens. Neither does a later call that follows its symlink."""
     rules = {
@@ -99,6 +100,7 @@ def test_code_is_confined_and_the_users_rules_hold(project: Project, settings: P
 @pytest.mark.parametrize(
     "sandbox", [{"enabled": False}, pytest.param({"excludedCommands": ["sh *", "sh:*"]}, marks=pytest.mark.campaign)]
 )
+@pytest.mark.smoke
 def test_a_confined_command_never_runs_outside(project: Project, settings: Path, sandbox: dict[str, Any]) -> None:
     """A project's settings can turn the sandbox off, or exempt a command, and no hook is told."""
     assert main(["install", "--confine", "--wait=5"]) == 0

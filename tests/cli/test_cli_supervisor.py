@@ -21,7 +21,7 @@ from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.settings import Settings, settings_to_env
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.smoke]
 
 
 CHILD = """

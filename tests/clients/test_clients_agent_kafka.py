@@ -30,7 +30,7 @@ from tests.support.worlds.clients_events import (
 )
 from tests.support.worlds.clients_world import WAIT_SEC, RawClient
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.smoke]
 
 
 @pytest.fixture

@@ -26,7 +26,7 @@ from tests.support.fixtures.model_tenant import ModelTenant, running_model_tenan
 from tests.support.servers.model_provider import ScriptedProvider
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.kafka, pytest.mark.system]
+pytestmark = [pytest.mark.kafka, pytest.mark.system, pytest.mark.smoke]
 
 TIMEOUT_SEC = 14
 """Longer than the agent API holds a call that does not wait."""

@@ -11,6 +11,8 @@ from sluicegate.grants.decision import EnforcedLimits
 from sluicegate.worker.handler.process import KILL_AFTER_SEC, HandlerProcess
 from tests.support.handlers.handler_world import HandlerWorld, has_stopped_growing
 
+pytestmark = pytest.mark.smoke
+
 SHORT: float = 0.2
 BRIEF = EnforcedLimits(runtime_sec_max=SHORT)
 

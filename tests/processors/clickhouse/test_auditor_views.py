@@ -20,6 +20,8 @@ from tests.support.worlds.erasure_world import FILES, RULES, ErasureWorld, make_
 from tests.support.worlds.login_world import LoginWorld, reviewers
 from tests.support.worlds.world import World, agent_key, policy_files
 
+pytestmark = pytest.mark.smoke
+
 DAY_MS: Final = 86_400_000
 
 

@@ -32,6 +32,7 @@ def desk(settings: Settings) -> Desk:
     return Desk(settings)
 
 
+@pytest.mark.smoke
 def test_a_request_is_posted_and_its_message_shows_the_outcome(
     settings: Settings, receivers: NotifyWorld, desk: Desk, tmp_path: Path
 ) -> None:

@@ -38,7 +38,7 @@ from tests.support.policies.audits import AUDIT, begin_epoch, files, run
 from tests.support.worlds.audit_world import OVERSIGHT
 from tests.support.worlds.world import CODEC, OPERATORS, World
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.kafka, pytest.mark.smoke]
 
 MASTER = b"a" * 32
 DAY = 86_400

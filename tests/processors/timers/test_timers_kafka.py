@@ -254,6 +254,7 @@ def ask_for(desk: Desk, count: int, from_ms: int, span_ms: int) -> dict[str, int
 
 
 @pytest.mark.campaign
+@pytest.mark.smoke
 def test_no_timer_is_lost_over_kills(settings: Settings, desk: Desk, tmp_path: Path) -> None:
     """500 timers and two `kill -9` while firing: each fires at or after its time, and duplicates are identical."""
     wanted = ask_for(desk, 500, now_ms() + 3_000, 5_000)

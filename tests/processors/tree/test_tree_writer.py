@@ -21,6 +21,8 @@ from tests.support.servers.witness import running_witness
 from tests.support.worlds.tree_world import LOG_KEY, MemoryAccess, SignedLog, list_public_keys, verify_as_stranger
 from tests.support.worlds.world import CODEC, TENANT, World
 
+pytestmark = pytest.mark.smoke
+
 
 @pytest.fixture
 def log() -> Iterator[SignedLog]:
