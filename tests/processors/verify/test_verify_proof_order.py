@@ -21,7 +21,7 @@ from sluicegate.processors.verify.proof import check_proof
 from sluicegate.schemas import events as ev
 from sluicegate.streams.keys.identity import Ed25519Signer
 from tests.support.cli_runner import Cli
-from tests.support.effort import scale_tries
+from tests.support.effort import pick_cases
 from tests.support.generators.random_jobs import RandomJobs, build_files
 from tests.support.policies import permits
 from tests.support.policies.audits import find
@@ -257,7 +257,7 @@ def test_an_audit_that_nobody_answers_does_not_take_the_proof_away() -> None:
     assert list_faults(world) == ""
 
 
-@pytest.mark.parametrize("seed", range(scale_tries(60)))
+@pytest.mark.parametrize("seed", pick_cases(range(60), 0, 1, 2))
 def test_every_honest_history_is_proven(seed: int) -> None:
     """Lost workers, late reports, pauses, new policies, edits, permits and reviews, in any order."""
     jobs = RandomJobs(seed)
