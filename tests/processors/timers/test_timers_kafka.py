@@ -254,7 +254,6 @@ def ask_for(desk: Desk, count: int, from_ms: int, span_ms: int) -> dict[str, int
 
 
 @pytest.mark.campaign
-@pytest.mark.smoke
 def test_no_timer_is_lost_over_kills(settings: Settings, desk: Desk, tmp_path: Path) -> None:
     """500 timers and two `kill -9` while firing: each fires at or after its time, and duplicates are identical."""
     wanted = ask_for(desk, 500, now_ms() + 3_000, 5_000)
@@ -276,6 +275,7 @@ def test_no_timer_is_lost_over_kills(settings: Settings, desk: Desk, tmp_path: P
     assert repeats <= 2 * len(wanted)
 
 
+@pytest.mark.smoke
 def test_a_firing_comes_once_and_not_early(settings: Settings, desk: Desk, tmp_path: Path) -> None:
     """Nothing is killed: no repeat at all."""
     with running_timers(settings, tmp_path) as process:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
-import sys
 from pathlib import Path
 
 from playwright.sync_api import Page, expect
@@ -17,6 +15,7 @@ from sluicegate.streams.settings import Settings, settings_to_env
 from sluicegate.web.services.replay import build_report
 from sluicegate.web.site.permissions import ActivePolicy
 from tests.bench.page.history import generate_history as history
+from tests.support.forked_command import run_forked
 from tests.support.web import web_world
 from tests.support.web.browsing import LogIn, address, expect_new_page, find_accessibility_faults
 from tests.support.web.policy_world import PublishingTenant
@@ -84,9 +83,7 @@ def test_a_policy_is_published_and_signed_off_on_kafka(play: Settings, log_in: L
     """
 
     def run(*args: str) -> None:
-        command = [str(Path(sys.executable).with_name("sluicegate")), *args]
-        place = {**os.environ, **settings_to_env(play)}
-        done = subprocess.run(command, env=place, cwd=tmp_path, capture_output=True, text=True, check=False, timeout=90)
+        done = run_forked(args, tmp_path, {**os.environ, **settings_to_env(play)})
         assert done.returncode == 0, done.stdout + done.stderr
 
     def sign_off(reason: str) -> None:
