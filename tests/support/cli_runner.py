@@ -14,6 +14,8 @@ from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
 
 JUDGED_SEC_MAX: Final = 60.0
+STATUS_WAIT_SEC_MAX: Final = 3.0
+"""Each `job status` logs in to Kafka several times, so asking more often would keep a core busy."""
 
 
 class CliResult(NamedTuple):
@@ -42,11 +44,13 @@ class Cli:
     def await_job(self, agent: str, job: str, *states: str) -> dict[str, Any]:
         """The job as `job status` shows it, as soon as it has one of the states."""
         deadline = time.monotonic() + JUDGED_SEC_MAX
+        wait_sec = 0.3
         while True:
-            found: dict[str, Any] = self("job", "status", job, "--as", agent, "--wait", "0.3", "--json").json()
+            found: dict[str, Any] = self("job", "status", job, "--as", agent, f"--wait={wait_sec}", "--json").json()
             if found["state"] in states:
                 return found
             assert time.monotonic() < deadline, f"`{job}` is still {found['state']}"
+            wait_sec = min(2 * wait_sec, STATUS_WAIT_SEC_MAX)
 
     def submit_job(self, agent: str, *args: str) -> dict[str, Any]:
         """Submit a job that no worker runs, and return its status once the gate has decided."""
