@@ -253,6 +253,7 @@ class Granted(SubmissionEvent, kw_only=True):
         str | None, "the intent's `runner_id`; the attempt starts with this event if it is appended in time"
     ] = None
     may_be_audited: Annotated[bool, "whether the job takes part in the draw for audits when it ends"] = False
+    after_lost_attempt: Annotated[bool, "whether an earlier attempt was lost, and so may have run"] = False
     basis: GrantBasis = []
 
 
@@ -260,6 +261,7 @@ class Repeated(SubmissionEvent, kw_only=True):
     """The same intent was submitted again: it gets the same answer and no second grant."""
 
     decision: Annotated[DecisionKind | None, "the decision; null if the job is on hold and not judged yet"] = None
+    asks: Annotated[Asked | None, "who was asked by that decision; null without one"] = None
     decision_seq: Annotated[int, "seq of the decision; 0 without one"]
     state: JobState
     attempt: Annotated[int, "the attempt that is granted; 0 if none is"] = 0

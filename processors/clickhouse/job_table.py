@@ -120,7 +120,7 @@ _TEXTS: Final = "Array(String)"
 PACKED_FIELDS: Final = {
     "shown_decision": {"decision": "toString(decision)"},
     "last_question": {"asks": "toString(asks)"},
-    "last_grant": {"basis": "arrayStringConcat(`basis.kind`, ' ')"},
+    "shown_grant": {"deciding_basis": "`basis.kind`[1]"},
     "shown_reason": {
         "reason": "toJSONString(reason)",
         "rules": "toJSONString(`rules.id`)",
@@ -165,6 +165,8 @@ def unpack(field: str) -> str:
 # show is the last that asked people or denied the job, or else simply the last.
 _SHOWN_RANK: Final = "seq + if(decision IN ('DENY', 'REQUIRE_APPROVAL'), bitShiftLeft(toInt64(1), 62), 0)"
 _ASKED_RANK: Final = "if(asks = 'nobody', 0, seq)"
+# A grant replaces one that has lapsed, but not one whose attempt was lost, because that attempt may have run.
+_GRANT_RANK: Final = "if(after_lost_attempt, 0, seq)"
 _APPROVERS: Final = "arrayFilter((who, said) -> said = 'approve', `verdicts.approver_id`, `verdicts.verdict`)"
 _REQUEST_IDS: Final = {
     "decisions": "if(request_id IS NULL, [], [assumeNotNull(request_id)])",
@@ -182,7 +184,8 @@ JOB_COLUMNS: Final = (
     JobColumn("closed_ms", "max", _TIME, {"closed": "at_ms"}, "time of the last end"),
     JobColumn("job_topic", "max", "String", {"decisions": "topic", "intents": "topic"}, "the job topic"),
     JobColumn("last_question", "max", "String", {"decisions": _pack("last_question", _ASKED_RANK)}, "one event"),
-    JobColumn("last_grant", "max", "String", {"granted": _pack("last_grant")}, "one event"),
+    JobColumn("shown_grant", "max", "String", {"granted": _pack("shown_grant", _GRANT_RANK)}, "one event"),
+    JobColumn("basis_kinds", "groupUniqArrayArray", _TEXTS, {"granted": "`basis.kind`"}, "the bases of all grants"),
     JobColumn("shown_decision", "max", "String", {"decisions": _pack("shown_decision", _SHOWN_RANK)}, "one event"),
     JobColumn("shown_reason", "max", "String", {"decisions": _pack("shown_reason", _SHOWN_RANK)}, "one event"),
     JobColumn("last_content", "max", "String", {"decisions": _pack("last_content")}, "one event"),

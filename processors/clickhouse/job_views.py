@@ -24,7 +24,7 @@ _ANSWERS: Final = " UNION ALL ".join(
 
 # A row without `submitted_ms` is no job: it is a resolution, or a result that was copied before the gate's events.
 JOBS: Final = f"""
-WITH JSONExtractString({unpack("pool")}) AS pool,
+WITH {unpack("deciding_basis")} AS deciding, JSONExtractString({unpack("pool")}) AS pool,
     {unpack("outcome")} AS closed_as
 SELECT
     escaped_job_id AS job_id, agent_id, CAST(job_topic, 'String') AS topic, {unpack("decision")} AS decision,
@@ -34,7 +34,7 @@ SELECT
         who -> NOT startsWith(who, '{BY_POLICY}') AND NOT startsWith(who, '{BY_MODEL}'),
         CAST(approved_by, 'Array(String)')
     )) AS approvers,
-    transform(basis[1], ['reviewers', 'user_permit'], ['people', 'user'], basis[1]) AS allowed_by,
+    transform(deciding, ['reviewers', 'user_permit'], ['people', 'user'], deciding) AS allowed_by,
     multiIf(closed_as != '', closed_as, decision = 'DENY', 'denied', 'open') AS outcome,
     fromUnixTimestamp64Milli(assumeNotNull(submitted_ms), 'UTC') AS submitted_at,
     fromUnixTimestamp64Milli(granted_ms, 'UTC') AS granted_at,
@@ -48,7 +48,7 @@ SELECT
     JSONExtractString({unpack("job_hash")}) AS job_hash,
     JSONExtract({unpack("risk_tags")}, 'Array(String)') AS risk_tags,
     JSONExtractString({unpack("on_behalf_of")}) AS on_behalf_of, JSONExtractString({unpack("run_id")}) AS run_id,
-    submission_seq, {unpack("asks")} AS asks, splitByWhitespace({unpack("basis")}) AS basis
+    submission_seq, {unpack("asks")} AS asks, arraySort(CAST(basis_kinds, 'Array(String)')) AS basis
 FROM {{db}}.{JOB_STATES} FINAL
 WHERE submitted_ms IS NOT NULL"""
 

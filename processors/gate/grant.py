@@ -117,6 +117,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         began_by=intent.began_by,
         title=job.judged.title,
         runner_id=runner_id,
+        after_lost_attempt=job.attempt.lost,
         may_be_audited=job.sample is not None,
     )
     route = GRANTS_PREFIX + action.pool, _choose_grant_key(ctx, grant_event)

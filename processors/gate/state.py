@@ -29,6 +29,7 @@ from sluicegate.schemas.events import (
     LATE_REPORT_MS_MAX,
     ActionEnded,
     Answer,
+    Asked,
     AttemptRunning,
     Basis,
     Closed,
@@ -312,6 +313,7 @@ class _KeptWhenClosed(msgspec.Struct, kw_only=True, omit_defaults=True):
     submission_seq: int = 0
     """The sequence number of the job's first event. It distinguishes this job from earlier ones with the same id."""
     decision: DecisionKind = "DENY"
+    asks: Asked = "nobody"
     decision_seq: int = 0
     outcome: JobOutcome | None = None
     forget_at_ms: int = 0

@@ -205,6 +205,7 @@ def _handle_duplicate(ctx: GateContext, intent: Intent, existing: JobEntry) -> N
         Repeated,
         **get_submission_ids(intent, existing),
         decision=existing.decision if existing.decision_seq else None,
+        asks=existing.asks if existing.decision_seq else None,
         decision_seq=existing.decision_seq,
         state=get_job_state(existing),
         attempt=existing.attempt.number if existing.phase == "granted" else 0,

@@ -457,6 +457,8 @@ class JobChecker:
             self._fail(f"{name} with a false statement about its basis")
             return
 
+        if decision.decision != "REQUIRE_APPROVAL" and granted.basis[0].kind == "reviewers":
+            reason = f"after the approval, and then also {reason.removesuffix(' alone')}"
         if any(granted.submission_seq < lost.seq < granted.seq for lost in self._records.list_own(ev.AttemptLost)):
             reason = f"after a request to repeat a lost attempt was approved, and otherwise {reason}"
         self._report.checked.append(f"{name} {reason}")

@@ -23,7 +23,7 @@ _OTHER_GATE_EVENTS: Final = "".join(
     for table, word in (
         ("held", "''"),
         ("compared", "''"),
-        ("granted", "toJSONString(`basis.kind`)"),
+        ("granted", "''"),
         ("closed", "toString(outcome)"),
     )
 )
@@ -37,7 +37,7 @@ SELECT
     j.judged.1 AS decision, toDecimal128OrNull(toString(j.amount), 6) AS amount_usd,
     j.named AS `references`,
     arraySort(arrayDistinct(arrayFilter(who -> who NOT LIKE '%:%', a.people))) AS approvers,
-    multiIf(j.kinds[1] = 'reviewers', 'people', j.kinds[1] = 'user_permit', 'user', j.kinds[1]) AS allowed_by,
+    multiIf(g.deciding = 'reviewers', 'people', g.deciding = 'user_permit', 'user', g.deciding) AS allowed_by,
     multiIf(j.closed != '', j.closed, j.judged.1 = 'DENY', 'denied', 'open') AS outcome,
     j.submitted_at AS submitted_at, j.granted_at AS granted_at, s.started_at AS started_at,
     if(j.closed = '' AND j.judged.1 = 'DENY', j.judged_at, j.closed_at) AS ended_at,
@@ -45,14 +45,13 @@ SELECT
     multiIf(j.last.5 = '', '', j.last.5 = '{AGENT_POOL}', 'agent', 'worker') AS run_by, j.last.6 AS was_edited,
     j.last.7 AS observed_decision,
     j.last.1 AS job_hash, j.last.2 AS risk_tags, j.last.3 AS on_behalf_of, j.last.4 AS run_id,
-    j.submission_seq AS submission_seq, j.asked AS asks, j.kinds AS basis
+    j.submission_seq AS submission_seq, j.asked AS asks, g.kinds AS basis
 FROM (
     SELECT
         {_JOB}, min(at) AS submitted_at, max(job_topic) AS judged_topic, argMin(cause, seq) AS first_cause,
         argMaxIf(judgement, (judgement.1 IN ('DENY', 'REQUIRE_APPROVAL'), seq), kind = 'decision') AS judged,
         argMaxIf(content, seq, kind = 'decision') AS last, argMaxIf((usd,), seq, kind = 'decision').1 AS amount,
         arraySort(groupUniqArrayArray(names)) AS named,
-        JSONExtract(argMaxIf(word, seq, kind = 'granted'), 'Array(String)') AS kinds,
         argMaxIf(whom, (whom != 'nobody', seq), kind = 'decision') AS asked,
         maxIfOrNull(at, kind = 'decision') AS judged_at,
         minIfOrNull(at, kind = 'granted') AS granted_at,
@@ -83,6 +82,11 @@ LEFT JOIN (
     ) AS q ON q.asked = v.request_id
     WHERE outcome = 'approved' GROUP BY {_JOB}
 ) AS a USING ({_JOB})
+LEFT JOIN (
+    SELECT {_JOB}, argMax(`basis.kind`[1], (NOT after_lost_attempt, seq)) AS deciding,
+        arraySort(groupUniqArrayArray(`basis.kind`)) AS kinds
+    FROM {{db}}.granted GROUP BY {_JOB}
+) AS g USING ({_JOB})
 LEFT JOIN (
     SELECT {_JOB}, toNullable(fromUnixTimestamp64Milli(min(at_ms), 'UTC')) AS started_at
     FROM {{db}}.attempt_started GROUP BY {_JOB}

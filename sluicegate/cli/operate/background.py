@@ -202,8 +202,8 @@ def stop_running(run_dir: Path) -> bool:
     """Stop the `up` of a run folder, and return whether one was running. Raises Unavailable."""
     import psutil
 
-    with suppress(OSError):  # the run folder may not exist, or its disk may be full
-        (run_dir / STOPPED_FILE).touch(mode=0o600)
+    with suppress(OSError):  # the file may exist already, the run folder may not, or its disk may be full
+        (run_dir / STOPPED_FILE).touch(mode=0o600, exist_ok=False)
     pid = find_running_pid(run_dir)
     if pid is not None:
         try:

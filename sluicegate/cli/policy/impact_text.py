@@ -32,6 +32,9 @@ def print_impact(out: Output, report: ImpactReport) -> None:
     out.say(f"{report.policy_snapshot} on {counts}{span}")
     for reason, count in report.skipped.items():
         out.say(f"skipped {count}: {escape_line(reason)}")
+    if report.skipped and not report.intents:
+        out.say("no job could be judged again, so the impact is unknown")
+        return
     for note in _collect_notes(report):
         out.say(f"note: {note}")
     before, title = (None, "if enforced") if _observes_same_rules(report) else (report.before, "after")

@@ -92,9 +92,9 @@ class Judged(msgspec.Struct, frozen=True, kw_only=True):
     mode: str = "enforce"
     code: str | None = None
     asks: Asked | None = None
-    """Who is asked: `nobody`, `user`, `model` or `reviewers`. None if this answer has no decision of its own."""
+    """Who is asked: `nobody`, `user`, `model` or `reviewers`. None if the job was not judged."""
     again: bool = False
-    """Whether this is the answer to an earlier submission of the same job."""
+    """Whether this is the answer to an earlier submission of the job. `Agent.find` then has its rules and ids."""
     break_glass: str | None = None
     """The emergency access command that lets the job run without approval."""
     permit_id: str | None = None
@@ -387,7 +387,9 @@ class JobFold:
             )
         if self._repeated is not None and self._repeated.decision is not None:
             reason = "this job was submitted before; the first decision applies"
-            return Judged(job_id=job_id, decision=self._repeated.decision, reason=reason, again=True)
+            return Judged(
+                job_id=job_id, decision=self._repeated.decision, asks=self._repeated.asks, reason=reason, again=True
+            )
         return None
 
     @property

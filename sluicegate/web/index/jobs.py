@@ -61,7 +61,7 @@ CREATE TABLE jobs(
     at_ms INTEGER, outcome TEXT, topic TEXT DEFAULT '',
     decision TEXT DEFAULT '', reason TEXT DEFAULT '', pool TEXT DEFAULT '', run_id TEXT, conversation TEXT,
     was_asked INTEGER DEFAULT 0, is_confirmed INTEGER DEFAULT 0,
-    basis TEXT DEFAULT '', request_id TEXT,  -- what let it run, at its first grant
+    basis TEXT DEFAULT '', basis_ms INTEGER, request_id TEXT,  -- from the first grant that may have run
     amount_usd REAL, amount_rank REAL DEFAULT {-UNREADABLE}, affected_users REAL,
     quarantined INTEGER DEFAULT 0, reviewers TEXT, attempts INTEGER DEFAULT 0, held_ms INTEGER, held_by TEXT,
     decided_ms INTEGER, granted_ms INTEGER, ended_ms INTEGER, ended_by TEXT, ended_reason TEXT
@@ -107,8 +107,8 @@ UPDATE jobs SET
 WHERE id = :job"""
 _GRANTED: Final = """
 UPDATE jobs SET attempts = :attempt, granted_ms = coalesce(granted_ms, :at_ms),
-    request_id = iif(attempts, request_id, :request_id),
-    basis = CASE WHEN attempts THEN basis WHEN :basis = 'reviewers' THEN 'person'
+    request_id = iif(:is_repeat, request_id, :request_id), basis_ms = iif(:is_repeat, basis_ms, :at_ms),
+    basis = CASE WHEN :is_repeat THEN basis WHEN :basis = 'reviewers' THEN 'person'
         WHEN :basis = 'user' THEN iif(is_confirmed, 'confirmed', 'prompted') ELSE :basis END
 WHERE id = :job"""
 _OPENED_COLUMNS: Final = "request_id, kind, agent, job_id, submission_seq, queue, opened_ms"
@@ -170,7 +170,7 @@ def _on_held(db: Connection, event: Held) -> None:
 def _on_granted(db: Connection, event: Granted) -> None:
     basis = event.basis[0].kind if event.basis else ""
     terms = {"attempt": event.attempt, "at_ms": event.at_ms, "request_id": event.request_id, "basis": basis}
-    db.execute(_GRANTED, {"job": _apply(db, event), **terms})
+    db.execute(_GRANTED, {"job": _apply(db, event), "is_repeat": event.after_lost_attempt, **terms})
     _join(db, event.agent_id, event.job_id)
 
 

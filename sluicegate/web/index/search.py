@@ -20,7 +20,7 @@ import msgspec
 
 from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.titles import Title
-from sluicegate.web.index.jobs import UNREADABLE
+from sluicegate.web.index.jobs import REQUEST_OF_JOB_SQL, UNREADABLE
 from sluicegate.web.index.store import Index
 
 COUNTED_MAX: Final = 1_000
@@ -55,8 +55,8 @@ class JobRow(msgspec.Struct, kw_only=True):
 
     ``basis`` is what let it run: `person`, `policy`, `observe`, `permit`, `emergency` or `timeout`; `confirmed` by its
     user, or `prompted` while nothing shows that they said yes; `user_permit` if their earlier confirmation covered it;
-    `request` while the desk's answer is not read yet; empty if it was never permitted. ``request_id`` is the request
-    or permit behind that. The basis is `model` if a model approved the job, which never counts as a person.
+    empty if it was never permitted. ``request_id`` is the request or permit behind that, and ``basis_ms`` the time of
+    the grant. The basis is `model` if a model approved the job, which never counts as a person.
     """
 
     id: int
@@ -70,6 +70,7 @@ class JobRow(msgspec.Struct, kw_only=True):
     reason: str
     outcome: str
     basis: str
+    basis_ms: int | None = None
     request_id: str | None
     approved_by: list[str]
     amount_usd: float | None
@@ -178,8 +179,9 @@ def search_jobs(
 def load_jobs(index: Index, ids: Sequence[int]) -> list[JobRow]:
     """Load the jobs with these row ids, in this order, without titles. Raises Unavailable."""
     rows = index.rows(
-        """SELECT jobs.*, (SELECT json_group_array(person) FROM verdicts v
-            WHERE basis = 'person' AND v.request_id = jobs.request_id AND verdict = 'approve') AS people
+        f"""SELECT jobs.*, (SELECT json_group_array(DISTINCT person)
+            FROM requests r JOIN verdicts USING (request_id) WHERE basis = 'person' AND {REQUEST_OF_JOB_SQL}
+            AND +r.kind = 'intent' AND r.outcome = 'approved' AND verdict = 'approve') AS people
         FROM json_each(?) CROSS JOIN jobs ON jobs.id = value ORDER BY key""",
         (msgspec.json.encode(ids).decode(),),
     )

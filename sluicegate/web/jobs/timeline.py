@@ -18,8 +18,8 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.processors.base.context import PAYLOAD_ERASED
+from sluicegate.schemas.ids import NOT_A_PERSON
 from sluicegate.web.index.job_details import JobDetails
-from sluicegate.web.index.search import JobRow
 from sluicegate.web.jobs.records import AuditRecords
 from sluicegate.web.site import ui_text
 from sluicegate.web.site.job_text import BASIS_LABELS, DECISIONS, OUTCOMES, TONES
@@ -68,7 +68,7 @@ def build_timeline(details: JobDetails, records: AuditRecords, name_of: Callable
         TimelineEntry(job.at_ms, _("Submitted by {agent}", agent=job.agent)),
         *map(_describe_decision, details.judgements),
         *_describe_reviews(details, name_of),
-        *_describe_hold_and_grant(job),
+        *_describe_hold_and_grant(details),
         *_describe_execution(records),
     ]
     is_denied_by_policy = job.outcome == "denied" and job.ended_by == "policy"  # its decision is already an entry
@@ -127,7 +127,8 @@ def _describe_reviews(details: JobDetails, name_of: Callable[[str], str]) -> Ite
         yield TimelineEntry(verdict["at_ms"], heading, tone, text, verdict["reason"])
 
 
-def _describe_hold_and_grant(job: JobRow) -> Iterator[TimelineEntry]:
+def _describe_hold_and_grant(details: JobDetails) -> Iterator[TimelineEntry]:
+    job = details.job
     if job.held_ms:
         if job.held_by == "open_requests_max":
             reason = _("The agent had too many open requests.")
@@ -136,17 +137,20 @@ def _describe_hold_and_grant(job: JobRow) -> Iterator[TimelineEntry]:
         yield TimelineEntry(job.held_ms, _("On hold"), "wait", reason)
     has_permit = job.basis in ("permit", "user_permit")
     is_unapproved = job.basis in ("observe", "emergency", "timeout", "confirmed", "prompted", "model")
-    if job.granted_ms and (has_permit or is_unapproved):
+    about_intent = (request for request in details.requests if request["kind"] == "intent")
+    deciders = [request["ended_by"] or "" for request in about_intent if request["outcome"] == "approved"]
+    has_person = any(not decider.startswith(NOT_A_PERSON) for decider in deciders)
+    if job.basis_ms and (has_permit or is_unapproved):
         yield TimelineEntry(
-            job.granted_ms,
+            job.basis_ms,
             _(BASIS_LABELS[job.basis]),
             "wait",
-            _("No person approved this job."),
+            "" if has_person else _("No person approved this job."),
             request_id=job.request_id if job.basis == "model" else None,
             permit_id=job.request_id if has_permit else None,
         )
-    elif job.granted_ms:
-        yield TimelineEntry(job.granted_ms, _("Allowed to run"), "good")
+    elif job.basis_ms:
+        yield TimelineEntry(job.basis_ms, _("Allowed to run"), "good")
 
 
 def _describe_execution(records: AuditRecords) -> Iterator[TimelineEntry]:
@@ -157,6 +161,8 @@ def _describe_execution(records: AuditRecords) -> Iterator[TimelineEntry]:
             yield TimelineEntry(at_ms, _("A worker reported the start"), "accent", quote=body["worker_id"])
         elif event_type == "AttemptStarted" and runner_ids.get(body["grant_id"]) == body["worker_id"]:
             yield TimelineEntry(body["at_ms"], _("The agent claimed its grant"), "accent")
+        elif event_type == "Granted" and body.get("after_lost_attempt"):
+            yield TimelineEntry(body["at_ms"], _("Allowed to run"), "good")
         elif event_type == "AttemptEnded":
             heading = _("Attempt {number} ended without an output", number=body["attempt"])
             yield TimelineEntry(at_ms, heading, "bad", quote=body["detail"])
