@@ -116,9 +116,9 @@ def test_decision_of_other_content_is_not_mine() -> None:
 
 def test_repeat_gets_the_first_answer_and_looks_for_its_end() -> None:
     """A job sent again gets the first decision; the fold then asks for its end, which is earlier in the log."""
-    job_fold = fold(repeated("succeeded"))
+    job_fold = fold(replace(repeated("succeeded"), asks="user"))
     assert job_fold.judged is not None
-    assert job_fold.judged.again
+    assert (job_fold.judged.again, job_fold.judged.asks) == (True, "user")
     assert job_fold.wants_closed
     job_fold.apply(closed("succeeded", cause=make_cause("job.results", 12), by="outputs"))
     assert job_fold.wanted_result == make_cause("job.results", 12)

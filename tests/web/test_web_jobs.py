@@ -24,6 +24,7 @@ from sluicegate.schemas.payload import wrap_unencrypted
 from sluicegate.web.index.projections import TOPICS
 from tests.bench.page.history import DAY_MS, History, generate_history
 from tests.support.web.web_world import WebUi, journal
+from tests.support.worlds.several_grants import build_several_grants
 from tests.support.worlds.world import CODEC, PEOPLE, World, agent_key, policy_files
 
 RULES = """
@@ -143,6 +144,18 @@ def test_payments_that_nobody_approved_are_exactly_those(web_ui: WebUi, order: i
         "person": ["ken"],
     }
     assert search_jobs(ada, "reviewer=mia") == {"twice": "denied", "person": "denied", "emergency": "queued"}
+
+
+def test_a_job_with_several_grants_shows_the_first_that_may_have_run(web_ui: WebUi) -> None:
+    """ClickHouse shows the same. Nobody who approved the job is left out or denied."""
+    world, ada = build_several_grants(), web_ui.browser("ada")
+    web_ui.index.apply(event for topic in TOPICS for event in world.events(topic, Event))
+    bases = {"lost": "policy", "lapsed": "person", "both": "person", "timeout": "timeout", "freed": "person"}
+    assert search_jobs(ada, "", "basis") == bases
+    assert sorted(search_jobs(ada, "", "approved_by")["both"]) == ["ken", "mia"]
+    page = ada.get("/jobs/timeout").text
+    assert "Approved by Ken" in page
+    assert "No person approved" not in page
 
 
 def test_no_refusal_changes_a_job(auditor: TestClient) -> None:

@@ -18,6 +18,7 @@ from tests.support.fixtures.clickhouse import project, rows
 from tests.support.many_agents import build_agents, with_agents
 from tests.support.worlds.erasure_world import FILES, RULES, ErasureWorld, make_erasure_world, make_quarantined_job, pay
 from tests.support.worlds.login_world import LoginWorld, reviewers
+from tests.support.worlds.several_grants import build_several_grants
 from tests.support.worlds.world import World, agent_key, policy_files
 
 pytestmark = pytest.mark.smoke
@@ -70,6 +71,17 @@ def test_an_output_that_is_still_held_shows_as_held(world: ErasureWorld, audit_s
     """It has no result yet."""
     make_quarantined_job(world)
     assert ask(world, audit_store, "SELECT outcome, output_review FROM jobs") == [["open", "QUARANTINE"]]
+
+
+def test_a_later_approval_does_not_hide_why_a_lost_attempt_ran(audit_store: AuditStore) -> None:
+    """A grant that lapsed has let nothing run, so the next one counts. The web UI shows the same."""
+    assert ask(build_several_grants(), audit_store, "SELECT job_id, asks, allowed_by, basis FROM jobs ORDER BY 1") == [
+        ["both", "reviewers", "people", ["reviewers"]],
+        ["freed", "reviewers", "people", ["reviewers"]],
+        ["lapsed", "reviewers", "people", ["policy", "reviewers"]],
+        ["lost", "reviewers", "policy", ["policy", "reviewers"]],
+        ["timeout", "reviewers", "timeout", ["reviewers", "timeout"]],
+    ]
 
 
 def test_a_job_that_ran_only_because_of_observe_mode_says_so(audit_store: AuditStore) -> None:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from sluicegate.processors.gate import grant
 from sluicegate.schemas import events as ev
 from tests.support.worlds.permit_world import PermitWorld
+from tests.support.worlds.several_grants import build_several_grants
 from tests.support.worlds.tree_world import SignedLog
 from tests.support.worlds.world import CODEC, PEOPLE, policy_files
 
@@ -94,3 +95,18 @@ def test_a_false_statement_about_who_was_asked_is_found(basis: str, asks: str) -
     records = [replace(record, value=false) if record.value == true else record for record in world.records()]
     assert not world.verify(records).clean
     assert list_proof_faults(world, records)
+
+
+def test_a_proof_names_an_approval_that_the_policy_no_longer_needs() -> None:
+    """It used to say that the policy alone had allowed the job, while the grant named reviewers."""
+    with closing(SignedLog(build_several_grants())) as log:
+        assert [log.check(job_id).faults for job_id in ("lost", "lapsed", "both", "timeout", "freed")] == [[]] * 5
+        assert "attempt 1 was granted after the approval, and then also by the policy" in log.check("freed").checked
+
+
+def test_the_answer_to_a_retry_says_who_was_asked() -> None:
+    """Otherwise a job under a permit would look like one that waits for reviewers."""
+    world = PermitWorld()
+    for _ in range(2):
+        world.submit("j1", "job.deploy.prod")
+    assert world.last("job.decisions", ev.Repeated).asks == "reviewers"

@@ -9,6 +9,8 @@ import pytest
 
 from sluicegate.admin.recorded_runs import RecordedCall, RecordedRun
 from sluicegate.admin.trace_impact import TraceJudge
+from sluicegate.cli.output import Output
+from sluicegate.cli.policy.impact_text import print_impact
 from sluicegate.processors.reports.replay import REQUIRED_TOPICS, compute_log_impact
 from sluicegate.schemas import events as ev
 from tests.support.effort import scale_tries
@@ -61,6 +63,13 @@ def test_a_permit_outlives_the_erasure_of_its_job(tmp_path: Path) -> None:
     world = confirm_calls(make_permit_world(tmp_path, draft_coding_files()), 3)
     world.erase("j1")
     assert count_questions(world) == (0, 0)
+
+
+def test_no_share_is_printed_if_every_job_is_skipped(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Without keys, the report used to say that 0 % would be held."""
+    world = confirm_calls(make_permit_world(tmp_path, draft_coding_files()), 1)
+    print_impact(Output(False), compute_log_impact(world.records(), CODEC, world.policy))
+    assert capsys.readouterr().out.endswith("so the impact is unknown\n")
 
 
 def test_a_page_that_was_declined_asks_every_time_in_recorded_runs() -> None:
