@@ -98,6 +98,6 @@ def _build_value(column: str, later_ms: str) -> str:
         return f"{column} + toIntervalMillisecond({later_ms})"
     if column == "at_ms":
         return f"at_ms + {later_ms}"
-    if column == "references":
-        return "arrayMap(name -> concat(name, '-', toString(number)), `references`)"
+    if column == "reading_references":
+        return "arrayMap(name -> concat(name, '-', toString(number)), reading_references)"
     return f"`{column}`"
