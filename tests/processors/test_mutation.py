@@ -32,6 +32,8 @@ FILES: Final = (
 NO_PART_OF_JUDGING: Final = {
     *("CompiledPolicy.__init__", "CompiledPolicy.levels", "CompiledPolicy._iter_used_facts", "_make_built_in_rule"),
     "CompiledPolicy.list_matching_rules",
+    # These only choose the scopes of permits, and cannot change a decision.
+    *("CompiledPolicy.may_ask", "_may_ask", "CompiledPolicy.has_rule_with_permit", "CompiledPolicy._rule_permits"),
     *(
         "find_key_problem",
         "_find_range_problem",
