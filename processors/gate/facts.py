@@ -113,7 +113,8 @@ class AgentHistory(msgspec.Struct, frozen=True):
         marks = self.store.get(name, FileMarks)
         return [] if marks is None or marks.forget_at_ms <= self.at_ms else marks.hashes
 
-    def _hash_mark(self, intent: Intent, mark: str) -> int:
+    def hash_mark(self, intent: Intent, mark: str) -> int:
+        """Return the keyed hash under which a conversation keeps one mark."""
         text = json.dumps([intent.agent_id, _files_entry_name(intent), mark])
         return (int(self.hash_text(text)[:12], 16) + 1) * (-1 if mark.startswith(CREATED) else 1)
 
@@ -123,7 +124,7 @@ class AgentHistory(msgspec.Struct, frozen=True):
         The hash of a mark that counts only after the job has succeeded is negative.
         """
         marks = list_marks(effects)
-        return [self._hash_mark(intent, mark) for mark in marks[:CALL_MARKS_MAX]] + [_TOO_MANY] * (
+        return [self.hash_mark(intent, mark) for mark in marks[:CALL_MARKS_MAX]] + [_TOO_MANY] * (
             len(marks) > CALL_MARKS_MAX
         )
 
@@ -153,7 +154,7 @@ class AgentHistory(msgspec.Struct, frozen=True):
             hashes = load_hashes()
             if _TOO_MANY in hashes and mark.startswith(WRITTEN):
                 return True
-            return bool(hashes) and self._hash_mark(intent, mark) in hashes
+            return bool(hashes) and self.hash_mark(intent, mark) in hashes
 
         return has_file_mark
 

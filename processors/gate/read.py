@@ -176,11 +176,13 @@ def build_reading(history: AgentHistory, keys: Keyring, content: Content, findin
     # Workflows are exempt: they pass on what their author chose, and have no model that could avoid a mark.
     if not action.only_reads and not intent.agent_id.startswith(WORKFLOW):
         reading.has_redaction_mark = has_mark(payload, history.get_mark_contexts)
-    if "retry_count" in policy.used_facts:
-        identity = action.hash_retry_identity(intent.topic, payload)
+    counts_retries = "retry_count" in policy.used_facts
+    finds_duplicates = DONE_BEFORE in policy.get_cross_agent_facts(intent.topic)
+    identity = action.hash_retry_identity(intent.topic, payload) if counts_retries or finds_duplicates else ""
+    if counts_retries:
         reading.retry_key = history.hash_text(f"retry {intent.agent_id} {identity}")[:DIGEST_CHARS]
-    if DONE_BEFORE in policy.get_cross_agent_facts(intent.topic):
-        reading.action_hash = history.hash_text(action.hash_retry_identity(intent.topic, payload))
+    if finds_duplicates:
+        reading.action_hash = history.hash_text(identity)
     if "anomaly_score" in policy.used_facts:
         # These hashes have no key, so the log gets only the few bits that the score uses.
         target = MISSING if action.target is None else read_path(payload, action.target)

@@ -15,11 +15,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec.structs import astuple, replace
+
+from sluicegate.policies.calls.conversation_files import HasMark
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.processors.base.context import StepContext, WriteBuffer
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.gate.ask import Choice, choose_whom_to_ask
-from sluicegate.processors.gate.facts import get_history
+from sluicegate.processors.gate.facts import AgentHistory, get_history
 from sluicegate.processors.gate.judge import Ruling, judge
 from sluicegate.processors.gate.read import Content, build_reading, inspect_content
 from sluicegate.processors.gate.stages import keep_title_and_tags
@@ -31,11 +34,33 @@ from sluicegate.schemas.events import Event, Fact, Intent, Reading
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import get_registry
+from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.control.state import ControlState
 
 _HASH_KEY: Final = bytes(32)
 """Stands in for the agents' master key, which a report does not have. The hashes never leave this process."""
 _NO_INPUT: Final = Record(topic="", partition=0, offset=0, timestamp_ms=0, key=b"", value=b"", headers=())
+_UNKNOWN_FILES: Final = "unknown files"
+"""The mark of a conversation in which a job that cannot be read has written files."""
+
+
+class UnknownFiles(Exception):
+    """A job's effects depend on which files an earlier job has written, and that job cannot be read."""
+
+
+class _PartialHistory(AgentHistory, frozen=True):
+    """A history that may lack some files. The log has only their keyed hashes, which a report cannot compare."""
+
+    def build_mark_test(self, intent: Intent) -> HasMark:
+        has_known_mark = super().build_mark_test(intent)
+
+        def has_file_mark(mark: str) -> bool:
+            is_known = has_known_mark(mark)
+            if not is_known and has_known_mark(_UNKNOWN_FILES):
+                raise UnknownFiles
+            return is_known
+
+        return has_file_mark
 
 
 class _MemoryState(WriteBuffer):
@@ -52,10 +77,10 @@ class _MemoryState(WriteBuffer):
 
 
 class _TriedControl(Control):
-    """A policy that was never published, with default settings and no commands."""
+    """A policy that was never published, without any commands."""
 
-    def __init__(self, policy: CompiledPolicy, keys: Keyring | None) -> None:
-        super().__init__(ControlState(), "", _HASH_KEY, {}, keys=keys)
+    def __init__(self, policy: CompiledPolicy, keys: Keyring | None, settings: StepSettings | None = None) -> None:
+        super().__init__(ControlState(settings=settings or StepSettings()), "", _HASH_KEY, {}, keys=keys)
         self._policy = policy
 
 
@@ -69,17 +94,23 @@ class DryGate(StepContext[GateState]):
     def send(self, topic: str, key: str, event: Event, event_id: str) -> None:
         """Drop an event."""
 
-    def advance(self, at_ms: int, policy: CompiledPolicy) -> None:
+    def advance(self, at_ms: int, policy: CompiledPolicy, settings: StepSettings | None = None) -> None:
         """Set the time and the policy. Recorded runs can overlap, so only the time of the history never goes back."""
         self.at_ms, self.state.at_ms = at_ms, max(self.state.at_ms, at_ms)
-        if policy is not self.control.policy:
-            self.control = _TriedControl(policy, self.control.keys)
+        if policy is not self.control.policy or settings not in (None, self.control.settings):
+            self.control = _TriedControl(policy, self.control.keys, settings)
 
     def read(self, content: Content) -> tuple[Reading, tuple[Effect, ...]]:
-        """Return a job's reading, and its effects unencrypted for a report. Raises KeyErased."""
-        history = get_history(self)
+        """Return a job's reading, and its effects unencrypted for a report. Raises KeyErased and UnknownFiles."""
+        history = _PartialHistory(*astuple(get_history(self)))
         findings = inspect_content(history, content)
         return build_reading(history, self.control.keys, content, findings), findings.effects
+
+    def adopt_reading(self, intent: Intent, recorded: Reading) -> Reading:
+        """Return the recorded reading of a job that cannot be read again, in a form that this gate can use."""
+        if not recorded.file_marks:
+            return recorded
+        return replace(recorded, file_marks=[get_history(self).hash_mark(intent, _UNKNOWN_FILES)])
 
     def judge(
         self,

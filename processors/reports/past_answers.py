@@ -23,6 +23,7 @@ from sluicegate.policies.rules.windows import to_millionths
 from sluicegate.processors.base.context import get_approvers
 from sluicegate.processors.gate import identical_calls, permit_store, permits
 from sluicegate.processors.gate.ask import remember_denial
+from sluicegate.processors.gate.facts import RETRY_WINDOW_MS
 from sluicegate.processors.gate.state import JobEntry, PermitOffer
 from sluicegate.processors.reports.dry_run import DryGate
 from sluicegate.schemas import events as ev
@@ -45,6 +46,29 @@ class _UsedScopes(msgspec.Struct):
 
     digests: list[str]
     forget_at_ms: int
+
+
+class _PairedKey(msgspec.Struct):
+    """The log's retry key for one of the replay's, or the other way round."""
+
+    key: str
+    forget_at_ms: int
+
+
+def adopt_retry_key(gate: DryGate, reading: ev.Reading, recorded: ev.Reading) -> None:
+    """Give a new reading the log's retry key for its action, so that it is counted together with erased tries.
+
+    The tried policy may tell actions apart differently, so each key of the log is paired with only one action.
+    """
+    if not (own := reading.retry_key):
+        return
+    if (paired := gate.get(f"paired/{own}", _PairedKey)) is not None:
+        reading.retry_key = paired.key
+    elif recorded.retry_key and gate.get(f"paired/{recorded.retry_key}", _PairedKey) is None:
+        reading.retry_key = recorded.retry_key
+    for key, other in ((own, reading.retry_key), (reading.retry_key, own)):
+        is_new = gate.get(f"paired/{key}", _PairedKey) is None
+        gate.put_expiring(f"paired/{key}", _PairedKey(other, gate.at_ms + RETRY_WINDOW_MS), queue="paired", new=is_new)
 
 
 def adopt_recorded_digests(reading: ev.Reading, recorded: ev.Reading) -> None:

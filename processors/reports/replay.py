@@ -20,8 +20,10 @@ from __future__ import annotations
 
 import json
 import sys
+from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 import msgspec
@@ -46,7 +48,7 @@ from sluicegate.processors.gate.state import (
 )
 from sluicegate.processors.gate.step import learn_from_result
 from sluicegate.processors.reports import past_answers
-from sluicegate.processors.reports.dry_run import DryGate
+from sluicegate.processors.reports.dry_run import DryGate, UnknownFiles
 from sluicegate.processors.reports.impact import (
     BreakGlass,
     ImpactReport,
@@ -57,7 +59,7 @@ from sluicegate.processors.reports.impact import (
     format_rules,
 )
 from sluicegate.processors.reports.past_answers import ReplayedJob
-from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.codec import Codec, from_json
 from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import (
@@ -87,6 +89,7 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.ids import BY_MODEL
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.engine import Position, Record
+from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import (
     AUTONOMY,
     COMMANDS,
@@ -113,6 +116,7 @@ REQUIRED_TOPICS: Final = (
 INTENT_DELETED_REASON: Final = "the intent is not in the log any more, or is long before the period"
 SEALED: Final = "there is no key to decrypt the payload"
 ERASED: Final = "the key of the payload was erased"
+UNKNOWN_FILES: Final = "the decision depends on the files that an unreadable job has written"
 _NOT_ENROLLED: Final = "the policy does not list the agent"
 _NEVER_MS: Final = 2**63
 
@@ -181,6 +185,7 @@ class _LogIndex:
         self.break_glass: dict[str, BreakGlass] = {}
         self.level_changed_ms: dict[str, int] = {}
         """When an agent's level first changed from its initial one."""
+        self._settings: dict[str | None, list[tuple[int, StepSettings]]] = {}
         self._permit_events: DiskLists[Position, bytes] = DiskLists(Position, bytes)
         for record in self._records.iter_records(RESOLUTIONS, AUTONOMY, COMMANDS, PERMITS):
             event = self._codec.decode_or_none(record.value)
@@ -194,6 +199,16 @@ class _LogIndex:
                 self.level_changed_ms.setdefault(event.agent_id, event.at_ms)
             elif record.topic == COMMANDS and isinstance(event, Command) and event.kind == "break_glass":
                 self.break_glass[event.command_id] = BreakGlass(event.by, event.reason or "")
+            elif record.topic == COMMANDS and isinstance(event, Command) and event.kind == "activate":
+                with suppress(msgspec.DecodeError):  # the gate has refused such a command
+                    settings = from_json(event.settings, StepSettings)
+                    self._settings.setdefault(event.policy_digest, []).append((record.offset, settings))
+
+    def find_settings(self, decision: Decision) -> StepSettings | None:
+        """Return the settings with which the policy of a decision was activated; None if the log lacks them."""
+        activations = self._settings.get(decision.policy_digest, [])
+        count = bisect_right(activations, decision.control_offset, key=lambda activation: activation[0])
+        return activations[count - 1][1] if count else None
 
     def iter_journals(self, agent_id: str | None, progress: Progress) -> Iterator[tuple[str, Journal]]:
         """Yield the gate's events of one agent, or of all, each after its key. Each agent's events are in order."""
@@ -264,7 +279,8 @@ class LogReplay:
             if agent_id not in self._gates:
                 self._gates[agent_id] = DryGate(agent_id, policy, self._keys)
             gate = self._gates[agent_id]
-            gate.advance(event.at_ms, policy)
+            settings = self._log.find_settings(event) if isinstance(event, Decision) else None
+            gate.advance(event.at_ms, policy, settings or gate.control.settings)
             if event.cause != gate.cause:
                 gate.cause = event.cause
                 self._on_input(gate, event)
@@ -346,8 +362,8 @@ class LogReplay:
                 ruling = ruling._replace(judgement=replace(ruling.judgement, constraints=choice.constraints))
             job.would_ask = choice.asks if event.break_glass is None else "nobody"
             past_answers.follow_decision(gate, job, event)
-        if isinstance(content, Unreadable):
-            self._skip(event, ERASED if content.code == PAYLOAD_ERASED else SEALED)
+        if isinstance(content, str):
+            self._skip(event, content)
             return
         is_listed = not policy.agents or policy.get_agent(intent.agent_id) is not None
         subject = replace(ruling.computed.subject, effects=effects)
@@ -412,7 +428,8 @@ class LogReplay:
 
 
 class _ReadAgain(NamedTuple):
-    content: Content | Unreadable
+    content: Content | str
+    """A text says why the job cannot be read."""
     reading: Reading
     effects: tuple[Effect, ...] = ()
 
@@ -421,11 +438,14 @@ def _read_again(gate: DryGate, intent: Intent, event: ReadingEvent) -> _ReadAgai
     """Read a job under the tried policy. If its content cannot be decrypted, the reading is the recorded one."""
     content, recorded = open_content(gate, intent), event.reading or Reading()
     if isinstance(content, Unreadable):
-        return _ReadAgain(content, recorded)
+        return _ReadAgain(ERASED if content.code == PAYLOAD_ERASED else SEALED, gate.adopt_reading(intent, recorded))
     try:
         reading, effects = gate.read(content)
     except KeyErased:
-        return _ReadAgain(Unreadable(PAYLOAD_ERASED, ERASED), recorded)
+        return _ReadAgain(ERASED, gate.adopt_reading(intent, recorded))
+    except UnknownFiles:
+        return _ReadAgain(UNKNOWN_FILES, gate.adopt_reading(intent, recorded))
+    past_answers.adopt_retry_key(gate, reading, recorded)
     past_answers.adopt_recorded_digests(reading, recorded)
     return _ReadAgain(content, reading, effects)
 

@@ -18,6 +18,7 @@ from sluicegate.coding_agents.claude_code.install import build_hook, write_hooks
 from sluicegate.coding_agents.command import main
 from tests.support.adapters.claude_code import Use, claude, interactive, open_session
 from tests.support.adapters.claude_code_project import ALLOWED, MANAGED, Project, bash, project
+from tests.support.effort import pick_cases
 from tests.support.fixtures.api import HELD, REDACTED
 
 __all__ = ["project"]
@@ -57,7 +58,9 @@ def test_the_git_status_and_imported_files_are_redacted(project: Project, is_for
     assert "Sluicegate has withheld" not in model.read
 
 
-@pytest.mark.parametrize("file", ["ci.json", ".claude/settings.json", ".claude/settings.local.json"])
+@pytest.mark.parametrize(
+    "file", pick_cases(["ci.json", ".claude/settings.json", ".claude/settings.local.json"], "ci.json")
+)
 def test_hooks_in_another_file_get_the_mod_too(project: Project, file: str) -> None:
     """The script in the user's own settings stays for another project, and must not answer for these hooks."""
     (other := project.folder / "other").mkdir()
@@ -284,7 +287,7 @@ def test_a_missing_mod_is_shown_when_a_session_starts(project: Project) -> None:
 
 
 @pytest.mark.parametrize("flags", ["", MANAGED], ids=["alone", "organisation"])
-@pytest.mark.parametrize("file", [None, "home/.claude/settings.json"])
+@pytest.mark.parametrize("file", pick_cases([None, "home/.claude/settings.json"], None))
 def test_a_missing_mod_blocks_compaction(project: Project, file: str | None, flags: str) -> None:
     """`/compact` sends the context to the model without passing the hook for prompts."""
     if file is not None:

@@ -569,7 +569,7 @@ def test_the_gate_learns_of_a_cancellation_that_comes_while_a_worker_runs_the_jo
     chat.let_finish()
 
 
-@pytest.mark.parametrize("text", ["", LONG_TEXT], ids=["short", "long"])
+@pytest.mark.parametrize("text", [pytest.param("", marks=pytest.mark.campaign), LONG_TEXT], ids=["short", "long"])
 def test_a_large_result_is_reviewed_and_can_be_erased(site: ApiTenant, tmp_path: Path, text: str) -> None:
     """The picture beside a redacted text still arrives. The log has its hash, and `verify` accepts all of it."""
     result = make_large_result(1_000_000, f"{text} card {REDACTED} end")

@@ -21,6 +21,7 @@ from sluicegate.streams.keys.folder import load_agent_signer
 from sluicegate.streams.keys.logins import OPERATOR
 from sluicegate.streams.settings import Settings
 from tests.support.cli_runner import Cli
+from tests.support.effort import pick_cases
 from tests.support.fixtures.kafka import RunningBroker
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
@@ -176,7 +177,7 @@ def test_a_new_agent_neither_skips_nor_discards_a_sign_off(cli: Cli) -> None:
     assert cli("policy", "publish", "--rollback").out.startswith("proposed going back to v1:")
 
 
-@pytest.mark.parametrize("names", [(), ("coding",)])
+@pytest.mark.parametrize("names", pick_cases([(), ("coding",)], ()))
 def test_enforce_works_again_after_a_rollback(cli: Cli, names: tuple[str, ...]) -> None:
     """The file still says `enforce` then, but the log is the truth."""
     assert cli("policy", "draft", "--claude-code").code == cli("policy", "publish").code == 0

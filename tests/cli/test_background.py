@@ -14,9 +14,11 @@ import pytest
 
 from sluicegate.cli.operate.background import (
     LOCK_FILE,
+    STOPPED_FILE,
     find_running_pid,
     get_installed_version,
     lock_run_folder,
+    stop_running,
     write_ready_document,
 )
 from sluicegate.infra.admin import TopicDrift, find_drift
@@ -40,6 +42,15 @@ def test_a_process_id_that_a_crash_left_behind_is_not_signalled(tmp_path: Path) 
             pass
     (tmp_path / ".sluicegate" / LOCK_FILE).write_text(str(os.getpid()))
     assert json.loads(run(tmp_path, "down", "--json").stdout) == {"stopped": False}
+
+
+def test_down_changes_nothing_in_a_folder_that_is_stopped_already(tmp_path: Path) -> None:
+    """We promise never to change the run folder of an older version."""
+    marker = tmp_path / STOPPED_FILE
+    marker.parent.mkdir()
+    marker.touch()
+    os.utime(marker, (1, 1))
+    assert (stop_running(tmp_path), marker.stat().st_mtime) == (False, 1)
 
 
 @pytest.mark.parametrize(("version", "told"), [("9.1", "9.1"), (get_installed_version(), "")])

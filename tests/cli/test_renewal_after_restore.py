@@ -7,9 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.effort import pick_cases
 from tests.support.fixtures.up import run_outside
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
+
+RENEW = ["keys", "renew", "--yes"]
 
 
 def run(folder: Path, *args: str) -> None:
@@ -40,7 +43,7 @@ def test_keys_that_do_not_fit_the_log_are_named_and_not_renewed(tmp_path: Path) 
         (newer, "Kafka's data lacks the last renewal"),
     ):
         before = read_keys(folder)
-        for command in (["init"], ["keys", "renew", "--yes"]):
+        for command in pick_cases([["init"], RENEW], RENEW if folder == older else ["init"]):
             done = run_outside(folder, *command)
             assert (done.returncode, cause in " ".join(done.stderr.split())) == (2, True), done.stderr
         assert read_keys(folder) == before

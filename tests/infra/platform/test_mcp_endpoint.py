@@ -8,7 +8,6 @@ import os
 import re
 import subprocess
 import sys
-import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
@@ -165,7 +164,7 @@ def test_a_held_call_reports_progress_gives_a_handle_and_runs_once(site: Site) -
     async def note(progress: float, total: float | None, message: str | None) -> None:
         messages.append(message or "")
 
-    async def call() -> None:
+    async def call() -> str:
         async with site.connect() as client:
             first = asyncio.create_task(client.call_tool("bank_send_payment", {"amount": 40}, progress_callback=note))
             texts = [read_text(await client.call_tool("bank_send_payment", {"amount": 40})), read_text(await first)]
@@ -177,14 +176,15 @@ def test_a_held_call_reports_progress_gives_a_handle_and_runs_once(site: Site) -
                 result = await client.call_tool("sluicegate_result", {"handle": handle})
                 assert read_text(result).startswith("paid A reviewer changed the arguments")
             await asyncio.to_thread(site.tenant.run, "erase", "--job", handle, "--reason=asked to", "--yes")
-            deadline = time.monotonic() + WAIT_SEC
-            while (text := read_text(await client.call_tool("sluicegate_result", {"handle": handle}))).startswith(
-                "paid"
-            ):
-                assert time.monotonic() < deadline
-            assert text.startswith("This call has run, but its output is withheld.")
+            return str(handle)
 
-    asyncio.run(call())
+    async def fetch_result(handle: str) -> str:
+        async with site.connect() as client:
+            return read_text(await client.call_tool("sluicegate_result", {"handle": handle}))
+
+    handle = asyncio.run(call())
+    until(lambda: not asyncio.run(fetch_result(handle)).startswith("paid"), wait_sec=WAIT_SEC)
+    assert asyncio.run(fetch_result(handle)).startswith("This call has run, but its output is withheld.")
     assert (site.work / "ledger").read_text() == "30\n"
 
 

@@ -11,7 +11,7 @@ from sluicegate.admin.recorded_runs import RecordedCall, RecordedRun
 from sluicegate.admin.trace_impact import TraceJudge
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy.impact_text import print_impact
-from sluicegate.processors.reports.replay import REQUIRED_TOPICS, compute_log_impact
+from sluicegate.processors.reports.replay import ERASED, REQUIRED_TOPICS, UNKNOWN_FILES, compute_log_impact
 from sluicegate.schemas import events as ev
 from tests.support.effort import scale_tries
 from tests.support.worlds.permit_world import AGENT, WORKSPACE, PermitWorld, draft_coding_files, make_permit_world
@@ -63,6 +63,40 @@ def test_a_permit_outlives_the_erasure_of_its_job(tmp_path: Path) -> None:
     world = confirm_calls(make_permit_world(tmp_path, draft_coding_files()), 3)
     world.erase("j1")
     assert count_questions(world) == (0, 0)
+
+
+@pytest.mark.parametrize("erased", ["j1", "j2"])
+def test_an_erased_try_still_counts_as_a_try(tmp_path: Path, erased: str) -> None:
+    """The report used to say that an unchanged policy would no longer hold the third try."""
+    again = 'rules: [{ id: again, match: { topics: ["*"], retry_count_above: 1 }, decision: require_approval }]'
+    world = make_permit_world(tmp_path, draft_coding_files() | {"again.yaml": again})
+    assert [world.shell("ls").asks == "nobody" for _ in range(3)] == [True, True, False]
+    world.erase(erased)
+    assert count_questions(world) == (1, 1)
+
+
+def test_a_job_that_depends_on_the_files_of_an_erased_job_is_skipped(tmp_path: Path) -> None:
+    """The report used to say that the script would run without a question. Other calls are still counted."""
+    world = make_permit_world(tmp_path, draft_coding_files())
+    for command in ("echo 'print(1)' > a.py", "python a.py", "ls"):
+        world.shell(command, correlation_id="chat")
+    assert count_questions(world) == (1, 1)
+    world.erase("j1")
+    report = compute_log_impact(world.records(), CODEC, world.policy, keys=world.keys)
+    assert (report.intents, report.skipped) == (1, {ERASED: 1, UNKNOWN_FILES: 1})
+
+
+def test_a_denial_lasts_as_long_as_the_tenants_settings_say() -> None:
+    """With the default of 30 days, the denial would still make the second call wait."""
+    world = PermitWorld(draft_coding_files(), idempotency_window_sec=3_600)
+    call_hash = "a" * 32
+    world.shell("shopctl list", call_hash=call_hash)
+    world.decide(world.job_id, "deny", "ken")
+    world.log.advance(2 * 3_600_000)
+    world.shell("mailctl list")
+    world.remember()
+    assert world.shell("mailctl list", call_hash=call_hash).asks == "nobody"
+    assert count_questions(world) == (2, 2)
 
 
 def test_no_share_is_printed_if_every_job_is_skipped(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
