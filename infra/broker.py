@@ -31,6 +31,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, Self
 
+from sluicegate.files.atomic import make_folder, sync_tree
 from sluicegate.files.locks import try_lock
 from sluicegate.infra import guard
 from sluicegate.infra.class_archive import ClassArchive
@@ -143,11 +144,11 @@ class EmbeddedBroker:
         jars = [jar.absolute() for jar in ensure_kafka_jars()]
         java = find_java()
         for folder in (self.folder.parent, self.folder):
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            make_folder(folder)
         lock_fd = self._lock()
         try:
             if not (self.folder / "endpoint").exists():
-                (self.folder / FORMAT_FILE).write_bytes(get_format_stamp())
+                write_private(self.folder / FORMAT_FILE, get_format_stamp())
             ports = self._choose_ports()
             self._write_properties(*ports)
             if is_plain_path(get_cache_folder()):
@@ -298,6 +299,7 @@ class EmbeddedBroker:
         if exit_code != 0:
             # Only the tool's standard error is quoted, because its standard output contains stored keys.
             raise Unavailable(f"the storage of Kafka cannot be created in `{self.folder}`: {errors.strip()[-500:]}")
+        sync_tree(self.folder / "data")
         write_private(marker_file, cluster_id.encode())
 
     def _generate_cluster_id(self) -> str:

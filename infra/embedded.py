@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from confluent_kafka import KafkaException, Producer
 
+from sluicegate.files.atomic import sync_path
 from sluicegate.infra import acls
 from sluicegate.infra.admin import (
     check_drift,
@@ -53,6 +54,7 @@ def ensure_embedded(settings: Settings, agents: Iterable[str] = ()) -> EmbeddedB
     try:
         producers = _start_coordinators(build_kafka_config(settings, ADMIN))
         ensure_tenant(settings, agents)
+        sync_path(broker.folder / "data")  # Kafka syncs the names of new partitions only every few seconds
         del producers
     except BaseException:
         broker.stop()

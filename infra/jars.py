@@ -22,6 +22,7 @@ from typing import Any, Final, NamedTuple
 
 from filelock import FileLock
 
+from sluicegate.files.atomic import sync_path
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 
 KAFKA_VERSION: Final = "4.3.1"
@@ -134,6 +135,7 @@ def _fetch(jars: list[LockedJar], folder: Path) -> None:
                         f"`{jar.coordinates}` was downloaded with SHA-256 {digest}, but "
                         f"{jar.sha256} was expected; the file is not used; check your mirror or proxy"
                     )
+                sync_path(path)  # a jar that a power loss has emptied would be refused at every start
                 path.replace(folder / jar.file)
                 advance(jar.size_bytes)
     finally:

@@ -29,6 +29,9 @@ FIXED_PROPERTIES: Final[dict[str, object]] = {
     # On a busy machine the only broker must not be fenced: it then fails to complete committed transactions, and
     # their readers wait forever. After a kill, `render_controller_properties` ends the old session at once.
     "broker.session.timeout.ms": 30_000,
+    # Kafka normally relies on replicas instead of syncing. The only node must sync each write before it confirms it,
+    # including offsets and the state of transactions. Otherwise a job could run again after a power loss.
+    "log.flush.interval.messages": 1,
     # One node, few partitions, little memory.
     "default.replication.factor": 1,
     "offsets.topic.num.partitions": 1,

@@ -24,6 +24,7 @@ from typing import Any, Final, Literal, Self
 
 import msgspec
 
+from sluicegate.files.atomic import make_folder
 from sluicegate.infra.forks import ForkedProcess
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.services import SERVICES, get_ready_path
@@ -212,7 +213,7 @@ class Supervisor:
         if self._thread is not None:
             raise BadInput("this supervisor was already started; create a new one")
         for folder in ("run", "logs"):
-            (self._run_dir / folder).mkdir(mode=0o700, parents=True, exist_ok=True)
+            make_folder(self._run_dir / folder)
         self._thread = threading.Thread(target=self._supervise, name="supervisor", daemon=True)
         self._thread.start()
 

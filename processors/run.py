@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from sluicegate.files.atomic import write_atomically
+from sluicegate.files.atomic import make_folder, write_atomically
 from sluicegate.files.locks import try_lock
 from sluicegate.processors.base.control import Control, load_snapshot_terms
 from sluicegate.schemas.codec import Codec
@@ -152,7 +152,7 @@ class RunningService:
         self._stop = threading.Event()
         self._stop_callback: Callable[[], None] | None = None
         ready_path = get_ready_path(settings.run_dir, name, instance)
-        ready_path.parent.mkdir(parents=True, exist_ok=True)
+        make_folder(ready_path.parent, 0o777)
         if not try_lock(self.stack.enter_context(ready_path.with_suffix(".lock").open("wb")), LOCK_SEC_MAX):
             self.stack.close()
             raise Unavailable(f"`{name}.{instance}` already runs in `{settings.run_dir}`; give another --instance")

@@ -24,6 +24,7 @@ from sluicegate.schemas.errors import BadInput
 _SCRIPT: Final = """\
 #!/bin/sh
 # Made by `sluicegate kafka plan`. It can run again. It changes no topic that exists, and removes nothing.
+# If all replicas can lose power together, also set log.flush.interval.messages=1 on the brokers.
 """
 _PREAMBLE: Final = """\
 set -eu
@@ -41,6 +42,7 @@ login() {
 }"""
 _MODULE: Final = """\
 # Made by `sluicegate kafka plan --terraform`. Configure the provider `kafka` in a file of your own.
+# If all replicas can lose power together, also set log.flush.interval.messages=1 on the brokers.
 terraform {
   required_providers {
     kafka = { source = "Mongey/kafka", version = "~> 0.13" }

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from sluicegate.admin.folder_record import FolderRecord
-from sluicegate.files.atomic import write_atomically
+from sluicegate.files.atomic import make_folder, write_atomically
 from sluicegate.schemas.errors import BadInput
 
 if TYPE_CHECKING:
@@ -105,7 +105,7 @@ def write_texts(folder: Path, texts: Mapping[str, str]) -> None:
     try:
         for name, text in texts.items():
             path = folder / name
-            path.parent.mkdir(parents=True, exist_ok=True)
+            make_folder(path.parent, 0o777)
             write_atomically(path, text.encode(), mode=None)
     except OSError as error:
         reason = (error.strerror or str(error)).lower()

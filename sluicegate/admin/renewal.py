@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from sluicegate.files.atomic import delete_file
 from sluicegate.files.locks import try_lock
 from sluicegate.infra import acls, admin
 from sluicegate.infra.embedded import ensure_embedded
@@ -173,9 +174,9 @@ def install_planned_keys(settings: Settings) -> RenewalPlan | None:
     for name, content in plan.files.items():
         keys.write_private(folder / name, content)
     for name in plan.deleted:
-        (folder / name).unlink(missing_ok=True)
+        delete_file(folder / name, missing_ok=True)
     for path in (settings.run_dir / "web" / "sessions.key", *(settings.run_dir / "web" / "links").glob("*")):
-        path.unlink(missing_ok=True)  # everybody logs in to the web UI again
+        delete_file(path, missing_ok=True)  # everybody logs in to the web UI again
     if plan.logins:
         delete_passwords(settings, [resolve_login(settings, login) for login in plan.logins])
     return plan
@@ -205,7 +206,7 @@ def finish_renewal(settings: Settings, plan: RenewalPlan) -> None:
             "the log refuses the renewal: this run folder does not have the log's current keys; restore the newest "
             "backup"
         )
-    (keys.get_keys_dir(settings) / keys.PENDING_RENEWAL).unlink()
+    delete_file(keys.get_keys_dir(settings) / keys.PENDING_RENEWAL)
 
 
 def _record(settings: Settings, plan: RenewalPlan) -> None:

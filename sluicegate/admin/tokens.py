@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from sluicegate.admin.commands import send_and_wait
 from sluicegate.admin.reporter import Reporter
 from sluicegate.clients.operator import CommandResult, Operator, read_control_state
+from sluicegate.files.atomic import delete_file
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.keys.folder import load_agent_signer, write_private
 from sluicegate.streams.process.listening import check_certificate, is_loopback, listen
@@ -115,7 +116,7 @@ def _read_waiting(path: Path) -> list[TokenChange]:
 
 def _mark_published(settings: Settings, agent: str) -> None:
     write_private(settings.run_dir / "api" / "published" / agent, b"")
-    (settings.run_dir / "api" / "waiting" / agent).unlink(missing_ok=True)
+    delete_file(settings.run_dir / "api" / "waiting" / agent, missing_ok=True)
 
 
 def is_kafka_down(settings: Settings) -> bool:

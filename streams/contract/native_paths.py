@@ -15,6 +15,8 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
+from sluicegate.files.atomic import make_folder
+
 _PLAIN: Final = re.compile(r"[A-Za-z0-9_./-]+")
 
 
@@ -34,7 +36,7 @@ def make_plain_path(folder: Path) -> Path:
 
 @cache
 def _open_alias(folder: Path) -> Path:
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_folder(folder)
     if Path("/proc/self/fd").is_dir():  # leaves nothing behind if the process is killed
         return Path(f"/proc/self/fd/{os.open(folder, os.O_RDONLY | os.O_DIRECTORY)}")
     link = Path(tempfile.mkdtemp(prefix="sluicegate-", dir="/tmp"), "folder")

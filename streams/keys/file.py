@@ -23,6 +23,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from sluicegate.files.atomic import delete_file, make_folder, sync_descriptor, sync_path
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.log_format import build_format_error
 from sluicegate.streams.keys.database import COLUMNS, INDEXES
@@ -30,7 +31,13 @@ from sluicegate.streams.keys.slots import SEED_TABLES
 
 BUSY_SEC_MAX: Final = 10
 VERSION: Final = 3
-_PRAGMAS: Final = ("secure_delete = ON", "journal_mode = PERSIST", "synchronous = EXTRA", "temp_store = MEMORY")
+_PRAGMAS: Final = (
+    "secure_delete = ON",
+    "journal_mode = PERSIST",
+    "synchronous = EXTRA",
+    "fullfsync = ON",
+    "temp_store = MEMORY",
+)
 _AUTO_VACUUM: Final = "PRAGMA auto_vacuum = INCREMENTAL"
 """Lets `purge` drop free pages. It takes effect only before the first transaction of a file."""
 _SCHEMA: Final = (
@@ -146,7 +153,7 @@ class KeyFile:
                     connection.execute(f"DROP {kind} {name}")
                 connection.execute("PRAGMA user_version = 0")
             self.close()
-            self.path.unlink(missing_ok=True)
+            delete_file(self.path, missing_ok=True)
 
     @contextlib.contextmanager
     def translate_errors(self) -> Iterator[None]:
@@ -195,7 +202,7 @@ class KeyFile:
             with contextlib.suppress(FileNotFoundError), self._journal.open("r+b") as file:
                 file.write(bytes(os.fstat(file.fileno()).st_size))
                 file.flush()
-                os.fsync(file.fileno())
+                sync_descriptor(file.fileno())
                 self._journal.unlink()  # otherwise SQLite would check it on every read
         finally:
             connection.execute("ROLLBACK")
@@ -233,9 +240,10 @@ def _create_tables(connection: FileConnection) -> None:
 
 def _check_file(path: Path, make: bool) -> None:
     if make:
-        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_folder(path.parent)
         with contextlib.suppress(FileExistsError):
             os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
+            sync_path(path.parent)
     try:
         mode = path.stat().st_mode
     except OSError as error:

@@ -29,7 +29,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from sluicegate.files.atomic import write_atomically
+from sluicegate.files.atomic import make_folder, write_atomically
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.log_format import (
     FORMAT_FILE,
@@ -103,7 +103,7 @@ def write_private(path: Path, content: bytes, *, replace: bool = True) -> bool:
     With ``replace=False`` an existing file stays, and the result is False.
     """
     for folder in (path.parent.parent, path.parent):
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_folder(folder)
     return write_atomically(path, content, replace=replace)
 
 

@@ -16,6 +16,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from sluicegate.files.atomic import make_folder
 from sluicegate.files.locks import try_lock
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.ids import AGENT_POOL
@@ -143,7 +144,7 @@ def lock_logins(settings: Settings) -> Iterator[None]:
     # The logins file itself cannot be locked, because each change replaces it.
     path = settings.logins_path.with_name(f".{settings.logins_path.name}.lock")
     try:
-        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_folder(path.parent)
         descriptor = os.open(path, os.O_CREAT | os.O_RDWR, 0o600)
     except OSError as error:
         advice = "create the login on the host that ran `sluicegate init`"

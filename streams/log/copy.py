@@ -21,6 +21,7 @@ from typing import Annotated, Any
 
 import msgspec
 
+from sluicegate.files.atomic import sync_descriptor, sync_path
 from sluicegate.schemas.codec import Registry
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.engine import Record
@@ -63,6 +64,9 @@ def write_copy(
         for record in records:
             file.write(to_json_line(record))
             count += 1
+        file.flush()
+        sync_descriptor(file.fileno())
+    sync_path(path.parent)
     return count
 
 

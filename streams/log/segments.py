@@ -26,7 +26,7 @@ from typing import Final, Self
 
 import msgspec
 
-from sluicegate.files.atomic import write_atomically
+from sluicegate.files.atomic import make_folder, sync_descriptor, sync_path, write_atomically
 from sluicegate.files.locks import try_lock
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.engine import Record
@@ -80,7 +80,7 @@ class SegmentArchive:
     @contextmanager
     def open_for_append(cls, folder: Path) -> Iterator[Self]:
         """Open the archive to add to it. Raises Unavailable while another process does."""
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_folder(folder)
         with (folder / LOCK).open("ab") as lock:
             if not try_lock(lock):
                 raise ArchiveInUse(f"another process is archiving to `{folder}`; wait for it")
@@ -103,7 +103,7 @@ class SegmentArchive:
     def add(self, tp: PartitionId, start: int, end: int, records: list[Record]) -> Segment:
         """Add the committed records of a partition from ``start`` to before ``end``; on disk when this returns."""
         folder = self._folder / tp[0] / str(tp[1])
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_folder(folder)
         if not self._segments:
             write_atomically(self._folder / FORMAT_FILE, get_format_stamp())
         content = gzip.compress("".join(map(to_json_line, records)).encode(), mtime=0)
@@ -163,4 +163,5 @@ def _write_at(path: Path, content: bytes, position: int) -> None:
         file.seek(position)
         file.write(content)
         file.flush()
-        os.fsync(file.fileno())
+        sync_descriptor(file.fileno())
+    sync_path(path.parent)

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
+from sluicegate.files.atomic import make_folder
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.process.ports import (
     find_free_port,
@@ -100,7 +101,7 @@ def open_web_socket(settings: Settings) -> socket.socket:
             f"the web UI on `{host}` would get logins unencrypted; set `web_tls_cert` and `web_tls_key`, "
             "or only `web_url` to the https address of your proxy"
         )
-    settings.run_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_folder(settings.run_dir)
     return listen(
         settings.run_dir / WEB_ENDPOINT_FILE, "web_port", settings.web_port, host, "https" if cert else "http"
     )

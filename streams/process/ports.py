@@ -18,7 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from sluicegate.files.atomic import write_atomically
+from sluicegate.files.atomic import make_folder, write_atomically
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.process.loopback import LOOPBACK
 
@@ -68,7 +68,7 @@ def read_last_port(file: Path) -> int:
 def remember_address(file: Path, address: str) -> None:
     """Store a server's address. An unchanged one is not written, so a full disk cannot lose it. Raises OSError."""
     if read_last_address(file) != address:
-        file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_folder(file.parent)
         write_atomically(file, f"{address}\n".encode(), mode=None)
 
 

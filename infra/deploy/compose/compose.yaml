@@ -69,6 +69,7 @@ services:
       - -ec
       - |
         test -e /kafka/data/meta.properties || /opt/kafka/bin/kafka-storage.sh @/kafka/format.txt >/dev/null
+        sync
         exec /opt/kafka/bin/kafka-server-start.sh /kafka/server.properties
     restart: unless-stopped
     stop_grace_period: 60s
@@ -96,6 +97,7 @@ services:
       - |
         cd /postgres
         test -e data || { rm -rf new && initdb -U keys --pwfile=password -A scram-sha-256 -E UTF8 new && mv new data; }
+        sync
         exec postgres -D data -c hba_file=/postgres/hba.conf -c listen_addresses='*' -c unix_socket_directories=
     restart: unless-stopped
     stop_signal: SIGINT

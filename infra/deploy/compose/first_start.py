@@ -25,6 +25,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from sluicegate import Settings
 from sluicegate.cli.main import run
+from sluicegate.files.atomic import write_atomically
 from sluicegate.infra.properties import render_format_arguments, render_server_properties
 from sluicegate.processors.clickhouse.server_plan import plan_server
 from sluicegate.streams.keys.folder import write_private
@@ -81,7 +82,7 @@ def make_first_secrets() -> None:
         make_certificate(role)
     for volume in (DATA, ARCHIVE, KAFKA, *roles()):
         give_to(KAFKA_USER_ID if volume == KAFKA else USER_ID, volume, *volume.rglob("*"))
-    done.touch()
+    mark_done(done)
 
 
 def add_postgres() -> None:
@@ -102,7 +103,13 @@ def add_postgres() -> None:
             give_to(USER_ID, file)
     give_to(POSTGRES_USER_ID, POSTGRES, *POSTGRES.iterdir())
     give_to(USER_ID, SECOND_KEYS)
-    done.touch()
+    mark_done(done)
+
+
+def mark_done(file: Path) -> None:
+    """Record that a step is complete, after its files and their owners are on disk."""
+    os.sync()
+    write_atomically(file, b"", mode=None)
 
 
 def give_to(owner: int, *paths: Path) -> None:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from sluicegate.adapters.mcp.messages import hash_json
+from sluicegate.files.atomic import make_folder, sync_path
 from sluicegate.schemas.errors import BadInput
 
 RETENTION_SEC: Final = 3 * 86_400
@@ -27,7 +28,7 @@ class ClaimStore:
         state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
         self._folder = state / "sluicegate" / "mcp"
         try:
-            self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            make_folder(self._folder)
         except OSError as error:
             raise BadInput(f"cannot make `{self._folder}` ({error.strerror}); set XDG_STATE_HOME to a folder") from None
         for path in self._folder.glob("*"):
@@ -41,6 +42,7 @@ class ClaimStore:
             (self._folder / hash_json(claim)).touch(exist_ok=False)
         except FileExistsError:
             return False
+        sync_path(self._folder)
         return True
 
     def release(self, claim: str) -> None:

@@ -31,7 +31,7 @@ from sluicegate.cli.adapter_commands import INTERRUPTED, format_version
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.coding_agents.common import own_gate
-from sluicegate.files.atomic import write_atomically
+from sluicegate.files.atomic import delete_file, make_folder, sync_path, write_atomically
 from sluicegate.files.locks import try_lock
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.process.deadline import Deadline
@@ -54,7 +54,7 @@ POLL_SEC: Final = 0.05
 
 def _open_private(run_dir: Path, name: str, flags: int) -> int:
     for folder in (run_dir, (run_dir / name).parent):
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_folder(folder)
     return os.open(run_dir / name, os.O_CREAT | flags, 0o600)
 
 
@@ -71,7 +71,7 @@ def lock_run_folder(run_dir: Path) -> Iterator[None]:
             )
         check_disk(run_dir)
         (run_dir / READY_FILE).unlink(missing_ok=True)
-        (run_dir / STOPPED_FILE).unlink(missing_ok=True)
+        delete_file(run_dir / STOPPED_FILE, missing_ok=True)
         lock.truncate()
         lock.write(str(os.getpid()).encode())
         try:
@@ -204,6 +204,7 @@ def stop_running(run_dir: Path) -> bool:
 
     with suppress(OSError):  # the file may exist already, the run folder may not, or its disk may be full
         (run_dir / STOPPED_FILE).touch(mode=0o600, exist_ok=False)
+        sync_path((run_dir / STOPPED_FILE).parent)
     pid = find_running_pid(run_dir)
     if pid is not None:
         try:

@@ -22,6 +22,7 @@ from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import AsOperator, JsonOption, LoadOption, PreferOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.cli.policy.acknowledgements import print_refusals
+from sluicegate.files.atomic import delete_file
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.contract.services import SERVICES
 from sluicegate.streams.contract.topics import DEFAULT_POOL
@@ -132,7 +133,7 @@ def enrol(
             raise typer.Exit(NEGATIVE)  # noqa: TRY301  # so that the file is deleted, as after any failure
         login_made = enrolment.add_login(settings, pending)  # last, so that `revoke` can find every login
     except BaseException:
-        path.unlink()  # this deletes the only copy of the host's key
+        delete_file(path)  # this deletes the only copy of the host's key
         raise
     out.print_json(
         {"file": str(path), "member_id": pending.event["member_id"], "login": pending.login, "login_made": login_made}

@@ -27,6 +27,7 @@ from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.coding_agents.common import own_gate
 from sluicegate.coding_agents.common.own_gate import get_path
+from sluicegate.files.atomic import make_folder
 from sluicegate.policies.calls.coding_tools import SERVER
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.streams.keys.logins import OPERATOR
@@ -255,7 +256,7 @@ def _write_gate_files(first_mode: str) -> None:
     """Write the settings and the policy, unless they exist."""
     from sluicegate.coding_agents.common.install import write_file
 
-    get_path().mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_folder(get_path())
     if not get_path(own_gate.SETTINGS_FILE).exists():
         folders = {"run_dir": own_gate.RUN_DIR, "policies": own_gate.POLICIES}
         lines = [f"{key}: {json.dumps(str(get_path(name)), ensure_ascii=False)}\n" for key, name in folders.items()]

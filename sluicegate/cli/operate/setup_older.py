@@ -15,6 +15,7 @@ from sluicegate.cli.operate import background
 from sluicegate.cli.output import Output
 from sluicegate.coding_agents.common import own_gate
 from sluicegate.coding_agents.common.own_gate import get_path
+from sluicegate.files.atomic import make_folder, sync_path, write_atomically
 from sluicegate.schemas.errors import BadInput
 
 _COPIED_FILES: Final = ("notify.yaml", "api-0-endpoint", "web-endpoint")
@@ -93,17 +94,16 @@ def write_policy(texts: Mapping[str, str]) -> None:
 
 def set_run_folder_aside(out: Output) -> None:
     """If the run folder has the older format, stop its gate and move the folder. Raises Unavailable or OSError."""
-    from sluicegate.files.atomic import write_atomically
-
     if not has_old_run_folder():
         return
     run_dir, old_runs = get_path(own_gate.RUN_DIR), get_path(own_gate.OLD_RUNS)
     background.stop_running(run_dir)
-    old_runs.mkdir(mode=0o700, exist_ok=True)
+    make_folder(old_runs)
     target = next(path for number in itertools.count(1) if not (path := old_runs / str(number)).exists())
     run_dir.rename(target)
+    sync_path(old_runs)
     out.say(f"moved the old run folder to {target}")
-    run_dir.mkdir(mode=0o700, exist_ok=True)
+    make_folder(run_dir)
     for name in _COPIED_FILES:
         if (target / name).exists():
             write_atomically(run_dir / name, (target / name).read_bytes())

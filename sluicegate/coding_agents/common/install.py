@@ -17,7 +17,7 @@ from typing import Any
 
 from sluicegate.coding_agents.common import own_gate
 from sluicegate.coding_agents.common.agent import FileEdit
-from sluicegate.files.atomic import write_atomically
+from sluicegate.files.atomic import make_folder, write_atomically
 from sluicegate.schemas.errors import BadInput
 
 
@@ -34,7 +34,7 @@ def is_checkout(folder: Path) -> bool:
 def write_file(file: Path, content: bytes) -> None:
     """Replace a file atomically, because a running agent may read it. A new file is for the user only."""
     file = file.resolve()  # a symlink stays a symlink
-    file.parent.mkdir(parents=True, exist_ok=True)
+    make_folder(file.parent, 0o777)
     write_atomically(file, content, mode=file.stat().st_mode & 0o777 if file.exists() else 0o600)
 
 

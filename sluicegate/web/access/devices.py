@@ -17,6 +17,7 @@ import msgspec
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from sluicegate.files.atomic import delete_file
 from sluicegate.schemas.codec import from_json
 from sluicegate.web.access.files import save_json
 from sluicegate.web.access.sessions import Session, Sessions
@@ -60,7 +61,7 @@ class Devices:
 
     def remove(self, device: Device) -> None:
         """Forget a device, if it is known."""
-        self._get_path(device).unlink(missing_ok=True)
+        delete_file(self._get_path(device), missing_ok=True)
 
     def remove_for_session(self, session: Session) -> None:
         """Remove the device that subscribed in this session."""

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import msgspec
 
-from sluicegate.files.atomic import write_atomically
+from sluicegate.files.atomic import make_folder, write_atomically
 
 
 def save_json(path: Path, value: msgspec.Struct) -> None:
     """Replace a file atomically. Supports one writer at a time. Raises OSError."""
-    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_folder(path.parent)
     write_atomically(path, msgspec.json.encode(value))

@@ -18,7 +18,7 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.files.atomic import write_atomically
+from sluicegate.files.atomic import delete_file, make_folder, write_atomically
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.ids import token_sha256
 from sluicegate.streams.keys.randomness import generate_token
@@ -53,7 +53,7 @@ def create_link_code(run_dir: Path, person: str, now_ms: int) -> str:
     """Create a one-time link and return its code. The caller needs write access to the run folder."""
     code = generate_token()
     folder = get_links_dir(run_dir)
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_folder(folder)
     write_atomically(_get_link_path(folder, code), msgspec.json.encode(_Link(person, now_ms + LINK_SEC_MAX * 1000)))
     return code
 
@@ -116,7 +116,7 @@ class Logins:
     def _redeem_link(self, code: str, now_ms: int) -> str | None:
         person_id = self.peek_link(code, now_ms)
         try:
-            _get_link_path(self._folder, code).unlink()  # of two logins at once, only one succeeds
+            delete_file(_get_link_path(self._folder, code))  # of two logins at once, only one succeeds
         except OSError:
             return None
         return person_id

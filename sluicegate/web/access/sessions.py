@@ -22,7 +22,7 @@ import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from sluicegate.files.atomic import write_atomically
+from sluicegate.files.atomic import make_folder, write_atomically
 from sluicegate.schemas.codec import from_json
 from sluicegate.streams.keys.randomness import TOKEN_MARK
 
@@ -81,7 +81,7 @@ class Sessions:
     def end(self, session: Session, now_ms: int) -> None:
         """End a session, so that copies of its cookie are useless, too."""
         try:
-            self._logouts_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+            make_folder(self._logouts_dir)
             for path in self._logouts_dir.iterdir():
                 if path.stem.isdecimal() and int(path.stem) <= now_ms:
                     path.unlink(missing_ok=True)

@@ -23,6 +23,7 @@ import msgspec
 from msgspec.structs import replace
 
 from sluicegate.clients.desk.request import VerdictAnswer
+from sluicegate.files.atomic import delete_file
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.web.access.files import save_json
@@ -159,7 +160,7 @@ class Outbox:
 
     def _delete(self, decision_id: str) -> None:
         with suppress(OSError):
-            (self._folder / f"{decision_id}.json").unlink()
+            delete_file(self._folder / f"{decision_id}.json")
 
     def _write(self, entry: OutboxEntry) -> None:
         # Edits are parts of a payload, which is never stored unencrypted. Only their paths are kept.
