@@ -14,10 +14,11 @@ from __future__ import annotations
 
 import logging
 import time
-from collections import deque
 from typing import Any, Final
 
 from confluent_kafka import TopicPartition
+
+from sluicegate.streams.engines.row_queue import RowQueue
 
 log = logging.getLogger(__name__)
 
@@ -27,7 +28,7 @@ RETRY_SEC: Final = 0.5
 class HeldPartitions:
     """The held partitions of one consumer. ``queue`` has the rows that are read and not processed yet."""
 
-    def __init__(self, consumer: Any, inputs: list[str], queue: deque[Any]) -> None:
+    def __init__(self, consumer: Any, inputs: list[str], queue: RowQueue) -> None:
         self._consumer, self._inputs, self._queue = consumer, inputs, queue
         self._rows: dict[int, list[Any]] = {}
         """The rows of each held partition. The list is empty while the rows are back in the queue for a retry."""
@@ -45,10 +46,12 @@ class HeldPartitions:
         A row must never overtake a held row, because committing its offset would mark the held row as done.
         """
         held_rows = self._rows.get(row.partition)
+        if held_rows is not None:  # the queue resumes an input that it had paused itself
+            self._consumer.pause(self._list_inputs(row.partition))
         if held_rows:
             held_rows.append(row)
         else:
-            self._queue.append(row)
+            self._queue.extend([row])
 
     def hold(self, row: Any, reason: str) -> None:
         """Keep a row, and all that follow it in its partition."""
@@ -56,18 +59,18 @@ class HeldPartitions:
         if partition not in self._rows:
             log.warning("partition %d waits for a key: %s", partition, reason)
             self._consumer.pause(self._list_inputs(partition))
-        following = [queued for queued in self._queue if queued.partition == partition]
-        for queued in following:
-            self._queue.remove(queued)
+        following = self._queue.remove(partition, self._inputs)
         self._rows[partition] = [row, *following, *self._rows.get(partition, ())]
         self._retry_at = time.monotonic() + RETRY_SEC
 
     def retry_due(self) -> None:
         """Requeue held rows when a retry is due, and resume partitions whose rows succeeded. Call before each poll."""
-        if self._queue or not self._rows:
+        if not self._rows:
             return
         now = time.monotonic()
         for partition, rows in list(self._rows.items()):
+            if partition in self._queue:
+                continue
             if not rows:
                 log.info("partition %d goes on", partition)
                 del self._rows[partition]

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import logging
 import time
-from collections import deque
 from collections.abc import Container, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -20,6 +19,7 @@ from confluent_kafka import KafkaException, TopicPartition
 
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.topics import TIMER_FIRED_PREFIX
+from sluicegate.streams.engines.row_queue import RowQueue
 
 log = logging.getLogger(__name__)
 
@@ -47,8 +47,8 @@ class _Wait:
 class LateTimers:
     """The late timers of one consumer.
 
-    ``queue`` has the rows that are read and not processed yet. ``start_offsets`` are the committed offsets at the time
-    of the assignment, by topic and partition. ``metadata_consumer`` is only asked where partitions end.
+    ``queue`` has the rows that are read and not processed yet. ``read_to`` has the offset from which records are new,
+    by topic and partition. ``metadata_consumer`` is only asked where partitions end.
     """
 
     def __init__(
@@ -56,16 +56,16 @@ class LateTimers:
         consumer: Any,
         metadata_consumer: Any,
         inputs: list[str],
-        queue: deque[Any],
-        start_offsets: Mapping[tuple[str, int], int],
+        queue: RowQueue,
+        read_to: Mapping[tuple[str, int], int],
     ) -> None:
         self._consumer, self._metadata_consumer = consumer, metadata_consumer
-        self._queue, self._start_offsets = queue, start_offsets
+        self._queue, self._read_to = queue, read_to
         self._timer_topics = [topic for topic in inputs if TIMER_FIRED_PREFIX in topic]
         self._other_topics = [topic for topic in inputs if topic not in self._timer_topics]
         self._waits: dict[int, _Wait] = {}
         self._read_until_ms: dict[int, int] = {}
-        """For each partition, a time up to which the other inputs are known to be processed."""
+        """For each partition, a time up to which the other inputs are known to be processed or queued."""
 
     def defer(self, row: Any) -> bool:
         """Keep a row for later if it is a late timer, or follows one. Return whether it was kept."""
@@ -86,7 +86,7 @@ class LateTimers:
 
     def release_due(self, held_partitions: Container[int]) -> None:
         """Requeue the timers of each partition whose other inputs have caught up. Call it before each poll."""
-        if self._queue or not self._waits:  # a row in the queue counts as read, but is not processed yet
+        if not self._waits:
             return
         now = time.monotonic()
         for partition, wait in list(self._waits.items()):
@@ -99,6 +99,8 @@ class LateTimers:
                     )
                 del self._waits[partition]
                 self._read_until_ms[partition] = wait.began_at_ms
+                # The timers go behind the backlog, which may still be in the queue together with later timers.
+                wait.rows += self._queue.remove(partition, self._timer_topics)
                 # The rows of a failed transaction come again, so they may have been kept after later ones.
                 self._queue.extend(sorted(wait.rows, key=lambda row: row.offset))
                 self._consumer.resume(self._list_timer_partitions(partition))
@@ -121,7 +123,7 @@ class LateTimers:
         wait.check_at = time.monotonic() + CHECK_SEC
         # The position is negative until the first record of this assignment is read.
         return all(
-            max(position.offset, self._start_offsets.get((position.topic, partition), 0)) >= wait.ends[position.topic]
+            max(position.offset, self._read_to.get((position.topic, partition), 0)) >= wait.ends[position.topic]
             for position in self._consumer.position(inputs)
         )
 

@@ -24,6 +24,12 @@ Problems and their solutions
 (`OutputRecord.can_defer`), and the offsets of inputs without any output, join the next transaction. The step sees the
 changed state at once, and the guarantee is the same.
 
+*Lost offsets.* The group's offsets can be deleted or reset, so the state has the positions too; see `positions.py`.
+Quix would leave out of a recovery all changes that are newer than the group's offsets. The header by which it
+recognises them is therefore not written.
+
+*Backlogs.* The partitions take turns; see `row_queue.py`.
+
 *Merging by time.* ``concat`` makes Quix merge its inputs by timestamp. Then a writer that hangs in an open transaction
 on one input stops all inputs. The journal records the order of inputs, so merging is switched off. The switch is a
 private part of Quix; a conformance test checks the effect.
@@ -91,7 +97,9 @@ from sluicegate.streams.contract.engine import (
     check_writer,
 )
 from sluicegate.streams.contract.topics import to_kafka_name
+from sluicegate.streams.engines.positions import STATE_FORMAT
 from sluicegate.streams.engines.quix_application import EngineConfig, StepApplication
+from sluicegate.streams.engines.row_queue import measure_row
 from sluicegate.streams.engines.state_files import find_damage
 from sluicegate.streams.kafka.connection import await_broker, describe_refused_login, is_login_refused
 from sluicegate.streams.kafka.messages import to_record
@@ -105,8 +113,6 @@ log = logging.getLogger(__name__)
 
 STATUS_INTERVAL_SEC: Final = 1.0
 STALL_SEC_MAX: Final = 5.0
-_STATE_FORMAT: Final = b"\xfe"
-"""The first byte of every stored value; see *State keys* in the module's docstring."""
 KEY_BYTES_MAX: Final = 1_024
 
 
@@ -293,13 +299,13 @@ class _QuixStore:
             # A step dead-letters its input after any other error, but nothing is wrong with this input.
             error_class = DamagedState if find_damage(error) else Unavailable
             raise error_class(f"the state cannot be read: {error}") from error
-        if value is not None and value[:1] != _STATE_FORMAT:
+        if value is not None and value[:1] != STATE_FORMAT:
             raise DamagedState("an entry has an unknown format")
         return None if value is None else value[1:]
 
     def set(self, name: str, value: bytes) -> None:
         check_state(name, value)
-        self._state.set_bytes(self._prefix + name.encode(), _STATE_FORMAT + value, b"")
+        self._state.set_bytes(self._prefix + name.encode(), STATE_FORMAT + value, b"")
 
     def delete(self, name: str) -> None:
         self._state.delete(self._prefix + name.encode(), b"")
@@ -313,6 +319,7 @@ class _Row(msgspec.Struct):
     partition: int
     offset: int
     timestamp: int
+    size_bytes: int
     key: bytes | None = None
     headers: None = None
     context: None = None
@@ -327,4 +334,5 @@ class _RowReader:
 
     def __call__(self, message: Message) -> _Row:
         record = to_record(self._logical, message)
-        return _Row(record, self._physical, record.partition, record.offset, record.timestamp_ms)
+        size_bytes = measure_row(record.key, record.value, record.headers)
+        return _Row(record, self._physical, record.partition, record.offset, record.timestamp_ms, size_bytes)

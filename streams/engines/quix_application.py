@@ -20,7 +20,8 @@ Streams. These parts may change with any release, so the version of Quix is pinn
 - `quixstreams.app.Application._on_lost`: drops the open work; Quix would commit it after others have done it
 - `quixstreams.app.Application._process_message`: holds a record whose key is unavailable, without storing its offset
 - `quixstreams.app.Application._on_revoke`: drops the records that were queued for a retry
-- `quixstreams.app.Application._assign_partitions`: moves past expired records; Quix would delete the partition's state
+- `quixstreams.app.Application._assign_partitions`: chooses where reading starts, and moves past expired records, for
+  which Quix would delete the partition's state
 """
 
 from __future__ import annotations
@@ -29,7 +30,6 @@ import logging
 import math
 import threading
 import time
-from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -42,6 +42,7 @@ from quixstreams.kafka import ConnectionConfig
 from quixstreams.kafka import Producer as QuixProducer
 from quixstreams.models import TopicAdmin, TopicConfig, TopicManager
 from quixstreams.processing import ProcessingContext
+from quixstreams.state.metadata import CHANGELOG_PROCESSED_OFFSETS_MESSAGE_HEADER
 from quixstreams.state.rocksdb import RocksDBOptions, RocksDBStore
 
 from sluicegate.schemas.errors import KeysUnavailable
@@ -65,6 +66,8 @@ from sluicegate.streams.contract.topics import (
 )
 from sluicegate.streams.engines.held_partitions import HeldPartitions
 from sluicegate.streams.engines.late_timers import LateTimers
+from sluicegate.streams.engines.positions import COMMITTED_BY_STEP, InputPositions, choose_first_offset
+from sluicegate.streams.engines.row_queue import RowQueue
 from sluicegate.streams.engines.standby import Standby, drop_outdated_state
 from sluicegate.streams.engines.state_files import rebuild_damaged_partitions
 from sluicegate.streams.kafka.client import RETRY_SEC, NotPermitted, count_partitions, fetch_watermarks
@@ -85,6 +88,10 @@ CHECKPOINT_SEC_MAX: Final = 5.0
 """How long Quix keeps a checkpoint. So offsets of inputs that led to no output are committed within this time."""
 DEFERRED_RECORDS_MAX: Final = 1_000
 """A transaction without urgent inputs is committed early when it has this many inputs, which are all kept in memory."""
+READ_AHEAD_RECORDS_MAX: Final = 2_000
+"""How many records the engine reads between two turns of its partitions."""
+PREFETCH_KBYTES_MAX: Final = 8_192
+"""How much Kafka's client fetches in advance. It is little, because pausing an input discards what was fetched."""
 UNBATCHED_SEC: Final = 600.0
 """How long grants are sent one by one after their topic refused them as too large. Kafka limits a batch as a whole."""
 BROKER_OUTAGE_SEC_MAX: Final = 30.0
@@ -179,6 +186,7 @@ class _Producer(QuixProducer):
 
     def produce(self, **change: Any) -> None:  # type: ignore[override]  # Quix names every argument
         """Buffer a changelog record."""
+        change["headers"].pop(CHANGELOG_PROCESSED_OFFSETS_MESSAGE_HEADER, None)  # see *Lost offsets* in `quix.py`
         self._changes.append(change)
 
     def poll(self, timeout: float = 0) -> None:
@@ -188,7 +196,7 @@ class _Producer(QuixProducer):
         return 0
 
     def send_offsets_to_transaction(self, positions: Any, group_metadata: Any, timeout: float | None = None) -> None:
-        self._positions = positions
+        self._positions = [TopicPartition(tp.topic, tp.partition, tp.offset, COMMITTED_BY_STEP) for tp in positions]
 
     def commit_transaction(self, timeout: float | None = None) -> None:
         """Raises as `Transactor.commit`. It never raises a KafkaException, because Quix would retry the commit."""
@@ -268,6 +276,19 @@ def _build_rocksdb_options(partitions: int) -> RocksDBOptions:
     )
 
 
+def _build_consumer_options(config: EngineConfig) -> dict[str, Any]:
+    return {
+        "client.id": config.member,
+        "group.instance.id": f"{config.member}{MEMBER_ID_SUFFIX}",
+        "session.timeout.ms": config.session_timeout_ms,
+        "heartbeat.interval.ms": min(config.session_timeout_ms, SESSION_TIMEOUT_MS) // 3,
+        "max.poll.interval.ms": max(POLL_INTERVAL_MS_MAX, config.session_timeout_ms),
+        "isolation.level": "read_committed",
+        "queued.max.messages.kbytes": PREFETCH_KBYTES_MAX,
+        "fetch.queue.backoff.ms": 10,  # by default it pauses for a second whenever it is ahead of us
+    }
+
+
 class StepApplication(QuixApplication):
     """Quix's application, changed to commit promptly and to process the records of a failed transaction again."""
 
@@ -278,12 +299,12 @@ class StepApplication(QuixApplication):
         self.standby: Standby
         self._engine_config = config
         self._user = config.application.name
+        self._store: RocksDBStore
         self._standby_partitions: set[int] = set()
         self.commit_count = self.committed_at_ms = 0
         self.asked_to_stop = False
         self._assigned_once = False
         self._iteration_began_at = 0.0
-        self._start_offsets: dict[tuple[str, int], int] = {}
         self._expiring_topics = {
             to_kafka_name(config.tenant, name)
             for name in config.application.inputs
@@ -295,15 +316,7 @@ class StepApplication(QuixApplication):
             consumer_group=config.group,
             auto_offset_reset="earliest",
             commit_interval=CHECKPOINT_SEC_MAX,  # `commit_if_due` commits sooner
-            consumer_extra_config={
-                **extra_config,
-                "client.id": config.member,
-                "group.instance.id": f"{config.member}{MEMBER_ID_SUFFIX}",
-                "session.timeout.ms": config.session_timeout_ms,
-                "heartbeat.interval.ms": min(config.session_timeout_ms, SESSION_TIMEOUT_MS) // 3,
-                "max.poll.interval.ms": max(POLL_INTERVAL_MS_MAX, config.session_timeout_ms),
-                "isolation.level": "read_committed",
-            },
+            consumer_extra_config=extra_config | _build_consumer_options(config),
             producer_extra_config=extra_config,
             topic_manager=TopicManager(_TopicAdmin(config), config.group, auto_create_topics=False),
             state_dir=config.state_dir,
@@ -332,12 +345,16 @@ class StepApplication(QuixApplication):
         self._drained = False
         self._open_rows: list[Any] = []
         """The inputs of the open transaction. They are kept so that they can be processed again if it fails."""
-        self._row_queue: deque[Any] = deque()
-        """Records of a transaction that failed, and those that were read after them."""
+        self._row_queue = RowQueue(self._consumer)
+        self._input_positions = InputPositions(self._consumer, self._get_state)
+        self._unrestored: list[TopicPartition] = []
+        """The committed offsets of the assigned inputs, until their positions have been read from the state."""
+        self._offset_ranges: dict[tuple[str, int], tuple[int, int]] = {}
+        """The last watermarks of each partition. Quix fetches those of all inputs at each assignment."""
         inputs = [to_kafka_name(config.tenant, name) for name in config.application.inputs]
         self.held_partitions = HeldPartitions(self._consumer, inputs, self._row_queue)
         self._late_timers = LateTimers(
-            self._consumer, self._metadata_consumer, inputs, self._row_queue, self._start_offsets
+            self._consumer, self._metadata_consumer, inputs, self._row_queue, self._input_positions.read_to
         )
         self._failing_since = 0.0
 
@@ -352,6 +369,7 @@ class StepApplication(QuixApplication):
         (changelog,) = self._topic_manager.changelog_topics_list
         (store,) = (candidate for stores in self._state_manager.stores.values() for candidate in stores.values())
         assert isinstance(store, RocksDBStore)
+        self._store = store
         rebuild_damaged_partitions(store)
         consumer_config = {**config.connection, "group.id": config.group, "client.id": f"{config.member}.standby"}
         self.standby = Standby(store, changelog.name, consumer_config)
@@ -369,18 +387,50 @@ class StepApplication(QuixApplication):
         producer = self._step_producer
         wait_until = self._linger_until if producer.urgent_count else producer.due_at
         wait_sec = min(max(wait_until - time.monotonic(), 0.0), IDLE_SEC)
-        # Only this call notices a rebalance, so it is also made while records are being retried.
-        if not self._row_queue or not self._open_rows:
-            row = self._poll_row(0.0 if self._row_queue else wait_sec, buffered)
-            if row is not None:
+        queue = self._row_queue
+        # Only a poll notices a rebalance, so each transaction begins with one, even if the queue is full.
+        if not self._open_rows or (queue.is_turn_over and not queue.is_full):
+            self._read_ahead(0.0 if queue else wait_sec)
+        while queue:
+            row = queue.pop()
+            if not self._late_timers.defer(row):
+                self._drained = False
+                self._open_rows.append(row)
+                return row
+        self._drained = True
+        return None
+
+    def _read_ahead(self, wait_sec: float) -> None:
+        """Queue the records that have arrived. Wait up to ``wait_sec`` for the first one."""
+        for number in range(READ_AHEAD_RECORDS_MAX):
+            row = self._poll_row(0.0 if number else wait_sec)
+            self._restore_positions()
+            if row is None:
+                return
+            if self._input_positions.admit(row):
                 self.held_partitions.add(row)
-        while self._row_queue and self._late_timers.defer(self._row_queue[0]):
-            self._row_queue.popleft()
-        self._drained = not self._row_queue
-        if self._drained:
-            return None
-        self._open_rows.append(self._row_queue.popleft())
-        return self._open_rows[-1]
+            if self._row_queue.is_full:
+                return
+
+    def _get_state(self, partition: int) -> Any:
+        """Return a partition's state in the open transaction."""
+        return self._processing_context.checkpoint.get_store_transaction(self._store.stream_id or "", partition)
+
+    def _restore_positions(self) -> None:
+        """Read the positions from the recovered state. The next commit corrects the group's offsets if they differ."""
+        if not self._unrestored or self._state_manager.recovery_required:
+            return
+        corrected = set()
+        for tp in self._unrestored:
+            has_state = self._store.partitions[tp.partition].get_changelog_offset() is not None
+            offset_range = self._offset_ranges[tp.topic, tp.partition]
+            position = self._input_positions.restore(tp, offset_range, has_state=has_state)
+            if position and position != tp.offset:
+                log.warning("%s/%d continues at offset %d instead of its group's", tp.topic, tp.partition, position)
+                self._processing_context.store_offset(tp.topic, tp.partition, position - 1)
+                corrected.add(tp.partition)
+        self._unrestored = []
+        self._input_positions.store((), corrected)
 
     def _process_message(self, dataframe_composed: Any) -> None:
         self.held_partitions.retry_due()
@@ -396,8 +446,10 @@ class StepApplication(QuixApplication):
         if not force and not context.checkpoint.expired():
             return
         self.mark_progress()
+        positions = self._input_positions.store(self._open_rows)
         try:
             self._commit_once(force=True)
+            self._input_positions.confirm(positions)
             self._failing_since = 0.0
         except (NothingWritten, NotPermitted) as error:
             may_avoid_topic = self._on_abort(self._step_producer.too_small_topics)
@@ -407,7 +459,7 @@ class StepApplication(QuixApplication):
             if self.failing_sec > ABORTING_SEC_MAX:
                 raise
             log.warning("%d records are processed again: %s", len(self._open_rows), error)
-            self._row_queue.extendleft(reversed(self._open_rows))
+            self._row_queue.put_back(self._open_rows)
             context.init_checkpoint()  # type: ignore[no-untyped-call]
             time.sleep(RETRY_SEC)
         self._open_rows = []
@@ -426,7 +478,9 @@ class StepApplication(QuixApplication):
         if cached:
             return self._quix_watermarks(partition, cached=True)
         self.mark_progress()
-        return fetch_watermarks(self._metadata_consumer, partition.topic, partition.partition, self._user)
+        place = partition.topic, partition.partition
+        self._offset_ranges[place] = fetch_watermarks(self._metadata_consumer, *place, self._user)
+        return self._offset_ranges[place]
 
     def close(self) -> None:
         """Close what `run` leaves open."""
@@ -483,13 +537,15 @@ class StepApplication(QuixApplication):
         return time.monotonic() - self._iteration_began_at if self._iteration_began_at else 0.0
 
     def measure_lags(self, topics: Mapping[str, str]) -> dict[tuple[str, int], int]:
-        """Return the number of unread records in each assigned input partition, from cached watermarks."""
+        """Return the number of unprocessed records in each assigned input partition, from cached watermarks."""
         lags: dict[tuple[str, int], int] = {}
+        queued = self._row_queue.count_rows()
         assigned = [tp for tp in self._consumer.assignment() if tp.topic in topics]
         for tp in self._consumer.position(assigned) if assigned else ():
             _, end = self._consumer.get_watermark_offsets(tp, cached=True)
-            start_offset = self._start_offsets.get((tp.topic, tp.partition), 0)
-            lags[tp.topic, tp.partition] = max(0, end - max(tp.offset, start_offset))
+            place = tp.topic, tp.partition
+            read_to = max(tp.offset, self._input_positions.read_to.get(place, 0))
+            lags[place] = max(0, end - read_to) + queued[place]
         return lags
 
     def stop(self, fail: bool = False) -> None:
@@ -522,6 +578,7 @@ class StepApplication(QuixApplication):
         """Forget all that is not committed. A rebalance takes all partitions; their next owner reads it again."""
         self._processing_context.init_checkpoint()  # type: ignore[no-untyped-call]
         self._open_rows, self._failing_since = [], 0.0
+        self._unrestored = []
         self._row_queue.clear()
         self.held_partitions.reset()
         self._late_timers.reset()
@@ -529,8 +586,11 @@ class StepApplication(QuixApplication):
     def _assign_partitions(self, topic_partitions: list[TopicPartition]) -> None:
         inputs = [tp for tp in topic_partitions if tp.topic in self._topic_manager.non_changelog_topics]
         moved = []
-        for tp in self._consumer.committed(inputs, timeout=30):
-            self._start_offsets[tp.topic, tp.partition] = max(0, tp.offset)
+        self._unrestored = self._consumer.committed(inputs, timeout=30)
+        first_offsets = {(tp.topic, tp.partition): choose_first_offset(tp) for tp in self._unrestored}
+        for tp in inputs:
+            tp.offset = first_offsets[tp.topic, tp.partition]
+        for tp in self._unrestored:
             if tp.topic not in self._expiring_topics:
                 continue
             low, _ = self._consumer.get_watermark_offsets(TopicPartition(tp.topic, tp.partition), timeout=30)

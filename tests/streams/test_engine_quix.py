@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import Consumer, Message, TopicPartition
 from confluent_kafka.admin import AdminClient
 from quixstreams.state.metadata import CHANGELOG_CF_MESSAGE_HEADER
 from quixstreams.state.recovery import RecoveryPartition
@@ -25,8 +25,10 @@ from sluicegate.streams.contract.changelog import build_changelog_name
 from sluicegate.streams.contract.engine import OutputRecord, Record, Store
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import APPLICATIONS, to_kafka_name
-from sluicegate.streams.engines import quix_application
+from sluicegate.streams.engines import quix_application, row_queue
+from sluicegate.streams.engines.positions import COMMITTED_BY_STEP, POSITIONS_KEY
 from sluicegate.streams.engines.quix import QuixEngine
+from sluicegate.streams.engines.standby import Standby
 from sluicegate.streams.kafka.messages import UNREADABLE_HEADERS, Positions
 from tests.support.crashes.damage import FILE_DAMAGES
 from tests.support.engines.engine_poison import produce_poison
@@ -44,6 +46,7 @@ from tests.support.engines.engine_worlds import (
     bodies,
     counting_step,
 )
+from tests.support.engines.offsets import delete_group, set_offsets
 from tests.support.waiting import WAIT_SEC, until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.system]
@@ -165,6 +168,15 @@ def test_a_standby_has_the_state_before_it_takes_over(
 ) -> None:
     """A new instance copies all before it joins, then follows the others. Deleted entries stay deleted."""
     monkeypatch.setattr(RecoveryPartition, "recover_from_changelog_message", lambda *_, **__: None)
+    copied, write = list[Message](), Standby._write
+
+    def write_and_count(standby: Standby, files: Any, messages: list[Message]) -> set[int]:
+        ended = write(standby, files, messages)
+        if second._app and standby is second._app.standby:
+            copied.extend(message for message in messages if not message.error() and message.key() != POSITIONS_KEY)
+        return ended
+
+    monkeypatch.setattr(Standby, "_write", write_and_count)
 
     def step(store: Store, record: Record, control: object) -> Sequence[OutputRecord]:
         odd = int(store.get("seq") or 0) % 2
@@ -183,7 +195,8 @@ def test_a_standby_has_the_state_before_it_takes_over(
             until(lambda: second.status.ready)
             kafka_tenant.produce_all(_inputs(7, 7))
             kafka_tenant.read(EVENTS, 14)
-            until(lambda: second._app and second._app.standby.copied_count == 2 * first._processed_count > 14)
+            assert first._processed_count > 7
+            until(lambda: len(copied) == 2 * first._processed_count)
         kafka_tenant.produce_all(_inputs(14, 7))
         assert_exactly_once(kafka_tenant.read(EVENTS, 21), 21)  # although the recovery of Quix stored nothing
 
@@ -201,6 +214,50 @@ def test_a_restart_with_current_state_needs_no_recovery(
         kafka_tenant.produce_all(_inputs(7, 7))
         assert_exactly_once(kafka_tenant.read(EVENTS, 14), 14)
     assert recovered == []
+
+
+@pytest.mark.parametrize("damage", ["deleted", "reset"])
+def test_a_step_continues_where_it_was_whatever_its_groups_offsets_say(kafka_tenant: KafkaTenant, damage: str) -> None:
+    """No input is repeated or skipped and no state is lost, also on a host without state files."""
+    config = kafka_tenant.config(session_timeout_ms=2_000, standby=damage == "deleted")
+    with _running(QuixEngine(config, counting_step, NoControl())):
+        kafka_tenant.produce_all(_inputs(0, 42))
+        kafka_tenant.read(EVENTS, 42)
+    kafka_tenant.produce_all(_inputs(42, 21))
+    admin = kafka_tenant.connection("admin")
+    delete_group(admin, config.group)
+    if damage == "reset":
+        requests, verdicts, fired = (to_kafka_name(config.tenant, topic) for topic in DESK.inputs)
+        set_offsets(admin, config.group, requests, "earliest")
+        set_offsets(admin, config.group, verdicts, "latest")
+        set_offsets(admin, config.group, fired, "earliest", COMMITTED_BY_STEP)  # as if later commits were lost
+    new_host = msgspec.structs.replace(config, state_dir=kafka_tenant.run_dir / "state" / "new-host")
+    with _running(QuixEngine(new_host, counting_step, NoControl())):
+        kafka_tenant.produce_all(_inputs(63, 21))
+        assert_exactly_once(kafka_tenant.read(EVENTS, 84), 84)
+
+
+def test_a_backlog_delays_no_other_partition(kafka_tenant: KafkaTenant, monkeypatch: pytest.MonkeyPatch) -> None:
+    """This holds even if the backlog does not fit into the engine's memory. All of it is processed, in order."""
+    monkeypatch.setattr(row_queue, "INPUT_BYTES_MAX", 100_000)
+    monkeypatch.setattr(row_queue, "QUEUE_BYTES_MAX", 120_000)
+    quiet = next(key for _, key, _ in _inputs(0, 7) if choose_partition(key, 3) != choose_partition(b"noisy", 3))
+    keys, has_served_quiet = list[bytes](), threading.Event()
+
+    def step(store: Store, record: Record, control: object) -> Sequence[OutputRecord]:
+        if not keys:
+            kafka_tenant.produce_all([(REQUESTS, quiet, b"")])
+        keys.append(record.key)
+        if record.key == quiet:
+            has_served_quiet.set()
+        has_served_quiet.wait(0.05)  # until then, each record of the backlog is expensive
+        return counting_step(store, record, control)
+
+    kafka_tenant.produce_all([(REQUESTS, b"noisy", b"%d" % number) for number in range(600)])
+    with _running(QuixEngine(kafka_tenant.config(), step, NoControl())):
+        records = kafka_tenant.read(EVENTS, 601)
+    assert keys.index(quiet) < 150
+    assert [int(body["value"]) for body in bodies(records)[b"noisy"]] == list(range(600))
 
 
 def test_state_that_is_damaged_between_runs_is_read_from_the_changelog(kafka_tenant: KafkaTenant) -> None:
