@@ -55,6 +55,7 @@ from sluicegate.schemas.records import (
     PolicySnapshot,
     Pool,
     QuestionId,
+    Reading,
     ReadingEvent,
     Reason,
     RedactionDetail,
@@ -282,6 +283,7 @@ class Refused(Journal, kw_only=True):
     winner: Annotated[str | None, "who had already decided, if that is why"] = None
     winner_at_ms: Annotated[int | None, "when they decided, ms since the epoch"] = None
     run_id: RunId | None = None
+    reading: Annotated[Reading | None, "what the gate has read, if the job needed one request too many"] = None
 
 
 class Held(ReadingEvent, kw_only=True):

@@ -32,6 +32,7 @@ from sluicegate.schemas.errors import InvariantBroken, NewerVersion, RecordTooLa
 from sluicegate.schemas.events import Cause, DeadLetter, Event, Journal, Noted, Refused, Resolution, TimerRequest
 from sluicegate.schemas.ids import BY_POLICY, NOT_A_PERSON, derive_id
 from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
+from sluicegate.schemas.records import Reading
 from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record, Store, check_state
 from sluicegate.streams.contract.partitioner import choose_partition
@@ -161,6 +162,7 @@ class RefusalDetails(TypedDict, total=False):
     winner: str | None
     winner_at_ms: int | None
     run_id: str | None
+    reading: Reading | None
 
 
 class StepContext(Generic[C_co]):

@@ -1,11 +1,13 @@
 """Check an intent before the policy sees it: its signature, its form and its agent's limits. Pure.
 
-These checks keep an agent from acting under another agent's name, and from flooding the gate or the reviewers. An
-intent that fails a check is refused with a code and a message, for example:
+These checks keep an agent from acting under another agent's name, and from flooding the gate. An intent that
+fails a check is refused with a code and a message, for example:
 
     agent_mismatch        the intent names one agent, but another signed it
     intents_per_min_max   the agent has sent too many intents in this minute
-    open_requests_max     too many of the agent's jobs already wait for people
+    in_flight_max         too many of the agent's jobs have not ended
+
+`request_limit.py` checks the limit of open requests later, because only the policy knows whether a job needs one.
 """
 
 from __future__ import annotations
@@ -178,9 +180,4 @@ def check_limits(ctx: GateContext, intent: Intent) -> Fault | None:
         )
     if state.in_flight >= limits.in_flight_max:
         return "in_flight_max", f"{state.in_flight} jobs in flight, limit {limits.in_flight_max}; wait for results"
-    if state.open_requests >= limits.open_requests_max:
-        return (
-            "open_requests_max",
-            f"{state.open_requests} open approval requests, limit {limits.open_requests_max}; wait for decisions",
-        )
     return _check_topic_limit(state, intent.topic, ctx.at_ms, limits.topics_per_day_max)

@@ -26,6 +26,7 @@ from sluicegate.processors.gate.facts import (
 from sluicegate.processors.gate.grant import grant_job
 from sluicegate.processors.gate.judge import Ruling, judge
 from sluicegate.processors.gate.read import ERASED, Content, Unreadable, open_content, read_content
+from sluicegate.processors.gate.request_limit import refuse_at_request_limit
 from sluicegate.processors.gate.requests import (
     request_break_glass_review,
 )
@@ -70,6 +71,8 @@ def decide(ctx: GateContext, content: Content, job: JobEntry) -> None:
     keep_title_and_tags(ctx, intent, job, reading)
     if (scope := find_paused_scope(ctx, intent, job)) is not None:
         hold_job(ctx, intent, job, scope, reading)
+    elif refuse_at_request_limit(ctx, intent, job, reading):
+        return
     elif ctx.control.policy.get_cross_agent_facts(intent.topic):
         request_comparison(ctx, intent, job, reading)  # `resume` continues when the desk has answered
     else:

@@ -68,7 +68,7 @@ class RecordedHours:
     def list_guesses(self) -> Iterator[Values]:
         """Yield the values that other time zone data could have given the facts that no event has.
 
-        The gate writes no decision when it holds a job whose agent has too many open requests.
+        The gate writes no decision when it holds or refuses a job whose agent has too many open requests.
         """
         if not self._unrecorded:
             return

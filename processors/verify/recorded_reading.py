@@ -38,7 +38,7 @@ class RecordedReading:
 
     def __init__(self, events: Sequence[ev.Event]) -> None:
         self._events = events
-        readings = (event.reading for event in self._iter_events(ev.ReadingEvent))
+        readings = (event.reading for event in events if isinstance(event, ev.ReadingEvent | ev.Refused))
         self._reading = next(readings, None) or ev.Reading()
         self.used_recorded = False
         """Whether something was taken as recorded that does not follow from facts."""

@@ -233,6 +233,16 @@ def test_what_comes_after_an_erased_job_is_still_recomputed(world: ErasureWorld)
     assert world.verify().faults == []
 
 
+def test_a_refusal_at_the_limit_of_requests_is_verified(world: ErasureWorld) -> None:
+    """The refusal depends on the erased amount, so it records the reading, and `verify` judges that again."""
+    world.activate(policy_files(**{**FILES, "bundle.yaml": "version: v9"}), sealing=AES_256_GCM, open_requests_max=1)
+    for number in range(2):
+        pay(world, f"j{number}", amount=100 + number)
+    assert world.last("job.decisions", Refused).reading is not None
+    world.erase("j1")
+    assert world.verify().faults == []
+
+
 def test_a_job_held_by_open_requests_max_is_verified(world: ErasureWorld) -> None:
     """Its decision is not written yet, or comes later in the log. Neither is a fault."""
     world.activate(
