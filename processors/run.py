@@ -573,6 +573,7 @@ class StepControl:
             code=last.code,
             policy_snapshot=None if active is None else active.name,
             topic=record.topic,
+            accepted_checksum=state.accepted_checksum if record.topic == COMMANDS else 0,
         )
         ack_id = f"ack/{self._instance}/{record.topic}/{record.offset}"
         headers = (("ce_specversion", b"1.0"), ("ce_id", ack_id.encode()))

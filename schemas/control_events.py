@@ -20,6 +20,7 @@ class Acknowledged(Event, kw_only=True):
     code: Annotated[str | None, "why not, a machine-readable code"] = None
     policy_snapshot: Annotated[str | None, "policy snapshot that is active after a command"] = None
     topic: Annotated[str, "topic of the record: `control.commands` or `policy.snapshots`"] = "control.commands"
+    accepted_checksum: Annotated[int, "CRC-32 of the offsets of all accepted commands so far; 0 for a snapshot"] = 0
 
 
 class TimerRequest(Event, kw_only=True):

@@ -20,10 +20,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal
 
-from pydantic import Field, ValidationError, field_validator
+from pydantic import Field, ValidationError, ValidationInfo, field_validator
 from pydantic_settings import BaseSettings, NoDecode, PydanticBaseSettingsSource, SettingsConfigDict
 
 from sluicegate.files.faults import suggest
+from sluicegate.files.local_paths import to_local_path
 from sluicegate.files.reading import read_source
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract.step_settings import StepSettings
@@ -46,6 +47,10 @@ lost, so the limit leaves room for a start, heartbeats and an output.
 _WORD: Final = re.compile(r"[a-z0-9][a-z0-9_-]*")
 _SERVICE_URL: Final = r"^(https://[^\s/]+:[0-9]{1,5})?$"
 _SERVICE_URLS: Final = r"^(https://[^\s/,]+:[0-9]{1,5}(,https://[^\s/,]+:[0-9]{1,5})*)?$"
+_PATH_SETTINGS: Final = (
+    *("run_dir", "policies", "logins_file", "archive_dir", "notify_file", "ssl_ca_location"),
+    *("web_tls_cert", "web_tls_key", "api_tls_cert", "api_tls_key"),
+)
 RESERVED: Final = frozenset(
     {spec.name.split(".")[0] for spec in TOPICS}
     | {role for spec in TOPICS for role in spec.writers | spec.readers}
@@ -84,9 +89,9 @@ class Settings(BaseSettings):
 
     bootstrap: str = ""
     """The addresses of your Kafka brokers, as `host:port,host:port`. If empty, Sluicegate starts an embedded broker."""
-    security_protocol: str = "SASL_PLAINTEXT"
+    security_protocol: Literal["SASL_PLAINTEXT", "SASL_SSL"] = "SASL_PLAINTEXT"
     """The protocol for connections to Kafka. Use `SASL_SSL` for a broker on another machine."""
-    sasl_mechanism: str = "SCRAM-SHA-256"
+    sasl_mechanism: Literal["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN"] = "SCRAM-SHA-256"
     """The SASL mechanism with which to log in to Kafka."""
     ssl_ca_location: str = ""
     """A file with the CA certificates to trust with `SASL_SSL`. If empty, the system's certificates are used."""
@@ -276,7 +281,10 @@ class Settings(BaseSettings):
     in_flight_max: int = Field(default=1_000, ge=1)
     """The number of jobs that one agent may have open at the same time."""
     open_requests_max: int = Field(default=200, ge=1)
-    """The number of approval requests that one agent may have open at the same time."""
+    """The number of approval requests that one agent may have open at the same time.
+
+    At the limit, a new job is refused only if it needs another request.
+    """
     topics_per_day_max: int = Field(default=500, ge=1, le=10_000)
     """The number of different job topics that one agent may use per day (UTC)."""
     agent_bytes_per_sec_max: int = Field(default=500_000, ge=1_000)
@@ -309,6 +317,20 @@ class Settings(BaseSettings):
     def _refuse_login(cls, value: str) -> str:
         if mask_url(value) != value:
             raise ValueError("this address is shown to others, so remove the login from it")
+        return value
+
+    @field_validator(*_PATH_SETTINGS, mode="before")
+    @classmethod
+    def _local_path(cls, value: Any, info: ValidationInfo) -> Any:
+        if value == "":  # as a path, an empty variable would mean the working folder
+            return cls.model_fields[info.field_name or ""].default
+        return to_local_path(value) if isinstance(value, str | Path) else value
+
+    @field_validator("replication")
+    @classmethod
+    def _replication(cls, value: int) -> int:
+        if value == 0:
+            raise ValueError("use at least 1, or -1 for your Kafka's default")
         return value
 
     @field_validator("content_retention_days")
@@ -402,6 +424,27 @@ class Settings(BaseSettings):
                 f"no Kafka was started in `{self.run_dir}`; run `sluicegate up` first, or set `bootstrap`"
             ) from None
 
+    def check_combinations(self) -> None:
+        """Check that no setting is without effect because of another one.
+
+        Only commands that start something call this, so that such a mistake cannot prevent an emergency stop.
+
+        Raises:
+            BadInput: A setting needs another one.
+        """
+        own_kafka = not self.embedded, "your own Kafka in `bootstrap`"
+        requirements = {
+            "security_protocol": own_kafka,
+            "sasl_mechanism": own_kafka,
+            "replication": (not self.embedded or self.replication == 1, "several brokers in `bootstrap`"),
+            "ssl_ca_location": (self.security_protocol == "SASL_SSL", "`security_protocol: SASL_SSL`"),
+            "clickhouse_cluster": (bool(self.clickhouse_dsn), "your own ClickHouse in `clickhouse_dsn`"),
+            "content_retention_days": (self.sealing != "none", "`sealing`, since only encrypted content can be erased"),
+        }
+        for name, (is_met, requirement) in requirements.items():
+            if not is_met and getattr(self, name) != type(self).model_fields[name].default:
+                raise BadInput(f"setting `{name}` needs {requirement}; set that too, or remove `{name}`")
+
     def check_format(self) -> None:
         """Raises BadInput if the run folder or the enrolment belongs to a log that this version cannot read."""
         from sluicegate.streams.contract.log_format import check_file_format, check_folder_format, check_keys_format
@@ -434,7 +477,15 @@ class Settings(BaseSettings):
 def find_run_dir() -> Path:
     """Return the run folder, even if another setting has a wrong value. Raises BadInput if the file cannot be read."""
     configured = os.environ.get(f"{PREFIX}RUN_DIR") or _FileSource(Settings)(check_names=False).get("run_dir")
-    return Path(str(configured or Settings.model_fields["run_dir"].default))
+    return _to_run_dir(configured)
+
+
+def _to_run_dir(configured: object) -> Path:
+    """Return the run folder for a value that has not been validated."""
+    path = str(configured or Settings.model_fields["run_dir"].default)
+    with suppress(ValueError):  # the validation reports it
+        path = to_local_path(path)
+    return Path(path)
 
 
 def settings_to_env(settings: Settings) -> dict[str, str]:
@@ -494,7 +545,7 @@ class _RecordedSource(PydanticBaseSettingsSource):
         return None, field_name, False
 
     def __call__(self) -> dict[str, Any]:
-        run_dir = Path(str(self.current_state.get("run_dir") or Settings.model_fields["run_dir"].default))
+        run_dir = _to_run_dir(self.current_state.get("run_dir"))
         path = get_partitions_path(run_dir, str(self.current_state.get("tenant") or DEFAULT_TENANT))
         try:
             text = path.read_text("utf-8").strip()

@@ -181,15 +181,17 @@ class ControlHistory:
         """
         expected_result: FoldResult | None = None
         active_snapshot: str | None = None
+        checksum = 0
         if event.topic == SNAPSHOTS:
             expected_result = self._snapshots.get(event.control_offset)
         elif event.topic == COMMANDS and event.control_offset in self._states:
             state = self._states[event.control_offset]
-            expected_result = state.last_result
+            expected_result, checksum = state.last_result, state.accepted_checksum
             if state.active is not None:
                 active_snapshot = state.active.name
         reported_result = FoldResult(event.command_id, event.accepted, event.code)
-        if reported_result != expected_result or event.policy_snapshot != active_snapshot:
+        has_same_state = (event.policy_snapshot, event.accepted_checksum) == (active_snapshot, checksum)
+        if reported_result != expected_result or not has_same_state:
             where = f"at offset {event.control_offset} of `{event.topic}`"
             report.add_fault("acknowledgement", record, f"does not match the record {where}")
         elif record.key != f"gate/{event.instance}".encode():

@@ -100,10 +100,12 @@ def prepare(
     ``prefer`` answers that question in advance. With `active`, the folder is needed only if no policy is active.
     Otherwise an invalid folder raises PolicyFaults before anything is started. Also raises Unavailable or TopicDrift.
     """
+    from sluicegate.admin.ownership import check_owns_tenant
     from sluicegate.admin.renewal import install_planned_keys
     from sluicegate.infra.plan.check import is_self_managed
 
     check_run_dir(settings)
+    check_owns_tenant(settings)
     renewal = install_planned_keys(settings)
     _make_keys(settings, operator)
     try:
@@ -227,11 +229,12 @@ def _keep_proposal(out: Reporter, settings: Settings, state: ControlState) -> Ac
 def check_run_dir(settings: Settings) -> None:
     """Raise BadInput unless a tenant can be prepared here. Call it before anything is made.
 
-    The host must not be enrolled, the log must have this version's format, and SQLite and Java must be able to open
-    the path.
+    The host must not be enrolled, the log must have this version's format, the settings must fit together, and
+    SQLite and Java must be able to open the path.
     """
     settings.refuse_if_enrolled("run `up` or `init`")
     settings.check_format()
+    settings.check_combinations()
     path = os.fsencode(settings.run_dir.resolve())
     if len(path) > RUN_DIR_BYTES_MAX or path.decode(errors="replace").encode() != path:
         raise BadInput(

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from sluicegate.coding_agents.common import own_gate
 from sluicegate.schemas.errors import BadInput
@@ -39,15 +39,49 @@ def is_for_own_gate(args: Sequence[str]) -> bool:
     if not args or args[0] in ("setup", "status", "init", "restore") or not own_gate.is_set_up():
         return False
     from sluicegate.admin.policy_folder import has_policies
-    from sluicegate.streams.settings import CONFIG_FILE, PREFIX, Settings
+    from sluicegate.streams.settings import CONFIG_FILE, Settings
 
     names_policies = any(word.partition("=")[0] == "--policies" for word in args)
     if names_policies and (args[0] == "up" or list(args[:2]) == ["policy", "draft"]):
         return False
-    if any(os.environ.get(PREFIX + name) for name in ("CONFIG", "RUN_DIR", "POLICIES", "TENANT", "BOOTSTRAP")):
+    if is_other_tenant_exported():
         return False
     run_dir, policies = (Settings.model_fields[name].default for name in ("run_dir", "policies"))
     return not (Path(CONFIG_FILE).exists() or run_dir.exists() or has_policies(policies))
+
+
+def is_other_tenant_exported() -> bool:
+    """Return whether the environment selects a tenant. Its settings are then not meant for the gate of `setup`."""
+    from sluicegate.streams.settings import PREFIX
+
+    return any(os.environ.get(PREFIX + name) for name in ("CONFIG", "RUN_DIR", "POLICIES", "TENANT", "BOOTSTRAP"))
+
+
+def find_unsaved_settings() -> dict[str, Any]:
+    """Return the exported settings that differ from the file of `setup`. Raises BadInput if one cannot be used."""
+    from sluicegate.streams.settings import CONFIG_VARIABLE, PREFIX, Settings
+
+    exported = {name: text for name in Settings.model_fields if (text := os.environ.get(PREFIX + name.upper()))}
+    if not exported:
+        return {}
+    with select_own_gate():
+        if not own_gate.get_path(own_gate.SETTINGS_FILE).exists():
+            os.environ[CONFIG_VARIABLE] = os.devnull
+        saved, wanted = Settings(), Settings(**exported)
+    wanted.check_combinations()
+    values = {name: value.absolute() if isinstance(value, Path) else value for name, value in wanted}
+    return {name: values[name] for name in exported if values[name] != getattr(saved, name)}
+
+
+def refuse_unsaved_settings(args: Sequence[str]) -> None:
+    """Raise BadInput if a command would start or change the gate of `setup` without an exported setting."""
+    applies_settings = args[0] in ("up", "run", "worker", "archive") or list(args[:2]) == ["policy", "publish"]
+    if applies_settings and (unsaved := find_unsaved_settings()):
+        names = ", ".join(f"`{name}`" for name in unsaved)
+        raise BadInput(
+            f"your environment sets {names}, but the gate of `setup` reads only its own file; run `sluicegate setup` "
+            "to save the exported settings there, or unset them"
+        )
 
 
 @contextmanager

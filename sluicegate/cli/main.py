@@ -22,7 +22,7 @@ from sluicegate.cli.adapter_commands import ADAPTER_COMMANDS, INTERRUPTED, forma
 from sluicegate.cli.approvals import approvals, autonomy, permits, reviewers
 from sluicegate.cli.audit import audit, clickhouse
 from sluicegate.cli.audit.verify import verify
-from sluicegate.cli.configuration import is_for_own_gate, select_own_gate
+from sluicegate.cli.configuration import is_for_own_gate, refuse_unsaved_settings, select_own_gate
 from sluicegate.cli.help import HELP_OPTIONS, tidy_help
 from sluicegate.cli.jobs import job, workflow
 from sluicegate.cli.log.archive import archive
@@ -36,6 +36,7 @@ from sluicegate.cli.operate.setup import setup
 from sluicegate.cli.operate.status import status
 from sluicegate.cli.operate.up import up
 from sluicegate.cli.operate.worker import worker
+from sluicegate.cli.options import require_local_paths
 from sluicegate.cli.policy import activation, enforce, impact, new, offline, suggest
 from sluicegate.cli.policy.traces import add_default_traces
 from sluicegate.cli.removed_options import refuse_removed_options
@@ -138,6 +139,7 @@ def build_command_tree() -> typer.core.TyperGroup:
     root = typer.main.get_command(app)
     assert isinstance(root, typer.core.TyperGroup)
     tidy_help(root)
+    require_local_paths(root)
     return root
 
 
@@ -157,7 +159,9 @@ def run(arguments: Sequence[str] | None = None) -> int:
         if args and args[0] in ADAPTER_COMMANDS:
             return run_adapter_command(args[0], args[1:])
         refuse_removed_options(args)
-        with select_own_gate() if is_for_own_gate(args) else nullcontext():
+        if uses_own_gate := is_for_own_gate(args):
+            refuse_unsaved_settings(args)
+        with select_own_gate() if uses_own_gate else nullcontext():
             build_command_tree()(args=add_default_traces(args), prog_name="sluicegate")
     except SystemExit as exit_request:
         if isinstance(exit_request.code, int):

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from typer import Argument, Option
+
+from sluicegate.files.local_paths import to_local_path
+from sluicegate.schemas.errors import BadInput
 
 AsAgent = Annotated[
     str,
@@ -73,3 +76,21 @@ LogOption = Annotated[
     Path | None,
     Option("--log", metavar="FILE", help="Read the log from a file that `verify --copy` wrote, instead of from Kafka."),
 ]
+
+
+def require_local_paths(command: Any) -> None:
+    """Make a command and all its subcommands refuse a URL wherever they take a file or a folder."""
+    for parameter in command.params:
+        if parameter.type_descriptor.annotation is Path or parameter.metavar in ("FILE", "FOLDER"):
+            parameter.callback = parameter.callback or _check_path
+    for subcommand in getattr(command, "commands", {}).values():
+        require_local_paths(subcommand)
+
+
+def _check_path(context: Any, parameter: Any, value: Any) -> Any:
+    if not isinstance(value, str | Path):
+        return value
+    try:
+        return type(value)(to_local_path(value))
+    except ValueError as error:
+        raise BadInput(f"the value of `{parameter.opts[0]}` cannot be used: {error}") from None

@@ -21,6 +21,7 @@ import base64
 import hashlib
 import math
 import re
+import zlib
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
@@ -530,7 +531,9 @@ def _refuse(state: ControlState, command_id: str, code: str) -> ControlState:
 
 
 def _accept(state: ControlState, command_id: str, code: str | None = None, **changes: Any) -> ControlState:
-    return msgspec.structs.replace(state, last_result=FoldResult(command_id[:ID_CHARS_MAX], True, code), **changes)
+    result = FoldResult(command_id[:ID_CHARS_MAX], True, code)
+    checksum = zlib.crc32(b"%d," % state.offset, state.accepted_checksum)
+    return msgspec.structs.replace(state, last_result=result, accepted_checksum=checksum, **changes)
 
 
 def _apply_scoped_command(state: ControlState, record: Record, event: Command) -> ControlState:

@@ -164,6 +164,8 @@ class ControlState(msgspec.Struct, frozen=True):
     shortest_lease_sec: int | None = None
     snapshots: dict[str, SnapshotEntry] = {}
     recent_command_ids: RecentIds = ()
+    accepted_checksum: int = 0
+    """The CRC-32 of the offsets of all accepted commands. It shows whether two hosts have accepted the same ones."""
     last_result: FoldResult | None = None
     last_snapshot: FoldResult | None = None
     unknown_at: int | None = None

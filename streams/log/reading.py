@@ -97,17 +97,20 @@ def check_log_format(settings: Settings, user: str) -> None:
     No signature is checked, since a new run folder lacks the old keys. No agent may write the record with the stamp.
     """
     settings.check_format()
-    if settings.embedded:
-        return
+    if not settings.embedded and (first := fetch_first_snapshot(settings, user)) is not None:
+        check_tenant_format(settings.tenant, first)
+
+
+def fetch_first_snapshot(settings: Settings, user: str) -> Record | None:
+    """Return the record of the tenant's first policy; None for a new tenant. Raises as `read_log`."""
     tp = (SNAPSHOTS, 0)
     topic = to_kafka_name(settings.tenant, tp[0])
     with closing(create_consumer(settings, user, BrokerErrors(user))) as consumer:
         metadata = retry_metadata_call(consumer, [topic], user, lambda sec: consumer.list_topics(timeout=sec))
         if topic not in metadata.topics:
-            return
+            return None
     with closing(Tail(settings, user, (), start={tp: 0}, once=True)) as tail:
-        for record in _read_to_ends(tail, {tp: min(1, tail.fetch_offset_range(*tp)[1])}, None):
-            check_tenant_format(settings.tenant, record)
+        return next(_read_to_ends(tail, {tp: min(1, tail.fetch_offset_range(*tp)[1])}, None), None)
 
 
 def get_time_order(record: Record) -> tuple[int, int, int]:

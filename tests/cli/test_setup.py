@@ -22,8 +22,8 @@ import httpx2
 import psutil
 import pytest
 
-from sluicegate.cli.configuration import is_for_own_gate
-from sluicegate.cli.operate import background, setup, setup_sandbox
+from sluicegate.cli.configuration import is_for_own_gate, select_own_gate
+from sluicegate.cli.operate import background, setup, setup_sandbox, setup_settings
 from sluicegate.cli.operate.background import find_running_pid, stop_running
 from sluicegate.cli.output import Output
 from sluicegate.coding_agents.claude_code import confine
@@ -34,6 +34,7 @@ from sluicegate.coding_agents.common.own_gate import get_path
 from sluicegate.coding_agents.registry import AGENTS
 from sluicegate.infra.jars import CACHE_VARIABLE, get_cache_folder
 from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.streams.settings import Settings
 from tests.support.adapters.claude_code import NODE_MODULES, claude
 from tests.support.adapters.claude_code_project import MANAGED
 from tests.support.adapters.coding_agents import load_driver, make_home, run_agent
@@ -216,6 +217,25 @@ def test_the_policy_protects_the_gates_folder(home: Path, cli: Cli) -> None:
     calls = [{"tool": "Bash", "args": {"command": command}} for command in ("ls", *commands)]
     Path("runs.jsonl").write_text(json.dumps({"run": "a", "workspace": str(Path.cwd()), "calls": calls}))
     assert cli("policy", "impact", "--traces", "runs.jsonl", "--json").json()["held"] == len(commands)
+
+
+@pytest.mark.usefixtures("home")
+def test_exported_settings_are_saved_or_refused(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`setup` saves them, and notices that a running gate has others. `up` must not start without them."""
+    setup._write_gate_files("enforce", api_port=8443, handlers_max=2)
+    setup._write_start_script(NOWHERE)
+    with select_own_gate():
+        before = Settings()
+    monkeypatch.setenv("SLUICEGATE_API_PORT", "8444")
+    assert "your environment sets `api_port`" in cli("up").err
+    setup_settings.save(setup_settings.plan(Output(False)))
+    with select_own_gate(), background.lock_run_folder(before.run_dir):
+        background.record_start(before)
+        assert (Settings().api_port, Settings().handlers_max) == (8444, 2)
+        assert (background.is_outdated(before), background.is_outdated(Settings())) == (False, True)
+        with monkeypatch.context() as patch:
+            patch.setattr(sys, "prefix", "/a/moved/checkout")
+            assert background.is_outdated(before)
 
 
 @pytest.mark.usefixtures("home")

@@ -276,9 +276,11 @@ def _make_key(settings: Settings, agent: str) -> Path:
 
 def _make_login(settings: Settings, agent: str) -> str | None:
     """Create the login on the broker; None when no broker is running."""
+    from sluicegate.admin.ownership import check_owns_tenant
     from sluicegate.infra.admin import add_agent_login
 
     try:
+        check_owns_tenant(settings)  # otherwise the real agent would lose its password
         add_agent_login(settings, agent)
     except Unavailable:
         return None

@@ -4,6 +4,7 @@ The commands find each other through files in the run folder:
 
     run/up.lock        locked by the running `up`; contains its process id
     run/up.json        written by `up` when all services are ready
+    run/up.sha256      a hash of the settings and of the installation's path with which `up` has started
     run/detach.lock    locked while `up --detach` waits for a start
     run/stopped        written by `down` and deleted by `up`; while it exists, no hook starts the gate
     logs/up.log        the output of a detached `up`
@@ -14,6 +15,7 @@ A lock is released when its process exits, so a process id that a crash left beh
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import signal
@@ -23,7 +25,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import typer
 
@@ -38,9 +40,13 @@ from sluicegate.streams.process.deadline import Deadline
 from sluicegate.streams.process.disk import describe_full_disk, is_disk_full
 from sluicegate.text.safe_text import escape_line
 
+if TYPE_CHECKING:
+    from sluicegate.streams.settings import Settings
+
 LOCK_FILE: Final = "run/up.lock"
 START_LOCK_FILE: Final = "run/detach.lock"
 READY_FILE: Final = "run/up.json"
+FINGERPRINT_FILE: Final = "run/up.sha256"
 STOPPED_FILE: Final = "run/stopped"
 LOG_FILE: Final = "logs/up.log"
 LOCK_SEC_MAX: Final = 1.0
@@ -79,6 +85,23 @@ def lock_run_folder(run_dir: Path) -> Iterator[None]:
         finally:
             (run_dir / READY_FILE).unlink(missing_ok=True)
             lock.truncate(0)
+
+
+def record_start(settings: Settings) -> None:
+    """Record with which settings, and from which installation, this `up` runs. Raises OSError."""
+    write_atomically(settings.run_dir / FINGERPRINT_FILE, _compute_fingerprint(settings))
+
+
+def is_outdated(settings: Settings) -> bool:
+    """Return whether an `up` runs that was started with other settings, or from another installation."""
+    with suppress(FileNotFoundError):
+        has_changed = (settings.run_dir / FINGERPRINT_FILE).read_bytes() != _compute_fingerprint(settings)
+        return has_changed and find_running_pid(settings.run_dir) is not None
+    return False
+
+
+def _compute_fingerprint(settings: Settings) -> bytes:
+    return hashlib.sha256(ascii((sys.prefix, settings.model_dump())).encode()).hexdigest().encode()
 
 
 def check_disk(run_dir: Path) -> None:

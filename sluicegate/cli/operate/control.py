@@ -58,13 +58,18 @@ _UNITS: Final = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 
 @app.command()
 def show(as_json: JsonOption = False) -> None:
-    """Show the active policy, emergency access, pauses, stops, revocations, and a proposed policy."""
+    """Show the active policy, emergency access, pauses, stops, revocations, and a proposed policy.
+
+    The command fails if a running gate has not accepted the same commands as this host.
+    """
     from sluicegate.admin.active_policy import compare_with_active, load_control_state, to_bundle
+    from sluicegate.admin.gate_agreement import check_gates_agree
     from sluicegate.cli.policy.proposal import print_proposal
 
     out = Output(as_json)
     state, now_ms = load_control_state(load_settings()), wall_clock.now_ms()
     proposed = state.proposed
+    check_gates_agree(out, load_settings(), state)
     comparison = {} if proposed is None else compare_with_active(state, to_bundle(proposed.snapshot), proposed.settings)
     out.print_json(state_to_dict(state, now_ms, comparison))
     _print_state(out, state, now_ms)

@@ -71,6 +71,7 @@ def init(
     """Create the keys, Kafka topics and logins and publish the policy, without starting any service.
 
     The command creates only what is missing. Run it again after an upgrade, or when the policy names a new worker pool.
+    If the tenant exists and the run folder does not have its keys, the command fails and changes nothing.
     """
     from sluicegate.cli.operate.up import prepare_for_command
 

@@ -7,6 +7,11 @@ A backup is a ZIP file with these entries:
     keys/*         the key files of the run folder
     logins.json    Kafka's passwords
     notify.yaml    the settings for notifications, if there are any
+    partitions     the number of partitions of the tenant's topics
+    settings.json  the settings that differ from their defaults, which `restore` compares with the current ones
+
+It also has the files in `_REMEMBERED_FILE`. The rest of the run folder is the log, is derived from the log, or must not
+come back: old sessions of the web UI would undo later logouts, and unpublished tokens would undo later revocations.
 
 See docs/operations/keys.md. The renewal of keys is implemented in `sluicegate/admin/renewal.py`.
 """
@@ -14,10 +19,11 @@ See docs/operations/keys.md. The renewal of keys is implemented in `sluicegate/a
 from __future__ import annotations
 
 import io
+import json
 import re
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import typer
 from typer import Argument, Option
@@ -52,11 +58,15 @@ STORE_FILE: Final = "keystore.db"
 LOGINS_FILE: Final = "logins.json"
 NOTIFY_FILE: Final = "notify.yaml"
 TENANT_FILE: Final = "tenant"
+PARTITIONS_FILE: Final = "partitions"
+SETTINGS_FILE: Final = "settings.json"
+_REMEMBERED_FILE: Final = re.compile(r"policy-folder\.json|(web|api-[^/]+)-endpoint|(keys|audit)(-local)?-port")
+"""Where the policy folder is, and the ports to which hooks, browsers and other hosts keep sending their tokens."""
 _KEY_FILE: Final = re.compile(r"keys/[^./][^/]*")
 
 
 def backup(file: Annotated[Path, Argument(help="The ZIP file to create.")], as_json: JsonOption = False) -> None:
-    """Back up the key store, the signing keys and the Kafka logins. Sluicegate can keep running.
+    """Back up the keys, the Kafka logins, the settings and the servers' ports. Sluicegate can keep running.
 
     The backup does not contain the log, so back up Kafka and the archive too. Keep the file secret, because anyone who
     has it can act as any agent, person or operator.
@@ -73,6 +83,8 @@ def backup(file: Annotated[Path, Argument(help="The ZIP file to create.")], as_j
     client = create_key_client(settings, load_service_signer(settings, AUDITOR_LOGIN), BACKUP_SEC_MAX)
     files = {
         TENANT_FILE: settings.tenant.encode(),
+        PARTITIONS_FILE: f"{settings.partitions}\n".encode(),
+        SETTINGS_FILE: json.dumps(_dump_settings(settings), indent=2).encode(),
         STORE_FILE: client.request(StoreCopy, BACKUP_BYTES_MAX, verb="backup").content,
     }
     buffer = io.BytesIO()
@@ -80,6 +92,7 @@ def backup(file: Annotated[Path, Argument(help="The ZIP file to create.")], as_j
         names = [
             LOGINS_FILE,
             NOTIFY_FILE,
+            *(path.name for path in sorted(settings.run_dir.iterdir()) if _REMEMBERED_FILE.fullmatch(path.name)),
             *(f"keys/{path.name}" for path in sorted(get_keys_dir(settings).glob("[!.]*"))),
         ]
         files |= {
@@ -116,6 +129,13 @@ def restore(
     tenant = files.pop(TENANT_FILE).decode(errors="replace")
     if tenant != settings.tenant:
         raise BadInput(f"`{file}` is a backup of tenant `{escape_line(tenant)}`; set `tenant`, or give another file")
+    former_settings = json.loads(files.pop(SETTINGS_FILE, b"{}"))
+    # A port or a policy folder that was chosen here since the backup is no conflict, and stays.
+    files = {
+        name: content
+        for name, content in files.items()
+        if not (_REMEMBERED_FILE.fullmatch(name) and (settings.run_dir / name).exists())
+    }
     contents = {
         _get_restore_path(settings, name): content
         for name, content in files.items()
@@ -135,14 +155,32 @@ def restore(
         raise BadInput(f"cannot restore into `{settings.run_dir}` ({error.strerror}); fix that and try again") from None
     out.print_json({"files": sorted(map(str, contents))})
     out.say(f"restored {'the key store' if key_store_only else 'key store and secrets'} into {settings.run_dir}")
+    current_settings = _dump_settings(settings)
+    changed = [name for name, value in former_settings.items() if current_settings.get(name) != value]
+    if changed and not key_store_only:
+        out.note(
+            f"warning: these settings have changed since the backup: {escape_line(', '.join(changed), 2000)}; "
+            f"`{SETTINGS_FILE}` in the backup has their former values"
+        )
     if not key_store_only and settings.archive_every_sec and not settings.archive_path.exists():
         out.note(f"`{settings.archive_path}` is missing; restore the archive before the projector starts")
     out.suggest("start the key service; then: sluicegate keys check")
 
 
+def _dump_settings(settings: Settings) -> dict[str, Any]:
+    return settings.model_dump(mode="json", exclude_defaults=True, exclude={"run_dir", "partitions"})
+
+
 def _get_restore_path(settings: Settings, name: str) -> Path:
     """Where a file of a backup belongs."""
-    return {LOGINS_FILE: settings.logins_path, NOTIFY_FILE: settings.notify_file}.get(name) or settings.run_dir / name
+    from sluicegate.streams.settings import get_partitions_path
+
+    places = {
+        LOGINS_FILE: settings.logins_path,
+        NOTIFY_FILE: settings.notify_file,
+        PARTITIONS_FILE: get_partitions_path(settings.run_dir, settings.tenant),
+    }
+    return places.get(name) or settings.run_dir / name
 
 
 def _read_backup(file: Path) -> dict[str, bytes]:
@@ -155,8 +193,8 @@ def _read_backup(file: Path) -> dict[str, bytes]:
     except (zipfile.BadZipFile, EOFError, RuntimeError, ValueError) as error:
         raise BadInput(f"`{file}` is damaged ({error}); use another backup") from None
     # The names become paths in the run folder, so any name that `backup` does not write is refused.
-    other_names = {name for name in files if not _KEY_FILE.fullmatch(name)}
-    if other_names - {LOGINS_FILE, NOTIFY_FILE} != {TENANT_FILE, STORE_FILE}:
+    other_names = {name for name in files if not _KEY_FILE.fullmatch(name) and not _REMEMBERED_FILE.fullmatch(name)}
+    if other_names - {LOGINS_FILE, NOTIFY_FILE, PARTITIONS_FILE, SETTINGS_FILE} != {TENANT_FILE, STORE_FILE}:
         raise BadInput(f"`{file}` was not made by `sluicegate backup`; give another file")
     check_file_format(files.get(f"keys/{FORMAT_FILE}"), f"the backup `{file}`")
     return files

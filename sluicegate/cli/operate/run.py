@@ -37,4 +37,5 @@ def run(
 
     name, *others = names
     settings = load_settings()
+    settings.check_combinations()
     raise typer.Exit(run_processor(name, settings, instance or settings.instance("0"), others))

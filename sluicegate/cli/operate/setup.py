@@ -7,7 +7,6 @@ files.
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import shutil
@@ -22,7 +21,7 @@ import typer
 from typer import Option
 
 from sluicegate.cli.configuration import load_settings, select_own_gate
-from sluicegate.cli.operate import background, setup_older, setup_sandbox
+from sluicegate.cli.operate import background, setup_older, setup_sandbox, setup_settings
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.coding_agents.common import own_gate
@@ -111,6 +110,7 @@ def _install(out: Output, mode: str | None, *, yes: bool, confines: bool) -> dic
         _preview(out)
     out.say("\nsetup will start a gate in the background, and create or change:")
     out.say("\n".join(f"  {escape_line(str(file), 500)}" for file in (get_path(), *files)))
+    new_settings = setup_settings.plan(out)
     setup_older.announce(out, renames_topics=bool(renamed))
     has_claude = any(agent.name == "claude" for agent in agents)
     if confines and not has_claude:
@@ -122,12 +122,14 @@ def _install(out: Output, mode: str | None, *, yes: bool, confines: bool) -> dic
         if mode in _CONFINE:
             mode, confines = "enforce", True
     setup_older.write_policy(renamed)
-    _write_gate_files(mode or "enforce")
+    _write_gate_files(mode or "enforce", **new_settings)
     with select_own_gate():
         settings = load_settings(offline=setup_older.has_old_run_folder())
+        settings.check_combinations()
         # The script comes first. Otherwise a hook could start the old version again, in the new run folder.
         _write_start_script(find_own_url() or resolve_api_url(settings))
         setup_older.set_run_folder_aside(out)
+        setup_settings.stop_if_outdated(out, settings)
         with chdir(get_path()):  # the gate must not keep a project's folder in use
             background.start_detached(out, settings.run_dir, [])
         url = resolve_api_url(settings)  # it differs from the hooks' URL if the user has changed `api_port`
@@ -252,15 +254,10 @@ def _write_mode(mode: str) -> None:
     write_texts(folder, {RULES_FILE: text if count else f"{text}\nmode: {mode}\n"})
 
 
-def _write_gate_files(first_mode: str) -> None:
-    """Write the settings and the policy, unless they exist."""
-    from sluicegate.coding_agents.common.install import write_file
-
+def _write_gate_files(first_mode: str, **new_settings: Any) -> None:
+    """Write the settings, and the policy unless it exists."""
     make_folder(get_path())
-    if not get_path(own_gate.SETTINGS_FILE).exists():
-        folders = {"run_dir": own_gate.RUN_DIR, "policies": own_gate.POLICIES}
-        lines = [f"{key}: {json.dumps(str(get_path(name)), ensure_ascii=False)}\n" for key, name in folders.items()]
-        write_file(get_path(own_gate.SETTINGS_FILE), os.fsencode("".join(lines)))
+    setup_settings.save(new_settings)
     if not get_path(own_gate.POLICIES).exists():
         _draft(get_path(own_gate.POLICIES))
         _write_mode(first_mode)

@@ -25,6 +25,7 @@ from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.operate.background import (
     get_installed_version,
     lock_run_folder,
+    record_start,
     start_detached,
     write_ready_document,
 )
@@ -86,6 +87,7 @@ def up(
         start_detached(out, settings.run_dir, [f"{name}={value}" for name, value in given if value])
         return
     with _interrupt_on_signals(), lock_run_folder(settings.run_dir):
+        record_start(settings)
         prepared = prepare_for_command(out, settings, policies, operator, prefer)
         try:
             _run_services(out, prepared, counts, operator)
@@ -353,10 +355,13 @@ def prepare_for_command(
     jobs_per_sec: int | None = None,
 ) -> PreparedTenant:
     """Call `prepare` for `up` and `init`. A default folder that is built in or gone never replaces the policy."""
+    from sluicegate.admin.ownership import check_owns_tenant
     from sluicegate.admin.partitions import choose_partitions
     from sluicegate.admin.prepare import check_run_dir, prepare
 
     check_run_dir(settings)
+    if "partitions" not in settings.model_fields_set:
+        check_owns_tenant(settings)  # before a number of partitions is recorded for another folder's tenant
     settings = choose_partitions(settings, jobs_per_sec, out)
     folder = resolve_policy_folder(settings, folder_option)
     if not folder_option and is_built_in(folder) and folder != settings.policies:

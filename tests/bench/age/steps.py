@@ -209,6 +209,7 @@ class Services:
             accepted=True,
             code=result.code,
             policy_snapshot=state.active.name if is_command and state.active else None,
+            accepted_checksum=state.accepted_checksum if is_command else 0,
             topic=record.topic,
         )
         self.append_event(topics.DECISIONS, "gate/0", acknowledged, "gate", f"ack/0/{record.topic}/{record.offset}")

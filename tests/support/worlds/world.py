@@ -107,6 +107,7 @@ class World(Tenant):
             accepted=state.last_result.accepted,
             code=state.last_result.code,
             policy_snapshot=state.active.name,
+            accepted_checksum=state.accepted_checksum,
         )
         self.write_unsigned("job.decisions", "gate/0", msgspec.structs.replace(acknowledged, **changes))
 
