@@ -64,6 +64,7 @@ nav:
       - Give each role its own host: docs/operations/hosts.md
       - Deploy in containers: docs/operations/containers.md
       - Size a deployment: docs/operations/sizing.md
+      - Keep agents from delaying each other: docs/operations/isolation.md
       - Survive broker and host failures: docs/operations/failures.md
       - Upgrade Sluicegate: docs/operations/upgrade.md
   - Reference:

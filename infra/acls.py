@@ -19,7 +19,12 @@ from typing import Final, Literal, NamedTuple
 
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import AGENT_POOL
-from sluicegate.streams.contract.changelog import TIMERS_CHANGELOG, build_changelog_prefix, list_changelogs
+from sluicegate.streams.contract.changelog import (
+    TIMERS_CHANGELOG,
+    build_changelog_prefix,
+    list_changelogs,
+    list_pool_changelogs,
+)
 from sluicegate.streams.contract.topics import (
     APPLICATIONS,
     DERIVED_TOPICS,
@@ -108,18 +113,25 @@ def iter_login_rights(tenant: str, login: str, pools: Iterable[str]) -> Iterator
             yield Right(kafka_login, "TOPIC", "LITERAL", to_kafka_name(tenant, name), "DESCRIBE_CONFIGS")
         for operation in _CHANGELOG_OPERATIONS:  # needed for the recovery of the state
             yield Right(kafka_login, "TOPIC", "PREFIXED", build_changelog_prefix(tenant, role), operation)
-    elif role == "timers":  # notify has no state except its own topic
+    for topic in _list_plain_changelogs(tenant, login):
         for operation in _CHANGELOG_OPERATIONS[:2]:
-            yield Right(kafka_login, "TOPIC", "LITERAL", to_kafka_name(tenant, TIMERS_CHANGELOG), operation)
+            yield Right(kafka_login, "TOPIC", "LITERAL", topic, operation)
     if role == AUDITOR_LOGIN:  # it checks the settings of all topics where Sluicegate has no admin
         names = [*list_topic_names(pools), *(spec.name for spec in DERIVED_TOPICS)]
-        for topic in (*(to_kafka_name(tenant, name) for name in names), *list_changelogs(tenant)):
+        for topic in (*(to_kafka_name(tenant, name) for name in names), *list_changelogs(tenant, pools)):
             yield Right(kafka_login, "TOPIC", "LITERAL", topic, "DESCRIBE_CONFIGS")
-        for topic in list_changelogs(tenant):
+        for topic in list_changelogs(tenant, pools):
             yield Right(kafka_login, "TOPIC", "LITERAL", topic, "DESCRIBE")
     if role in GROUP_OBSERVERS:
         for name in APPLICATIONS:
             yield Right(kafka_login, "GROUP", "LITERAL", to_kafka_name(tenant, name), "DESCRIBE")
+
+
+def _list_plain_changelogs(tenant: str, login: str) -> list[str]:
+    """Return the Kafka names of a login's changelogs that Quix does not manage."""
+    if login.startswith(WORKER):
+        return list_pool_changelogs(tenant, [login.removeprefix(WORKER)])
+    return [to_kafka_name(tenant, TIMERS_CHANGELOG)] if login == "timers" else []
 
 
 def collect_member_rights(tenant: str, login: str, pools: tuple[str, ...]) -> set[Right]:

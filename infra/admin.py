@@ -50,6 +50,7 @@ from sluicegate.infra.quotas import ensure_quotas
 from sluicegate.infra.retention import is_archived
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.streams.contract.changelog import list_pool_changelogs
 from sluicegate.streams.contract.topics import DECISIONS, GRANTS_PREFIX, OUTPUTS, to_kafka_name
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
 from sluicegate.streams.keys.logins import (
@@ -244,7 +245,8 @@ def add_pools(settings: Settings, pools: Sequence[str], members: Sequence[str]) 
     partitions = client.list_topics(journal, timeout=REQUEST_TIMEOUT_SEC).topics[journal].partitions
     shape = {"partitions": len(partitions), "replication": len(partitions[0].replicas)} if partitions else {}
     plan = plan_tenant(settings.model_copy(update={"pools": tuple(pools), **shape}), (), members)
-    topics = [to_kafka_name(settings.tenant, GRANTS_PREFIX + pool) for pool in pools]
+    topics = list_pool_changelogs(settings.tenant, pools)
+    topics += [to_kafka_name(settings.tenant, GRANTS_PREFIX + pool) for pool in pools]
     workers = [acls.WORKER + pool for pool in pools if pool != AGENT_POOL]
     ensure_quotas(settings, workers)
     ensure_users(settings, workers, client)

@@ -83,7 +83,7 @@ def plan_topics(settings: Settings) -> dict[str, Topic]:
             partitions, settings.replication, config | durability_config
         )
     changelog = Topic(settings.partitions, settings.replication, build_changelog_config() | durability_config)
-    return topics | dict.fromkeys(list_changelogs(settings.tenant), changelog)
+    return topics | dict.fromkeys(list_changelogs(settings.tenant, settings.pools), changelog)
 
 
 def plan_quotas(settings: Settings, user: str) -> dict[str, int]:

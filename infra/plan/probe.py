@@ -22,7 +22,7 @@ from confluent_kafka.admin import AdminClient
 from sluicegate.infra.acls import Right
 from sluicegate.schemas.errors import LoginRefused, Unavailable
 from sluicegate.schemas.ids import AGENT_POOL
-from sluicegate.streams.contract.topics import GRANTS_PREFIX
+from sluicegate.streams.contract.topics import GRANTS_PREFIX, TAKEN_PREFIX
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
 from sluicegate.streams.kafka.group import GROUP_REQUEST_TIMEOUT_SEC
 from sluicegate.streams.process.deadline import Deadline
@@ -83,8 +83,8 @@ def find_login_gaps(
 
 
 def is_worker_topic(topic: str) -> bool:
-    """Return whether a topic (Kafka name) has the grants of one worker pool. Without it, only that pool cannot work."""
-    return GRANTS_PREFIX in topic and not topic.endswith(GRANTS_PREFIX + AGENT_POOL)
+    """Return whether a topic (Kafka name) belongs to one worker pool. Without it, only that pool cannot work."""
+    return TAKEN_PREFIX in topic or (GRANTS_PREFIX in topic and not topic.endswith(GRANTS_PREFIX + AGENT_POOL))
 
 
 def _is_for_topic(right: Right, topic: str) -> bool:

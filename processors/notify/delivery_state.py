@@ -28,6 +28,7 @@ BEGIN: Final = "begin"
 """The subject of a notice that marks a channel's position: the event at `cause` and all later events are still due.
 
 Notify writes it for a new channel, at each start and once a day, so that a start only needs to read recent notices.
+It also writes one from time to time when a channel has passed over events that it does not want.
 """
 CHANNEL: Final = "channel"
 """The subject of a notice about a channel itself: it fails (`refused`), or works again (`sent`)."""

@@ -16,9 +16,9 @@ the receiver can recognise a repeat.
 Each channel has an outbox that sends one event at a time. A channel that fails backs off exponentially, and does not
 block the other channels.
 
-An event's offset is acknowledged once all channels have finished the event. After a crash, the event is read again, and
-the notices say what has already been sent (see `delivery_state.py`). When Kafka revokes partitions, the running sends
-finish first, and then the process restarts from the notices.
+The notices say what has already been sent (see `delivery_state.py`), and where reading continues after a restart. The
+consumer offset only shows the lag: an event is acknowledged once all channels have finished it. When Kafka revokes
+partitions, the running sends finish first, and then the process restarts from the notices.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import faust
@@ -68,6 +68,7 @@ from sluicegate.streams.engines.faust_app import (
     FaustConfig,
     build_faust_credentials,
     make_app,
+    start_from,
 )
 from sluicegate.streams.engines.faust_process import STOP_SEC_MAX, ListenForStop, serve
 from sluicegate.streams.kafka.client import Tail, build_event_headers
@@ -97,6 +98,8 @@ A start reads further back only to learn the details and the messages of request
 """
 RENEW_SEC: Final = 24 * 3_600.0
 """How often the position of each channel is written again."""
+ADVANCE_SEC: Final = 300.0
+"""How often a channel's position is moved past the events that it did not want, so that a start need not read them."""
 CATCH_UP_SEC_MAX: Final = 50.0
 _TICK_SEC: Final = 1.0
 
@@ -149,6 +152,8 @@ class ChannelOutbox:
         self.queue: asyncio.Queue[WaitingEvent] = asyncio.Queue(WAITING_MAX)
         self.send_lock = asyncio.Lock()
         """Held from logging the start of a send until its outcome is logged."""
+        self.is_busy = False
+        """Whether an event has left the queue and is not finished yet."""
         self.wants_titles = entry.titles
         self.failures = 0
         self.trouble = ""
@@ -238,6 +243,8 @@ class NotifyService:
         self._assigned, self._revoked = asyncio.Event(), asyncio.Event()
         self._ticked_at = time.monotonic()
         self._end_offsets: Mapping[int, int] = {}
+        self._routed_to: dict[int, int] = {}
+        """For each partition, the offset up to which the channels have been given their events."""
         self._stopping = False
         self._notices = app.topic(to_kafka_name(tenant, NOTICES), key_serializer="raw", value_serializer="raw")
         self._connect()
@@ -269,6 +276,7 @@ class NotifyService:
                 for work in (
                     self._detect_suspension(),
                     self._renew_positions(),
+                    self._keep_advancing(),
                     self._fail_when_revoked(),
                     self._route(),
                 ):
@@ -281,6 +289,8 @@ class NotifyService:
     async def finish(self, task: asyncio.Task[None]) -> None:
         """Cancel ``task``, the task of `run`, between two sends. An interrupted send would have an unknown outcome."""
         await self._stop_sending()
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._advance_idle_channels(), _TICK_SEC)
         task.cancel()
 
     async def _stop_sending(self) -> None:
@@ -343,10 +353,24 @@ class NotifyService:
         for outbox in self._outboxes.values():
             for partition, end in self._end_offsets.items():
                 next_offset = self._deliveries.get_next_offset(outbox.name, partition)
-                cause = Cause(topic=EVENTS, partition=partition, offset=end if next_offset is None else next_offset)
-                await self._write(
-                    self._build_notice(outbox, derive_notice_id(outbox.name, cause, BEGIN), BEGIN, "sent", 0, cause)
-                )
+                await self._write_position(outbox, partition, end if next_offset is None else next_offset)
+
+    async def _write_position(self, outbox: ChannelOutbox, partition: int, offset: int) -> None:
+        cause = Cause(topic=EVENTS, partition=partition, offset=offset)
+        notice_id = derive_notice_id(outbox.name, cause, BEGIN)
+        await self._write(self._build_notice(outbox, notice_id, BEGIN, "sent", 0, cause))
+
+    async def _advance_idle_channels(self) -> None:
+        for outbox in self._outboxes.values():
+            for partition, offset in list(self._routed_to.items()):
+                is_idle = outbox.queue.empty() and not outbox.is_busy
+                if is_idle and offset > (self._deliveries.get_next_offset(outbox.name, partition) or 0):
+                    await self._write_position(outbox, partition, offset)
+
+    async def _keep_advancing(self) -> None:
+        while True:
+            await asyncio.sleep(ADVANCE_SEC)
+            await self._advance_idle_channels()
 
     async def _renew_positions(self) -> None:
         while True:
@@ -366,13 +390,17 @@ class NotifyService:
                 notification = None
             if notification is None:
                 event.ack()
-                continue
-            outboxes = [outbox for outbox in self._outboxes.values() if outbox.must_handle(notification)]
-            pending_ack = PendingAck(event, len(outboxes))
-            for outbox in outboxes:
-                dropped = await outbox.add(WaitingEvent(notification, notification.subject, pending_ack))
-                if dropped is not None:
-                    await self._record_dropped(outbox, dropped)
+            else:
+                await self._add_to_outboxes(event, notification)
+            self._routed_to[message.partition] = message.offset + 1
+
+    async def _add_to_outboxes(self, event: EventT[Any], notification: Notification) -> None:
+        outboxes = [outbox for outbox in self._outboxes.values() if outbox.must_handle(notification)]
+        pending_ack = PendingAck(event, len(outboxes))
+        for outbox in outboxes:
+            dropped = await outbox.add(WaitingEvent(notification, notification.subject, pending_ack))
+            if dropped is not None:
+                await self._record_dropped(outbox, dropped)
 
     async def _record_dropped(self, outbox: ChannelOutbox, event: WaitingEvent) -> None:
         notification = event.notification
@@ -387,8 +415,10 @@ class NotifyService:
         """Send events in order, even if retries delay them: an outcome must not arrive before its request."""
         while True:
             notification, subject, pending_ack = await outbox.queue.get()
+            outbox.is_busy = True
             for notice_id, ref in self._plan_notices(outbox, notification, subject):
                 await self._send_with_retries(outbox, notification, subject, notice_id, ref)
+            outbox.is_busy = False
             if pending_ack is not None:
                 pending_ack.count_down()
 
@@ -547,6 +577,27 @@ def restore_state(
     return _fold_topic(settings, EVENTS, lambda record: _remember_event(codec, builder, record.value), since_ms)
 
 
+def find_start_offsets(settings: Settings, codec: Codec, channels: Collection[str]) -> dict[int, int]:
+    """Return for each partition of events an offset before which no channel has anything to send.
+
+    Another instance may still be sending, so the offsets can be too early, but never too late. Raises Unavailable.
+    """
+    with contextlib.closing(Tail(settings, "notify", (EVENTS,), start="end")) as tail:
+        starts = {partition: end for (_, partition), end in tail.positions().items()}
+    # If all channels count as repeatable, every message that might be tried again counts as unfinished.
+    deliveries = DeliveryState(attempts_max=0, repeatable=frozenset(channels))
+
+    def fold_notice(record: Record) -> None:
+        if isinstance(notice := codec.decode(record.value), Notice):
+            deliveries.fold(notice)
+
+    _fold_topic(settings, NOTICES, fold_notice, wall_clock.now_ms() - LOOK_BACK_DAYS * DAY_MS)
+    for partition, end in starts.items():
+        offsets = [deliveries.get_next_offset(channel, partition) for channel in channels]
+        starts[partition] = min(offset for offset in (end, *offsets) if offset is not None)
+    return starts
+
+
 def _remember_event(codec: Codec, builder: NotificationBuilder, value: bytes) -> None:
     with contextlib.suppress(Undecodable):
         builder.remember(codec.decode(value))
@@ -585,6 +636,7 @@ def main(
         tenant=settings.tenant,
     )
     codec = Codec(get_registry(settings.registry_url))
+    start_offsets = find_start_offsets(settings, codec, channels)
 
     def make() -> NotifyService:
         builder = NotificationBuilder(settings.web_url)
@@ -593,6 +645,8 @@ def main(
         def read(deliveries: DeliveryState, restored_builder: NotificationBuilder) -> dict[int, int]:
             return restore_state(settings, codec, deliveries, restored_builder)
 
-        return NotifyService(make_app(config), codec, settings.tenant, document, channels, builder, read, titles)
+        app = make_app(config)
+        start_from(app, lambda partition: start_offsets.get(partition, 0))
+        return NotifyService(app, codec, settings.tenant, document, channels, builder, read, titles)
 
     asyncio.run(serve(make, listen_for_stop, on_start))

@@ -52,6 +52,7 @@ from sluicegate.streams.engines.faust_app import (
     add_changelog_table,
     build_faust_credentials,
     make_app,
+    start_from,
 )
 from sluicegate.streams.engines.faust_process import STOP_SEC_MAX, ListenForStop, serve
 from sluicegate.streams.kafka.client import build_event_headers
@@ -160,8 +161,14 @@ class TimerService:
             async for event in stream.noack().events():
                 await self._enqueue(event)
 
+        start_from(self.app, self._find_start)
         self.table.on_recover(self._on_recovered)
         self.app.on_partitions_revoked.connect(self._on_revoked, weak=False)
+
+    def _find_start(self, partition: int) -> int:
+        """Return the offset of the last stored request. Reading it again corrects the group's offset, and its lag."""
+        schedule = self._schedules.get(partition)
+        return 0 if schedule is None else schedule.folded_offset
 
     async def _enqueue(self, event: EventT[Any]) -> None:
         while len(self._inbox) >= INBOX_REQUESTS_MAX:

@@ -1,31 +1,34 @@
 """Read a worker's grants from the Kafka topic `job.grants.<pool>`, and keep them until the worker takes them.
 
-The consumer never commits an offset itself. The worker commits the offsets in the same transaction as its `Started`
-events, so that a crash can neither lose a grant nor start it twice. One round of the worker's loop looks like this:
+The consumer never commits anything itself. The worker commits its new positions in the same transaction as its
+`Started` events, so that a crash can neither lose a grant nor start it twice. One round of its loop looks like this:
 
-    grants.poll(timeout_sec)                   # read more grants into `grants.waiting`
-    taken = ...                                # those that start, lapse or are refused now
-    offsets = grants.compute_offsets(taken)    # commit these together with the events
-    grants.mark_taken(taken)                   # only after that commit has succeeded
+    grants.poll(timeout_sec)                         # read more grants into `grants.waiting`
+    taken = ...                                      # those that start, lapse or are refused now
+    records, offsets = grants.build_commit(taken)    # commit these together with the events
+    grants.mark_taken(taken)                         # only after that commit has succeeded
 
-Grants can be taken out of order. `partition_state.py` explains how the committed offset records that, and
-`withdrawals.py` how a worker with a backlog learns of cancellations.
+Grants can be taken out of order. `partition_state.py` explains how a position records that, `positions.py` where it is
+stored, and `withdrawals.py` how a worker with a backlog learns of cancellations.
 """
 
 from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
+from functools import partial
+from itertools import accumulate
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, TopicPartition
 
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import Undecodable
+from sluicegate.schemas.errors import Unavailable, Undecodable
 from sluicegate.schemas.events import Grant, GrantWithdrawn
 from sluicegate.schemas.ids import WITHDRAWAL_LAG_SEC_MAX
-from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, SESSION_TIMEOUT_MS
+from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, SESSION_TIMEOUT_MS, OutputRecord
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import GRANTS_PREFIX, to_kafka_name
 from sluicegate.streams.contract.wall_clock import now_ms
@@ -33,19 +36,25 @@ from sluicegate.streams.kafka.client import (
     BrokerErrors,
     count_partitions,
     create_consumer,
+    fetch_records,
     translate_error,
 )
 from sluicegate.streams.kafka.connection import choose_session_timeout_ms
 from sluicegate.streams.kafka.messages import poll_batch, to_record
 from sluicegate.streams.kafka.transact import ProducerFenced
 from sluicegate.streams.keys.logins import build_kafka_config
+from sluicegate.worker.large_grants import LargeGrants
 from sluicegate.worker.partition_state import WAITING_MAX, PartitionState, WaitingGrant
+from sluicegate.worker.positions import build_position_record, encode_metadata, load_partition_states
 from sluicegate.worker.withdrawals import WithdrawalScanner
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
 
 POLL_INTERVAL_MS_MAX: Final = 60_000
+RECORDS_PER_POLL_MAX: Final = 2_000
+"""How many records one round of the worker's loop reads, so that heartbeats and stop commands need not wait."""
+PREFETCH_KBYTES_MAX: Final = 16_384
 FULL_SEC_MAX: Final = 0.5
 """How long a worker with `WAITING_MAX` waiting grants merely skips polling.
 
@@ -57,8 +66,20 @@ _LOGGER: Final = logging.getLogger("sluicegate.worker")
 _TRANSIENT_CODES: Final = {KafkaError._PARTITION_EOF, KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN}
 
 
+class LeftGroup(Unavailable):
+    """The worker has not polled for `POLL_INTERVAL_MS_MAX`, usually because it was frozen. It needs a new consumer."""
+
+
 def _get_age_sec(waiting: WaitingGrant) -> float:
     return (now_ms() - waiting.record.timestamp_ms) / 1000
+
+
+def _group_offsets(grants: Iterable[WaitingGrant]) -> dict[int, list[int]]:
+    """Return the offsets of these grants by partition."""
+    grouped: dict[int, list[int]] = {}
+    for waiting in grants:
+        grouped.setdefault(waiting.record.partition, []).append(waiting.record.offset)
+    return grouped
 
 
 class GrantConsumer:
@@ -66,7 +87,7 @@ class GrantConsumer:
 
     def __init__(self, settings: Settings, user: str, member: str, pool: str, codec: Codec) -> None:
         self._settings, self._codec, self._user, self._member = settings, codec, user, member
-        self._logical_topic = GRANTS_PREFIX + pool
+        self._pool, self._logical_topic = pool, GRANTS_PREFIX + pool
         self._topic = to_kafka_name(settings.tenant, self._logical_topic)
         self._errors = BrokerErrors(user)
         self._consumer: Consumer = create_consumer(
@@ -78,7 +99,12 @@ class GrantConsumer:
             heartbeat_interval_ms=SESSION_TIMEOUT_MS // 3,
             max_poll_interval_ms=POLL_INTERVAL_MS_MAX,
             partition_assignment_strategy="range",
+            queued_max_messages_kbytes=PREFETCH_KBYTES_MAX,
+            fetch_queue_backoff_ms=10,  # by default it pauses for a second whenever it is ahead of us
         )
+        self._large_grants = LargeGrants(codec, partial(fetch_records, settings, user))
+        self._waiting: list[WaitingGrant] | None = None
+        """The value of `waiting`, or None if it has changed."""
         self._partition_states: dict[int, PartitionState] = {}
         self._partition_count = 0
         self._had_capacity_at = 0.0
@@ -102,12 +128,13 @@ class GrantConsumer:
         for position in committed:
             if position.error is not None:
                 raise KafkaException(position.error)
-            if position.offset < 0:  # nothing committed yet: start at the beginning
-                position.offset = OFFSET_BEGINNING
-                self._partition_states[position.partition] = PartitionState(0)
-            else:
-                self._partition_states[position.partition] = PartitionState(position.offset, position.metadata or "")
-        assignment = [TopicPartition(position.topic, position.partition, position.offset) for position in committed]
+        metadata = {position.partition: position.metadata or "" for position in committed}
+        states = load_partition_states(self._settings, self._user, self._pool, metadata)
+        self._partition_states, self._waiting = states, None
+        assignment = [
+            TopicPartition(self._topic, partition, state.read_to or OFFSET_BEGINNING)
+            for partition, state in states.items()
+        ]
         consumer.assign(assignment)
         consumer.resume(assignment)  # a partition that was paused when it was revoked would stay paused
         self._was_assigned, self._was_reassigned, self._paused = True, True, False
@@ -115,13 +142,25 @@ class GrantConsumer:
     def _on_revoke(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         self._partition_count = 0  # count again later: new partitions may have caused this rebalance
         self._was_reassigned = True
-        for revoked in partitions:
-            self._partition_states.pop(revoked.partition, None)
+        for waiting in self.waiting:  # a rebalance takes all partitions
+            self._large_grants.forget(waiting)
+        self._partition_states, self._waiting = {}, None
 
     @property
     def waiting(self) -> list[WaitingGrant]:
-        """Grants that were read but not taken, in the order of each partition."""
-        return [waiting for state in self._partition_states.values() for waiting in state.waiting.values()]
+        """The grants that were read but not taken, the oldest first. `restore` adds the payloads of large ones."""
+        if self._waiting is None:
+            timed: list[tuple[int, WaitingGrant]] = []
+            for state in self._partition_states.values():
+                # With the running maximum, a partition keeps its order even if the broker's clock was set back.
+                times_ms = accumulate((waiting.record.timestamp_ms for waiting in state.waiting.values()), max)
+                timed += zip(times_ms, state.waiting.values(), strict=True)
+            self._waiting = [waiting for _, waiting in sorted(timed, key=itemgetter(0))]
+        return self._waiting
+
+    def restore(self, waiting: WaitingGrant) -> WaitingGrant:
+        """Return a waiting grant with its payload. Raises Unavailable."""
+        return self._large_grants.restore(waiting, self.waiting)
 
     def list_withdrawn(self) -> set[str]:
         """Return the ids of the grants that were withdrawn and may still be waiting."""
@@ -146,7 +185,7 @@ class GrantConsumer:
         waiting = self.waiting
         # The scanner starts early, so that it is ready when a grant needs it.
         has_backlog = len(waiting) >= WAITING_MAX or any(
-            _get_age_sec(one) > WITHDRAWAL_LAG_SEC_MAX / 2 for one in waiting
+            _get_age_sec(one) > WITHDRAWAL_LAG_SEC_MAX / 2 for one in waiting[:1]
         )
         if has_backlog:
             self._had_backlog_at = now
@@ -174,7 +213,7 @@ class GrantConsumer:
         self._set_paused(capacity <= 0)
         self._count_partitions()  # count before polling, or Kafka's answer would have to wait behind an open fetch
         try:
-            messages = poll_batch(self._consumer, max(capacity, 1), timeout_sec)
+            messages = poll_batch(self._consumer, min(max(capacity, 1), RECORDS_PER_POLL_MAX), timeout_sec)
         except KafkaException as error:
             raise translate_error(error.args[0], self._user, f"read `{self._topic}`") from None
         for message in messages:
@@ -185,6 +224,8 @@ class GrantConsumer:
                 raise ProducerFenced(
                     f"another worker uses the name `{self._member}` now; give each worker a different `instance`"
                 )
+            elif kafka_error.code() == KafkaError._MAX_POLL_EXCEEDED:
+                raise LeftGroup(f"`{self._member}` stood still for so long that it has lost its partitions")
             elif kafka_error.code() not in _TRANSIENT_CODES and not kafka_error.retriable():
                 raise translate_error(kafka_error, self._user, f"read `{self._topic}`")
         self._errors.check()
@@ -214,27 +255,30 @@ class GrantConsumer:
             event = None
         is_misplaced = choose_partition(record.key, self._count_partitions()) != record.partition
         withdraws = event.grant_id if isinstance(event, GrantWithdrawn) else None
-        state.add(WaitingGrant(record, event if isinstance(event, Grant) else None, is_misplaced, withdraws))
+        if state.add(WaitingGrant(record, event if isinstance(event, Grant) else None, is_misplaced, withdraws)):
+            state.waiting[record.offset] = self._large_grants.shrink(state.waiting[record.offset])
+            self._waiting = None
 
-    def compute_offsets(self, taken: Iterable[WaitingGrant]) -> list[TopicPartition]:
-        """Return the offsets to commit if these grants are taken."""
-        grouped: dict[int, list[int]] = {}
-        for waiting in taken:
-            grouped.setdefault(waiting.record.partition, []).append(waiting.record.offset)
-        commits: list[TopicPartition] = []
-        for partition, offsets in grouped.items():
-            position, metadata = self._partition_states[partition].compute_commit(offsets)
-            commits.append(TopicPartition(self._topic, partition, position, metadata))
-        return commits
+    def build_commit(self, taken: Iterable[WaitingGrant]) -> tuple[list[OutputRecord], list[TopicPartition]]:
+        """Return the records and the consumer offsets that store the pool's positions if these grants are taken."""
+        records, offsets = [], []
+        for partition, taken_offsets in _group_offsets(taken).items():
+            position = self._partition_states[partition].compute_position(taken_offsets)
+            records.append(build_position_record(self._pool, partition, position))
+            offsets.append(TopicPartition(self._topic, partition, position.first_offset, encode_metadata(position)))
+        return records, offsets
 
     def get_group_metadata(self) -> Any:
         """Return the consumer group metadata, with which Kafka refuses commits of a replaced member."""
         return self._consumer.consumer_group_metadata()
 
-    def mark_taken(self, taken: Iterable[WaitingGrant]) -> None:
+    def mark_taken(self, taken: Collection[WaitingGrant]) -> None:
         """Remove these grants from `waiting`. Call this after their transaction has committed."""
         for waiting in taken:
-            self._partition_states[waiting.record.partition].mark_taken([waiting.record.offset])
+            self._large_grants.forget(waiting)
+        for partition, offsets in _group_offsets(taken).items():
+            self._partition_states[partition].mark_taken(offsets)
+        self._waiting = None
 
     def close(self) -> None:
         """Close the consumer. A static member keeps its partitions until its session ends."""

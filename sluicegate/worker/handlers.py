@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from sluicegate.grants.decision import Refuse, Start
+from sluicegate.grants.decision import Refuse, Start, WorkerControl
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.events import Grant
 from sluicegate.worker.handler.call import CallMessage, Handler
@@ -33,7 +33,7 @@ from sluicegate.worker.handler.log import HandlerLog
 from sluicegate.worker.handler.process import HandlerProcess
 from sluicegate.worker.handler.sandbox import HiddenPath, Isolation, record_hidden_path
 from sluicegate.worker.handler.zygote_process import Zygote, build_environment, detect_isolation
-from sluicegate.worker.kept_processes import KeptProcesses, ProcessKey, Turn
+from sluicegate.worker.kept_processes import KeptProcesses, ProcessKey, StartedJob, Turn
 
 Credentials = Mapping[str, Mapping[str, str]]
 """Credentials by the constraints that select them, such as `read_only`; the default set has an empty name."""
@@ -161,8 +161,13 @@ class Handlers:
         start: Start,
         on_note: Callable[[str], None],
         conversation_id: str | None = None,
+        tags: Collection[str] = (),
+        control_offset: int = -1,
     ) -> HandlerProcess | Turn:
-        """Create the process for one attempt without starting it, or the attempt's turn in a kept process."""
+        """Create the process for one attempt without starting it, or the attempt's turn in a kept process.
+
+        The job's risk ``tags`` and the ``control_offset`` at its start decide which stop commands end a kept process.
+        """
         if self._zygote is None:
             raise Unavailable("the handlers are not started; call `start` first")
         log = None if self._log is None else self._log.write
@@ -181,7 +186,8 @@ class Handlers:
         # A process may remember credentials, so a job never gets one that has seen other credentials than its own.
         conversation = index, call_message.agent_id, conversation_id
         key = ProcessKey(conversation, (call_message.on_behalf_of, start.limits.credential_set))
-        return Turn(self._kept, key, idle_sec_max, create, (call_message, start.limits, on_note))
+        job = StartedJob(control_offset, call_message.agent_id, call_message.topic, tuple(tags), call_message.job_id)
+        return Turn(self._kept, key, idle_sec_max, create, (call_message, start.limits, on_note), job)
 
     def forget_state(self, grant: Grant) -> None:
         """Note that a grant's conversation has had a job in another worker, or in this one before a restart.
@@ -194,6 +200,10 @@ class Handlers:
     def end_idle_processes(self, now: float) -> None:
         """End the kept processes that have been idle for too long, at this time of `time.monotonic`."""
         self._kept.end_idle(now)
+
+    def end_stopped_processes(self, control: WorkerControl) -> None:
+        """End the kept processes that have run a job in a scope which an operator has stopped since."""
+        self._kept.end_stopped(control)
 
     def get_credentials(self, start: Start) -> dict[str, str]:
         """Return the credentials that this job's constraints select."""

@@ -6,10 +6,11 @@ stopping. It is *live* unless its loop has stalled for `LIVE_STALL_SEC_MAX`.
 
 from __future__ import annotations
 
+import math
 import signal
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Final
 
@@ -22,6 +23,35 @@ READY_STALL_SEC_MAX: Final = 5.0
 """A worker is not ready if its loop stalls for longer than this, or if its control state is older."""
 LIVE_STALL_SEC_MAX: Final = 300.0
 """A worker whose loop stalls for this long is not live. Every wait for Kafka is much shorter."""
+FREEZE_SEC_MIN: Final = 10.0
+"""A loop that stands still for this long has outlasted its transaction, and the timeouts of its connections."""
+THAW_SEC: Final = 60.0
+"""For how long after a freeze Kafka's errors are put down to that freeze."""
+
+
+class FreezeDetector:
+    """Notices that a worker's loop has stood still, as on a suspended laptop or in a paused container.
+
+    It uses the wall clock, because the monotonic clock stops while a machine is suspended.
+    """
+
+    def __init__(self, clock_ms: Callable[[], int]) -> None:
+        self._clock_ms = clock_ms
+        self._ticked_at_ms, self._thawed_at_ms = math.inf, -math.inf
+
+    def record_tick(self) -> None:
+        """Record one iteration of the loop."""
+        self._notice_freeze()
+        self._ticked_at_ms = self._clock_ms()
+
+    def was_just_frozen(self) -> bool:
+        """Return whether a freeze has ended within the last `THAW_SEC`."""
+        self._notice_freeze()
+        return self._clock_ms() - self._thawed_at_ms < THAW_SEC * 1000
+
+    def _notice_freeze(self) -> None:
+        if self._clock_ms() - self._ticked_at_ms > FREEZE_SEC_MIN * 1000:
+            self._ticked_at_ms, self._thawed_at_ms = math.inf, self._clock_ms()
 
 
 class WorkerHealth:

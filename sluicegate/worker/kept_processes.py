@@ -7,8 +7,9 @@
 The worker starts a conversation's next job only after the one before it has ended. Until then, the job is a grant that
 waits, so it can still be withdrawn.
 
-A process ends when it has been idle for too long, when one of its jobs is stopped or overruns, and when the worker
-needs room. The conversation's next job then gets a new process, and `Call.has_lost_state` tells its handler so. For
+A process ends when it has been idle for too long, when one of its jobs overruns, and when the worker needs room. It
+also ends when an operator stops a scope that covers one of its jobs, even a finished one, because a process can act
+between jobs. The conversation's next job then gets a new process, and `Call.has_lost_state` tells its handler so. For
 the tools of an MCP server, the grant also reveals a state that was in another worker, or in this one before a restart.
 """
 
@@ -22,7 +23,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from sluicegate.grants.decision import EnforcedLimits
+from sluicegate.grants.decision import EnforcedLimits, WorkerControl
 from sluicegate.grants.outcomes import Breach
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.streams.process.threads import start_thread
@@ -33,6 +34,8 @@ PROCESSES_MAX: Final = 32
 """How many idle processes a worker keeps. The one that has been idle for longest is ended first."""
 CONVERSATIONS_MAX: Final = 10_000
 """For how many conversations a worker remembers that they have had a process."""
+JOBS_MAX: Final = 1_000
+"""How many of its jobs are remembered for a process. Beyond that, one job of each topic and set of tags is kept."""
 
 CreateProcess = Callable[[CallMessage], HandlerProcess]
 
@@ -44,11 +47,24 @@ class ProcessKey(NamedTuple):
     access: Hashable
 
 
+class StartedJob(NamedTuple):
+    """What a stop command is compared with: the control offset at a job's start, and the job's scope."""
+
+    control_offset: int
+    agent_id: str
+    topic: str
+    tags: tuple[str, ...]
+    job_id: str
+
+
 class _IdleProcess(NamedTuple):
-    """``ends_at`` is a time of `time.monotonic`."""
+    """``ends_at`` is a time of `time.monotonic`, and ``jobs`` are those that have run in the process."""
 
     process: HandlerProcess
     ends_at: float
+    jobs: list[StartedJob]
+    checked_offset: int | None = None
+    """The control offset up to which no command has stopped any of the jobs."""
 
 
 def _end_in_background(process: HandlerProcess) -> None:
@@ -65,12 +81,12 @@ class KeptProcesses:
         self._known: dict[Hashable, None] = {}
         """The keys that have had a process here, and the conversations that have had one elsewhere, the latest last."""
 
-    def take(self, key: ProcessKey) -> tuple[HandlerProcess | None, bool]:
+    def take(self, key: ProcessKey) -> tuple[_IdleProcess | None, bool]:
         """Return a conversation's idle process, if it has one, and whether the conversation has had a job before."""
         with self._lock:
             idle, is_known = self._idle.pop(key, None), key in self._known or key.conversation in self._known
             self._remember(key)
-        return None if idle is None else idle.process, is_known
+        return idle, is_known
 
     def forget(self, conversation: Hashable) -> None:
         """End a conversation's idle processes, and count it as one that has had a job before."""
@@ -85,12 +101,26 @@ class KeptProcesses:
         if len(self._known) > CONVERSATIONS_MAX:
             del self._known[next(iter(self._known))]
 
-    def keep(self, key: ProcessKey, process: HandlerProcess, idle_sec_max: float) -> None:
-        """Keep a process for its conversation's next job."""
+    def keep(self, key: ProcessKey, process: HandlerProcess, idle_sec_max: float, jobs: list[StartedJob]) -> None:
+        """Keep a process, which has run ``jobs``, for its conversation's next job."""
+        if len(jobs) > JOBS_MAX:
+            older, newer = jobs[: JOBS_MAX // 2], jobs[JOBS_MAX // 2 :]
+            jobs = [*{(job.topic, job.tags): job for job in older}.values(), *newer][-JOBS_MAX:]
         with self._lock:
             if (other := self._idle.pop(key, None)) is not None:
                 _end_in_background(other.process)
-            self._idle[key] = _IdleProcess(process, time.monotonic() + idle_sec_max)
+            self._idle[key] = _IdleProcess(process, time.monotonic() + idle_sec_max, jobs)
+
+    def end_stopped(self, control: WorkerControl) -> None:
+        """End the idle processes that have run a job in a scope which an operator has stopped since."""
+        with self._lock:
+            for key, idle in list(self._idle.items()):
+                if idle.checked_offset == control.offset:
+                    continue
+                if any(control.find_stops_after(*job) for job in idle.jobs):
+                    _end_in_background(self._idle.pop(key).process)
+                else:
+                    self._idle[key] = idle._replace(checked_offset=control.offset)
 
     def end_idle(self, now: float) -> None:
         """End the processes that have been idle for too long at this time of `time.monotonic`, or are too many."""
@@ -111,7 +141,9 @@ class Turn:
         idle_sec_max: float,
         create: CreateProcess,
         call: tuple[CallMessage, EnforcedLimits, Callable[[str], None]],
+        job: StartedJob,
     ) -> None:
+        self._jobs = [job]
         self._kept, self._key, self._idle_sec_max, self._create = kept, key, idle_sec_max, create
         self._message, self._limits, self._on_note = call
         self.breaches: queue.SimpleQueue[Breach] = queue.SimpleQueue()
@@ -121,17 +153,19 @@ class Turn:
 
     def start(self) -> None:
         """Pass the job to its conversation's process, or to a new one. Raises as `HandlerProcess.start`."""
-        process, is_known = self._kept.take(self._key)
+        idle, is_known = self._kept.take(self._key)
+        process = None if idle is None else idle.process
         if process is not None and not process.is_resting:
             process.end()
             process = None
         has_lost_state = process is None and is_known
         message = msgspec.structs.replace(self._message, keeps_process=True, has_lost_state=has_lost_state)
-        if process is None:
+        if idle is None or process is None:
             process = self._create(message)
             process.breaches = self.breaches
             process.start()
         else:
+            self._jobs = [*idle.jobs, *self._jobs]
             process.breaches = self.breaches
             process.continue_with(message, self._limits, self._on_note)
         with self._lock:
@@ -149,7 +183,7 @@ class Turn:
             with self._lock:
                 self._process = None  # a late stop for this job must not reach the next one
             if not process.is_closed:
-                self._kept.keep(self._key, process, self._idle_sec_max)
+                self._kept.keep(self._key, process, self._idle_sec_max, self._jobs)
 
     def request_stop(self, reason: str) -> None:
         """Ask the handler to stop. Its process then ends."""

@@ -10,9 +10,9 @@
 
 One thread (`run`) owns the Kafka consumer and the transactions. Each round of its loop (`_tick`) reads grants, collects
 results, starts jobs, passes on stop commands, and writes reports. The worker takes a grant by committing `Started` and
-the grant's offset in one transaction. Only then does the handler run, so an attempt starts at most once despite crashes
-or rebalances. The `Output` needs no transaction, because only the first one counts. If a worker disappears during a
-job, the outputs processor decides what happens next.
+the pool's new position in one transaction. Only then does the handler run, so an attempt starts at most once despite
+crashes, rebalances or lost consumer offsets. The `Output` needs no transaction, because only the first one counts. If a
+worker disappears during a job, the outputs processor decides what happens next.
 
 Each handler call runs in its own process, under the constraints of the grant. The process shares no memory with your
 program or with other calls, so open connections inside the handler, and return the result. A handler does not inherit
@@ -26,15 +26,17 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections import ChainMap, OrderedDict
-from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
+from collections import ChainMap, OrderedDict, defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import ExitStack, suppress
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from sluicegate.grants.authority import get_grant_scope
+from confluent_kafka import KafkaException
+
+from sluicegate.grants.authority import describe_revocation, get_grant_scope
 from sluicegate.grants.control import get_latest_control, require_trusted_gates, start_control_reader
 from sluicegate.grants.decision import REVOKED, Judgement, Lapse, Refuse, Start, Wait, WorkerControl
 from sluicegate.grants.outcomes import LARGE_OUTPUT_BYTES_MAX, OUTPUT_BYTES_MAX, StopResponse
@@ -47,7 +49,6 @@ from sluicegate.streams.contract.engine import ABORTING_SEC_MAX, ControlSource, 
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.contract.wall_clock import now_ms
-from sluicegate.streams.control.reader import ControlReader
 from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.kafka.transact import NothingWritten, ProducerFenced, Transactor
 from sluicegate.streams.keys.folder import load_pool_signer
@@ -56,15 +57,16 @@ from sluicegate.streams.keys.keyrings import WORKER_KEY_TIMEOUT_SEC, create_keyr
 from sluicegate.streams.keys.logins import build_kafka_config
 from sluicegate.streams.process.deadline import Deadline
 from sluicegate.worker.attempts import Attempt, build_heartbeats
-from sluicegate.worker.consumer import GrantConsumer
+from sluicegate.worker.consumer import GrantConsumer, LeftGroup
 from sluicegate.worker.handler.call import CallMessage, Handler
 from sluicegate.worker.handler.capabilities import build_manifest
 from sluicegate.worker.handler.sandbox import Isolation
 from sluicegate.worker.handlers import Credentials, Handlers
-from sluicegate.worker.health import WorkerHealth
+from sluicegate.worker.health import FreezeDetector, WorkerHealth
 from sluicegate.worker.outbox import Outbox, ResultQueue
 from sluicegate.worker.part_writer import PartWriter
 from sluicegate.worker.partition_state import WaitingGrant
+from sluicegate.worker.turns import AgentTurns
 from sluicegate.worker.waiting_grants import judge_waiting_grant
 
 if TYPE_CHECKING:
@@ -72,12 +74,16 @@ if TYPE_CHECKING:
 
 SEEN_GRANTS_MAX: Final = 100_000
 """How many grant ids a worker remembers."""
+CHECKS_PER_ROUND_MAX: Final = 64
+"""How many grants one round of the loop ends, and how many it tries in vain to start. Each needs a key."""
+REVOCATION_CHECK_SEC: Final = 0.5
+"""How often the whole backlog is searched for revoked grants. A grant is always checked before it starts."""
 POLL_SEC: Final = 0.05
 IDLE_POLL_SEC: Final = 0.25  # a grant ends the wait at once
 BUSY_POLL_SEC: Final = 0.005  # the poll interval while handlers run; short, because it delays new grants
 RECONNECT_DELAY_SEC: Final = 1.0
 """How long a worker waits before it connects again. Connecting itself waits up to 30 s for Kafka."""
-TRANSIENT_ERRORS: Final = (NothingWritten, StaleControl, Unavailable)
+TRANSIENT_ERRORS: Final = (NothingWritten, StaleControl, Unavailable, KafkaException)
 """Errors that go away once Kafka is available again. `_run_once` handles IndeterminateCommit separately."""
 PUBLISH_SEC_MAX: Final = 2.0
 """How long a worker waits for Kafka to confirm an output, before it writes it again in a transaction."""
@@ -162,12 +168,15 @@ class Worker:
         self._events = WorkerEvents(self._codec, self.worker_id, self._keys, settings.tenant)
         self._parts = PartWriter(settings, self._user, self._keys, self._codec)
         self._running: dict[str, Attempt] = {}
+        self._turns = AgentTurns()
+        self._revocations_due_at = 0.0
         self._finished = ResultQueue()
         self._outbox = Outbox()
         self._seen_grant_ids: OrderedDict[str, None] = OrderedDict()
         self._lease_sec = settings.attempt_lease_sec  # until the control state sets another
         self._stopping, self._ready = threading.Event(), threading.Event()
         self._health = WorkerHealth(settings, self.worker_id, self.jobs_max, self._stopping)
+        self._freezes = FreezeDetector(clock_ms)
         self._thread: threading.Thread | None = None
         self._aborted_since: float | None = None
         self.failure: BaseException | None = None
@@ -232,7 +241,8 @@ class Worker:
     def run(self) -> None:
         """Run jobs until `stop`. In the main thread SIGTERM means `stop`, and it serves health on `metrics_port`.
 
-        Once it has been ready, it reconnects and continues if Kafka is unreachable or does not confirm a commit.
+        Once it has been ready, it reconnects and continues if Kafka is unreachable or does not confirm a commit, and
+        after its process was frozen.
 
         Raises:
             BadInput: There is no handler, or one cannot be pickled.
@@ -251,7 +261,7 @@ class Worker:
                 try:
                     self._run_once()
                     return
-                except TRANSIENT_ERRORS as error:
+                except (SluicegateError, KafkaException) as error:
                     if not self._can_reconnect(error):
                         raise
                     _LOGGER.warning("worker %s connects again: %s", self.worker_id, error)
@@ -261,8 +271,8 @@ class Worker:
     def _run_once(self) -> None:
         """Run until stopped, or until Kafka is unreachable for too long. Jobs that still run then count as lost.
 
-        After an unconfirmed commit a new producer takes over, and running jobs continue. Their results may be written
-        twice; the duplicate is ignored.
+        After an unconfirmed commit or a freeze, new clients take over, and running jobs continue. Their results may be
+        written twice; the duplicate is ignored.
         """
         self._handlers.start()
         try:
@@ -270,7 +280,7 @@ class Worker:
                 try:
                     self._connect_and_run()
                     return
-                except IndeterminateCommit as error:
+                except (IndeterminateCommit, LeftGroup) as error:
                     if not self._can_reconnect(error):
                         raise
                     _LOGGER.warning("worker %s reconnects: %s", self.worker_id, error)
@@ -280,19 +290,36 @@ class Worker:
             self._outbox.clear()
             self._finished, self._aborted_since = ResultQueue(), None
 
-    def _can_reconnect(self, error: SluicegateError) -> bool:
-        return self._ready.is_set() and not self._stopping.is_set() and not isinstance(error, ProducerFenced)
+    def _can_reconnect(self, error: Exception) -> bool:
+        if not self._ready.is_set() or self._stopping.is_set():
+            return False
+        # After a freeze, a timeout can look like a refused login, or like another worker with this one's name.
+        # If the error is real, it comes again.
+        if self._freezes.was_just_frozen():
+            return True
+        return isinstance(error, (*TRANSIENT_ERRORS, IndeterminateCommit)) and not isinstance(error, ProducerFenced)
 
     def _connect_and_run(self) -> None:
         settings = self._settings
         self._health.record_tick()
         self._gates = require_trusted_gates(settings)
-        control = self._injected_control or start_control_reader(settings, self._user, self._instance, self._codec)
-        self._events.set_signer(load_pool_signer(settings, self.pool), self._clock_ms)
-        # Create the producer before the consumer. It ends open transactions of a previous run before offsets are read.
-        transactor = Transactor(build_kafka_config(settings, self._user), self._group_member_id, tenant=settings.tenant)
-        self._outbox.publisher = Publisher(settings, self._user, PUBLISH_SEC_MAX)
-        grants = GrantConsumer(self._settings, self._user, self._group_member_id, self.pool, self._codec)
+        with ExitStack() as clients:  # a client that was left over from a failed attempt could fence its successor
+            control = self._injected_control
+            if control is None:
+                control = reader = start_control_reader(settings, self._user, self._instance, self._codec)
+                clients.callback(reader.stop)
+            self._events.set_signer(load_pool_signer(settings, self.pool), self._clock_ms)
+            # The producer comes first. It ends open transactions of a previous run before the positions are read.
+            transactor = Transactor(
+                build_kafka_config(settings, self._user), self._group_member_id, tenant=settings.tenant
+            )
+            clients.callback(transactor.close)
+            self._outbox.publisher = Publisher(settings, self._user, PUBLISH_SEC_MAX)
+            grants = GrantConsumer(settings, self._user, self._group_member_id, self.pool, self._codec)
+            clients.callback(grants.close)
+            self._run_loop(transactor, grants, control)
+
+    def _run_loop(self, transactor: Transactor, grants: GrantConsumer, control: ControlSource[WorkerControl]) -> None:
         try:
             isolation = self._handlers.wait_until_ready()
             if isolation.namespaces:
@@ -303,17 +330,13 @@ class Worker:
                 transactor.poll()
                 self._tick(transactor, grants, control)
             self._drain(transactor, control)
-        except IndeterminateCommit:
+        except (IndeterminateCommit, LeftGroup):
             raise
-        except SluicegateError:
+        except (SluicegateError, KafkaException):
             self._try_drain(transactor, control)
             raise
         finally:
-            grants.close()
-            transactor.close()
             self._outbox.publisher = None
-            if isinstance(control, ControlReader) and control is not self._injected_control:
-                control.stop()
 
     @property
     def _group_member_id(self) -> str:
@@ -373,6 +396,7 @@ class Worker:
         else:
             poll_sec = IDLE_POLL_SEC
         grants.poll(poll_sec)
+        self._freezes.record_tick()
         self._health.record_tick(source, len(self._running), assigned=grants.assigned)
         if grants.assigned:
             self._ready.set()
@@ -406,42 +430,22 @@ class Worker:
             raise error
 
     def _take_grants(self, transactor: Transactor, grants: GrantConsumer, source: ControlSource[WorkerControl]) -> None:
-        """Judge the waiting grants, commit the resulting events with their offsets, and only then start handlers."""
+        """Judge the waiting grants, commit the resulting events with the positions, and only then start handlers."""
         if not grants.waiting:
             return
-        free_slots = self.jobs_max - len(self._running)
-        # Only the keys of jobs that can start now: with a key fetched earlier, an erased job could still start.
-        next_grants = [waiting.grant for waiting in islice(grants.waiting, max(free_slots, 0)) if waiting.grant]
-        prefetch_keys(self._keys, [key_id for grant in next_grants for key_id in self._events.list_key_ids(grant)])
-        # Only a worker that may start a job needs a fresh control state.
-        control = source.current() if free_slots > 0 else get_latest_control(source)
-        now_ms = self._clock_ms()
         taken: list[WaitingGrant] = []
         starts: list[tuple[int, WaitingGrant, Start]] = []  # each with the index of its `Started` record in `outputs`
         outputs: list[OutputRecord] = []
-        # New ids go into the first map, so they are forgotten if the commit fails and the grants are judged again.
-        seen = ChainMap[str, None]({}, self._seen_grant_ids)
-        withdrawn = grants.list_withdrawn()
-        busy = {self._handlers.get_conversation(attempt.grant) for attempt in self._running.values()}
-        for waiting in grants.waiting:
-            if waiting.withdraws is not None:  # its grant is refused in this transaction, or was taken earlier
-                taken.append(waiting)
-                continue
-            conversation = self._handlers.get_conversation(waiting.grant)
-            has_turn = (conversation is None or conversation not in busy) and not grants.may_be_withdrawn(waiting)
-            has_slot = has_turn and len(starts) < free_slots
-            judgement: Judgement | None = Refuse(REVOKED, AGENT_WITHDREW)
-            if waiting.grant is None or waiting.grant.grant_id not in withdrawn:
-                judgement = self._judge(waiting, now_ms, seen, control, has_slot=has_slot)
+        for waiting, judgement in self._judge_backlog(grants, source):
             if isinstance(judgement, Wait):
                 continue
             taken.append(waiting)
+            if waiting.withdraws is not None:  # its grant is refused in this transaction, or was taken earlier
+                continue
             if waiting.grant is None or judgement is None:
                 outputs.append(self._events.build_unreadable(waiting.record))
                 continue
             if isinstance(judgement, Start):
-                seen[waiting.grant.grant_id] = None
-                busy.add(conversation)
                 starts.append((len(outputs), waiting, judgement))
                 outputs.append(self._events.build_started(waiting.grant, waiting.record.headers))
             elif isinstance(judgement, Lapse):
@@ -454,14 +458,79 @@ class Worker:
         if not taken:
             return
         started_at = time.monotonic()
-        published = self._outbox.commit(transactor, outputs, grants.compute_offsets(taken), grants.get_group_metadata())
+        positions, offsets = grants.build_commit(taken)
+        published = self._outbox.commit(transactor, [*outputs, *positions], offsets, grants.get_group_metadata())
         grants.mark_taken(taken)
-        if starts:
-            control = source.current()  # again, because the commit may have waited through a Kafka outage
+        if not starts:
+            return
+        control = source.current()  # again, because the commit may have waited through a Kafka outage
+        self._handlers.end_stopped_processes(control)  # before a new job can continue in one of them
         for index, waiting, start in starts:
             # The start time is the timestamp of the `Started` record, plus the time since the commit began.
             waited_ms = round((time.monotonic() - started_at) * 1000)
             self._launch(waiting, start, published[index].timestamp_ms + waited_ms, control)
+
+    def _judge_backlog(
+        self, grants: GrantConsumer, source: ControlSource[WorkerControl]
+    ) -> Iterator[tuple[WaitingGrant, Judgement | None]]:
+        """Yield the records that need no slot, and then the grants whose turn it is, each with its judgement."""
+        control, now_ms, withdrawn = get_latest_control(source), self._clock_ms(), grants.list_withdrawn()
+        checks_revocations = time.monotonic() >= self._revocations_due_at
+        queues: dict[str, list[WaitingGrant]] = defaultdict(list)
+        ended: list[WaitingGrant] = []
+        for waiting in grants.waiting:
+            grant = waiting.grant
+            if grant is None:
+                yield waiting, None
+            elif grant.grant_id in withdrawn and not waiting.may_be_repeated:
+                yield waiting, Refuse(REVOKED, AGENT_WITHDREW)
+            elif now_ms > grant.start_by_ms or (checks_revocations and describe_revocation(grant, control)):
+                ended.append(waiting)
+            else:
+                queues[grant.agent_id].append(waiting)
+        if checks_revocations and len(ended) <= CHECKS_PER_ROUND_MAX:
+            self._revocations_due_at = time.monotonic() + REVOCATION_CHECK_SEC
+        for waiting in ended[:CHECKS_PER_ROUND_MAX]:
+            yield waiting, self._judge(grants.restore(waiting), now_ms, self._seen_grant_ids, control, has_slot=False)
+        if len(self._running) < self.jobs_max:
+            startable = {agent_id: self._filter_startable(queue, grants, control) for agent_id, queue in queues.items()}
+            running = [attempt.grant.agent_id for attempt in self._running.values()]
+            yield from self._fill_slots(map(grants.restore, self._turns.order(startable, running)), source)
+
+    def _filter_startable(
+        self, queue: list[WaitingGrant], grants: GrantConsumer, control: WorkerControl
+    ) -> Iterator[WaitingGrant]:
+        """Yield those of an agent's waiting grants that wait for nothing but a slot."""
+        busy = {self._handlers.get_conversation(attempt.grant) for attempt in self._running.values()}
+        for waiting in queue:
+            if waiting.grant is None or control.find_pause(*get_grant_scope(waiting.grant)):
+                continue
+            conversation = self._handlers.get_conversation(waiting.grant)
+            if (conversation is None or conversation not in busy) and not grants.may_be_withdrawn(waiting):
+                yield waiting
+            busy.add(conversation)
+
+    def _fill_slots(
+        self, candidates: Iterator[WaitingGrant], source: ControlSource[WorkerControl]
+    ) -> Iterator[tuple[WaitingGrant, Judgement | None]]:
+        """Judge grants in the given order, until there is one for each free slot."""
+        free_slots = self.jobs_max - len(self._running)
+        first = list(islice(candidates, free_slots))
+        # Only the keys of jobs that can start now: with a key fetched earlier, an erased job could still start.
+        next_grants = [waiting.grant for waiting in first if waiting.grant]
+        prefetch_keys(self._keys, [key_id for grant in next_grants for key_id in self._events.list_key_ids(grant)])
+        # Only a worker that may start a job needs a fresh control state.
+        control, now_ms = source.current(), self._clock_ms()
+        # New ids go into their own map, so they are forgotten if the commit fails and the grants are judged again.
+        starting: dict[str, None] = {}
+        for waiting in chain(first, islice(candidates, CHECKS_PER_ROUND_MAX)):
+            judgement = self._judge(waiting, now_ms, ChainMap(starting, self._seen_grant_ids), control)
+            yield waiting, judgement
+            if isinstance(judgement, Start) and waiting.grant is not None:
+                starting[waiting.grant.grant_id] = None
+                self._turns.record_start(waiting.grant.agent_id)
+            if len(starting) == free_slots:
+                return
 
     def _judge(
         self,
@@ -515,7 +584,15 @@ class Worker:
             _LOGGER.info("job %s: constraint `%s` is enforced only by the handler itself", grant.job_id, name)
         self._running[grant.grant_id] = attempt
         attempt.run(
-            self._handlers.create_process(handler_index, call_message, start, attempt.progress, grant.correlation_id),
+            self._handlers.create_process(
+                handler_index,
+                call_message,
+                start,
+                attempt.progress,
+                grant.correlation_id,
+                grant.judged_tags,
+                control.offset,
+            ),
             start.limits,
             self._finished.put,
             partial(self._parts.store, control) if call_message.output_bytes_max > OUTPUT_BYTES_MAX else None,
@@ -531,7 +608,8 @@ class Worker:
         )
 
     def _ask_to_stop(self, control: WorkerControl) -> None:
-        """Ask running jobs in a stopped scope to stop, even while all slots are full or Kafka is down."""
+        """Stop the jobs and kept processes of stopped scopes, even while all slots are full or Kafka is down."""
+        self._handlers.end_stopped_processes(control)
         now = time.monotonic()
         for attempt in self._running.values():
             for stop in control.find_stops_after(attempt.control_offset, *get_grant_scope(attempt.grant)):

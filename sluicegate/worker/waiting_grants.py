@@ -41,6 +41,8 @@ def judge_waiting_grant(
     grant = waiting.grant
     if grant is None:
         return None
+    if waiting.may_be_repeated:  # first, because most other answers would say that the job has not run
+        return Refuse("grant_repeated", "Kafka has lost or renumbered the pool's grants, so this one may have run")
     revoked = describe_revocation(grant, control)
     if not has_slot and revoked is None and now_ms <= grant.start_by_ms:
         return Wait("no room")

@@ -1,7 +1,7 @@
 """Find the cancellations that are in a worker's backlog, behind the grants that it has read.
 
-A `GrantWithdrawn` follows its grant in the same partition. A worker reads only a few grants ahead, so with a backlog it
-would start a job before it has read that job's cancellation:
+A `GrantWithdrawn` follows its grant in the same partition. A worker reads only a limited number of grants ahead, and
+not all at once. With a backlog, it would start a job before it has read that job's cancellation:
 
     offset     10         11 ... 500       501
     record     grant A    other grants     A is withdrawn

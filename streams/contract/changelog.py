@@ -1,4 +1,4 @@
-"""Compute the names of the changelog topics, in which the engines keep their state.
+"""Compute the names of the changelog topics, in which the engines and the worker pools keep their state.
 
 `sluicegate up` needs the names to create and protect these topics before an engine starts. Quix Streams builds a name
 from the consumer group, the sorted inputs and the store:
@@ -12,9 +12,11 @@ names that Quix builds.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
-from sluicegate.streams.contract.topics import APPLICATIONS, MESSAGE_BYTES_MAX, Application, to_kafka_name
+from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.streams.contract.topics import APPLICATIONS, MESSAGE_BYTES_MAX, TAKEN_PREFIX, Application, to_kafka_name
 
 STORE: Final = "default"
 """Quix's name for the store of a frame."""
@@ -42,7 +44,12 @@ def build_changelog_config() -> dict[str, str]:
     }
 
 
-def list_changelogs(tenant: str) -> tuple[str, ...]:
-    """The Kafka names of every changelog of a tenant."""
+def list_pool_changelogs(tenant: str, pools: Iterable[str]) -> list[str]:
+    """The Kafka names of the topics in which these pools keep their positions. The agents' own pool has no workers."""
+    return [to_kafka_name(tenant, TAKEN_PREFIX + pool) for pool in pools if pool != AGENT_POOL]
+
+
+def list_changelogs(tenant: str, pools: Iterable[str]) -> tuple[str, ...]:
+    """The Kafka names of every changelog of a tenant with these pools."""
     quix = tuple(build_changelog_name(tenant, app) for app in APPLICATIONS.values() if app.exactly_once)
-    return (*quix, to_kafka_name(tenant, TIMERS_CHANGELOG))
+    return (*quix, to_kafka_name(tenant, TIMERS_CHANGELOG), *list_pool_changelogs(tenant, pools))

@@ -89,6 +89,8 @@ class OutputRecord(msgspec.Struct, frozen=True):
     headers: Headers = ()
     can_defer: bool = False
     """True if nobody waits for the record. It may then join the next transaction, at most `DEFER_SEC_MAX` later."""
+    partition: int = -1
+    """The partition to which `Transactor.commit` writes the record. With -1, the key decides. Steps never set it."""
 
 
 class Store(Protocol):

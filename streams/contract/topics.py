@@ -77,6 +77,8 @@ JOB_INDEX: Final = "job.index"
 PARTS: Final = "job.parts"
 GRANTS_PREFIX: Final = "job.grants."
 """This prefix plus a pool's name is the topic of that pool's grants. The gate signs grants, and workers check that."""
+TAKEN_PREFIX: Final = "job.taken."
+"""This prefix plus a pool's name is the changelog in which the pool's workers record which grants they have taken."""
 
 DEFAULT_TENANT: Final = "default"
 DEFAULT_POOL: Final = "default"

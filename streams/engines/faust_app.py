@@ -3,6 +3,7 @@
 Faust's ``exactly_once`` loses and duplicates records on current brokers, so it is never set. Instead an application
 stores its state together with the source offset, skips records at or below that offset, and waits for each send before
 it relies on it. `ChangelogTable` helps with that: its writes name their partition and return when the broker has them.
+The application's own state also decides where it starts to read (`start_from`), because consumer offsets can be reset.
 
 This is the only module that uses private parts of Faust and aiokafka. These parts may change with any release, so both
 versions are pinned exactly, and `tests/streams/test_engine_private.py` fails with the text below when one is missing:
@@ -26,9 +27,9 @@ versions are pinned exactly, and `tests/streams/test_engine_private.py` fails wi
 from __future__ import annotations
 
 import ssl
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import faust
 import msgspec
@@ -118,13 +119,15 @@ class _Consumer(FaustConsumer):
         return _ConsumerThread(self, loop=self.loop, beacon=self.beacon)
 
     async def perform_seek(self) -> None:
-        """Go back to the committed offsets, or to the beginning of partitions without one."""
+        """Go to the offsets that the application names, whatever offsets its group has."""
         await super().perform_seek()
-        uncommitted = [
-            tp for tp in self.assignment() if self._committed_offset[tp] is None and not self._is_changelog_tp(tp)
-        ]
-        if uncommitted:
-            await self.seek_wait(await self.earliest_offsets(*uncommitted))
+        inputs = [tp for tp in self.assignment() if not self._is_changelog_tp(tp)]
+        if not inputs:
+            return
+        find_start, first_offsets = cast("_App", self.app).find_start, await self.earliest_offsets(*inputs)
+        offsets = {tp: max(first_offsets[tp], find_start(tp.partition)) for tp in inputs}
+        self._committed_offset.update({tp: offset or None for tp, offset in offsets.items()})
+        await self.seek_wait(offsets)
 
     async def _add_gap(self, tp: TP, offset_from: int, offset_to: int) -> None:
         await super()._add_gap(tp, offset_from, offset_to - 1)
@@ -148,6 +151,8 @@ class _Transport(FaustTransport):
 
 
 class _App(faust.App):
+    find_start: Callable[[int], int] = staticmethod(lambda _partition: 0)
+
     def _new_transport(self) -> FaustTransport:
         return _Transport(self.conf.broker_consumer, self)
 
@@ -191,6 +196,11 @@ def make_app(config: FaustConfig) -> faust.App:
     )
     app.in_worker = True  # otherwise Faust does not start the consumer outside its own worker
     return app
+
+
+def start_from(app: faust.App, find_start: Callable[[int], int]) -> None:
+    """Let ``find_start`` name the first offset to read in each partition. It is called after tables have recovered."""
+    cast("_App", app).find_start = find_start
 
 
 class ChangelogTable(faust.Table):  # type: ignore[type-arg]  # bytes to bytes; Faust's class is not generic at run time

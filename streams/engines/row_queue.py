@@ -82,7 +82,7 @@ class RowQueue:
     def pop(self) -> Any:
         """Remove and return the next row of the partition whose turn it is. The queue must not be empty."""
         if self._turn is None or self.is_turn_over:
-            if self._turn in self._rows:
+            if self._turn is not None and self._turn in self._rows:
                 self._rows.move_to_end(self._turn)
             self._turn, self._turn_ends_at = next(iter(self._rows)), time.monotonic() + TURN_SEC
         rows = self._rows[self._turn]

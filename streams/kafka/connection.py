@@ -35,8 +35,11 @@ _accepted_at: Final[dict[tuple[str, ...], float]] = {}
 _clusters: Final[set[str]] = set()
 """The addresses at which several brokers were seen."""
 _LOGIN_ERRORS: Final = frozenset((KafkaError._AUTHENTICATION, KafkaError.SASL_AUTHENTICATION_FAILED))
-_CONNECTION_LOST: Final = re.compile(r"failed: Local: (?!Authentication)")
-"""How librdkafka reports a connection that was lost, or timed out, during the login."""
+_CONNECTION_LOST: Final = re.compile(r"failed: Local: (?!Authentication)|SASL Handshake not supported by broker")
+"""How librdkafka reports a connection that was lost, or timed out, during the login.
+
+If the first request of a connection times out, librdkafka may take the broker for one that is too old for SASL.
+"""
 _NEVER_CONNECTED: Final = re.compile(r"ms in state (INIT|DOWN|TRY_CONNECT|CONNECT|SSL_HANDSHAKE|APIVERSION_QUERY)\b")
 """Matches librdkafka's report of a connection that failed before it could carry any of our requests."""
 

@@ -206,7 +206,9 @@ class Transactor:
         name = to_kafka_name(self._tenant, output.topic)
         while True:
             try:
-                self._producer.produce(name, output.value, output.key, headers=list(output.headers), on_delivery=report)
+                self._producer.produce(
+                    name, output.value, output.key, output.partition, headers=list(output.headers), on_delivery=report
+                )
                 return
             except BufferError:
                 self._producer.poll(0.1)

@@ -54,6 +54,8 @@ def test_each_login_has_exactly_the_rights_of_the_topic_table(login: str) -> Non
             read.add(name)
     own = {"gate", "outputs", "desk", "workflows"} & {login}
     changelog = {f"changelog__{login}--"} if own else {"timers-changelog"} if login == "timers" else set()
+    if role == "worker":
+        changelog = {login.replace("worker.", "job.taken.", 1)}
     for spec in DERIVED_TOPICS:
         written |= {spec.name} if role in spec.writers else set()
         read |= {spec.name} if role in spec.readers else set()
@@ -72,7 +74,7 @@ def test_a_worker_reads_the_grants_of_its_pool_only() -> None:
     """A worker cannot read another pool's grants, and cannot write any grants."""
     grants = {name for name in _topics("worker.deploy", "READ") if name.startswith("job.grants.")}
     assert grants == {"job.grants.deploy"}
-    assert _topics("worker.deploy", "WRITE") == {"job.starts", "job.outputs", "job.parts"}
+    assert _topics("worker.deploy", "WRITE") == {"job.starts", "job.outputs", "job.parts", "job.taken.deploy"}
 
 
 def test_only_the_gate_writes_decisions_and_grants() -> None:
@@ -142,7 +144,7 @@ def test_every_service_has_rights_and_nobody_else() -> None:
 
 def test_topic_names_fit_into_kafka_for_the_longest_tenant() -> None:
     """A changelog's name holds the tenant once per input; 249 characters are Kafka's limit."""
-    assert max(map(len, list_changelogs("t" * 20))) <= 249
+    assert max(map(len, list_changelogs("t" * 20, POOLS))) <= 249
     assert to_kafka_name("t" * 20, "job.intents") == "t" * 20 + ".job.intents"
 
 

@@ -65,7 +65,7 @@ def _all_topics(settings: Settings) -> list[str]:
     return [
         *(to_kafka_name(settings.tenant, name) for name in list_topic_names(settings.pools)),
         *(to_kafka_name(settings.tenant, spec.name) for spec in DERIVED_TOPICS),
-        *list_changelogs(settings.tenant),
+        *list_changelogs(settings.tenant, settings.pools),
     ]
 
 

@@ -11,10 +11,13 @@ from typing import Any
 import pytest
 
 from sluicegate.grants.decision import EnforcedLimits, Refuse, Start
+from sluicegate.streams.control.scopes import Stop
+from sluicegate.streams.control.state import ControlState
 from sluicegate.worker.attempts import build_finished
 from sluicegate.worker.handler.call import Call
 from sluicegate.worker.handlers import Handlers
 from tests.support.handlers.handler_world import make_call_message
+from tests.support.waiting import until
 from tests.support.worlds.clients_events import grant
 
 pytestmark = pytest.mark.slow
@@ -87,3 +90,21 @@ def test_a_job_that_limits_the_network_is_refused(handlers: Handlers) -> None:
     refusal = handlers.apply_constraints(0, Start({}, {"network_allowlist": ["example.com"]}, EnforcedLimits()))
     assert isinstance(refusal, Refuse)
     assert "network_allowlist" not in handlers.capabilities[0].describe()
+
+
+@pytest.mark.parametrize(
+    ("scope", "offset", "ends"),
+    [("everything", 8, True), ("job:a/first", 8, True), ("agent:b", 8, False), ("everything", 7, False)],
+)
+def test_a_stop_ends_the_idle_processes_that_have_run_a_job_in_its_scope(
+    handlers: Handlers, scope: str, offset: int, ends: bool
+) -> None:
+    """A kept process can act between jobs. A stop of another scope, or from before its jobs, leaves it running."""
+    conversation = f"{scope} {offset}"
+    for job_id in ("first", "second"):
+        message = make_call_message(1, agent_id="a", job_id=job_id)
+        finish(handlers.create_process(0, message, Start(1, {}), print, conversation, control_offset=7))
+    *_, idle = handlers._kept._idle.values()
+    handlers.end_stopped_processes(ControlState(offset=8, stops=(Stop("c1", scope, offset, 0, "operator/o", None),)))
+    until(lambda: idle.process.is_closed == ends)
+    assert run(handlers, conversation, 2) == ([[2], True] if ends else [[1, 1, 2], False])

@@ -6,8 +6,10 @@ import signal
 import subprocess
 import sys
 import textwrap
+import threading
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -22,10 +24,14 @@ from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.kafka.client import Publisher, build_signed_headers
 from sluicegate.streams.kafka.transact import NothingWritten, Transactor
 from sluicegate.streams.keys import folder as keys
+from sluicegate.streams.keys.logins import build_kafka_config
 from sluicegate.streams.settings import Settings
+from sluicegate.worker import consumer, large_grants
 from sluicegate.worker.runtime import Worker
 from tests.support.engines.engine_processes import END_TXN, Proxy
+from tests.support.engines.offsets import delete_group, set_offsets
 from tests.support.fixtures.kafka import TenantFactory
+from tests.support.waiting import until
 from tests.support.worlds.clients_events import grant, intent
 from tests.support.worlds.clients_world import (
     WAIT_SEC,
@@ -240,6 +246,63 @@ def test_paused_agent_waits_and_holds_up_nobody(
     assert Counter(list_grant_event_names(events, "paused"))["Started"] == 1
 
 
+@pytest.mark.parametrize("damage", [pytest.param("deleted", marks=pytest.mark.smoke), "latest"])
+def test_a_pool_continues_where_it_was_whatever_its_groups_offsets_say(
+    settings: Settings,
+    gate: RawClient,
+    outputs: RawClient,
+    calls: RecordingHandler,
+    damage: str,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Another worker says nothing more about a grant that was taken, and it runs each grant that was not."""
+    monkeypatch.setattr(consumer, "choose_session_timeout_ms", lambda _: 3_000)
+    other = intent_of("b")
+    gate.grant("waiting", agent_id="b", payload=other.payload, job_hash=other.job_hash)
+    gate.grant("taken")
+    first = worker_of(settings, calls, Control("agent:b"))
+    first.start()
+    outputs.read_until(BOTH, has("taken", "Output"))
+    first.stop()
+    gate.grant("unread")
+    admin, group = build_kafka_config(settings, "admin"), to_kafka_name(settings.tenant, "worker.default")
+    delete_group(admin, group)
+    if damage == "latest":
+        set_offsets(admin, group, to_kafka_name(settings.tenant, "job.grants.default"), "latest")
+    second = worker_of(settings, calls, Control(), instance="new-host")
+    second.start()
+    events = outputs.read_until(STARTS, lambda read: has("unread", "Started")(read) and has("waiting", "Started")(read))
+    second.stop()
+    assert (list_grant_event_names(events, "taken"), len(calls.jobs)) == (["Started"], 3)
+
+
+@pytest.mark.parametrize(("count", "padding"), [(1_000, 0), (20, 5_000)], ids=["many", "large"])
+def test_an_agent_does_not_wait_behind_anothers_backlog(
+    settings: Settings,
+    gate: RawClient,
+    outputs: RawClient,
+    calls: RecordingHandler,
+    count: int,
+    padding: int,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """All grants are in one partition. The backlog keeps its order, also if its payloads do not fit into memory."""
+    monkeypatch.setattr(large_grants, "AGENT_BYTES_MAX", 20_000)
+    made, other = intent({"n": "x" * padding}), intent_of("b")
+    with ThreadPoolExecutor(1 if padding else 16) as threads:
+        fields: Any = {"payload": made.payload, "job_hash": made.job_hash}
+        list(threads.map(lambda number: gate.grant(f"g{number}", **fields), range(count)))
+    gate.grant("quiet", agent_id="b", payload=other.payload, job_hash=other.job_hash)
+    worker = worker_of(settings, calls, Control(), jobs_max=1)
+    worker.start()
+    until(lambda: len(calls.jobs) >= 12)
+    worker.stop()
+    events = outputs.read_until(STARTS, lambda read: sum(isinstance(one, Started) for one in read) == len(calls.jobs))
+    started = [event.grant_id for event in events if isinstance(event, Started)]
+    assert "quiet" in started
+    assert not padding or [name for name in started if name != "quiet"] == [f"g{at}" for at in range(len(started) - 1)]
+
+
 def intent_of(agent_id: str) -> Any:
     """A valid intent of another agent, for its payload and hash."""
     from sluicegate.clients.jobs.intents import build_intent
@@ -353,6 +416,35 @@ def test_worker_outlives_a_commit_without_an_answer(
     worker.stop()
     proxy.close()
     assert max(Counter(event.grant_id for event in events if isinstance(event, Started)).values()) == 1
+
+
+def test_a_worker_whose_loop_stood_still_joins_again_and_keeps_its_jobs(
+    settings: Settings, gate: RawClient, outputs: RawClient, calls: RecordingHandler, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Kafka has taken its partitions away meanwhile. It takes new grants without waiting for its running job."""
+    monkeypatch.setattr(consumer, "choose_session_timeout_ms", lambda _: 3_000)
+    monkeypatch.setattr(consumer, "POLL_INTERVAL_MS_MAX", 3_000)
+    control, frozen, made = Control(), threading.Lock(), intent({"n": 1}, topic="job.long")
+
+    def read_unless_frozen() -> Any:
+        with frozen:
+            return control.state
+
+    monkeypatch.setattr(control, "current", read_unless_frozen)
+    worker = worker_of(settings, calls, control)
+    worker.start()
+    gate.grant("long", topic="job.long", payload=made.payload, job_hash=made.job_hash)
+    until(lambda: calls.jobs)
+    with frozen:
+        monkeypatch.setattr(consumer, "POLL_INTERVAL_MS_MAX", 60_000)
+        delete_group(build_kafka_config(settings, "admin"), to_kafka_name(settings.tenant, "worker.default"))
+    gate.grant("after")
+    outputs.read_until(BOTH, has("after", "Output"))
+    calls.release.set()
+    events = outputs.read_until(BOTH, has("long", "Output"))
+    worker.stop()
+    assert all(event.succeeded for event in events if isinstance(event, Output))
+    assert len(calls.jobs) == 2
 
 
 KILLED = textwrap.dedent(

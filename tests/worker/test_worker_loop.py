@@ -20,6 +20,7 @@ from sluicegate.streams.control.reader import ControlConfig, ControlReader
 from sluicegate.streams.control.scopes import Revocation, Stop
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.client import build_signed_headers
+from sluicegate.streams.kafka.transact import ProducerFenced
 from sluicegate.streams.kafka.transact import WrittenRecord as Place
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier
 from sluicegate.streams.settings import Settings
@@ -160,8 +161,9 @@ def test_a_full_worker_asks_for_no_key() -> None:
 
 def test_a_worker_fetches_the_keys_for_its_free_slots_together(monkeypatch: pytest.MonkeyPatch) -> None:
     """It fetches no key in advance: a job that is erased while it waits for a slot must not start."""
-    control, batches = Control("everything"), list[int]()
+    control, batches = Control(), list[int]()
     of = worker(control)
+    of._clock_ms = lambda: 1
     of._gates, of.jobs_max = {GATE.key_id: Ed25519Verifier(GATE.public())}, 2
     monkeypatch.setattr("sluicegate.worker.runtime.prefetch_keys", lambda _, key_ids: batches.append(len(key_ids)))
     run_iteration(of, Grants(signed(0), signed(1), signed(2)), control)
@@ -191,3 +193,16 @@ def test_a_shorter_lease_holds_at_once_without_a_waiting_grant(running: Running)
     run_iteration(of, Grants(), control)
     assert of._lease_sec == 1
     assert attempt._next_heartbeat_at < 1e12
+
+
+@pytest.mark.parametrize("error", [ProducerFenced("a timeout"), LoginRefused("a timeout")], ids=["fenced", "login"])
+def test_an_error_ends_a_worker_only_if_no_freeze_explains_it(error: Exception) -> None:
+    """A real error is still there a minute after the freeze, and ends the worker then."""
+    control, now_ms = Control(), 0
+    of = Worker(Settings(sealing="none"), control=control, clock_ms=lambda: now_ms)
+    run_iteration(of, Grants(), control)
+    assert not of._can_reconnect(error)
+    now_ms += 150_000
+    assert of._can_reconnect(error)
+    now_ms += 61_000
+    assert not of._can_reconnect(error)

@@ -16,11 +16,13 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from sluicegate.schemas.errors import InvariantBroken, Unavailable
 from sluicegate.streams.contract.engine import OutputRecord, Record
 from sluicegate.streams.contract.partitioner import choose_partition
-from sluicegate.streams.contract.topics import FOREVER, get_topic_spec, to_kafka_name
+from sluicegate.streams.contract.topics import FOREVER, GRANTS_PREFIX, get_topic_spec, to_kafka_name
 from sluicegate.streams.kafka.connection import LOGGER
 from sluicegate.streams.keys.logins import ADMIN, build_kafka_config
 from sluicegate.streams.log.reading import PartitionId, fetch_offset_ranges, list_log_topics
 from sluicegate.streams.settings import Settings
+from sluicegate.worker.partition_state import PoolPosition
+from sluicegate.worker.positions import build_position_record
 from tests.support.waiting import until
 
 KAFKA_SEC_MAX: Final = 300.0
@@ -115,6 +117,14 @@ class BackdatedLog:
                 raise InvariantBroken(
                     f"{partition} ends at offset {end}, not {self._ends.get(partition, 0)}; delete the generated tenant"
                 )
+
+    def take_grants(self, pool: str, at_ms: int) -> None:
+        """Store that a pool has taken all its grants, none of which is later than ``at_ms``."""
+        for (topic, partition), end in self._ends.items():
+            if topic == GRANTS_PREFIX + pool:
+                record = build_position_record(pool, partition, PoolPosition(read_to=end, read_at_ms=at_ms))
+                self.produce(self._to_kafka_name(record.topic), partition, record.key, record.value, headers=[])
+        self.flush()
 
     def commit_inputs(self, group_name: str, inputs: Collection[str]) -> None:
         """Commit the ends of these topics for a consumer group, so that it reads none of their records again."""

@@ -258,4 +258,4 @@ class Services:
         self.log.flush()
         for name in {name for name, _ in self.state.entries}:
             self.log.commit_inputs(name, topics.APPLICATIONS[name].inputs)
-        self.log.commit_inputs(f"worker.{topics.DEFAULT_POOL}", [topics.GRANTS_PREFIX + topics.DEFAULT_POOL])
+        self.log.take_grants(topics.DEFAULT_POOL, self.state.clock_ms)

@@ -7,7 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from sluicegate.streams.contract.topics import to_kafka_name
+from sluicegate.streams.keys.logins import build_kafka_config
 from sluicegate.streams.settings import Settings
+from tests.support.engines.offsets import delete_group, set_offsets
 from tests.support.fixtures.kafka import TenantFactory
 from tests.support.servers.notify_process import Desk, running_notify
 from tests.support.servers.notify_world import CHANNEL, CLOSE, HANG, WEBHOOK_SECRET, NotifyWorld, world
@@ -149,6 +152,26 @@ def test_a_webhook_outlasts_a_stop_and_a_kill(
     assert ends == [("r1", 1, "unknown"), ("r1", 2, "unknown"), ("r1", 3, "sent"), ("r2", 1, "sent")]
     assert len(set(receivers.receiver.attempts[:3])) == 1
     assert receivers.slack.asked == 2
+
+
+def test_a_reset_of_the_groups_offsets_neither_skips_nor_repeats_a_message(
+    settings: Settings, receivers: NotifyWorld, desk: Desk, tmp_path: Path
+) -> None:
+    """A channel that has wanted nothing so far has moved on too, so it gets no old event when it subscribes."""
+    ops = {"slack": CHANNEL, "tell": [{"kinds": ["opened"]}]}
+    receivers.write(ops=ops, leads={"mail": ["lead@example.com"], "tell": [{"kinds": ["alarm"]}]})
+    with running_notify(settings, tmp_path) as process:
+        desk.open("r1")
+        desk.notices(lambda found: any(item.status == "sent" for item in found))
+        assert process.terminate() == 0
+    desk.open("r2")
+    admin, group = build_kafka_config(settings, "admin"), to_kafka_name(settings.tenant, "notify")
+    delete_group(admin, group)
+    set_offsets(admin, group, to_kafka_name(settings.tenant, "approval.events"), "latest")
+    receivers.write(ops=ops, leads={"mail": ["lead@example.com"], "tell": [{"kinds": ["opened"]}]})
+    with running_notify(settings, tmp_path):
+        desk.notices(lambda found: sum((item.request_id, item.status) == ("r2", "sent") for item in found) == 2)
+    assert (receivers.slack.asked, len(receivers.mail.mails)) == (2, 1)
 
 
 def test_an_invalid_notify_file_is_a_fatal_error(settings: Settings, tmp_path: Path) -> None:

@@ -19,8 +19,6 @@ from confluent_kafka import (
     OFFSET_BEGINNING,
     Consumer,
     ConsumerGroupTopicPartitions,
-    KafkaError,
-    KafkaException,
     Message,
     Producer,
     TopicPartition,
@@ -36,6 +34,7 @@ from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.keys.logins import build_kafka_config, resolve_login
 from sluicegate.streams.settings import Settings
+from tests.support.engines.offsets import delete_group, set_offsets
 from tests.support.fixtures.kafka import TenantFactory
 from tests.support.waiting import until
 
@@ -155,21 +154,6 @@ class Desk:
     def await_commits(self, lag_max: int, wait_sec: float = WAIT_SEC_MAX) -> None:
         """Wait until the service's lag on `timer.requests` is at most ``lag_max``. Fail after ``wait_sec``."""
         until(lambda: self.lag() <= lag_max, lambda: f"{self.lag()} records are behind the commits", wait_sec)
-
-    def forget_commits(self) -> None:
-        """Delete the service's group, once its session has ended: a static member does not leave when it stops."""
-        group = resolve_login(self.settings, "timers")
-
-        def deleted() -> bool:
-            try:
-                self._admin.delete_consumer_groups([group])[group].result()
-            except KafkaException as error:
-                if error.args[0].code() != KafkaError.NON_EMPTY_GROUP:
-                    raise
-                return False
-            return True
-
-        until(deleted, lambda: "the timer service is still a member of its group", WAIT_SEC_MAX)
 
     def lag(self) -> int:
         """Records of `timer.requests` behind the timer service's commits; a transaction's last marker counts as one."""
@@ -300,17 +284,24 @@ def test_what_was_aborted_never_fires(settings: Settings, desk: Desk, tmp_path: 
     assert {message.partition() for message in until} == {partition}
 
 
-def test_a_recovery_skips_no_request(settings: Settings, desk: Desk, tmp_path: Path) -> None:
-    """A timer service that died before its first commit reads every request again; Faust alone throws some away."""
-    timers = [(b"key-%d" % number, f"timer-{number}", now_ms()) for number in range(90)]
-    desk.ask(timers)
+@pytest.mark.parametrize("damage", ["deleted", "latest"])
+def test_a_recovery_skips_no_request(settings: Settings, desk: Desk, tmp_path: Path, damage: str) -> None:
+    """Whatever its group's offsets say, the service fires each new timer, and does not read the old ones again."""
+    timers = [(b"key-%d" % number, f"timer-{number}", now_ms()) for number in range(180)]
+    old, new = timers[:90], timers[90:]
+    desk.ask(old)
     with running_timers(settings, tmp_path) as process:
-        desk.read_until(len(timers))
+        desk.read_until(len(old))
         assert process.terminate() == 0
-    desk.forget_commits()
+    desk.ask(new)
+    admin, group = build_kafka_config(settings, "admin"), resolve_login(settings, "timers")
+    delete_group(admin, group)
+    if damage == "latest":
+        set_offsets(admin, group, desk.requests, "latest")
     with running_timers(settings, tmp_path) as process:
+        assert check_firings(desk.read_until(len(new)), {name: at_ms for _, name, at_ms in new}) == 0
         desk.await_commits(settings.partitions)
-        assert process.health()["requests_total"] >= len(timers)
+        assert process.health()["requests_total"] < len(timers)
         assert desk.read() == []
 
 

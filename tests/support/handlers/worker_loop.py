@@ -30,8 +30,11 @@ class Grants:
     def may_be_withdrawn(self, _: WaitingGrant) -> bool:
         return False
 
-    def compute_offsets(self, _: list[WaitingGrant]) -> list[Any]:
-        return []
+    def restore(self, waiting: WaitingGrant) -> WaitingGrant:
+        return waiting
+
+    def build_commit(self, _: list[WaitingGrant]) -> tuple[list[OutputRecord], list[Any]]:
+        return [], []
 
     def get_group_metadata(self) -> None:
         return None
