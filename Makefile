@@ -218,7 +218,7 @@ reference: $(STAMP) ## generate the reference of commands, settings, policy keys
 bench: $(STAMP) ## the figures of docs/reference/benchmarks.md; BENCH="jobs gate" measures only these; judgement and hooks take TRACES=FOLDER
 	$(BIN)/python -m tests.bench.main $(BENCH) $(if $(TRACES),--traces $(TRACES))
 
-.PHONY: faketime failures
+.PHONY: faketime failures power-losses
 faketime:
 	@ls /usr/lib/*/faketime/libfaketimeMT.so.1 >/dev/null 2>&1 && command -v ip >/dev/null || \
 		{ apt-get update -qq && apt-get install -y -qq --no-install-recommends libfaketime iproute2 >/dev/null; } || \
@@ -227,6 +227,10 @@ faketime:
 failures: $(DEV_STAMP) faketime $(TOOLS)/postgres/bin/postgres ## 30 failures of brokers, key services and PostgreSQL under load, as root (FAILURES="--rounds 2 hang" chooses)
 	$(BIN)/python tests/support/crashes/failure_rounds.py $(FAILURES)
 	$(if $(FAILURES),,$(BIN)/python -m pytest --campaign tests/processors/test_projector_group.py)
+	$(if $(FAILURES),,$(BIN)/python tests/support/crashes/power_rounds.py)
+
+power-losses: $(DEV_STAMP) ## only the 100 power losses of `make failures`; needs a C compiler (FAILURES="--rounds 4" chooses)
+	$(BIN)/python tests/support/crashes/power_rounds.py $(FAILURES)
 
 CONTAINER_TESTS := tests/infra/test_containers.py
 HAS_DOCKER = $(shell docker info >/dev/null 2>&1 && echo yes)

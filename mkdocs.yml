@@ -66,6 +66,7 @@ nav:
       - Size a deployment: docs/operations/sizing.md
       - Keep agents from delaying each other: docs/operations/isolation.md
       - Survive broker and host failures: docs/operations/failures.md
+      - Power loss and lost records: docs/operations/lost-records.md
       - Upgrade Sluicegate: docs/operations/upgrade.md
   - Reference:
       - Glossary: docs/reference/glossary.md

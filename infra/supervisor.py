@@ -27,7 +27,7 @@ import msgspec
 from sluicegate.files.atomic import make_folder
 from sluicegate.infra.forks import ForkedProcess
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.streams.contract.services import SERVICES, get_ready_path
+from sluicegate.streams.contract.services import LOG_INTACT_VARIABLE, SERVICES, get_ready_path
 from sluicegate.streams.process.deadline import Deadline
 from sluicegate.streams.process.disk import is_disk_full, is_out_of_space
 from sluicegate.streams.process.idle import IdleTimeout
@@ -166,6 +166,8 @@ class Supervisor:
         listeners: By ``<name>.<instance>``, the listening sockets that a service inherits each time it starts. The
             caller closes them.
         environment: Additional environment variables.
+        is_log_intact: Whether the caller has just checked that the log has never lost records. A process then checks
+            that only when it is restarted.
         module: The module whose `main` the processes run. Tests can replace it.
     """
 
@@ -179,10 +181,11 @@ class Supervisor:
         later: Collection[str] = (),
         listeners: Mapping[str, Mapping[str, socket.socket]] | None = None,
         environment: Mapping[str, str] | None = None,
+        is_log_intact: bool = False,
         module: str = "sluicegate.cli.main",
     ) -> None:
         self._run_dir = Path(settings.run_dir)
-        self._module = module
+        self._module, self._is_log_intact = module, is_log_intact
         self._environment = {**os.environ, **settings_to_env(settings), **(environment or {})}
         self._lock = threading.RLock()
         self._stopping = threading.Event()
@@ -370,6 +373,8 @@ class Supervisor:
         for path in child.ready_files.values():
             path.unlink(missing_ok=True)
         environment = {**self._environment, "SLUICEGATE_METRICS_PORT": str(child.metrics_port)}
+        if self._is_log_intact and child.restarts < 0:
+            environment[LOG_INTACT_VARIABLE] = "1"
         arguments = ("run", *child.names, "--instance", child.instance)
         try:
             child.process = ForkedProcess(self._module, arguments, environment, child.log, child.listeners)

@@ -40,7 +40,7 @@ from sluicegate.schemas.payload import NONE
 from sluicegate.streams.contract.engine import EngineStatus, OutputRecord, Record
 from sluicegate.streams.contract.native_paths import make_plain_path
 from sluicegate.streams.contract.registry import get_registry
-from sluicegate.streams.contract.services import SERVICES, get_ready_path, list_holders
+from sluicegate.streams.contract.services import LOG_INTACT_VARIABLE, SERVICES, get_ready_path, list_holders
 from sluicegate.streams.contract.topics import APPLICATIONS, COMMANDS, DECISIONS
 from sluicegate.streams.control.checkpoint import CheckpointedFold
 from sluicegate.streams.control.epochs import derive_epoch_key
@@ -69,6 +69,8 @@ from sluicegate.streams.keys.folder import (
 from sluicegate.streams.keys.identity import Verifier
 from sluicegate.streams.keys.logins import build_kafka_config, read_password
 from sluicegate.streams.keys.seeds import STEP_TIMEOUT_SEC, SeedKeyring, make_seed_source
+from sluicegate.streams.losses.check import check_before_start
+from sluicegate.streams.losses.step_states import STEPS, find_step_states
 from sluicegate.streams.process.deadline import Deadline
 from sluicegate.streams.process.derived_state import delete_old_copies
 from sluicegate.streams.process.ports import keep_port
@@ -208,7 +210,15 @@ class RunningService:
         with closing(self):
             # Another role's enrolment file would fail later, with a less helpful message.
             read_password(self.settings, SERVICES[self.name].login)
-            resolve_name(f"sluicegate.{SERVICES[self.name].start}")(self)
+            if self._check_log():
+                resolve_name(f"sluicegate.{SERVICES[self.name].start}")(self)
+
+    def _check_log(self) -> bool:
+        """Check that the log has lost no records. Return False if the service was asked to stop meanwhile."""
+        if os.environ.get(LOG_INTACT_VARIABLE):
+            return True
+        states = find_step_states(self.settings, self.name, self.instance) if self.name in STEPS else []
+        return check_before_start(self.settings, SERVICES[self.name].login, self.instance, self._stop, states)
 
     def _get_health(self) -> Health:
         from sluicegate.streams.process.health import Health
@@ -317,7 +327,11 @@ def start_step(service: RunningService) -> None:
         reaches_all = control.is_fresh() and control.key_probe.is_healthy
         return status if reaches_all else msgspec.structs.replace(status, ready=False)
 
-    control.current()  # read the whole control log before taking any partitions
+    state = control.current().state  # read the whole control log before taking any partitions
+    if name == "gate" and state.loss is not None:
+        from sluicegate.processors.lost_jobs import write_job_list
+
+        write_job_list(settings, service.instance, state.loss, state.settings.idempotency_window_sec)
     WATCHDOG.watch(lambda: engine.iteration_sec)
     service.announce(status)
     service.listen_for_stop(engine.stop)

@@ -159,6 +159,9 @@ class SnapshotPublished(Event, kw_only=True):
     publisher: Annotated[str, "who published it; must be the signer"]
     git_commit: Annotated[str | None, "git commit of the folder"] = None
     git_dirty: Annotated[bool, "whether the folder had changes that were not committed"]
+    kafka_id: Annotated[str | None, "in the first record: the id that Kafka has given this topic, or its cluster"] = (
+        None
+    )
 
 
 class DeadLetter(Event, kw_only=True):

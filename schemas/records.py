@@ -61,6 +61,7 @@ CommandKind = Annotated[
         "epoch",
         "reveal",
         "upgrade",
+        "records_lost",
     ],
     "what every process is told to do",
 ]

@@ -9,6 +9,7 @@ Start with `contract/topics.py`, the table of all Kafka topics.
 - `keys`: signatures, Kafka logins and encryption keys.
 - `views`: the current state of jobs, approval requests and permits, computed from events.
 - `log`: read, copy and archive the whole log, and the hashes of its Merkle tree.
+- `losses`: notice that the log has lost records, and keep the evidence.
 - `process`: health, metrics, logging and HTTP servers of a long-running process.
 - `settings.py`: the settings of one tenant on one machine.
 """

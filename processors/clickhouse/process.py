@@ -37,6 +37,9 @@ from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import DamagedState, Unavailable
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.keys.logins import build_kafka_config
+from sluicegate.streams.losses.check import is_outdated
+from sluicegate.streams.losses.copies import Copy, to_kafka_ends
+from sluicegate.streams.losses.offset_file import OffsetFile
 from sluicegate.streams.process.deadline import Deadline
 from sluicegate.streams.process.derived_state import set_aside
 
@@ -185,7 +188,10 @@ def _serve_store(
         connection = build_kafka_config(settings, "projector")
         store.set_retention(settings.clickhouse_retention_days)
         codec = Codec(get_registry(settings.registry_url))
-        projector = Projector(connection, settings.tenant, store, codec, share, settings.archive_path)
+        if settings.clickhouse_dsn:
+            check_server(settings, store)
+        offset_file = None if settings.clickhouse_dsn else OffsetFile(folder, settings.tenant)
+        projector = Projector(connection, settings.tenant, store, codec, share, settings.archive_path, offset_file)
         service.answer_from(store, AuditQueries(store, projector, rebuilding))
         on_start(projector)
         if share is not None:
@@ -199,6 +205,16 @@ def _serve_store(
         finally:
             if was_killed():
                 raise ClickHouseKilled("ClickHouse was killed, because a query hung or took too much memory")
+
+
+def check_server(settings: Settings, store: AuditStore) -> None:
+    """Pause the tenant if a ClickHouse server is ahead of the log. Raises Unavailable if its rows predate a loss."""
+    ends = to_kafka_ends(settings.tenant, store.read_progress())
+    if ends and is_outdated(settings, "projector", Copy("ClickHouse", store.read_last_measured_ms(), ends)):
+        raise Unavailable(
+            f"ClickHouse has rows from before the log lost records; rename the databases `{store.database}` and "
+            f"`{store.raw_database}` to keep them as evidence, and create them again with `sluicegate clickhouse plan`"
+        )
 
 
 def serve_through_outages(

@@ -41,6 +41,7 @@ from sluicegate.streams.contract.topics import DECISIONS, GRANTS_PREFIX, get_top
 from sluicegate.streams.kafka.connection import LOGGER, await_broker
 from sluicegate.streams.kafka.messages import poll_batch
 from sluicegate.streams.log.segments import SegmentArchive
+from sluicegate.streams.losses.offset_file import OffsetFile
 
 WRITE_EVERY_SEC: Final = 1.0
 """A batch that is not full is written at most this often, because each insert has a high fixed cost."""
@@ -91,10 +92,12 @@ class Projector:
         codec: Codec,
         share: Share | None = None,
         archive: Path | None = None,
+        offset_file: OffsetFile | None = None,
     ) -> None:
         """``connection`` is the librdkafka configuration of the login `projector`; ``store`` must be prepared.
 
         Without a ``share``, it copies every partition. What Kafka has deleted is read from the folder ``archive``.
+        ``offset_file`` gets the copied offsets, so that they can be read while the embedded ClickHouse is stopped.
         Raises LoginRefused or Unavailable if it cannot connect to the broker.
         """
         await_broker(connection)
@@ -103,7 +106,7 @@ class Projector:
         self._share = share if share is not None and share.is_shared else None
         self._numbers: frozenset[int] | None = frozenset()
         """The partition numbers of ``share`` that this projector may write; None after it was fenced."""
-        self._archive = archive
+        self._archive, self._offset_file = archive, offset_file
         self._codec = codec
         self._connection = dict(connection)
         self._admin = AdminClient(self._connection, logger=LOGGER)
@@ -328,6 +331,8 @@ class Projector:
     def _write_batch(self) -> None:
         """Write the batch: typed tables, then `events`."""
         batch = self._batch
+        if self._offset_file is not None:
+            self._offset_file.update(self._read_offsets)
         for table, names, columns in batch.build_inserts():
             self._store.insert_missing(table, names, columns)
         self._batch = Batch()

@@ -65,6 +65,8 @@ WAKE_MS_MIN: Final = 1_000
 """The shortest time for which a paused job is held."""
 NO_CONSTRAINTS: Final = "{}"
 LOST_ATTEMPT_SUFFIX: Final = "; an earlier attempt was lost, so its effect is unknown"
+BY_LOST_RECORDS: Final = "lost-records"
+"""The `by` of a job that ends as `unknown` because it was open when the log lost records."""
 
 
 class MissingReport(msgspec.Struct, array_like=True):
@@ -467,9 +469,12 @@ def close_job(
 ) -> None:
     """Close the job and tell its agent. The entry stays for the idempotency window, so that the id is not used again.
 
-    If an attempt was lost, the job may have taken effect, so its outcome is then `unknown`. ``is_refused`` says that
-    the last attempt failed before it started.
+    If an attempt or a part of the log was lost, the job may have taken effect, so its outcome is then `unknown`.
+    ``is_refused`` says that the last attempt failed before it started.
     """
+    loss = ctx.control.state.loss
+    if loss is not None and job.control_offset < loss.offset and outcome not in ("succeeded", "failed", "unknown"):
+        outcome, reason, by = "unknown", "the log has lost records, so this job may have run", BY_LOST_RECORDS
     if job.attempt.lost and outcome not in ("succeeded", "failed", "unknown"):
         reason = f"{reason or outcome}{LOST_ATTEMPT_SUFFIX}"
         outcome = "unknown"

@@ -184,6 +184,11 @@ def on_intent(ctx: GateContext, intent: Intent) -> None:
     unreported.check_missing_reports(ctx, intent)
     job = create_job(ctx, intent, ctx.state.seq + 1)
     job.intent = ctx.record.value
+    loss = ctx.control.state.loss
+    if loss is not None and ctx.record.timestamp_ms < loss.appended_at_ms:
+        job.control_offset = loss.offset - 1  # the lost records may have judged and run it
+        close_job(ctx, intent, job, "withdrawn", None, loss.by)
+        return
     decide(ctx, content, job)
 
 

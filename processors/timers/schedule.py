@@ -50,7 +50,7 @@ def may_end_pause(event: Event | None) -> bool:
     None stands for a record that cannot be read, which counts to be safe. A new policy counts because it may remove the
     tag by which a job is paused. An erasure counts because a paused job ends when it is erased.
     """
-    kinds = ("resume", "revoke", "activate", "sign_off", "erase")
+    kinds = ("resume", "revoke", "activate", "sign_off", "erase", "records_lost")
     return event is None or (isinstance(event, Command) and event.kind in kinds)
 
 

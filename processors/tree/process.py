@@ -50,6 +50,8 @@ from sluicegate.schemas.versions import LOGIC_VERSION
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.keys.folder import load_log_signer, load_new_pool_keys, load_public_keys
 from sluicegate.streams.log.notes import NoteKey
+from sluicegate.streams.losses.check import pause_if_ahead, report_first_loss
+from sluicegate.streams.losses.copies import Copy, to_kafka_ends
 from sluicegate.streams.process.deadline import Deadline
 from sluicegate.streams.process.metrics import get_metrics
 from sluicegate.streams.process.repeat import repeat
@@ -105,6 +107,7 @@ class TreeService:
         """Where the partitions ended at the last calls of `work`."""
         self._owned, self._forget_at = frozenset[int](), 0.0
         self._failures = 0
+        self._has_compared_ends = False
         self._forgetting: Iterator[None] = iter(())
         self.checkpoint = ("", 0)
         """The last checkpoint, and its size, if this projector is the appender and has its hashes."""
@@ -169,6 +172,10 @@ class TreeService:
                 appended_before = writer.appended
                 writer.update(owners)
                 self.signed_at = began
+                if not self._has_compared_ends:  # `log.tree` may have survived while another partition has lost records
+                    ends = to_kafka_ends(self._settings.tenant, writer.state.ends)
+                    pause_if_ahead(self._settings, USER, [Copy("the signed checkpoint", 0, ends)])
+                    self._has_compared_ends = True
                 get_meters().leaves.inc(writer.appended - appended_before)
                 if owners is not None:
                     self._hand_out_head(owners)
@@ -194,6 +201,12 @@ class TreeService:
                 pass
         else:
             self.checkpoint = ("", 0)
+
+    def pause_if_smaller(self, size: int, reason: str) -> None:
+        """Report lost records if the tree has fewer leaves than a checkpoint from elsewhere. Raises Unavailable."""
+        self.update()  # another projector may have signed that checkpoint a moment ago
+        if 0 < self.checkpoint[1] < size:
+            report_first_loss(self._settings, USER, reason)
 
     def work(self) -> None:
         """Do what is due every `UPDATE_EVERY_SEC`: update the tree, and keep the index in line with the share."""
@@ -366,7 +379,7 @@ def running_tree(settings: Settings, find_faults: FaultFinder, share: Share | No
 
 def _make_sender(url: str, service: TreeService) -> Callable[[], None]:
     """Return a function that sends the service's newest checkpoint to the witness, unless the witness has it."""
-    from sluicegate.processors.tree.witness import Witness
+    from sluicegate.processors.tree.witness import Witness, WitnessAhead
 
     witness = Witness(url)
 
@@ -374,7 +387,11 @@ def _make_sender(url: str, service: TreeService) -> Callable[[], None]:
         began = time.monotonic()
         checkpoint, size = service.checkpoint
         if checkpoint and size != witness.size:
-            witness.send(checkpoint, size, service.store.get_node)
+            try:
+                witness.send(checkpoint, size, service.store.get_node)
+            except WitnessAhead as error:
+                service.pause_if_smaller(error.size, str(error))
+                raise
         # If the witness has had a checkpoint and we now have none, the store is being rebuilt. That counts as delay.
         # The delay also grows in a projector that is not the appender, so that the alert can take the smallest one.
         if checkpoint or (service.is_appender and not service.is_loading and not witness.size):

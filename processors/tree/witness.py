@@ -32,6 +32,16 @@ _SIZE_CHARS_MAX: Final = 19
 """The longest answer that is read as a tree size."""
 
 
+class WitnessAhead(Unavailable):
+    """The witness has a checkpoint of ``size`` leaves, which is more than the checkpoint that it was sent."""
+
+    def __init__(self, size: int, sent_size: int) -> None:
+        super().__init__(
+            f"the witness knows {size} records of this log, which has only {sent_size}; run `sluicegate verify`"
+        )
+        self.size = size
+
+
 class Witness:
     """The client for a witness whose `add-checkpoint` endpoint is at ``url``. Only one thread may use it."""
 
@@ -47,10 +57,7 @@ class Witness:
         if status == HTTPStatus.CONFLICT and answer.strip().isdigit() and len(answer) <= _SIZE_CHARS_MAX:
             known_size = int(answer)
             if known_size > size:
-                raise Unavailable(
-                    f"the witness knows {known_size} records of this log, which has only {size}; "
-                    "run `sluicegate verify`"
-                )
+                raise WitnessAhead(known_size, size)
             status, answer = self._post(checkpoint, size, get_node, known_size)
         if not httpx2.codes.is_success(status):
             if status in (HTTPStatus.CONFLICT, HTTPStatus.UNPROCESSABLE_ENTITY):

@@ -19,6 +19,7 @@ from itertools import groupby, pairwise
 from typing import Final, Literal
 
 from sluicegate.processors.base.context import PAYLOAD_ERASED
+from sluicegate.processors.gate.state import BY_LOST_RECORDS
 from sluicegate.processors.outputs.content_review import RELEASE_REDACTED
 from sluicegate.processors.outputs.review import RELEASE
 from sluicegate.processors.verify.proven_records import ProvenRecords
@@ -248,6 +249,8 @@ class _Submission:
         if len(events) != 1:
             return False
         closed = events[0]
+        if getattr(closed, "by", None) == BY_LOST_RECORDS and outcome not in ("succeeded", "failed"):
+            outcome, by, quoted = "unknown", None, None  # the report says that the reason for this end is not proven
         if not isinstance(closed, ev.Closed) or (closed.outcome, closed.attempt) != (outcome, self._count_attempts()):
             return False
         if by is not None and closed.by != by:

@@ -87,6 +87,10 @@ class VerifyReport(msgspec.Struct):
     """Whether the log still accepts older logic or detectors than this version has."""
     overruled_ms: list[int] = []
     """When others renewed the tenant's keys, which `keys renew --overrule` has undone; ms since the epoch."""
+    lost_at_ms: int = 0
+    """When it was last reported that the log has lost records, in ms since the epoch; 0 if it never was."""
+    skipped: list[str] = []
+    """The comparisons that this run has left out, in words."""
     elapsed_sec: float = 0.0
     """How long it took, if measured."""
 

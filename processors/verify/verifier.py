@@ -199,6 +199,11 @@ class Verifier:
             self._next_checkpoint.probes = checked.probes or self._next_checkpoint.probes
             report.tree = checked.report.tree or report.tree
         report.can_upgrade = self._history.latest.can_upgrade
+        if (loss := self._history.latest.loss) is not None:
+            report.lost_at_ms = loss.appended_at_ms
+            if not loss.is_resumed:
+                message = "the log has lost records; `sluicegate control show` says how to continue"
+                report.add_fault("shortened", (COMMANDS, 0, loss.offset), message)
         return report
 
     def checkpoint(self) -> Checkpoint:

@@ -5,6 +5,7 @@
 - creates the keys in the run folder;
 - starts the embedded Kafka, if no other is configured;
 - creates the topics, logins and rights, or only checks them if Sluicegate has no admin login;
+- pauses the tenant if its log has lost records;
 - publishes the policy folder or keeps the active policy, as `choose_policy_source` decides.
 """
 
@@ -13,6 +14,7 @@ from __future__ import annotations
 import os
 import subprocess
 from collections.abc import Collection
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal
@@ -30,11 +32,11 @@ from sluicegate.infra.plan.desired import Plan, plan_members, plan_tenant
 from sluicegate.policies.parsing.faults import PolicyFaults, PolicyUnreadable
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, parse_documents, read_folder
-from sluicegate.schemas.errors import BadInput, LoginRefused
+from sluicegate.schemas.errors import BadInput, LoginRefused, SluicegateError
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.versions import DETECTOR_VERSION, LOGIC_VERSION
 from sluicegate.streams.contract import wall_clock
-from sluicegate.streams.control.scopes import EVERYTHING
+from sluicegate.streams.control.scopes import EVERYTHING, Loss
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.logins import (
     ADMIN,
@@ -84,6 +86,8 @@ class PreparedTenant(msgspec.Struct, frozen=True):
     bundle: Bundle
     policy: CompiledPolicy
     activated: ActivationResult
+    loss: Loss | None = None
+    """The latest report that the log has lost records."""
 
 
 def prepare(
@@ -149,7 +153,30 @@ def prepare(
         if broker is not None:
             broker.stop()
         raise
-    return PreparedTenant(settings=with_pools, broker=broker, bundle=bundle, policy=policy, activated=activated)
+    return PreparedTenant(with_pools, broker, bundle, policy, activated, state.loss)
+
+
+def _check_for_lost_records(settings: Settings) -> None:
+    """Pause the tenant if any copy is ahead of the log. Call this before a service can make the log grow again."""
+    from sluicegate.streams.log.reading import check_not_renumbered
+    from sluicegate.streams.losses.check import pause_if_ahead
+    from sluicegate.streams.losses.copies import find_copies
+    from sluicegate.streams.losses.step_states import STEPS, find_step_states
+
+    states = [copy for step in STEPS for copy in find_step_states(settings, step)]
+    if settings.embedded:  # `start_broker` has checked any other Kafka
+        check_not_renumbered(settings, AUDITOR_LOGIN)
+    pause_if_ahead(settings, AUDITOR_LOGIN, [*find_copies(settings), *states])
+    if settings.clickhouse_dsn:
+        from sluicegate.processors.clickhouse.process import check_server
+        from sluicegate.processors.clickhouse.store import AuditStore, get_database_name
+
+        with (
+            suppress(SluicegateError),  # the projector checks again, and reports what is wrong with ClickHouse
+            closing(AuditStore(settings.clickhouse_dsn, get_database_name(settings.tenant))) as store,
+            store.explain_failures(),
+        ):
+            check_server(settings, store)
 
 
 def _observe_same_files(one: Bundle, other: Bundle) -> bool:
@@ -161,14 +188,16 @@ def _load_state(settings: Settings, renewal: RenewalPlan | None, operator: str, 
     from sluicegate.admin.active_policy import load_control_state
     from sluicegate.admin.renewal import check_keys_are_current, finish_renewal
     from sluicegate.clients.operator import Operator
+    from sluicegate.streams.losses.check import UnreportedLoss
 
     if renewal is not None:
         finish_renewal(settings, renewal)
         out.note("the renewal of the keys is finished; `sluicegate keys public` prints the log's new key")
     try:
+        _check_for_lost_records(settings)
         state = load_control_state(settings)
-    except LoginRefused:
-        check_keys_are_current(settings)  # a renewal changes the passwords, too
+    except (LoginRefused, UnreportedLoss):
+        check_keys_are_current(settings)  # a renewal changes the passwords, and the key that reports a loss
         raise
     check_keys_are_current(settings, state)
     msgspec.structs.replace(state, unknown_at=None).check_understood()

@@ -46,6 +46,8 @@ from sluicegate.streams.log.reading import (
     read_with_archive,
 )
 from sluicegate.streams.log.scratch import StoredRecords
+from sluicegate.streams.losses.check import find_ahead
+from sluicegate.streams.losses.copies import find_copies
 from sluicegate.streams.settings import Settings
 from sluicegate.text.progress import Progress
 from sluicegate.text.safe_text import escape_line
@@ -176,6 +178,10 @@ def verify_since(
             earlier = () if since is not None else [*trust.earlier, *signed]
             verifier = build_verifier(settings, log, msgspec.structs.replace(trust, earlier=earlier))
             report = verify_with_clock(lambda: verifier.run(log.records, log.ends, since, progress))
+        for place, end in previous.ends.items() if previous is not None else ():
+            if log.ends.get(place, end) < end:
+                message = f"an earlier run read {end} offsets of partition {place[1]}, which now has {log.ends[place]}"
+                report.add_fault("shortened", (*place, -1), message)
         if report.clean:
             checkpoints.append(verifier.checkpoint())
         return report, log
@@ -194,6 +200,13 @@ def verify_since(
     elif report.clean:
         out.note("the log grew while it was read, so no checkpoint was written; try again")
     return report, log
+
+
+def compare_with_copies(settings: Settings, report: VerifyReport) -> None:
+    """Add a fault for each checkpoint or index in the run folder that shows a loss which the log does not record."""
+    copies = [copy for copy in find_copies(settings) if copy.written_ms > report.lost_at_ms]
+    for finding in find_ahead(settings, AUDITOR_LOGIN, copies):
+        report.add_fault("shortened", (TREE, 0, -1), f"the log has lost records: {finding.text}")
 
 
 def _load_own_secret(settings: Settings) -> bytes:

@@ -45,6 +45,7 @@ from sluicegate.streams.kafka.client import RecordMetadata, Tail
 from sluicegate.streams.keys.folder import load_operator_signer, load_person_signer
 from sluicegate.streams.keys.identity import strip_member
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN, OPERATOR
+from sluicegate.streams.log.reading import fetch_kafka_ids
 from sluicegate.streams.process.deadline import Deadline
 
 if TYPE_CHECKING:
@@ -199,6 +200,8 @@ class Operator(SigningClient):
         """
         # Snapshots and enrolments are in two topics, so processes could disagree about which came first.
         self._settings.refuse_if_enrolled("publish policies")
+        begins_log = state is not None and not state.snapshots
+        kafka_id = fetch_kafka_ids(self._settings, self._user)[0] if begins_log else None
         for record in snapshot.list_records(state):
             event = SnapshotPublished(
                 name=record.name,
@@ -207,6 +210,7 @@ class Operator(SigningClient):
                 publisher=self._principal,
                 git_commit=git_commit,
                 git_dirty=git_dirty,
+                kafka_id=kafka_id,
             )
             written = self._write(SNAPSHOTS, event.digest, event, f"snapshot-{uuid.uuid4().hex}")
         return written

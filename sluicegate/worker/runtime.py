@@ -47,7 +47,7 @@ from sluicegate.schemas.events import Grant
 from sluicegate.schemas.ids import AGENT_WITHDREW
 from sluicegate.streams.contract.engine import ABORTING_SEC_MAX, ControlSource, OutputRecord
 from sluicegate.streams.contract.registry import get_registry
-from sluicegate.streams.contract.topics import to_kafka_name
+from sluicegate.streams.contract.topics import STARTS, to_kafka_name
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.kafka.transact import NothingWritten, ProducerFenced, Transactor
@@ -55,6 +55,8 @@ from sluicegate.streams.keys.folder import load_pool_signer
 from sluicegate.streams.keys.identity import Verifier
 from sluicegate.streams.keys.keyrings import WORKER_KEY_TIMEOUT_SEC, create_keyring, prefetch_keys
 from sluicegate.streams.keys.logins import build_kafka_config
+from sluicegate.streams.losses.check import check_before_start
+from sluicegate.streams.losses.offset_file import OffsetFile
 from sluicegate.streams.process.deadline import Deadline
 from sluicegate.worker.attempts import Attempt, build_heartbeats
 from sluicegate.worker.consumer import GrantConsumer, LeftGroup
@@ -172,6 +174,8 @@ class Worker:
         self._revocations_due_at = 0.0
         self._finished = ResultQueue()
         self._outbox = Outbox()
+        self._start_offsets: OffsetFile | None = None
+        """Remembers where the last starts are in the log, so that their loss is noticed. It is set on connecting."""
         self._seen_grant_ids: OrderedDict[str, None] = OrderedDict()
         self._lease_sec = settings.attempt_lease_sec  # until the control state sets another
         self._stopping, self._ready = threading.Event(), threading.Event()
@@ -303,6 +307,11 @@ class Worker:
         settings = self._settings
         self._health.record_tick()
         self._gates = require_trusted_gates(settings)
+        # With running jobs, this is only a new producer after a short outage, and their heartbeats cannot wait.
+        checks_log = self._injected_control is None and not self._running
+        if checks_log and not check_before_start(settings, self._user, self._instance, self._stopping):
+            return
+        self._start_offsets = OffsetFile(settings.run_dir / "state" / self._user / self._instance, settings.tenant)
         with ExitStack() as clients:  # a client that was left over from a failed attempt could fence its successor
             control = self._injected_control
             if control is None:
@@ -463,6 +472,9 @@ class Worker:
         grants.mark_taken(taken)
         if not starts:
             return
+        if self._start_offsets is not None:
+            written = [published[index] for index, _, _ in starts]
+            self._start_offsets.update({(STARTS, record.partition): record.offset + 1 for record in written})
         control = source.current()  # again, because the commit may have waited through a Kafka outage
         self._handlers.end_stopped_processes(control)  # before a new job can continue in one of them
         for index, waiting, start in starts:

@@ -69,6 +69,8 @@ SHARED_PROCESSES: Final = {"keys": ("oversight", "projector"), "desk": ("workflo
 """Under `sluicegate up`, the services that run as threads in another service's process. All have little to do."""
 STARTED_LATER: Final = ("desk", "workflows", "timers", "projector", "web", "notify", MODEL)
 """An allowed job can run without these. `sluicegate up` starts their processes when the others are ready."""
+LOG_INTACT_VARIABLE: Final = "_SLUICEGATE_LOG_INTACT"
+"""Tells a process that `sluicegate up` has just checked the log for lost records, so that it can start sooner."""
 
 
 def list_holders(secret: Secret) -> tuple[str, ...]:

@@ -276,7 +276,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     _define_topic(
         COMMANDS,
         "scope",
-        "operator oversight web",
+        "operator oversight web gate projector",  # the last two only report that the log has lost records
         "gate outputs desk workflows worker timers keys oversight reviewer web agent api",
         "Command TokenChanged MemberEnrolled MemberRevoked KeysRenewed",
         single_partition=True,

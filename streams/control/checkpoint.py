@@ -19,8 +19,10 @@ from __future__ import annotations
 import hashlib
 import hmac
 import logging
+import zlib
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -50,6 +52,8 @@ log = logging.getLogger(__name__)
 
 FOLDER: Final = "control"
 _MAC_BYTES: Final = 32
+Fingerprints = dict[str, tuple[int, bytes]]
+"""The offset and the hash of one record of each topic."""
 
 
 class _Checkpoint(msgspec.Struct, frozen=True):
@@ -59,9 +63,10 @@ class _Checkpoint(msgspec.Struct, frozen=True):
     """
 
     state: ControlState
-    last_records: dict[str, tuple[int, bytes]]
+    last_records: Fingerprints
     unusable: set[tuple[str, str]]
     history: bytes
+    last_records_crc: int
 
 
 class CheckpointedFold:
@@ -159,15 +164,16 @@ class CheckpointedFold:
         if state.unknown_at is not None:  # a restart must try that command again; the registry may have it by then
             return state
         history = b"" if self._history is None else self._history.dump()
-        body = msgspec.msgpack.encode(_Checkpoint(state, _fingerprints(last), self._unusable, history))
+        seen = _fingerprints(last)
+        body = msgspec.msgpack.encode(_Checkpoint(state, seen, self._unusable, history, _compute_crc(seen)))
         try:
             write_private(self.path, hmac.digest(self._key, body, "sha256") + body)
         except OSError as error:
             log.info("cannot write `%s` (%s), so the next start reads more", self.path, error.strerror)
         return state
 
-    def read_current(self) -> ControlState:
-        """Return the current state, for a command that needs it only once.
+    def read_current(self, *, saves: bool = True) -> ControlState:
+        """Return the current state, for a command that needs it only once. ``saves`` updates the checkpoint.
 
         Raises Unavailable if the log cannot be read to its end.
         """
@@ -179,7 +185,7 @@ class CheckpointedFold:
             records = list(tail.read_before(end_offsets))
         for record in sorted(records, key=lambda record: self.topics.index(record.topic)):
             state, last[record.topic] = self.fold(state, record), record
-        return self.save(state, last) if records else state
+        return self.save(state, last) if records and saves else state
 
     def load_snapshot(self, state: ControlState, entry: SnapshotEntry) -> Snapshot:
         """A published snapshot with its documents and parts, which are read from Kafka if ``state`` has released them.
@@ -220,9 +226,30 @@ class CheckpointedFold:
         return terms
 
 
-def _fingerprints(records: Mapping[str, Record]) -> dict[str, tuple[int, bytes]]:
-    """Offset and hash of each record. The hash covers its append time and its signature."""
-    return {
-        topic: (record.offset, hashlib.sha256(msgspec.msgpack.encode(record)).digest())
-        for topic, record in records.items()
-    }
+def compute_fingerprint(record: Record) -> tuple[int, bytes]:
+    """Return the offset and the hash of a record. The hash covers its append time and its signature."""
+    return record.offset, hashlib.sha256(msgspec.msgpack.encode(record)).digest()
+
+
+def _fingerprints(records: Mapping[str, Record]) -> Fingerprints:
+    return {topic: compute_fingerprint(record) for topic, record in records.items()}
+
+
+class _LastRecords(msgspec.Struct):
+    """The part of a `_Checkpoint` that other logins read. They cannot check its HMAC, so it has a checksum."""
+
+    last_records: Fingerprints
+    last_records_crc: int
+
+
+def _compute_crc(fingerprints: Fingerprints) -> int:
+    return zlib.crc32(msgspec.msgpack.encode(fingerprints))
+
+
+def read_fingerprints(path: Path) -> Fingerprints:
+    """Return the last records of any login's checkpoint; none if the file is damaged. They are not authenticated."""
+    try:
+        saved = msgspec.msgpack.decode(path.read_bytes()[_MAC_BYTES:], type=_LastRecords)
+    except (OSError, ValueError, msgspec.DecodeError):
+        return {}
+    return saved.last_records if saved.last_records_crc == _compute_crc(saved.last_records) else {}

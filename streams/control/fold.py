@@ -50,11 +50,12 @@ from sluicegate.streams.contract.topics import LOGINS, SNAPSHOTS, to_kafka_name
 from sluicegate.streams.control import epochs as control_epochs
 from sluicegate.streams.control import recent_ids
 from sluicegate.streams.control.logins import with_login
-from sluicegate.streams.control.members import ROOT_OPERATOR, apply_member_event, can_issue_command
+from sluicegate.streams.control.members import LOSS_REPORTERS, ROOT_OPERATOR, apply_member_event, can_issue_command
 from sluicegate.streams.control.scopes import (
     BREAK_GLASS_MAX,
     EVERYTHING,
     BreakGlass,
+    Loss,
     Revocation,
     Stop,
     add_stop,
@@ -159,11 +160,11 @@ class ControlFold:
             return self._apply_login(state, record)
         return self._apply_record(_advance_time(state, record), record)
 
-    def _build_command_keys(self, state: ControlState, record: Record) -> VerifierLookup:
-        """Return a lookup of the keys that may sign this command: those of operators and of oversight."""
+    def _build_command_keys(self, state: ControlState, record: Record, *roles: str) -> VerifierLookup:
+        """Return a lookup of the keys that may sign this command: those of operators, oversight and ``roles``."""
         # Renewals are in the same topic as commands, so the order of the records says which keys apply, not the time.
         operators = select_keys(self._operators, len(state.renewals_ms))
-        return build_key_lookup(operators, state.members, record.timestamp_ms, "operator", "oversight")
+        return build_key_lookup(operators, state.members, record.timestamp_ms, "operator", "oversight", *roles)
 
     def _apply_snapshot(self, state: ControlState, record: Record) -> ControlState:
         event = self._codec.decode_or_none(record.value)
@@ -241,6 +242,8 @@ class ControlFold:
             return _accept(state, event.command_id, epochs=new_epochs)
         if event.kind == "upgrade":
             return _upgrade(state, event)
+        if event.kind == "records_lost":
+            return _apply_loss(state, record, event)
         return _apply_scoped_command(state, record, event)
 
     def _apply_membership(
@@ -332,7 +335,8 @@ class ControlFold:
 
         def find_verifier(key_id: str) -> Verifier | None:
             person = None if terms is None else terms.persons.get(key_id)
-            return self._build_command_keys(state, record)(key_id) if person is None else person.verifier
+            roles = LOSS_REPORTERS if event.kind == "records_lost" else ()
+            return self._build_command_keys(state, record, *roles)(key_id) if person is None else person.verifier
 
         web_keys = build_key_lookup({}, find_pausing_members(state), record.timestamp_ms, "web")
         is_by_person = event.by.startswith("person/")
@@ -347,7 +351,7 @@ class ControlFold:
         if record.key != event.scope.encode():
             return "misrouted"
         find_fault = find_erase_scope_fault if event.kind == "erase" else find_scope_fault
-        if find_fault(event.scope) is not None:
+        if find_fault(event.scope) is not None or (event.kind == "records_lost" and event.scope != EVERYTHING):
             return "bad_scope"
         if not can_issue_command(record, event):
             return "wrong_signer"
@@ -536,6 +540,22 @@ def _accept(state: ControlState, command_id: str, code: str | None = None, **cha
     return msgspec.structs.replace(state, last_result=result, accepted_checksum=checksum, **changes)
 
 
+def _apply_loss(state: ControlState, record: Record, event: Command) -> ControlState:
+    """Pause and revoke everything, because the lost records may have used or ended any grant, approval or permit."""
+    if state.loss is not None and not state.loss.is_resumed:  # another process has reported the same loss
+        return _accept(state, event.command_id)
+    fields = (event.command_id, EVERYTHING, record.offset, record.timestamp_ms, event.by)
+    revocation = Revocation(*fields, "the log has lost records")
+    return _accept(
+        state,
+        event.command_id,
+        loss=Loss(*fields, event.reason),
+        pauses=tuple(sorted({*state.pauses, EVERYTHING})),
+        revocations=compact_revocations((*state.revocations, revocation), state.at_ms),
+        break_glass_accesses=(),
+    )
+
+
 def _apply_scoped_command(state: ControlState, record: Record, event: Command) -> ControlState:
     """Apply a pause, resume, stop, revoke or set-level command. These need only an operator's signature."""
     changes: dict[str, Any] = {}
@@ -557,6 +577,8 @@ def _apply_scoped_command(state: ControlState, record: Record, event: Command) -
         )
     elif event.kind == "resume":
         changes["pauses"] = tuple(scope for scope in state.pauses if scope != event.scope)
+        if event.scope == EVERYTHING and state.loss is not None:
+            changes["loss"] = msgspec.structs.replace(state.loss, is_resumed=True)
         if event.reason == IGNORE_UNKNOWN and event.by.startswith("operator/"):
             changes["unknown_at"] = None
     elif event.kind == "set_level":

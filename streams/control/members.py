@@ -26,6 +26,8 @@ from sluicegate.streams.keys.members import PRINCIPALS_BY_ROLE, Member
 Fold = Callable[[ControlState, Record], ControlState]
 ROOT_OPERATOR: Final = "operator/operator"
 """Only the first operator may enrol hosts. Otherwise any operator could enrol their own gate and read every payload."""
+LOSS_REPORTERS: Final = ("gate", "projector", "oversight")
+"""The services that may report that the log has lost records."""
 
 
 def apply_member_event(
@@ -56,6 +58,8 @@ def can_issue_command(record: Record, event: Command | TokenChanged) -> bool:
     and take rights away. Otherwise a thief of an enrolment file could set a token, level or policy that stays in force
     after the enrolment is revoked.
 
+    Any operator and the `LOSS_REPORTERS` may report lost records, which only restricts.
+
     The check does not depend on the policy, so that workers reach the same result as other processes.
     """
     is_operator = event.by.startswith("operator/")
@@ -63,6 +67,8 @@ def can_issue_command(record: Record, event: Command | TokenChanged) -> bool:
     if isinstance(event, TokenChanged):
         removes_token = event.token_sha256 is None
         return removes_token if enrolled else is_operator
+    if event.kind == "records_lost":
+        return is_operator or event.by.partition("/")[0] in LOSS_REPORTERS
     if event.by.startswith("oversight/"):
         return event.kind in epochs.EPOCH_COMMANDS or (event.kind == "revoke" and event.scope.startswith("job:"))
     return not enrolled or event.kind in PAUSE_COMMANDS

@@ -159,6 +159,7 @@ class ControlReader(Generic[S]):
         """Commands and logins that were read but are not applied yet; see `_fold_pending`."""
         self._pending_acks: list[_PendingAck] = []
         self._caught_up = False
+        self._had_outage = False
         self._failure: SluicegateError | None = None
         self._stopping = False
         self._ends = EndOffsets(self._build_consumer_config(), to_kafka_name(config.tenant, COMMANDS))
@@ -283,6 +284,8 @@ class ControlReader(Generic[S]):
                     quiet_at = now + QUIET_AFTER_SEC if self._check_caught_up(end_offsets) else math.inf
                 elif messages or now >= confirm_at:
                     confirmed = self._confirm()
+                    if confirmed and self._had_outage:  # a new consumer reads the last command again
+                        self._had_outage, quiet_at = False, now
                     confirm_at = now + (QUIET_SEC if confirmed else _POLL_SEC)
                     if confirmed:
                         self._send_acks(producer)
@@ -322,6 +325,7 @@ class ControlReader(Generic[S]):
             behind = any(self._next_offsets[topic] < offset for topic, offset in end_offsets.items())
             if behind or self._pending_commands or not self._is_complete(self._folded_state):
                 return False
+            self._had_outage |= 0 < self._fresh_until < asked_at - 2 * QUIET_SEC
             self._state, self._behind_since = self._folded_state, math.inf
             self._fresh_until = max(self._fresh_until, asked_at + self._config.age_ms_max / 1000)
             self._changed.notify_all()
@@ -362,6 +366,11 @@ class ControlReader(Generic[S]):
                 )
             return
         record = to_record(to_logical_name(self._config.tenant, topic or ""), message)
+        last = self._last_records.get(record.topic)
+        if last is not None and record.offset <= last.offset:
+            if record.offset == last.offset and record != last:
+                raise StaleControl(f"`{record.topic}` has lost records that this process has read; restart the process")
+            return
         if record.topic != SNAPSHOTS:
             self._pending_commands.append(record)
             return
@@ -446,6 +455,9 @@ class ControlReader(Generic[S]):
         config = {**self._build_consumer_config(), "enable.partition.eof": True, "fetch.wait.max.ms": fetch_wait_ms}
         consumer = Consumer(config, logger=LOGGER)
         offsets = dict(self._next_offsets)
+        if COMMANDS in self._last_records:
+            # If Kafka was restored meanwhile, a new command such as a pause may have taken the last command's offset.
+            offsets[COMMANDS] = self._last_records[COMMANDS].offset
         for record in self._pending_commands:
             offsets[record.topic] = max(offsets[record.topic], record.offset + 1)
         names = {name: to_kafka_name(self._config.tenant, name) for name in offsets}

@@ -52,6 +52,12 @@ class Revocation(ScopedCommand, frozen=True):
     """A command that makes all earlier grants of a scope invalid."""
 
 
+class Loss(ScopedCommand, frozen=True):
+    """A report that the log has lost records. Any job from before it may have run, whatever the log says."""
+
+    is_resumed: bool = False
+
+
 class BreakGlass(msgspec.Struct, frozen=True):
     """Emergency access: until ``until_ms``, jobs in this scope run without approval and are reviewed afterwards."""
 

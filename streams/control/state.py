@@ -25,7 +25,7 @@ from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import COMMANDS
 from sluicegate.streams.control.epochs import Epoch
 from sluicegate.streams.control.recent_ids import RecentIds
-from sluicegate.streams.control.scopes import BreakGlass, Revocation, Stop, is_covered
+from sluicegate.streams.control.scopes import BreakGlass, Loss, Revocation, Stop, is_covered
 from sluicegate.streams.control.terms import SignOff
 from sluicegate.streams.keys.members import Member
 
@@ -142,6 +142,8 @@ class ControlState(msgspec.Struct, frozen=True):
     pauses: tuple[str, ...] = ()
     stops: tuple[Stop, ...] = ()
     revocations: tuple[Revocation, ...] = ()
+    loss: Loss | None = None
+    """The latest report that the log has lost records."""
     break_glass_accesses: tuple[BreakGlass, ...] = ()
     levels: dict[str, LevelOverride] = {}
     """The last level that operators set for each agent, or each agent in a domain, by `build_level_key`."""

@@ -311,6 +311,12 @@ class _QuixStore:
         self._state.delete(self._prefix + name.encode(), b"")
 
 
+def parse_state_entry(stored_key: bytes, stored_value: bytes) -> tuple[bytes, str, bytes]:
+    """Return the record key, the name and the value of an entry that `_QuixStore` has written for a short key."""
+    name_start = 4 + int.from_bytes(stored_key[:4], "big")
+    return stored_key[4:name_start], stored_key[name_start:].decode(errors="replace"), stored_value[1:]
+
+
 class _Row(msgspec.Struct):
     """A consumed record in the form that Quix's loop needs; the frame gets only ``value``."""
 

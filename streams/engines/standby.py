@@ -41,7 +41,8 @@ UNUSED_SEC_MAX: Final = 12 * 3_600
 def drop_outdated_state(state_dir: Path) -> None:
     """Delete the state of each partition that was not written for `UNUSED_SEC_MAX`. None of it may be open."""
     for folder in [file.parent for file in state_dir.rglob("CURRENT")]:  # each RocksDB has this file
-        if time.time() - max(file.stat().st_mtime for file in folder.iterdir()) > UNUSED_SEC_MAX:
+        files = [file for file in folder.iterdir() if file.suffix != ".json"]  # even a reader rewrites the JSON file
+        if time.time() - max(file.stat().st_mtime for file in files) > UNUSED_SEC_MAX:
             log.info("the state of partition %s is too old to catch up; it is read from Kafka again", folder.name)
             delete_partition(folder)
 

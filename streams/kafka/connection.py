@@ -22,6 +22,8 @@ from sluicegate.streams.process.deadline import Deadline
 
 LOGGER: Final = logging.getLogger("sluicegate.kafka")
 LOGGER.addHandler(logging.NullHandler())  # log lines of librdkafka, shown only if this logger is enabled
+# librdkafka reports a failed login if we close a client while one of its connections is still logging in.
+LOGGER.addFilter(lambda record: "Timed out in queue (after 0ms in state DOWN)" not in record.getMessage())
 
 BROKER_WAIT_SEC_MAX: Final = 30.0
 LOGIN_CACHE_SEC: Final = 5.0

@@ -49,7 +49,7 @@ MEMBER_SEPARATOR: Final = "#"
 """In a key id, separates the principal from the enrolled member that signs for it."""
 
 PrincipalKind = Literal[
-    "agent", "person", "operator", "oversight", "monitor", "gate", "desk", "pool", "web", "log", "model"
+    "agent", "person", "operator", "oversight", "monitor", "gate", "desk", "pool", "web", "log", "model", "projector"
 ]
 
 

@@ -45,7 +45,10 @@ PRINCIPALS_BY_ROLE: Final[Mapping[str, tuple[str, ...]]] = {
     "web": (f"person/{ANY}", "web/web"),
     TICKETS: (f"person/{ANY}",),
     **{name: (f"{name}/{name}",) for name in ("gate", "outputs", "desk", "workflows", "oversight", "notify")},
-    **dict.fromkeys(("timers", "keys", "projector", "auditor"), ()),
+    "timers": (),
+    "keys": (),
+    "projector": ("projector/projector",),
+    "auditor": (),
 }
 """The principals of each role; `{}` is the member's subject. The policy limits agents and people further."""
 

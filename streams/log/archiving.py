@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable
 from heapq import merge
 from itertools import groupby
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -18,9 +19,12 @@ import msgspec
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.events import Output
+from sluicegate.streams.contract.engine import get_position
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import FOREVER, OUTPUTS, get_topic_spec
+from sluicegate.streams.kafka.client import fetch_records
 from sluicegate.streams.keys.logins import AUDITOR_LOGIN
+from sluicegate.streams.log.merkle import hash_record
 from sluicegate.streams.log.reading import PartitionId, fetch_offset_ranges, list_log_topics, read_from
 from sluicegate.streams.log.scratch import StoredRecords
 from sluicegate.text.progress import Progress
@@ -106,6 +110,28 @@ def archive_log(
         records = (remove_output(record, codec) for record in records)
     _write_segments(segments, records, dict(start_offsets), end_offsets, result)
     return result
+
+
+def cut_to_log(settings: Settings, segments: SegmentArchive, user: str, evidence: Path) -> None:
+    """Move the end of the archive that a restored log no longer has to ``evidence``, so that archiving can continue.
+
+    Raises Unavailable if Kafka does not answer, and BadInput if a segment is damaged.
+    """
+    topics = list_log_topics(settings, user)
+    partitions = [tp for tp in segments.list_ends() if tp[1] < topics.get(tp[0], 0)]
+    if not partitions:
+        return
+    lows, ends = fetch_offset_ranges(settings, partitions, user)
+    for tp in partitions:
+        common_end = lows[tp]  # whatever Kafka still has can be archived again
+        for segment in reversed(segments.list_segments(tp)):
+            if segment.records and lows[tp] < segment.end <= ends[tp]:
+                *_, last = segments.records(tp, segment.start, segment.end)
+                in_log = fetch_records(settings, user, [get_position(last)]).values()
+                if hash_record(last) in map(hash_record, in_log):
+                    common_end = segment.end
+                    break
+        segments.cut(tp, common_end, evidence)
 
 
 def _write_segments(

@@ -13,9 +13,12 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 import msgspec
 
-from sluicegate.schemas.errors import Unavailable
+from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.errors import BadInput, Unavailable
+from sluicegate.schemas.events import SnapshotPublished
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.log_format import check_tenant_format
+from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import (
     AUTONOMY,
     COMMANDS,
@@ -97,8 +100,15 @@ def check_log_format(settings: Settings, user: str) -> None:
     No signature is checked, since a new run folder lacks the old keys. No agent may write the record with the stamp.
     """
     settings.check_format()
-    if not settings.embedded and (first := fetch_first_snapshot(settings, user)) is not None:
-        check_tenant_format(settings.tenant, first)
+    if not settings.embedded and (record := fetch_first_snapshot(settings, user)) is not None:
+        check_tenant_format(settings.tenant, record)
+        _check_origin(settings, user, record)
+
+
+def check_not_renumbered(settings: Settings, user: str) -> None:
+    """Raise BadInput if the log was copied from another Kafka; other errors as `read_log`."""
+    if (record := fetch_first_snapshot(settings, user)) is not None:
+        _check_origin(settings, user, record)
 
 
 def fetch_first_snapshot(settings: Settings, user: str) -> Record | None:
@@ -111,6 +121,38 @@ def fetch_first_snapshot(settings: Settings, user: str) -> Record | None:
             return None
     with closing(Tail(settings, user, (), start={tp: 0}, once=True)) as tail:
         return next(_read_to_ends(tail, {tp: min(1, tail.fetch_offset_range(*tp)[1])}, None), None)
+
+
+def _check_origin(settings: Settings, user: str, first_record: Record) -> None:
+    event = Codec(get_registry(settings.registry_url)).decode_or_none(first_record.value)
+    written_to = event.kafka_id if isinstance(event, SnapshotPublished) else None
+    if written_to is not None and written_to not in fetch_kafka_ids(settings, user):
+        raise BadInput(
+            f"the log of tenant `{settings.tenant}` was copied from another Kafka, as by MirrorMaker; its records may "
+            "be renumbered, so it cannot be resumed; set `bootstrap` to the original Kafka, or start again with "
+            "another `tenant` and `run_dir`"
+        )
+
+
+def fetch_kafka_ids(settings: Settings, user: str) -> list[str]:
+    """Fetch Kafka's id of `policy.snapshots`, if its topics have ids, and then the cluster's id. Raises as `read_log`.
+
+    A snapshot of the brokers' disks has the same id, whereas a topic to which the records were copied has another.
+    """
+    from confluent_kafka import KafkaException, TopicCollection
+    from confluent_kafka.admin import AdminClient
+
+    from sluicegate.streams.keys.logins import build_kafka_config
+
+    topic = to_kafka_name(settings.tenant, SNAPSHOTS)
+    client = AdminClient(build_kafka_config(settings, user), logger=LOGGER)
+    try:
+        described = client.describe_topics(TopicCollection([topic]), request_timeout=METADATA_TIMEOUT_SEC)
+        topic_id = described[topic].result().topic_id
+        cluster_id = str(client.list_topics(topic, timeout=METADATA_TIMEOUT_SEC).cluster_id)
+    except KafkaException as error:
+        raise translate_error(error.args[0], user, f"describe `{topic}`") from None
+    return [str(topic_id), cluster_id] if topic_id.get_most_significant_bits() else [cluster_id]
 
 
 def get_time_order(record: Record) -> tuple[int, int, int]:

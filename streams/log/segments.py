@@ -8,8 +8,8 @@ Each partition has a folder with segments and a manifest:
 
 The file `log-format` beside these folders has the stamp that `log_format.py` describes.
 
-Segments are only ever added. The manifest's hashes detect accidental damage. Deliberate changes are detected by the
-log's Merkle tree, which covers a record wherever it is kept.
+Segments are only ever added, unless the log itself loses records. The manifest's hashes detect accidental damage.
+Deliberate changes are detected by the log's Merkle tree, which covers a record wherever it is kept.
 """
 
 from __future__ import annotations
@@ -90,6 +90,32 @@ class SegmentArchive:
         """The end offset of a partition in the archive; 0 if it has none."""
         segments = self._segments.get(tp)
         return segments[-1].end if segments else 0
+
+    def list_ends(self) -> dict[PartitionId, int]:
+        """The end offset of each partition that the archive has."""
+        return {tp: self.get_end_offset(tp) for tp in self._segments}
+
+    def list_segments(self, tp: PartitionId) -> list[Segment]:
+        """The segments of a partition, oldest first."""
+        return list(self._segments.get(tp, []))
+
+    def cut(self, tp: PartitionId, end: int, evidence: Path) -> None:
+        """Remove the records from offset ``end`` on, after copying their segments into the folder ``evidence``."""
+        folder, target = (root / tp[0] / str(tp[1]) for root in (self._folder, evidence))
+        kept = [segment for segment in self._segments[tp] if segment.end <= end]
+        removed = self._segments[tp][len(kept) :]
+        start = removed[0].start if removed else end
+        remainder = list(self.records(tp, start, end)) if start < end else []
+        for segment in removed:
+            make_folder(target)
+            write_atomically(target / segment.file, (folder / segment.file).read_bytes(), replace=False)
+        manifest = b"".join(msgspec.json.encode(segment) + b"\n" for segment in kept)
+        write_atomically(folder / MANIFEST, manifest)
+        self._segments[tp], self._sizes[tp] = kept, len(manifest)
+        for segment in removed:
+            (folder / segment.file).unlink()
+        if start < end:
+            self.add(tp, start, end, remainder)
 
     def find_contiguous_start(self, tp: PartitionId, start: int) -> int:
         """The first offset from which the archive is complete up to ``start``; ``start`` if it has nothing."""

@@ -292,3 +292,13 @@ def test_no_operator_key_is_created_locally_once_hosts_are_enrolled(tmp_path: Pa
     assert keys.create_operator_key(settings, "operator") == first
     with pytest.raises(BadInput, match="enrol operator"):
         keys.create_operator_key(settings, "ida")
+
+
+@pytest.mark.parametrize("role", ["gate", "projector", "oversight", "desk", "web"])
+def test_only_some_services_may_report_lost_records_and_none_may_resume(role: str) -> None:
+    """The right to write `control.commands` lets a gate or a projector restrict, and nothing else."""
+    world, signer = Hosts(), host(f"{role}/{role}")
+    world.enrol(role)
+    for kind in ("records_lost", "resume"):
+        world.send_command(signer, Command, kind=kind, scope="everything")
+    assert bool(world.state().pauses) == (role in ("gate", "projector", "oversight"))

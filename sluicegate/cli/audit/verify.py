@@ -4,7 +4,8 @@
     sluicegate verify --copy log.jsonl                 # the same, and write a copy for an auditor
     sluicegate verify --log log.jsonl --key log.key    # the auditor checks that copy
 
-The last line of the report starts with `clean: everything matches`, or gives the number of mismatches ("faults").
+The last line of the report starts with `clean`, or gives the number of mismatches ("faults"). It says that everything
+matches only if no comparison was skipped.
 
 This module checks the options and prints the report. `sluicegate/admin/verify_log.py` reads the live log, and
 `processors/verify/` recomputes it. Slow imports are inside the functions, so that other commands start quickly.
@@ -30,6 +31,7 @@ from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.options import JsonOption, LogOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
+from sluicegate.streams.keys.logins import AUDITOR_LOGIN
 from sluicegate.text.formatting import format_count, format_time
 from sluicegate.text.safe_text import escape_line
 
@@ -107,7 +109,8 @@ def verify(
             raise BadInput("--proof can only be combined with --key; remove the other options")
         verify_proof(out, proof, key)
         return
-    from sluicegate.admin.verify_log import Trust, verify_since, verify_whole
+    from sluicegate.admin.verify_log import Trust, compare_with_copies, verify_since, verify_whole
+    from sluicegate.streams.log.reading import check_not_renumbered
 
     _check_options(log, copy, checkpoint, key, key_store, clickhouse=bool(use_clickhouse))
     settings = load_settings()
@@ -117,6 +120,7 @@ def verify(
     if log is None:
         live_log: Log[StoredRecords] | None  # None if only the new records were read
         kafka_gaps = _warn_of_kafka_gaps(out, settings)
+        check_not_renumbered(settings, AUDITOR_LOGIN)
         if copy is not None:
             _ask_for_checkpoint(settings)
         if checkpoint is None:
@@ -126,13 +130,8 @@ def verify(
             report, live_log = verify_since(settings, checkpoint, needs_whole_log, out, trust)
         if copy is not None and live_log is not None:
             _write_log_copy(out, settings, copy, live_log)
-        if live_log is not None and _should_compare_clickhouse(settings, use_clickhouse):
-            try:
-                store_report = _compare_clickhouse(out, settings, live_log, report)
-            except Unavailable as error:
-                if use_clickhouse:
-                    raise
-                out.note(f"ClickHouse was not compared: {escape_line(str(error))}")
+        compare_with_copies(settings, report)
+        store_report = _compare_or_skip_clickhouse(out, settings, live_log, report, use_clickhouse)
     else:
         with out.track("reading the copy") as progress:
             report = verify_copy(settings, log, trust, progress)
@@ -142,6 +141,27 @@ def verify(
         raise typer.Exit(output.NEGATIVE)
     if key is None and settings.enrolment is None:
         out.suggest("give the copy to an auditor" if copy or log else "sluicegate verify --copy log.jsonl")
+
+
+def _compare_or_skip_clickhouse(
+    out: Output, settings: Settings, log: Log[StoredRecords] | None, report: VerifyReport, use_clickhouse: bool | None
+) -> RowReport | None:
+    """Compare ClickHouse with the whole log if that is wanted and possible, and record in the report what is not."""
+    if log is None:
+        report.skipped.append("only new records were read")
+    elif _should_compare_clickhouse(settings, use_clickhouse):
+        try:
+            rows = _compare_clickhouse(out, settings, log, report)
+        except Unavailable as error:
+            if use_clickhouse:
+                raise
+            out.note(f"ClickHouse was not compared: {escape_line(str(error))}")
+        else:
+            if rows.unprojected or rows.aged:
+                report.skipped.append("ClickHouse was compared only in part")
+            return rows
+    report.skipped.append("ClickHouse was not compared")
+    return None
 
 
 def _should_compare_clickhouse(settings: Settings, use_clickhouse: bool | None) -> bool:
@@ -248,6 +268,7 @@ def _report_to_dict(report: VerifyReport, store_report: RowReport | None) -> dic
     """Return the report for --json."""
     return {
         "clean": report.clean,
+        "caveats": _list_caveats(report),
         "records": report.records,
         "elapsed_sec": round(report.elapsed_sec, 3),
         "pending": report.pending,
@@ -370,24 +391,29 @@ def _print_report(
         position = fault.topic if fault.offset < 0 else f"{fault.topic}/{fault.partition}/{fault.offset}"
         out.say(f"mismatch [{escape_line(fault.kind)}] at {escape_line(position)}: {escape_line(fault.message)}")
     out.print_omitted(report.faults_count, FAULTS_SHOWN)
-    if report.clean:
-        out.say(f"clean: everything matches{_format_caveats(report)}")
+    if report.clean and (caveats := _list_caveats(report)):
+        out.say(f"clean: no mismatch was found, but {' and '.join(caveats)}")
+    elif report.clean:
+        out.say("clean: everything matches")
     else:
         out.say("1 mismatch" if report.faults_count == 1 else f"{report.faults_count:,} mismatches")
 
 
-def _format_caveats(report: VerifyReport) -> str:
-    """Return what a clean report could not confirm, as ", but A and B". The text is empty if there is nothing."""
-    caveats = []
+def _list_caveats(report: VerifyReport) -> list[str]:
+    """Return what the run could not confirm. Only without any of this may it say that everything matches."""
+    caveats = list(report.skipped)
+    if report.lost_at_ms:
+        caveats.append(f"the log lost records before {format_time(report.lost_at_ms)}")
     if report.tree is not None and (unproven := report.tree.unsigned + report.tree.expired):
         caveats.append(f"{format_count(unproven, 'record')} cannot be compared with a checkpoint")
     if late := report.assumed.get("late_command"):
         caveats.append(f"{format_count(late, 'event')} may have ignored a command")
     if other_zone := report.assumed.get("time_zone"):
         caveats.append(f"{format_count(other_zone, 'decision')} used another local time")
-    if not caveats:
-        return ""
-    return ", but " + " and ".join(caveats)
+    has_assumed = report.assumed.keys() - {"late_command", "time_zone", "wording"}
+    if has_assumed or report.erased or report.without_key or report.as_recorded:
+        caveats.append("some values were taken as recorded")
+    return caveats
 
 
 def _print_tree(out: Output, tree: TreeReport, *, is_copy: bool, is_clean: bool) -> None:

@@ -23,6 +23,7 @@ from sluicegate.admin import commands
 from sluicegate.cli import output
 from sluicegate.cli.configuration import load_settings, resolve_actor
 from sluicegate.cli.jobs.runs import control_run, parse_run_id
+from sluicegate.cli.operate.losses import warn_of_loss
 from sluicegate.cli.options import AsOperator, AsPerson, JsonOption, ReasonOption, WaitOption
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy import acknowledgements
@@ -31,7 +32,7 @@ from sluicegate.schemas.events import CommandKind, StopAnswered
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.control.scopes import find_break_glass_scope_fault, find_scope_fault
-from sluicegate.streams.keys.logins import OPERATOR
+from sluicegate.streams.keys.logins import AUDITOR_LOGIN, OPERATOR
 from sluicegate.text.formatting import format_time
 from sluicegate.text.safe_text import escape_line
 from sluicegate.worker.handler.stopping import STOP_WITHIN_SEC
@@ -73,6 +74,7 @@ def show(as_json: JsonOption = False) -> None:
     comparison = {} if proposed is None else compare_with_active(state, to_bundle(proposed.snapshot), proposed.settings)
     out.print_json(state_to_dict(state, now_ms, comparison))
     _print_state(out, state, now_ms)
+    warn_of_loss(out, load_settings(), state.loss)
     if proposed is not None:
         print_proposal(out, state, proposed, comparison["difference"])
     out.suggest(
@@ -84,6 +86,13 @@ def show(as_json: JsonOption = False) -> None:
 def pause(
     scope: ScopeOrRun,
     stop: Annotated[bool, Option("--stop-running", help="Also ask workers to stop the jobs that are running.")] = False,
+    lost_records: Annotated[
+        bool,
+        Option(
+            "--lost-records",
+            help="Report that Kafka was restored to an earlier state. No job that is open now will start.",
+        ),
+    ] = False,
     reason: ReasonOption = "",
     wait: WaitOption = STOP_WITHIN_SEC + 2,
     operator: AsOperator = OPERATOR,
@@ -102,6 +111,11 @@ def pause(
         sluicegate control pause agent:deployer --reason "strange deploys"
         sluicegate control pause everything --stop-running --reason "incident"
     """
+    if lost_records:
+        if scope != "everything" or stop:
+            raise BadInput("--lost-records needs the scope `everything`, and cannot be combined with --stop-running")
+        send_scope_command("records_lost", scope, reason, operator, as_json, "paused and revoked everything")
+        return
     run = parse_run_id(scope)
     if run is not None:
         control_run(Output(as_json), load_settings(), run, "pause", operator, reason)
@@ -157,12 +171,14 @@ def resume(
         sluicegate control resume agent:deployer
     """
     from sluicegate.admin.active_policy import load_control_state
+    from sluicegate.streams.log.reading import check_not_renumbered
 
     run = parse_run_id(scope)
     if run is not None:
         control_run(Output(as_json), load_settings(), run, "resume", operator, reason)
         return
     _check_scope(scope)
+    check_not_renumbered(load_settings(), AUDITOR_LOGIN)
     paused = load_control_state(load_settings()).pauses
     if scope not in paused:
         paused_text = ", ".join([f"`{escape_line(paused_scope)}`" for paused_scope in paused]) or "nothing"
@@ -379,6 +395,7 @@ def state_to_dict(state: ControlState, now_ms: int, comparison: Mapping[str, Any
         "stops": state.stops,
         "revocations": state.revocations,
         "proposed": proposal,
+        "lost_records": state.loss,
         "policy_snapshot": None if state.active is None else state.active.name,
         "control_offset": state.offset,
         "logic_version": state.logic_version,

@@ -19,6 +19,7 @@ from typer import Argument, Option
 from sluicegate.admin.commands import send_and_wait
 from sluicegate.admin.policy_folder import quote_path
 from sluicegate.cli.configuration import load_settings
+from sluicegate.cli.operate.losses import warn_of_loss
 from sluicegate.cli.options import AsOperator, JsonOption, LoadOption, PreferOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.cli.policy.acknowledgements import print_refusals
@@ -86,6 +87,7 @@ def init(
     )
     if awaiting:
         out.note(f"{awaiting} is proposed, not active: people must run `sluicegate policy sign-off {awaiting}`")
+    warn_of_loss(out, settings, prepared.loss)
     out.suggest("sluicegate up" if settings.embedded else "sluicegate enrol gate gate-1")
 
 

@@ -29,6 +29,7 @@ from sluicegate.cli.operate.background import (
     start_detached,
     write_ready_document,
 )
+from sluicegate.cli.operate.losses import warn_of_loss
 from sluicegate.cli.options import AsOperator, JsonOption, PreferOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import BadInput
@@ -115,7 +116,15 @@ def _run_services(out: Output, prepared: PreparedTenant, counts: dict[str, int],
         host: [name for name in others if name != "projector" or settings.starts_clickhouse_on_demand]
         for host, others in SHARED_PROCESSES.items()
     }
-    supervisor = Supervisor(settings, names, instances=counts, shared=shared, later=STARTED_LATER, listeners=listeners)
+    supervisor = Supervisor(
+        settings,
+        names,
+        instances=counts,
+        shared=shared,
+        later=STARTED_LATER,
+        listeners=listeners,
+        is_log_intact=prepared.loss is None,
+    )
     try:
         supervisor.start()
         with out.show_progress(supervisor.describe_start):
@@ -258,6 +267,7 @@ def _print_all_ready(out: Output, prepared: PreparedTenant, supervisor: Supervis
     if activated.awaiting:
         name = activated.awaiting
         out.note(f"{name} is proposed, not active: people must sign it off with `sluicegate policy sign-off {name}`")
+    warn_of_loss(out, settings, prepared.loss)
     example = "; sluicegate job submit job.report.read --as researcher --wait 5"
     out.suggest(f"in another terminal: sluicegate tail{example if 'researcher' in prepared.policy.agents else ''}")
     document = {

@@ -1,0 +1,34 @@
+"""Tell the operator that the tenant is paused because its log has lost records, and how to continue."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from sluicegate.text.formatting import format_count
+from sluicegate.text.safe_text import escape_line
+
+if TYPE_CHECKING:
+    from sluicegate.cli.output import Output
+    from sluicegate.streams.control.scopes import Loss
+    from sluicegate.streams.settings import Settings
+
+JOBS_SHOWN: Final = 20
+
+
+def warn_of_loss(out: Output, settings: Settings, loss: Loss | None) -> None:
+    """Print the loss and the jobs that may have run, unless there is no loss or the tenant was resumed since."""
+    if loss is None or loss.is_resumed:
+        return
+    from sluicegate.streams.losses.check import HOW_TO_CONTINUE, describe_loss
+    from sluicegate.streams.losses.evidence import FOLDER, get_evidence_folder
+
+    out.note(f"warning: {describe_loss(loss)}")
+    folder = get_evidence_folder(settings, loss)
+    if files := list(folder.glob("jobs.*.txt")):
+        jobs = sorted({line for file in files for line in file.read_text("utf-8").splitlines()})
+        out.note(f"{format_count(len(jobs), 'job')} may have run; the list and the evidence are in {folder}")
+        for job in jobs[:JOBS_SHOWN]:
+            out.note(f"  {escape_line(job, 700)}")
+    else:
+        out.note(f"a gate that starts with its old state lists the jobs that may have run in `{FOLDER}/` on its host")
+    out.note(HOW_TO_CONTINUE)
